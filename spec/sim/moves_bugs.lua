@@ -35,7 +35,7 @@ return {
     name = "a move is finished although a part of it has failed", kinds = "NETWORK", -- redis/redis#2969
     module = "lunode.groups.target",
     from = "  if not n then\n    moves:log_and_wait(\"refuse\", { number })\n    return nil, err\n  end",
-    to = "  n = n or transitions.copy(store).n",
+    to = "  n = n or transitions.copy(groups:store()).n",
   },
   {
     name = "the new owner says so before its followers know", kinds = "PROCESSES", -- redis/redis#6339

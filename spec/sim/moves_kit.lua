@@ -16,6 +16,7 @@ local HERE = 1
 
 local methods = {}
 local metatable = { __index = methods, __name = "spec.sim.moves" }
+M.methods = methods
 
 -- So that little data comes in many pieces.
 local function make_small()
@@ -23,10 +24,10 @@ local function make_small()
   pieces.BYTES, pieces.LARGEST = 1000, 700
 end
 
+---One without groups yet.
 ---@param world lunode.sim.world
----@param sizes table<string, integer>
 ---@param options? table  as of kv_cluster_kit.cluster
-function M.start(world, sizes, options)
+function M.new(world, options)
   options = options or {}
   local prepare = options.prepare
   options.prepare = function(state)
@@ -35,16 +36,29 @@ function M.start(world, sizes, options)
       prepare(state)
     end
   end
-  local self = setmetatable({
-    world = world, groups = groups_kit.groups(world, sizes, options), names = sorted.keys(sizes),
+  return setmetatable({
+    world = world, options = options, groups = {}, names = {}, places = {}, nodes = {}, map = nil, next_move = 1,
     meanwhile = nil, -- called when slots are between two groups
-    map = groups_kit.map(sizes), places = {}, nodes = {}, next_move = 1,
   }, metatable)
-  for _, name in ipairs(self.names) do
-    local group = self.groups[name]
-    table.move(group.places, 1, #group.places, #self.places + 1, self.places)
-    table.move(group.names, 1, #group.names, #self.nodes + 1, self.nodes)
+end
+
+---A cluster of kv_cluster_kit is one of the groups.
+function methods:include(name, group)
+  self.groups[name], self.names[#self.names + 1] = group, name
+  table.move(group.places, 1, #group.places, #self.places + 1, self.places)
+  table.move(group.names, 1, #group.names, #self.nodes + 1, self.nodes)
+end
+
+---@param world lunode.sim.world
+---@param sizes table<string, integer>
+---@param options? table  as of kv_cluster_kit.cluster
+function M.start(world, sizes, options)
+  local self = M.new(world, options)
+  local groups = groups_kit.groups(world, sizes, self.options)
+  for _, name in ipairs(sorted.keys(sizes)) do
+    self:include(name, groups[name])
   end
+  self.map = groups_kit.map(sizes)
   groups_kit.wait(world, self.groups)
   return self
 end
@@ -98,8 +112,8 @@ function methods:count_orphans()
   return 16384 - count
 end
 
--- Everybody hears of the newest map, those that were started again, too.
-local function tell(self)
+---Everybody hears of the newest map, those that were started again, too.
+function methods:tell()
   local text
   for _, name in ipairs(self.names) do
     for _, id in ipairs(self.groups[name].names) do
@@ -116,11 +130,12 @@ end
 function methods:move(first, last, from, to)
   self.map.moves = { { id = self.next_move, first = first, last = last, from = from, to = to } }
   self.next_move, self.map.version = self.next_move + 1, self.map.version + 1
-  tell(self)
+  self:tell()
 end
 
--- The map follows a move that is done.
-local function finish(self)
+---The map follows a move that is done.
+---@return boolean done  there is no move any more
+function methods:finish()
   local move = self.map.moves[1]
   for at = move and move.first or 0, move and move.last or -1 do
     if self.owners[at] ~= move.to then
@@ -136,7 +151,7 @@ local function finish(self)
         first = at
       end
     end
-    tell(self)
+    self:tell()
   end
   return true
 end
@@ -151,13 +166,13 @@ function methods:run(seconds)
     for _, name in ipairs(self.names) do
       self.groups[name]:look_after()
     end
-    tell(self)
+    self:tell()
     self.orphans = self:count_orphans()
     if self.orphans > 0 and self.meanwhile then
       self.meanwhile()
     end
   until self.world.now >= ends
-  return self.orphans == 0 and finish(self)
+  return self.orphans == 0 and self:finish()
 end
 
 ---Until the move is done.
@@ -167,6 +182,20 @@ function methods:wait(seconds)
   while not self:run(0.1) do
     assert(self.world.now < ends, "the move does not end")
   end
+end
+
+---Until a slot is in this state at a member of a group.
+function methods:wait_for_state(name, at, state)
+  local group = self.groups[name]
+  assert(self.world:run_until(function()
+    for _, id in ipairs(group.names) do
+      local node = group:is_up(id)
+      if node and node.groups.ownership:state(at) == state then
+        return true
+      end
+    end
+    return false
+  end, 30), "the slot is never " .. state)
 end
 
 ---The members of each group have the same state, no rows of others, and as many keys as they say.

@@ -278,6 +278,47 @@ describe("slots that move to another group", function()
       worlds.unheard(world, { g1 = 1, g2 = 1 })
     end)
 
+  sim_it("have one owner where the new group's leader is cut off while it takes them", { seeds = 1, full = 50 },
+    function(world)
+      local moving = kit.start(world, { g1 = 1, g2 = 3 })
+      local leader, followers = moving.groups.g2:leader(), {}
+      for _, name in ipairs(moving.groups.g2.names) do
+        followers[#followers + 1] = name ~= leader and name or nil
+      end
+      moving:move(0, 20, "g1", "g2")
+      moving:wait_for_state("g1", 0, "leaving")
+      world:fault { kind = "disk_stall", nodes = followers, duration = 9 }
+      moving:run(3) -- by now the old group asks what became of them, and the entry that takes them is not committed
+      world:fault { kind = "split", groups = { { leader }, followers }, duration = 10 }
+      moving:run(15) -- which raises where a slot has two owners
+      moving:wait()
+    end)
+
+  sim_it("have one owner where a new leader begins before it has applied what the old one began",
+    { seeds = 1, full = 50 }, function(world)
+      local moving = kit.start(world, { g1 = 1, g2 = 3 })
+      local leader = moving.groups.g2:leader()
+      world:fault { kind = "disk_latency", nodes = moving.groups.g2.names, seconds = 0.1 }
+      moving:move(0, 500, "g1", "g2")
+      moving:wait_for_state("g2", 0, "here")
+      world:run(0.02) -- the followers have the entry that begins the next part, a larger one
+      world:fault { kind = "kill", nodes = { leader }, duration = 5 }
+      moving:wait()
+    end)
+
+  sim_it("keep to the map's speed where each part of them is small", { seeds = 1 }, function(world)
+    local moving, commands = kit.start(world, { g1 = 1, g2 = 1 }), {}
+    for i = 1, 8 do
+      commands[i] = { "SET", kit.key(1000 * i), ("v"):rep(600) }
+    end
+    kv_kit.ask_at(world, moving.groups.g1.places[1], table.unpack(commands))
+    moving.map.rate = 600
+    local started = world.now
+    moving:move(0, 8191, "g1", "g2")
+    moving:wait()
+    assert.is_true(world.now - started > 6)
+  end)
+
   sim_it("stay in one piece where everything fails", { seeds = 1, full = 300 }, function(world)
     worlds.linearizable(world, { g1 = 3, g2 = 3 }, worlds.ALL)
   end)

@@ -254,15 +254,7 @@ end
 -- Two groups hear nothing of each other from the moment on when slots are `state` at one of them.
 local function cut_off(moving, name, state)
   local groups = moving.groups
-  assert(moving.world:run_until(function()
-    for _, id in ipairs(groups[name].names) do
-      local node = groups[name]:is_up(id)
-      if node and node.groups.ownership:state(0) == state then
-        return true
-      end
-    end
-    return false
-  end, 30), "the slots are never " .. state)
+  moving:wait_for_state(name, 0, state)
   moving.world:fault { kind = "split", groups = { groups.g1.names, groups.g2.names }, duration = 15 }
   moving:run(15) -- which raises where a slot has two owners
 end

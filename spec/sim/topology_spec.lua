@@ -3,6 +3,7 @@
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local etcd = require "lunode.etcd"
 local kv_kit = require "spec.sim.kv_kit"
+local placed = require "spec.sim.placed_kit"
 local maps = require "lunode.groups.map"
 
 -- What a node says to GROUPS CHANGE.
@@ -143,11 +144,28 @@ describe("groups whose map is in etcd", function()
     agree(world, groups, "nobody has ended the move", function(map) return #map.moves == 0 end)
   end)
 
+  for _, case in ipairs { { "at once" }, { "also where the leader dies that was copying", is_killed = true } } do
+    sim_it("end a move that is cancelled, " .. case[1], { seeds = 1 }, function(world)
+      local store = placed.start(world, { g1 = 1, g2 = 3 })
+      store:ask("g1", { "SET", "a", ("v"):rep(100000) })
+      store:order("move", "15495", "g2", "rate", "1000")
+      store:wait_for_state("g2", 15495, "arriving")
+      store:order "cancel"
+      if case.is_killed then
+        world:run(0.1)
+        world:kill(store.groups.g2:leader())
+      end
+      store:wait(15)
+      assert.equal("g1", store.owners[15495])
+    end)
+  end
+
   sim_it("come to one map, whatever fails meanwhile", { seeds = 2 }, function(world)
     local groups = start(world, etcd.simulate(world, "etcd"), { "g1", "g2", "g3" })
     local highest = 0
     for _ = 1, 5 do
       world:swarm { duration = 5 }
+      world:run(5)
       for name in pairs(groups) do
         local node = node_of(groups, name)
         highest = math.max(highest, node and node.groups.map.version or 0)

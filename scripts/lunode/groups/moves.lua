@@ -147,8 +147,13 @@ function methods:tick()
     return
   end
   self.groups:may_leave() -- sees to it
-  if not is_busy(self.worker) and self.target:find_part() then
-    self.worker = task.spawn(work, self)
+  if not is_busy(self.worker) then
+    local copy = transitions.copy(self.groups:store())
+    if self.target:find_part() then
+      self.worker = task.spawn(work, self)
+    elseif not transitions.has_ended(copy, copy.number) then -- another leader's, of a move that is cancelled
+      self.worker = task.spawn(self.log_and_wait, self, "refuse", { copy.number })
+    end
   end
   self.target:begin_telling()
   local forlorn = self.source:forlorn()
@@ -196,7 +201,7 @@ local LATER = {
       if taken then
         fn(nil, { taken.keys, taken.expires })
       else
-        fn(copy.number < number and "it is not in the log" or nil, {})
+        fn(not transitions.has_ended(copy, number) and "it is not in the log" or nil, {})
       end
     end)
   end,

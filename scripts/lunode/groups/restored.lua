@@ -3,14 +3,14 @@
 --
 --   0xFF "restored" → what 0xFF "slots" was in the backup (lunode.groups.ownership)
 local logger = require "lunode.logger"
-local loop = require "lunode.loop"
 local ownerships = require "lunode.groups.ownership"
 local transitions = require "lunode.groups.transitions"
 
 local M = {}
 
 local ROW, SLOTS_ROW = "\xFFrestored", "\xFFslots"
-local LEFT = { SLOTS_ROW, "\xFFgroups", "\xFFtaken", "\xFFleaving/", "\xFFlocked/" } -- about what was under way
+-- About what was under way.
+local LEFT = { SLOTS_ROW, "\xFFgroups", "\xFFcopy", "\xFFtaken", "\xFFleaving/", "\xFFlocked/" }
 local SLOTS = 16384
 
 ---Rows that mark the backup of a group, for the member that begins with it.
@@ -19,8 +19,7 @@ local SLOTS = 16384
 function M.marks(store)
   local slots = store:get(SLOTS_ROW)
   if slots then
-    -- No copy of slots has a number then that was used since the backup.
-    return { ROW, slots, transitions.count_on(math.floor(loop.time() * 1000)) }
+    return { ROW, slots }
   end
 end
 

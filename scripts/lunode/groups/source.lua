@@ -181,8 +181,7 @@ function methods:was_taken(to, number, key_count, expires, fn)
     self.sessions[to].is_taken = true
   end
   self.moves:log("gone", { to, number, key_count, expires }, function()
-    local leaving = transitions.leaving(self.groups:store(), to)
-    local waits = leaving.number == number and leaving.first <= leaving.last
+    local waits = not transitions.has_ended(transitions.leaving(self.groups:store(), to), number)
     if not waits and self.sessions[to] and self.sessions[to].number == number then -- else the next one has begun
       drop(self, to)
     end

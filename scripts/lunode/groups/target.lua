@@ -3,6 +3,7 @@
 local idle = require "lunode.groups.idle"
 local loop = require "lunode.loop"
 local pieces = require "lunode.groups.pieces"
+local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local transitions = require "lunode.groups.transitions"
 
@@ -16,9 +17,10 @@ local FEW = 100 -- changed rows that are left to be sent while nobody serves the
 local WAY, MOST_REST = 3, 0.1 -- a move rests for so many times as long as a piece was late; seconds
 local SLOWER = 1.01 -- with each piece it may be that all takes longer now
 local MOST_ROUNDS = 50 -- pieces of changes, after which the slots leave however many there are
+local DRAWN_BITS = 20 -- of a copy's number
+local NO_LOG = "its log takes no entries: it has a full disk, or no majority"
 
 ---@class lunode.groups.moves_target
----@field progress {move: integer, first: integer, last: integer, bytes: integer}?  of the part that is copied
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.moves_target" }
 
@@ -26,7 +28,9 @@ local metatable = { __index = methods, __name = "lunode.groups.moves_target" }
 ---@return lunode.groups.moves_target
 function M.new(moves)
   return setmetatable({
-    moves = moves, groups = moves.groups, progress = nil, spent = 0, teller = nil,
+    moves = moves, groups = moves.groups,
+    spent = 0, -- until then what has come may take, at the map's rate
+    tellers = {}, -- tasks, by the group that they tell of slots that are here
     slots = FIRST_PART, -- of the next part
     bytes = pieces.BYTES, -- of the next piece, about: more as long as there are no clients
     quickest = math.huge, -- seconds that a piece takes where nobody else wants anything
@@ -50,37 +54,32 @@ function methods:find_part()
           while last < move.last and last - first + 1 < self.slots and is_due(last + 1, move.id) do
             last = last + 1
           end
-          return { move = move.id, from = move.from, first = first, last = last }
+          return { move = move.id, from = move.from, first = first, last = last, bytes = 0 }
         end
       end
     end
   end
 end
 
--- Tells the former owners of slots that these are here.
-local function tell(self)
-  local taken = transitions.taken(self.groups:store())
-  while taken do
-    local ok, err = self.moves:ask(taken.from, "TAKEN", taken.number, taken.keys, taken.expires)
-    if not ok then
-      task.sleep(AGAIN)
-      return nil, err
-    end
+-- Tells the former owner of slots that these are here.
+local function tell(self, taken)
+  local ok, err = self.moves:ask(taken.from, "TAKEN", taken.number, taken.keys, taken.expires)
+  if ok then
     self.moves:log_and_wait("told", { taken.number })
-    local next_one = transitions.taken(self.groups:store())
-    if next_one and next_one.number == taken.number then
-      return nil, "it is not in the log"
-    end
-    taken = next_one
   end
-  return true
+  local is_done = not transitions.taken(self.groups:store(), taken.number)
+  if not is_done then
+    task.sleep(AGAIN)
+  end
+  self.tellers[taken.from] = nil
+  return is_done, not is_done and (err or NO_LOG) or nil
 end
 
----Has the former owners of slots told that these are here, while the next ones are copied.
+---Has the former owners of slots told that these are here, while the next ones are copied. One that is down holds up
+---no other.
 function methods:begin_telling()
-  local status = self.teller and self.teller:status()
-  if status ~= "ready" and status ~= "waiting" and transitions.taken(self.groups:store()) then
-    self.teller = task.spawn(tell, self)
+  for _, taken in ipairs(transitions.all_taken(self.groups:store())) do
+    self.tellers[taken.from] = self.tellers[taken.from] or task.spawn(tell, self, taken)
   end
 end
 
@@ -90,29 +89,29 @@ end
 ---@return string? err
 function methods:end_telling(from)
   self:begin_telling()
-  local ok, err = true, nil
-  if self.teller then
-    ok, err = self.teller:join()
+  if self.tellers[from] then
+    return self.tellers[from]:join()
   end
-  local is_done = transitions.taken(self.groups:store(), nil, from) == nil
-  return is_done or nil, err or ok and "it does not know which slots have left"
+  return true
 end
 
 function methods:stop()
-  if self.teller then
-    self.teller:cancel()
-    self.teller = nil
+  for _, from in ipairs(sorted.keys(self.tellers)) do
+    self.tellers[from]:cancel()
   end
+  self.tellers = {}
 end
 
--- Waits for as long as so many bytes may take.
-local function pace(self, bytes)
-  local rate, now = self.groups.map.rate, loop.now()
-  if rate then
-    self.spent = math.max(self.spent, now) + bytes / rate
-    if self.spent > now then
-      task.sleep(self.spent - now)
-    end
+-- So many bytes have come, which were asked for at that time.
+local function spend(self, bytes, began)
+  local rate = self.groups.map.rate
+  self.spent = rate and math.max(self.spent, began) + bytes / rate or 0
+end
+
+-- Waits for as long as what has come may take.
+local function pace(self)
+  if self.spent > loop.now() then
+    task.sleep(self.spent - loop.now())
   end
 end
 
@@ -126,22 +125,38 @@ local function give_way(self, took)
   end
 end
 
--- Pulls all pieces into the log. Returns how many there were; or nil, why not.
+local function is_wanted(self, part)
+  for _, move in ipairs(self.groups.map.moves) do
+    if move.id == part.move then
+      return not move.cancelled
+    end
+  end
+  return false
+end
+
+-- Pulls all pieces into the log, and counts their bytes in `part`. Returns how many there were; or nil, why not.
 local function pull(self, part, number)
   local moves, on_way, rounds, n = self.moves, task.semaphore(AHEAD), 0, 0
-  local what, have_left = "NEXT", false
+  local what, have_left, is_whole = "NEXT", false, true
   local own = idle.new(self.groups)
   repeat
+    if not is_whole then
+      return nil, NO_LOG
+    elseif not have_left and not is_wanted(self, part) then
+      return nil, "the move is cancelled"
+    end
     local began = loop.now()
     n = n + 1
     local reply, err = moves:ask(part.from, what, number, n, self.bytes)
     if not reply then
       return nil, err
     end
-    local piece, left = reply[1], reply[2]
-    self.progress.bytes = self.progress.bytes + #piece
+    local piece, left, this = reply[1], reply[2], n
+    part.bytes = part.bytes + #piece
+    spend(self, #piece, began)
     on_way:acquire()
     moves:log("rows", { number, n, piece }, function()
+      is_whole = is_whole and transitions.copy(self.groups:store()).n >= this
       on_way:release()
     end)
     have_left = have_left or what == "LEAVE"
@@ -162,7 +177,7 @@ local function pull(self, part, number)
       else
         self.bytes = pieces.BYTES
       end
-      pace(self, #piece)
+      pace(self)
     end
   until reply[3] == 1
   return n
@@ -174,32 +189,38 @@ local function next_size(slots, bytes)
   return math.max(1, math.min(fit, 2 * slots, MOST_SLOTS))
 end
 
+-- A number that no other copy has. To count on is not enough: a new leader may not have applied the last copy that the
+-- old one began, and would take that for its own. And other groups remember the numbers of a group that was restored
+-- from a backup since, or that had this name before.
+local function new_number(store)
+  local count = math.max((transitions.copy(store).number >> DRAWN_BITS) + 1, math.floor(loop.time() * 1000))
+  return count << DRAWN_BITS | loop.random(0, (1 << DRAWN_BITS) - 1)
+end
+
 ---Brings a part here.
 ---@param part table
 ---@return boolean? ok
 ---@return string? err
 function methods:bring(part)
-  local moves, store = self.moves, self.groups:store()
-  local number = transitions.copy(store).number + 1
-  self.progress = { move = part.move, first = part.first, last = part.last, bytes = 0 }
+  pace(self) -- for the last pieces of the part before
+  local moves, groups = self.moves, self.groups
+  local number = new_number(groups:store())
   moves:log_and_wait("arrive", { number, part.move, part.first, part.last, part.from })
-  if transitions.copy(store).number ~= number then
-    return nil, "the slots cannot arrive"
+  if transitions.copy(groups:store()).number ~= number then
+    return nil, NO_LOG
   end
   local ok, err = moves:ask(part.from, "BEGIN", number, part.move, part.first, part.last)
   local n
   if ok then
     n, err = pull(self, part, number)
   end
-  local bytes = self.progress.bytes
-  self.progress = nil
   if not n then
     moves:log_and_wait("refuse", { number })
     return nil, err
   end
-  self.slots = next_size(self.slots, bytes)
+  self.slots = next_size(self.slots, part.bytes)
   moves:log_and_wait("take", { number, n })
-  return transitions.taken(store, number) ~= nil or nil, "the copy could not be taken"
+  return transitions.taken(groups:store(), number) ~= nil or nil, "the copy could not be taken"
 end
 
 return M

@@ -1,7 +1,7 @@
 -- What a move of slots from one group to another leaves in the logs of both: entries that change who serves them, alike
 -- on all members. Whatever ends in between, these rows say how to go on. Talks with nobody.
 --
--- A part of a move is copied to its new group under a number, 1, 2, … of that group's, one at a time. Each number is
+-- A part of a move is copied to its new group under a number, higher than the one before, one at a time. Each number is
 -- taken or refused, once and for ever: so entries that come late, of a leader that was, do nothing.
 --
 --   of the target    0xFF "copy" → number:u64 n:u32 move:u64 first:u16 last:u16 keys:u64 expires:u64 length:u8 from
@@ -64,22 +64,23 @@ end
 
 ---A copy that was taken, and whose source does not know it yet.
 ---@param store lunode.store_handle
----@param number? integer  (default: the first one of all)
----@param from? string  … of this group
+---@param number integer
 ---@return lunode.groups.taken?
-function M.taken(store, number, from)
-  if number then
-    local row = TAKEN_ROW .. (">I8"):pack(number)
-    local value = store:get(row)
-    return value and unpack_taken(row, value)
+function M.taken(store, number)
+  local row = TAKEN_ROW .. (">I8"):pack(number)
+  local value = store:get(row)
+  return value and unpack_taken(row, value)
+end
+
+---All of those.
+---@param store lunode.store_handle
+---@return lunode.groups.taken[]
+function M.all_taken(store)
+  local list = {}
+  for row, value in store:scan(TAKEN_ROW, TAKEN_END) do
+    list[#list + 1] = unpack_taken(row, value)
   end
-  local rows = store:collect(TAKEN_ROW, TAKEN_END)
-  for i = 1, #rows, 2 do
-    local taken = unpack_taken(rows[i], rows[i + 1])
-    if not from or taken.from == from then
-      return taken
-    end
-  end
+  return list
 end
 
 ---The last copy that was let go to a group.
@@ -107,19 +108,21 @@ function M.all_leaving(store)
   return list
 end
 
+---Whether a copy has ended here, for ever. Only this may be told to the other side: an entry that was given up may be
+---committed yet, and so may those before it.
+---@param last {number: integer, first: integer, last: integer}  what M.copy or M.leaving gives
+---@param number integer
+---@return boolean
+function M.has_ended(last, number)
+  return last.number > number or last.number == number and last.first > last.last
+end
+
 ---The rows of slots.
 ---@param first integer
 ---@param last integer
 ---@return string from, string to
 function M.range(first, last)
   return (">I2"):pack(first), (">I2"):pack(last + 1)
-end
-
----The row of a group whose copies are to have higher numbers than this.
----@param number integer
----@return string row, string value
-function M.count_on(number)
-  return COPY_ROW, COPY:pack(number, 0, 0, 1, 0, 0, 0, "")
 end
 
 ---A piece that deletes all rows of slots.
@@ -140,6 +143,9 @@ end
 ---@type table<string, fun(groups: lunode.groups.place, db: lunode.groups.rows, ...: any)>
 M.entries = {}
 
+---Those of them that a full disk takes, from its reserve: slots can leave it, and none stays without an owner.
+M.SMALL = { refuse = true, told = true, leave = true, stay = true, gone = true }
+
 local function add(name, run)
   M.entries[name] = function(groups, db, ...)
     return run(groups.ownership, db, groups, ...)
@@ -159,7 +165,7 @@ end
 add("arrive", function(ownership, db, _, number, move, first, last, from)
   local copy = M.copy(db.store)
   number, first, last = int(number), int(first), int(last)
-  if number ~= copy.number + 1 then
+  if number <= copy.number then
     return
   end
   for at = first, last do
@@ -242,6 +248,8 @@ local function end_leaving(db, to, number, fn)
   if leaving.number == int(number) and leaving.first <= leaving.last then
     put_leaving(db, to, leaving.number, 1, 0)
     fn(leaving.first, leaving.last)
+  elseif leaving.number < int(number) and leaving.first > leaving.last then -- a group from a backup knows nothing of it
+    put_leaving(db, to, int(number), 1, 0)
   end
 end
 

@@ -22,7 +22,7 @@ end, { touches = false })
 
 log_commands.add("at_home", function(ctx)
   ctx.db:put_own(ROW, "")
-end, { touches = false })
+end, { touches = false, frees = true })
 
 ---@param store lunode.store_handle
 ---@return boolean

@@ -27,7 +27,7 @@ for name, run in pairs(transitions.entries) do -- in any order
     if name == "gone" then
       strays.are_left(ctx.db)
     end
-  end, { touches = false })
+  end, { touches = false, frees = transitions.SMALL[name] })
 end
 
 ---Whether keys of a slot may expire now: not while it changes hands, as the other group would not know.

@@ -13,5 +13,5 @@ end
 ---@param args string[]  of EXEC, with `frees`: that holds for each of its commands
 ---@return boolean
 return function(entry, args)
-  return FREEING[entry.name] or args.frees or false
+  return FREEING[entry.name] or entry.options.frees or args.frees or false
 end
