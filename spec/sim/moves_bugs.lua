@@ -5,14 +5,8 @@
 return {
   {
     name = "what is written while the rows are read is forgotten", -- dragonflydb/dragonfly#3218
-    module = "lunode.groups.source",
-    from = "    session.next_row = nil\n  end\n  local",
-    to = [[
-    session.next_row = nil
-    session.tracker:close()
-    session.tracker = session.store:track(transitions.range(session.first, session.last))
-  end
-  local]],
+    module = "lunode.groups.changes", from = "    table.remove(self.scans, 1)\n",
+    to = "    table.remove(self.scans, 1)\n    repeat until not self.trackers[#self.trackers]:next()\n",
   },
   {
     name = "keys expire at the new group while they are copied", -- dragonflydb/dragonfly#6918, apache/kvrocks#1223

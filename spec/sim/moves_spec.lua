@@ -319,6 +319,26 @@ describe("slots that move to another group", function()
     assert.is_true(world.now - started > 6)
   end)
 
+  sim_it("take along which commands were done ONCE", { seeds = 1 }, function(world)
+    local moving, key = kit.start(world, { g1 = 1, g2 = 1, g3 = 1 }), kit.key(5)
+    local function once(name, id)
+      return kv_kit.ask_at(world, moving.groups[name].places[1], { "ONCE", id, "INCR", key })[1]
+    end
+    kv_kit.ask_at(world, moving.groups.g1.places[1], { "SET", kit.key(6), ("v"):rep(10000) })
+    assert.equal(1, once("g3", "before"))
+    moving.map.rate = 5000
+    moving:move(0, 20, "g1", "g2")
+    moving:run(1)
+    assert.equal(2, once("g1", "meanwhile"))
+    moving:wait()
+    for _, name in ipairs(moving.names) do
+      assert.same({ 1, 2 }, { once(name, "before"), once(name, "meanwhile") })
+    end
+    world:fault { kind = "clock_jump", nodes = moving.nodes, seconds = 1000 }
+    moving:run(11)
+    assert.equal(3, once("g2", "before")) -- it is forgotten there in time, too
+  end)
+
   sim_it("stay in one piece where everything fails", { seeds = 1, full = 300 }, function(world)
     worlds.linearizable(world, { g1 = 3, g2 = 3 }, worlds.ALL)
   end)

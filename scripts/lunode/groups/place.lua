@@ -9,6 +9,7 @@ local json = require "lunode.json"
 local ownerships = require "lunode.groups.ownership"
 local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
+local transitions = require "lunode.groups.transitions"
 
 local M = {}
 
@@ -156,6 +157,14 @@ function methods:write_map()
       self:submit("map", self.name, self.text)
     end
   end
+end
+
+---The rows that move with slots.
+---@param first integer
+---@param last integer
+---@return string[][] ranges  from, past
+function methods.ranges_of(_, first, last)
+  return { { transitions.range(first, last) } }
 end
 
 ---Whether transactions over several groups have locked slots.

@@ -4,6 +4,7 @@
 --
 --   next → each row as it is when it is met, then those that have changed since, …
 --   leave, then next → the last ones: nothing changes any more
+local changes = require "lunode.groups.changes"
 local idle = require "lunode.groups.idle"
 local loop = require "lunode.loop"
 local pieces = require "lunode.groups.pieces"
@@ -26,14 +27,9 @@ function M.new(moves)
   return setmetatable({ moves = moves, groups = moves.groups, sessions = {} }, metatable)
 end
 
-local function close(session)
-  session.tracker:close()
-  session.next_row = nil
-end
-
 local function drop(self, to)
   if self.sessions[to] then
-    close(self.sessions[to])
+    self.sessions[to].changes:close()
     self.sessions[to] = nil
   end
 end
@@ -58,45 +54,18 @@ function methods:begin(to, number, move, first, last)
       return nil, ("slot %d is not served here"):format(at)
     end
   end
-  local from, past = transitions.range(first, last)
-  local tracker
-  tracker, err = store:track(from, past)
-  if not tracker then
+  local rows
+  rows, err = changes.open(store, self.groups:ranges_of(first, last))
+  if not rows then
     return nil, err
   end
   self.sessions[to] = {
-    number = number, move = move, first = first, last = last, store = store,
-    tracker = tracker, next_row = store:scan(from, past),
+    number = number, move = move, first = first, last = last, store = store, changes = rows,
     n = 0, piece = nil, -- the last one, for who has not got it
     rest = {}, -- of pieces: what did not fit
     has_left = false, is_taken = false, heard = loop.now(), idle = idle.new(self.groups),
   }
   return true
-end
-
--- What pieces.make asks for: first all rows, then what has changed. No snapshot is needed, which the store would have
--- to flush for: a row that changes while others are read is sent again.
-local function next_change(session)
-  if session.next_row then
-    local key, value = session.next_row()
-    if key then
-      return "n", key, value
-    end
-    session.next_row = nil
-  end
-  local key, to, code = session.tracker:next()
-  if code then
-    error(to, 0)
-  elseif not key then
-    return nil
-  elseif to then
-    return "r", key, to
-  end
-  local value, err = session.store:get(key)
-  if err then
-    error(err, 0)
-  end
-  return value and "p" or "d", key, value
 end
 
 local function find(self, to, number)
@@ -125,17 +94,17 @@ function methods:next(to, number, n, most)
     return nil, "pieces are asked for in order"
   end
   local ok, piece = pcall(pieces.make, session.rest, function()
-    return next_change(session)
+    return session.changes:next()
   end, math.min(math.max(most or 0, pieces.BYTES), pieces.MOST_TIMES * pieces.BYTES))
   if not ok then
     drop(self, to)
     return nil, tostring(piece)
   end
-  local left = session.tracker:count() + #session.rest
+  local changed = session.changes:count()
   session.n = n
   session.piece = {
-    piece = piece, left = session.next_row and math.maxinteger or left,
-    is_last = session.has_left and not session.next_row and left == 0, is_idle = session.idle:look(),
+    piece = piece, left = changed and changed + #session.rest or math.maxinteger, is_idle = session.idle:look(),
+    is_last = session.has_left and session.changes.is_drained and not session.rest[1],
   }
   return session.piece
 end

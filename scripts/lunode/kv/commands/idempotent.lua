@@ -9,11 +9,12 @@
 --
 -- time: of the entry; command: a hash of the words, as an id is for one command only; reply3: that of RESP3, "" where
 -- it is the same. After KEPT it is deleted, by a command in the log. An error changes nothing, so it is not remembered:
--- the command may be tried again.
+-- the command may be tried again. In one of many groups an id has 0x00 slot:u16be in front, and moves with that slot.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.path.getkeys"
 local hash = require "lunode.hash"
+local key_slots = require "lunode.kv.groups.key_slots"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -27,6 +28,7 @@ local LONGEST_ID = 128
 local ROW, AGE_ROW, AGE_END = "\xFFonce/", "\xFFonce-age/", "\xFFonce-age0"
 local FORMAT = ">i8i8s4s4"
 local TIME = ">i8"
+local IN_SLOT = ">xI2"
 
 local BAD_ID = resp.error(("ERR an id has 1 to %d bytes"):format(LONGEST_ID))
 local OTHER_COMMAND = resp.error("ERR this id was used for another command")
@@ -81,7 +83,12 @@ local function once(ctx, args, find)
   end
   args[2] = own_name -- for the log
   local sum = hash.of(0, entry.name, table.unpack(own, 1, math.min(#own, 200)))
-  local known, err = ctx.db.store:get(ROW .. id)
+  local known, err = ctx.db.store:get(ROW .. id) -- in a group: without a key, or from before it became one
+  local at = not known and not err and ctx.node.groups and ctx.node.groups.number and key_slots.of(entry, own)
+  if at then
+    id = IN_SLOT:pack(at) .. id
+    known, err = ctx.db.store:get(ROW .. id)
+  end
   if err then
     error("the store failed: " .. err, 0)
   elseif known then
@@ -140,6 +147,24 @@ command.command("ONCE", {
     return once(ctx, args, ctx.session and command.find or command.find_logged)
   end,
 })
+
+-- ---------------------------------------------------------------- slots that move
+
+---The rows that go with these slots.
+---@param first integer
+---@param last integer
+---@return string from, string past
+function M.range(first, last)
+  return ROW .. IN_SLOT:pack(first), ROW .. IN_SLOT:pack(last + 1)
+end
+
+---One of them has come from another group: it is forgotten here when it is there.
+---@param db lunode.kv.db
+---@param row string
+---@param value string
+function M.has_come(db, row, value)
+  db:put_own(AGE_ROW .. TIME:pack((TIME:unpack(value))) .. row:sub(#ROW + 1), "")
+end
 
 -- ---------------------------------------------------------------- what is too old
 

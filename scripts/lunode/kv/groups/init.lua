@@ -4,6 +4,7 @@
 --
 --   cluster = { …, groups = { name = "g1", map = {…} } }      kv.start; a map that never changes is all that is needed
 local copying = require "lunode.kv.groups.moves"
+local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
 local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.path.log_commands"
@@ -139,6 +140,10 @@ methods.ask_node, methods.may_leave = copying.ask_node, copying.are_at_home
 
 function methods:count_calls()
   return self.node.timing:total()
+end
+
+function methods:ranges_of(first, last)
+  return { { idempotent.range(first, last) }, table.unpack(places.methods.ranges_of(self, first, last)) }
 end
 
 function methods.take_rows(_, db, piece, copy)

@@ -1,4 +1,5 @@
 -- Writes rows that come from another group (lunode.groups.pieces), and counts the keys in them.
+local idempotent = require "lunode.kv.commands.idempotent"
 local keys = require "lunode.kv.keys"
 local pieces = require "lunode.groups.pieces"
 
@@ -51,6 +52,8 @@ function M.apply(db, piece, copy)
       value = what ~= "d" and value or nil
       if byte(key, 3) == keys.META then
         count(db, copy, key, what ~= "n" and store:get(key) or nil, value)
+      elseif value and key >= keys.SYSTEM_START then
+        idempotent.has_come(db, key, value)
       end
       if value then
         store:put(key, value)
