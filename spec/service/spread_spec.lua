@@ -87,6 +87,26 @@ describe("a service that is spread", function()
       assert.not_equal("EMOVED", errs[2].code)
     end)
 
+  sim_it("has its users at a group that comes later, and does not wait for that one until then", { seeds = 1 },
+    function(world)
+      local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 1, g2 = 1 })
+      local seen = {}
+      world:run(5)
+      world:kill "g2-1"
+      groups:order("add-group", "g1")
+      assert(world:run_until(client(world, "admin", { addresses[1] }, function(c)
+        c:add("a", 1)
+        seen = { c:total(), (c:call("service.acl", { "SETUSER", "default", "-add" })) }
+      end), 2))
+      assert.same({ { 1 }, "OK" }, seen)
+      world:run(20)
+      world:restart "g2-1"
+      assert(world:run_until(client(world, "user", { addresses[2] }, function(c)
+        seen = { select(2, c:add("a", 1)).code, (c:read "a") }
+      end), 20))
+      assert.same({ "EPERM", 1 }, seen)
+    end)
+
   sim_it("remembers requests, ids and when rows end where a key has moved to", { seeds = 1 }, function(world)
     local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 1, g2 = 1 })
     groups:order("add-group", "g1")

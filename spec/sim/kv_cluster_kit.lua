@@ -118,8 +118,8 @@ end
 
 ---@param world lunode.sim.world
 ---@param count integer
----@param options? table  of the nodes: overlay, segment, log_keep, election_timeout, redirect, groups, secret; bug: what
----  `bug` gives; prepare: called in each before it starts, with its state; prefix: of their names (default "n")
+---@param options? table  of the nodes: overlay, segment, log_keep, election_timeout, redirect, groups, secret; bug:
+---  what `bug` gives; prepare: called in each before it starts, with its state; prefix: of their names (default "n")
 function M.cluster(world, count, options)
   local self = setmetatable({
     world = world, options = options or {}, names = {}, states = {}, places = {},

@@ -10,8 +10,8 @@ return {
   },
   {
     name = "keys expire at the new group while they are copied", -- dragonflydb/dragonfly#6918, apache/kvrocks#1223
-    module = "lunode.kv.groups.moves",
-    from = "return row >= keys.SLOTS_END or ownership.served[(keys.position(row))] or false", to = "return true",
+    module = "lunode.kv.groups",
+    from = "return row >= keys.SLOTS_END or self.ownership.served[(keys.position(row))] or false", to = "return true",
   },
   {
     name = "keys that came are counted twice", -- valkey-io/valkey#2749

@@ -220,9 +220,9 @@ describe("slots that move to another group", function()
       local kv, resp = require "lunode.kv", require "lunode.resp"
       kv.command("RENAME_APART", { arity = 3, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key, new)
         local db, row, value = ctx.db, ctx.db:find(key)
-        db.may_expire, db.may_expire_then = nil, db.may_expire -- as on a node that is in no group
+        db.groups = nil -- as on a node that is in no group
         db:move(row, value, (db:find(new)))
-        db.may_expire, db.may_expire_then = db.may_expire_then, nil
+        db.groups = ctx.node.groups
         db:put_own("\xFFat home", nil)
         return resp.OK
       end })

@@ -46,21 +46,24 @@ local function map_of(given, ask, ...)
   return maps.decode(text)
 end
 
--- What a group says of itself: the first of its nodes that answers.
+local function ask_node(where, ask)
+  local address = where and options.address(where)
+  local text = address and ask({ address = where, host = address.host, port = address.port }, PATIENCE,
+    "GROUPS", "SELF")
+  local one = text and json.decode(text)
+  if type(one) == "table" then
+    one.leader = one.leader ~= json.null and one.leader or nil
+    return one
+  end
+end
+
+-- What a group says of itself: its leader, who knows why slots do not come; else another of its nodes.
 local function ask_group(group, ask)
-  local ids = sorted.keys(group.nodes)
   local found
-  for _, id in ipairs(ids) do
-    local address = options.address(group.nodes[id])
-    local text = address and ask({ address = group.nodes[id], host = address.host, port = address.port }, PATIENCE,
-      "GROUPS", "SELF")
-    local one = text and json.decode(text)
-    if type(one) == "table" then
-      one.leader = one.leader ~= json.null and one.leader or nil
-      found = one.leader and one or found or one
-    end
+  for _, id in ipairs(sorted.keys(group.nodes)) do
+    found = ask_node(group.nodes[id], ask) or found
     if found and found.leader then
-      break
+      return found.leader ~= id and ask_node(group.nodes[found.leader], ask) or found
     end
   end
   return found
@@ -151,6 +154,7 @@ local function follow(given, ask, moves, slots, version)
   for _, move in ipairs(moves) do
     targets[move.to] = true
   end
+  local said = {}
   while loop.now() < ends do
     local map = map_of(given, ask, "MAP")
     local told, left = map and ask_groups(map, ask, targets) or {}, 0
@@ -163,6 +167,13 @@ local function follow(given, ask, moves, slots, version)
     end
     if is_done then
       return progress:close()
+    end
+    for _, line in ipairs(shown.troubles(told)) do
+      if not said[line] then
+        said[line] = true
+        progress:close()
+        print(line)
+      end
     end
     progress:say(("%d of %d slots have moved"):format(slots - left, slots))
     task.sleep(AGAIN)

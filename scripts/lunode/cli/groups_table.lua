@@ -53,6 +53,17 @@ local function move_line(move, told)
     move.cancelled and "cancelled" or "" }
 end
 
+---Why slots do not move.
+---@param told table<string, table>  what GROUPS SELF says, by group
+---@return string[] lines
+function M.troubles(told)
+  local lines = {}
+  for _, name in ipairs(in_order(sorted.keys(told))) do
+    lines[#lines + 1] = told[name].trouble and ("slots do not come to %s for now: %s"):format(name, told[name].trouble)
+  end
+  return lines
+end
+
 local function state_of(map, name, one)
   if map.groups[name].removing then
     return "being removed"
@@ -94,6 +105,8 @@ function M.render(map, told, etcd)
   if count > MOST_MOVES then
     lines[#lines + 1] = ("and %d moves more"):format(count - MOST_MOVES)
   end
+  local troubles = M.troubles(told)
+  table.move(troubles, 1, math.min(#troubles, MOST_MOVES), #lines + 1, lines)
   if #map.slots == 0 and #rows > 1 then
     lines[#lines + 1] = "no group has slots yet: `lunode cluster add-group GROUP` gives all to the first one"
   end

@@ -36,6 +36,7 @@ function M.own(groups, driver, topology, keys)
   return json.encode {
     group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
+    trouble = groups.moves.trouble,
     etcd = not topology and "none" or topology.reachable and "ok" or "unreachable",
   }
 end

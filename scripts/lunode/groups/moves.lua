@@ -9,6 +9,8 @@
 --   LEAVE n                 the same, but nobody serves the slots from now on
 --   TAKEN keys expires      that group does: they can go here
 --   FATE                    a source asks: → {keys, expires}: it was taken; {}: it never will be
+--   COMMON users            with a digest for the number: what all groups have in common, as common.lua has it
+local commons = require "lunode.groups.common"
 local logger = require "lunode.logger"
 local sorted = require "lunode.sorted"
 local sources = require "lunode.groups.source"
@@ -25,6 +27,8 @@ local LATE = 30 -- seconds for the log, which tells sooner if it has a leader
 ---@field groups lunode.groups.place
 ---@field source lunode.groups.moves_source
 ---@field target lunode.groups.moves_target
+---@field common lunode.groups.common
+---@field trouble string?  why the last slots have not come
 ---@field private leaders table<string, string>  group → address of who has answered last
 ---@field private failures table<string, integer>  group → how often nobody has answered in a row
 ---@field private worker lunode.task?   brings slots here
@@ -36,9 +40,9 @@ local metatable = { __index = methods, __name = "lunode.groups.moves" }
 ---@return lunode.groups.moves
 function M.new(groups)
   local self = setmetatable({
-    groups = groups, leaders = {}, failures = {}, worker = nil, inquirer = nil,
+    groups = groups, leaders = {}, failures = {}, worker = nil, inquirer = nil, trouble = nil,
   }, metatable)
-  self.source, self.target = sources.new(self), targets.new(self)
+  self.source, self.target, self.common = sources.new(self), targets.new(self), commons.new(self)
   return self
 end
 
@@ -107,17 +111,19 @@ local function work(self)
   while true do
     self.target:begin_telling()
     local part = self.target:find_part()
-    local ok = true
-    if part then
-      local err
-      ok, err = self.target:bring(part)
-      logger.info("groups: slots %d to %d of group %s %s", part.first, part.last, part.from,
-        ok and "are here" or "do not come yet: " .. tostring(err))
+    if not part then
+      self.trouble = nil
+      return
     end
+    local ok, err = self.target:bring(part)
+    if ok then
+      logger.info("groups: slots %d to %d of group %s are here", part.first, part.last, part.from)
+    elseif err ~= self.trouble then
+      logger.warn("groups: slots %d to %d of group %s do not come yet: %s", part.first, part.last, part.from, err)
+    end
+    self.trouble = not ok and err or nil
     if not ok then
       task.sleep(AGAIN)
-    elseif not part then
-      return
     end
   end
 end
@@ -153,6 +159,8 @@ function methods:tick()
       self.worker = task.spawn(work, self)
     elseif not transitions.has_ended(copy, copy.number) then -- another leader's, of a move that is cancelled
       self.worker = task.spawn(self.log_and_wait, self, "refuse", { copy.number })
+    elseif self.common:is_due() then
+      self.worker = task.spawn(self.common.fetch, self.common)
     end
   end
   self.target:begin_telling()
@@ -164,6 +172,7 @@ end
 
 ---Another member leads, or this one ends.
 function methods:stop()
+  self.trouble = nil
   self.target:stop()
   for _, name in ipairs { "worker", "inquirer" } do
     if self[name] then
@@ -208,6 +217,9 @@ local LATER = {
 }
 
 local AT_ONCE = {
+  COMMON = function(self, _, digest, with_users)
+    return self.common:answer(digest, with_users == 1)
+  end,
   BEGIN = function(self, group, number, move, first, last)
     return self.source:begin(group, number, move, first, last)
   end,

@@ -31,7 +31,7 @@ end
 ---@class lunode.groups.ownership
 ---@field served table<integer, boolean>  the slots that are here
 ---@field parts table<integer, lunode.groups.slots_part>  by slot
----@field private ranges {first: integer, last: integer, part: lunode.groups.slots_part}[]  the same, as the row has it
+---@field ranges {first: integer, last: integer, part: lunode.groups.slots_part}[]  the same, as the row has it
 ---@field changes integer  how often this has changed since the start
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.ownership" }
@@ -74,18 +74,35 @@ function methods:read(store)
   return true
 end
 
+---What a row says.
+---@param row string
+---@return {first: integer, last: integer, part: lunode.groups.slots_part}[]
+function M.ranges(row)
+  local list, at = {}, 1
+  while at <= #row do
+    local first, last, state, move, group, next_at = PART:unpack(row, at)
+    append(list, first, last, { state = STATES[state], move = move, group = group })
+    at = next_at
+  end
+  return list
+end
+
 ---Takes what a row says.
 ---@param row string
 function methods:decode(row)
-  self.served, self.parts, self.ranges, self.changes = {}, {}, {}, self.changes + 1
-  local at = 1
-  while at <= #row do
-    local first, last, state, move, group, next_at = PART:unpack(row, at)
-    local part = { state = STATES[state], move = move, group = group }
-    assign(self, first, last, part)
-    append(self.ranges, first, last, part)
-    at = next_at
+  self.served, self.parts, self.ranges, self.changes = {}, {}, M.ranges(row), self.changes + 1
+  for _, range in ipairs(self.ranges) do
+    assign(self, range.first, range.last, range.part)
   end
+end
+
+---@return string row
+function methods:encode()
+  local row = {}
+  for n, range in ipairs(self.ranges) do
+    row[n] = PART:pack(range.first, range.last, NUMBERS[range.part.state], range.part.move, range.part.group)
+  end
+  return table.concat(row)
 end
 
 ---Changes slots. REQUIRES: an entry of the log does it.
@@ -108,11 +125,36 @@ function methods:set(db, first, last, state, move, group)
     append(list, math.max(range.first, last + 1), range.last, range.part)
   end
   self.ranges, self.changes = list, self.changes + 1
-  local row = {}
-  for n, range in ipairs(list) do
-    row[n] = PART:pack(range.first, range.last, NUMBERS[range.part.state], range.part.move, range.part.group)
+  db:put_own(ROW, self:encode())
+end
+
+---The first slots that are in a state.
+---@param state lunode.groups.slot_state
+---@return integer? first, integer? last
+function methods:find(state)
+  for _, range in ipairs(self.ranges) do
+    if range.part.state == state then
+      return range.first, range.last
+    end
   end
-  db:put_own(ROW, table.concat(row))
+end
+
+---Whether any slot is this group's.
+---@return boolean
+function methods:has_slots()
+  return (self:find "here" or self:find "leaving") ~= nil
+end
+
+---Up to which one all slots are here, from one on that is.
+---@param slot integer
+---@return integer
+function methods:last_here(slot)
+  for _, range in ipairs(self.ranges) do
+    if range.part.state == "here" and range.first <= slot + 1 then
+      slot = math.max(slot, range.last)
+    end
+  end
+  return slot
 end
 
 ---@param slot integer

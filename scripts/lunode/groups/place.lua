@@ -5,6 +5,7 @@
 -- group starts without whoever keeps it:
 --
 --   0xFF "groups" → length:u8 name, then the map as JSON
+--   0xFF "joined" → ""    it has had what all groups have in common (lunode.groups.common)
 local json = require "lunode.json"
 local ownerships = require "lunode.groups.ownership"
 local restored = require "lunode.groups.restored"
@@ -13,7 +14,7 @@ local transitions = require "lunode.groups.transitions"
 
 local M = {}
 
-local ROW = "\xFFgroups"
+local ROW, JOINED_ROW = "\xFFgroups", "\xFFjoined"
 local NAMED_MAP = "s1z"
 
 ---The replicated state, for entries of the log: lunode.kv.db is one.
@@ -30,6 +31,11 @@ local NAMED_MAP = "s1z"
 ---@field ownership lunode.groups.ownership
 ---@field reports table<string, {leader: string?, slots: integer[][]?}>  what other groups' leaders have told last
 ---@field moves lunode.groups.moves
+---@field holders string[]  the groups that have slots by the map, or are getting some; sorted
+---@field is_holder table<string, boolean>
+---@field needed string[]   those that a command for all groups waits for: the holders, and this one
+---@field spare string[]    the others, which may be down, or gone for good
+---@field private has_joined boolean
 ---@field private owners table<integer, string>  by slot, as the map has it
 ---@field private text string?  of a map that is newer than the one in the log
 ---
@@ -46,6 +52,9 @@ local NAMED_MAP = "s1z"
 ---@field count_calls fun(self): integer?       how many commands clients have sent; nil: nobody counts
 ---@field may_leave fun(self): boolean, string?  whether slots can leave now; or why not
 ---@field take_rows fun(self, db: lunode.groups.rows, piece: string, copy: lunode.groups.copy)  writes what is in it
+---@field common_items fun(self, with_users: boolean): table<string, string>  what all groups have in common, by name
+---@field take_common fun(self, db: lunode.groups.rows, name: string, text: string?)  writes one of those, or deletes it
+---@field has_own_users fun(self): boolean      it reads them from a file
 ---@field are_leaving fun(self, first: integer, last: integer)  slots may change elsewhere from now on
 ---@field have_gone fun(self, first: integer, last: integer)
 ---@field let_no_lock fun(self, first: integer, last: integer)  transactions are to lock none of these for a moment;
@@ -58,11 +67,20 @@ M.methods = methods
 local NO_MAP = { version = 0, groups = {}, slots = {}, moves = {} }
 
 local function use(self, map)
-  self.map, self.owners = map, {}
+  self.map, self.owners, self.is_holder = map, {}, {}
   for _, range in ipairs(map.slots) do
+    self.is_holder[range[3]] = true
     for at = range[1], range[2] do
       self.owners[at] = range[3]
     end
+  end
+  for _, move in ipairs(map.moves) do
+    self.is_holder[move.to] = true
+  end
+  self.holders, self.needed, self.spare = sorted.keys(self.is_holder), {}, {}
+  for _, name in ipairs(self:names()) do
+    local is_needed = self.is_holder[name] or name == self.name or not self.holders[1]
+    table.insert(is_needed and self.needed or self.spare, name)
   end
 end
 
@@ -77,6 +95,7 @@ function methods:read()
   local store = self:store()
   local ok, err, code = self.ownership:read(store)
   local row = ok and store:get(ROW)
+  self.has_joined = store:get(JOINED_ROW) ~= nil
   if row then
     local name, text = NAMED_MAP:unpack(row)
     if name ~= self.name then
@@ -157,6 +176,20 @@ function methods:write_map()
       self:submit("map", self.name, self.text)
     end
   end
+end
+
+---Whether there may be a store whose users this group does not know yet. Until it does it passes nothing on, as other
+---groups trust it to have checked who asks.
+---@return boolean
+function methods:is_new()
+  return not (self.has_joined or self.ownership.ranges[1]) and (self.map.version == 0 or self.holders[1] ~= nil)
+end
+
+---It is new no more. REQUIRES: an entry of the log says so.
+---@param db lunode.groups.rows
+function methods:join(db)
+  db:put_own(JOINED_ROW, "")
+  self.has_joined = true
 end
 
 ---The rows that move with slots.
@@ -259,7 +292,8 @@ end
 ---@param self lunode.groups.place
 ---@param name string  of its group
 function M.init(self, name)
-  self.name, self.number, self.map, self.owners, self.reports, self.text = name, nil, NO_MAP, {}, {}, nil
+  self.name, self.number, self.reports, self.text, self.has_joined = name, nil, {}, nil, false
+  use(self, NO_MAP)
   self.ownership = ownerships.new()
 end
 

@@ -18,6 +18,9 @@ local WAY, MOST_REST = 3, 0.1 -- a move rests for so many times as long as a pie
 local SLOWER = 1.01 -- with each piece it may be that all takes longer now
 local MOST_ROUNDS = 50 -- pieces of changes, after which the slots leave however many there are
 local DRAWN_BITS = 20 -- of a copy's number
+local LAST_SLOT = 16383
+local OWN_DATA = "group %s has data of its own, which the slots would overwrite: delete them, or start it with an "
+  .. "empty --data"
 local NO_LOG = "its log takes no entries: it has a full disk, or no majority"
 
 ---@class lunode.groups.moves_target
@@ -197,6 +200,16 @@ local function new_number(store)
   return count << DRAWN_BITS | loop.random(0, (1 << DRAWN_BITS) - 1)
 end
 
+-- Before a group gets its first slots.
+local function prepare(self, part)
+  local groups = self.groups
+  local ok, err = self.moves.common:fetch(part.from)
+  if ok and not groups.ownership.ranges[1] and groups:store():scan(transitions.range(0, LAST_SLOT))() then
+    return nil, OWN_DATA:format(groups.name)
+  end
+  return ok, err
+end
+
 ---Brings a part here.
 ---@param part table
 ---@return boolean? ok
@@ -204,6 +217,12 @@ end
 function methods:bring(part)
   pace(self) -- for the last pieces of the part before
   local moves, groups = self.moves, self.groups
+  if not groups.ownership:has_slots() then
+    local ok, err = prepare(self, part)
+    if not ok then
+      return nil, err
+    end
+  end
   local number = new_number(groups:store())
   moves:log_and_wait("arrive", { number, part.move, part.first, part.last, part.from })
   if transitions.copy(groups:store()).number ~= number then

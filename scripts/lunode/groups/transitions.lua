@@ -154,6 +154,18 @@ end
 
 -- ---------------------------------------------------------------- the target
 
+-- (name, text)… of lunode.groups.common. One that comes late would undo what commands have done since.
+add("common", function(ownership, db, groups, ...)
+  local words = ownership:has_slots() and {} or { ... }
+  for i = 1, #words, 2 do
+    groups:take_common(db, words[i], words[i + 1] ~= "" and words[i + 1] or nil)
+  end
+end)
+
+add("joined", function(_, db, groups)
+  groups:join(db)
+end)
+
 -- Nothing of it is left, and it is never taken.
 local function drop_copy(ownership, db, copy)
   if copy.first <= copy.last then

@@ -18,6 +18,7 @@ local rules = require "lunode.acl.rules"
 local M = {}
 
 local ROW, ROW_END = "\xFFuser/", "\xFFuser0"
+M.RANGE = { ROW, ROW_END }
 local DEFAULT = "default"
 
 local NO_KEY = resp.error("NOPERM this user has no permissions to access one of the keys used as arguments")
@@ -305,6 +306,13 @@ local function keep(ctx, name, user)
   ctx.db:put_own(ROW .. name, user and rules.describe(user))
   ctx.node.acl.users[name] = user
   update_sessions(ctx.node.acl, name)
+end
+
+---A user is as another group has it. REQUIRES: an entry of the log says so.
+---@param name string
+---@param text string?  its rules; nil: it is gone
+function methods:take(name, text)
+  keep(self.node.ctx, name, text and rules.parse(name, text, check))
 end
 
 local BAD_NAME = resp.error("ERR Usernames can't contain spaces or null characters")

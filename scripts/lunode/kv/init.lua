@@ -119,6 +119,7 @@ local function new_node(options)
     port = options.port or 6380,
     dir = options.dir,
     aclfile = options.aclfile,
+    has_own_users = (options.aclfile or options.users) ~= nil, -- from a file, whatever other groups have
     requirepass = options.requirepass ~= "" and options.requirepass or nil,
     maxclients = options.maxclients or 10000,
     replica = nil,

@@ -57,7 +57,7 @@
 --   0xFF "once…", "script…", "function…"           see kv.commands.idempotent, script_rows and function_rows there
 --   0xFF "watch/…", "member/…"                     see kv.cluster.watches, kv.cluster.members
 --   0xFF "user/…"                                  see kv.acl
---   0xFF "slots", "groups"                         of one of many groups: see groups.ownership and groups.place
+--   0xFF "slots", "groups", "joined"               of one of many groups: see groups.ownership and groups.place
 --   0xFF "copy", "taken…", "leaving/…"               … whose slots move: see groups.transitions,
 --   0xFF "at home", "strays"                         kv.groups.homes and kv.groups.strays
 --   0xFF "locked/…", "unlocked"                    … and have transactions together: see

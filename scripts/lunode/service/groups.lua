@@ -24,6 +24,7 @@ local TIME = ">i8"
 local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large value may be in it
 local PAUSE = 0.01 -- seconds between two looks at who has a slot that is just changing hands
 local NO_SLOTS = "no group has any keys yet: `lunode cluster add-group %s` gives it all of them"
+local NO_USERS = "group %s is new, and has not reached the others yet"
 local CHECKED = { BEGIN = true, NEXT = true, LEAVE = true } -- where both have to have the same version of the rows
 
 ---@class lunode.service.groups: lunode.groups.place
@@ -115,6 +116,18 @@ function methods.may_leave()
 end
 
 function methods.count_calls() end
+
+function methods:common_items(with_users)
+  return with_users and self.member.machine.users:texts() or {}
+end
+
+function methods:take_common(_, name, text)
+  self.member.machine.users:take(name, text)
+end
+
+function methods:has_own_users()
+  return self.member.aclfile ~= nil
+end
 
 -- In front of a piece is what time it was for its group: here it is no earlier from now on, so no key sees its time go
 -- back, and what was remembered of requests stays true.
@@ -257,6 +270,18 @@ local function pass_on(self, target, name, args, request)
   })
 end
 
+---Waits until there are slots, and this group knows the users of those who have them. In a task.
+---@return lunode.rpc.error? err
+function methods:wait_for_store()
+  local ends = loop.now() + self.member.calls.patience
+  while self:is_new() or not self.holders[1] do
+    if loop.now() >= ends then
+      return errors.definite("ENOLEADER", (self.holders[1] and NO_USERS or NO_SLOTS):format(self.name))
+    end
+    task.sleep(PAUSE)
+  end
+end
+
 ---Runs an operation with a key at the group that has it.
 ---@param key string
 ---@param name string
@@ -283,14 +308,13 @@ function methods:run(key, name, args, request, way)
       end
       return pass_on(self, target, name, args, request)
     elseif loop.now() >= ends then
-      return nil, errors.definite("ENOLEADER", #self.map.slots == 0 and NO_SLOTS:format(self.name)
-        or ("no group serves slot %d now, in which %s is"):format(slot, key))
+      return nil, errors.definite("ENOLEADER", ("no group serves slot %d now, in which %s is"):format(slot, key))
     end
     task.sleep(PAUSE)
   end
 end
 
----Runs an operation without a key at each group.
+---Runs an operation without a key at each group that has slots.
 ---@param name string
 ---@param args any[]
 ---@param request lunode.service.request  with an id
@@ -298,10 +322,7 @@ end
 ---@return lunode.service.outcome? outcome  a list of results in the order of the groups' names, without nil
 ---@return lunode.rpc.error? err
 function methods:run_everywhere(name, args, request, own)
-  local names, tasks, list = self:names(), {}, {}
-  if not self.map.groups[self.name] then -- it is not in the map yet
-    names = { self.name }
-  end
+  local names, tasks, list = self.holders, {}, {}
   for _, group in ipairs(names) do
     tasks[group] = group ~= self.name and task.spawn(function()
       return pass_on(self, target_of(self, group), name, args, {
@@ -330,10 +351,13 @@ end
 ---@return lunode.rpc.error? err
 function methods:run_elsewhere(name, args)
   local tasks, failure = {}, nil
-  for _, group in ipairs(self:names()) do
+  for _, group in ipairs(self.needed) do
     tasks[#tasks + 1] = group ~= self.name and { group, task.spawn(function()
       return pass_on(self, target_of(self, group), name, args, { alone = true })
     end) } or nil
+  end
+  for _, group in ipairs(self.spare) do -- they may have slots by a newer map
+    task.spawn(pass_on, self, target_of(self, group), name, args, { alone = true })
   end
   for _, one in ipairs(tasks) do
     local outcome, err = one[2]:join()

@@ -305,7 +305,8 @@ end
 ---@param key string
 ---@return boolean
 function methods:has(key)
-  return not self.groups or self.groups.ownership.served[keyed.slot(key)] == true
+  -- Entries before its first map are those of a cluster that had all keys, also at a replay.
+  return not (self.groups and self.groups.number) or self.groups.ownership.served[keyed.slot(key)] == true
 end
 
 local function apply_call(self, entry, name, id, known, args)

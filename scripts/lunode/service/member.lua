@@ -193,7 +193,11 @@ end
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err  why there is none; what the operation itself has raised is in the outcome
 function methods:invoke(name, args, request)
-  if self.ending then
+  -- Users may be changed before there are slots.
+  local early = self.groups and (name ~= users.CHANGE or self.groups:is_new()) and self.groups:wait_for_store()
+  if early then
+    return nil, early
+  elseif self.ending then
     return nil, errors.definite("ECLOSING", "this member is ending: ask another one")
   end
   local is_free = name == users.CHANGE and acl.is_for_anybody(args)

@@ -162,6 +162,23 @@ local function keep(self, name, user)
   self.users[name] = user
 end
 
+---The rules of those that have rows, by name.
+---@return table<string, string>
+function methods:texts()
+  local texts = {}
+  for row, text in self.store:scan(ROW, BEHIND) do
+    texts[row:sub(2)] = text
+  end
+  return texts
+end
+
+---A user is as another group has it. REQUIRES: an entry of the log says so.
+---@param name string
+---@param text string?  its rules; nil: it is gone
+function methods:take(name, text)
+  keep(self, name, text and rules.parse(name, text, M.VOCABULARY))
+end
+
 local function change(self, name, text, ...)
   local user, fault
   if name == "" or name:find "[%s%z]" then

@@ -42,20 +42,6 @@ local function known_ranges(groups)
   return known.ranges
 end
 
----The group that serves a slot, and the last one of those behind it that it serves, too.
----@param groups lunode.kv.groups
----@param at integer
----@return string? name, integer last
-function M.range_at(groups, at)
-  local name = groups:group_of(at)
-  for _, range in ipairs(name and known_ranges(groups)[name] or {}) do
-    if range[1] <= at and at <= range[2] then
-      return name, range[2]
-    end
-  end
-  return name, at
-end
-
 -- The members of another group: all that is known of them is where they are.
 local function others(node, name, group)
   local list = {}

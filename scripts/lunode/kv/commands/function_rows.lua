@@ -11,6 +11,7 @@ local M = {}
 
 local ROW, ROW_END = "\xFFfunction/", "\xFFfunction0"
 local NAME_ROW = "\xFFfunction-name/"
+M.RANGE = { NAME_ROW, ROW_END } -- of both
 local VALUE = ">s4"
 
 local MOST_BYTES = 64 << 20 -- of texts

@@ -16,6 +16,7 @@ local M = {}
 local ROW, ROW_END, AGE_ROW, COUNTS = "\xFFscript/", "\xFFscript0", "\xFFscript-age/", "\xFFscripts"
 local AGE_END = "\xFFscript-age0"
 local VALUE, COUNTS_VALUE, NUMBER = ">c1I8", ">I8I8I8", ">I8"
+local LOADED = ("L"):byte()
 local TEXT = 10 -- where it begins in a value
 
 local MOST_EVALS = 1000
@@ -52,7 +53,7 @@ end
 ---@param loaded boolean
 function M.add(db, sha, text, loaded)
   local old = get(db, ROW .. sha)
-  if old and (not loaded or old:byte() == 76) then -- "L"
+  if old and (not loaded or old:byte() == LOADED) then
     return
   end
   local number, evals, bytes = 0, 0, 0
@@ -82,6 +83,29 @@ function M.add(db, sha, text, loaded)
   end
   db:put_own(ROW .. sha, VALUE:pack(loaded and "L" or "E", number) .. text)
   db:put_own(COUNTS, COUNTS_VALUE:pack(number + 1, evals, bytes))
+end
+
+---Calls `fn` with each that came by SCRIPT LOAD.
+---@param db lunode.kv.db
+---@param fn fun(sha: string, text: string)
+function M.each_loaded(db, fn)
+  for row, value in db.store:scan(ROW, ROW_END) do
+    if value:byte() == LOADED then
+      fn(row:sub(#ROW + 1), value:sub(TEXT))
+    end
+  end
+end
+
+---Forgets one of those.
+---@param db lunode.kv.db
+---@param sha string
+function M.unload(db, sha)
+  local old = get(db, ROW .. sha)
+  if old and old:byte() == LOADED then
+    local number, evals, bytes = COUNTS_VALUE:unpack(get(db, COUNTS))
+    db:put_own(ROW .. sha, nil)
+    db:put_own(COUNTS, COUNTS_VALUE:pack(number, evals, bytes - (#old - TEXT + 1)))
+  end
 end
 
 ---Forgets all.

@@ -214,7 +214,11 @@ end
 ---@param all boolean
 ---@param forget_keys fun(db: lunode.kv.db)  those of the selected one are gone
 function M.flush(db, all, forget_keys)
-  local store, alone = db.store, true
+  local store, alone, spared, past_spared = db.store, true, nil, nil
+  if db.groups then
+    db.groups:check_none_leaving()
+    spared, past_spared = db.groups:arriving()
+  end
   for number = 0, keys.DATABASES - 1 do
     local own = find(db, number)
     if own and own ~= db.own and own.keys > 0 then
@@ -225,7 +229,10 @@ function M.flush(db, all, forget_keys)
       end
     end
   end
-  if alone then
+  if spared then -- the index of expiries stays, as it has theirs, too; what is left over in it goes when it is due
+    store:delete_range("", spared)
+    store:delete_range(past_spared, keys.EXPIRY_START)
+  elseif alone then
     store:delete_range("", keys.SYSTEM_START)
   else
     local from, to, index, index_end = keys.ranges(db.place)

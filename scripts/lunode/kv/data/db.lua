@@ -48,7 +48,7 @@ local EXPIRE_AGAIN = 1000 -- milliseconds
 ---@field writing boolean  a command that writes is running
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
----@field may_expire fun(row: string): boolean?  false: a key whose time has come stays for now
+---@field groups lunode.kv.groups?   where it has some of the slots only
 ---@field on_new fun(key: string)?     a key was created
 ---@field on_miss fun(key: string)?    a command that reads has not found a key
 local methods = {}
@@ -150,7 +150,7 @@ function M.open(store, replicated)
     writing = false,
     on_expired = function() end,
     on_deleted = function() end,
-    may_expire = nil,
+    groups = nil,
     on_new = nil,
     replaced = nil, -- a key that is not new when it is stored next
     on_miss = nil,
@@ -380,7 +380,7 @@ function methods:move(row, value, target, old)
   require_writing(self)
   self.collections:forget(row)
   self:write_row(row, value, nil)
-  if self.may_expire and keys.is_collection(value) then -- one of many groups
+  if self.groups and keys.is_collection(value) then
     value = rehome(self, target, value)
   end
   write(self, target, old, value)
@@ -388,7 +388,7 @@ end
 
 -- Deletes a key whose time has come; later, where it must not go now.
 local function expire(self, row, old)
-  if self.may_expire and not self.may_expire(row) then
+  if self.groups and not self.groups:may_expire(row) then
     expiries.changed(self, row, nil, self.now + EXPIRE_AGAIN)
     return
   end
@@ -691,11 +691,18 @@ local KEY_BYTES = 256 -- that are copied in the time that a key takes beside its
 function methods:walk(first, hash, visit)
   local from = keys.seek((self.home or 0) + first, hash)
   local _, to = keys.ranges(self.place)
+  local hidden, past_hidden
+  if self.groups then
+    hidden, past_hidden = self.groups:arriving()
+  end
   while from do
     local jump
     for row, value in self.store:scan(from, to) do
       local kind = byte(row, 3)
-      if kind ~= keys.META then -- over the elements, to the next meta rows
+      if hidden and row >= hidden and row < past_hidden then
+        jump = past_hidden
+        break
+      elseif kind ~= keys.META then -- over the elements, to the next meta rows
         local at = keys.position(row)
         jump = keys.seek(kind < keys.META and at or at + 1, 0)
         break

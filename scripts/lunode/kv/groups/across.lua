@@ -1,15 +1,14 @@
 -- Commands over several groups, for clients that know none: one for several keys is split by the groups that have them,
 -- one about all keys goes to all groups, and their replies become one. Which commands these are, and how replies become
 -- one, is what Redis tells its clients in COMMAND's tips. Each group does its part as a whole, all of them do not.
-local cursors = require "lunode.kv.data.cursor"
+local all_keys = require "lunode.kv.groups.all_keys"
+local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
-local shards = require "lunode.kv.cluster.shards"
 local slot = require "lunode.slot"
 
 local M = {}
 
-local LAST = 16383
 local MINUS = ("-"):byte()
 
 -- ---------------------------------------------------------------- replies become one
@@ -91,10 +90,12 @@ end
 ---@field combine fun(replies: string[], parts: table[]): string
 ---@field step integer  words for each key
 ---@field is_by_keys boolean?  its parts have keys each
+---@field is_by_group boolean?  each group runs all of it
+---@field of_all_keys boolean?  … and each slot has to count once: kv.groups.all_keys
 ---@field of_all_clients boolean?  also of those that know the groups
 ---@field is_here fun(self, groups: lunode.kv.groups, args: string[]): boolean  this node's group does all of it
 ---@field group fun(self, groups: lunode.kv.groups, args: string[]): string?  the one that does all of it; "": nobody
----@field split fun(self, groups: lunode.kv.groups, args: string[]): table[]  parts: {group, args, places}
+---@field split fun(self, groups: lunode.kv.groups, args: string[]): table[]  parts: {group, entry, args, places}
 
 local by_keys = { is_by_keys = true }
 by_keys.__index = by_keys
@@ -140,36 +141,22 @@ end
 
 local function no_group() end
 
-local by_group = { step = 1, is_here = never_here, group = no_group }
+local by_group = { is_by_group = true, step = 1, is_here = never_here, group = no_group }
 by_group.__index = by_group
 
 function by_group:split(groups, args)
   local parts = {}
-  for i, name in ipairs(groups:names()) do
+  for i, name in ipairs(groups.needed) do
     parts[i] = { group = name, args = args }
   end
   return parts
 end
 
--- SCAN goes from one range of slots that a group has to the next one. A cursor is a slot and a hash.
-local scan = { step = 1, is_here = never_here, group = no_group }
+local scan = { step = 1, is_here = never_here, group = no_group, combine = combine.all_succeeded }
 
-function scan:split(groups, args)
-  local ok, cursor = pcall(cursors.parse, args[1])
-  local name, last = shards.range_at(groups, ok and math.min(cursor >> 32, LAST) or 0)
-  return { { group = name or groups.name, args = args, last = last } }
-end
-
-function scan.combine(replies, parts)
-  local reply, last = resp.decode(replies[1]), parts[1].last
-  local cursor, keys = cursors.parse(reply[1]), {}
-  for _, key in ipairs(reply[2]) do
-    keys[#keys + 1] = slot.of(key) <= last and key or nil
-  end
-  if cursor == 0 or cursor >> 32 > last then
-    cursor = last < LAST and last + 1 << 32 or 0
-  end
-  return resp.encode { tostring(cursor), keys }
+function scan.split(_, _, args)
+  local entry, own = all_keys.scan(args)
+  return { { entry = entry, args = own } }
 end
 
 -- ---------------------------------------------------------------- which way
@@ -180,6 +167,8 @@ local OWN = {
   publish = setmetatable({ combine = combine.agg_sum, of_all_clients = true }, by_group),
   acl = setmetatable({ combine = combine.all_succeeded }, by_group),
 }
+
+local OF_ALL_KEYS = { dbsize = true, keys = true, flushall = true, flushdb = true }
 
 local function new_way(entry)
   if OWN[entry.name] or not (entry.write or entry.reads) then
@@ -193,7 +182,7 @@ local function new_way(entry)
     return setmetatable({ step = entry.options.keys[3], combine = combine[response or "in_order"] }, by_keys)
   elseif request == "all_shards" or request == "all_nodes" then
     local way = combine[response or "joined"]
-    return way and setmetatable({ combine = way }, by_group) or false
+    return way and setmetatable({ combine = way, of_all_keys = OF_ALL_KEYS[entry.name] }, by_group) or false
   end
   return false
 end
@@ -251,9 +240,14 @@ function M.begin(router, way, call)
     metatable)
   for i, part in ipairs(parts) do
     router:send {
-      session = call.session, entry = call.entry, args = part.args, number = call.number, group = part.group,
-      whole = whole, place = i, address = nil, deadline = call.deadline, tries = 0, delay = 0,
+      session = call.session, entry = part.entry or call.entry, args = part.args, number = call.number,
+      group = part.group, whole = whole, place = i, address = nil, deadline = call.deadline, tries = 0, delay = 0,
     }
+  end
+  if way.is_by_group and call.entry.write then
+    for _, name in ipairs(router.groups.spare) do -- they may have subscribers, or slots by a newer map
+      errands.offer(router, name, call.entry, call.args)
+    end
   end
 end
 

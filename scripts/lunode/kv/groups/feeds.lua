@@ -96,7 +96,7 @@ end
 local function wanted(self)
   local by_address, groups = {}, self.groups
   local function add(address, want)
-    if address then
+    if address and not groups:is_new() then
       by_address[address] = by_address[address] or {}
       by_address[address][want] = true
     end
@@ -119,11 +119,16 @@ end
 
 -- ---------------------------------------------------------------- what comes
 
+-- Groups without slots are listened to, as they may get some, and not waited for.
 local function is_ready(self, one, by_address)
+  local is_spare = {}
+  for _, name in ipairs(self.groups.spare) do
+    is_spare[self.groups:address_of(name) or ""] = true
+  end
   for address, wants in next, by_address do
     local feed = self.feeds[address]
     for _, want in ipairs(one.wants) do
-      if wants[want] and not (feed and feed.there[want]) then
+      if wants[want] and not is_spare[address] and not (feed and feed.there[want]) then
         return false
       end
     end

@@ -3,6 +3,7 @@
 -- moves no slots and passes nothing on.
 --
 --   cluster = { …, groups = { name = "g1", map = {…} } }      kv.start; a map that never changes is all that is needed
+local common = require "lunode.kv.groups.common"
 local copying = require "lunode.kv.groups.moves"
 local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
@@ -18,6 +19,7 @@ local resp = require "lunode.resp"
 local routers = require "lunode.kv.groups.router"
 local slot = require "lunode.slot"
 local strays = require "lunode.kv.groups.strays"
+local transitions = require "lunode.groups.transitions"
 
 local single, slot_of = key_slots.single, slot.of
 
@@ -36,6 +38,14 @@ local TRY_AGAIN = resp.error "TRYAGAIN The slot is just changing hands; the comm
 local methods = setmetatable({}, { __index = places.methods })
 local metatable = { __index = methods, __name = "lunode.kv.groups" }
 
+-- Commands keep to this group's slots from its first map on. Entries before that are those of a cluster that had all
+-- keys, and do at a replay what they did the first time.
+local function confine(self)
+  if self.number then
+    self.node.executor.groups, self.node.db.groups = self, self
+  end
+end
+
 log_commands.add("map", function(ctx, name, text)
   local self = ctx.node.groups
   if not self then
@@ -43,6 +53,7 @@ log_commands.add("map", function(ctx, name, text)
   end
   local number, was_restored = self:take_map(ctx.db, name, text)
   if number then
+    confine(self)
     ctx.db:raise_version(math.max(number << VERSION_BITS, was_restored and ctx.db.version + LEAP or 0))
   end
 end, { touches = false })
@@ -114,6 +125,29 @@ function methods:check(entry, args)
   end
 end
 
+---Raises while slots change hands: what a command did to their keys now, their new group would not know.
+function methods:check_none_leaving()
+  if self.ownership:find "leaving" then
+    error(TRY_AGAIN, 0)
+  end
+end
+
+---Whether the node may delete a key by itself: for the same reason, only in a slot that it serves.
+---@param row string
+---@return boolean
+function methods:may_expire(row)
+  return row >= keys.SLOTS_END or self.ownership.served[(keys.position(row))] or false
+end
+
+---The rows that are being copied here, and are another group's so far.
+---@return string? from, string? past
+function methods:arriving()
+  local first, last = self.ownership:find "arriving"
+  if first then
+    return transitions.range(first, last)
+  end
+end
+
 -- ---------------------------------------------------------------- what lunode.groups.place asks for
 
 function methods:store()
@@ -138,12 +172,18 @@ end
 
 methods.ask_node, methods.may_leave = copying.ask_node, copying.are_at_home
 
+methods.common_items, methods.take_common = common.items, common.take
+
+function methods:has_own_users()
+  return self.node.has_own_users
+end
+
 function methods:count_calls()
   return self.node.timing:total()
 end
 
-function methods:ranges_of(first, last)
-  return { { idempotent.range(first, last) }, table.unpack(places.methods.ranges_of(self, first, last)) }
+function methods.ranges_of(_, first, last)
+  return { { idempotent.range(first, last) }, { transitions.range(first, last) } }
 end
 
 function methods.take_rows(_, db, piece, copy)
@@ -174,6 +214,7 @@ function methods:read()
   local ok, err, code = places.methods.read(self)
   if ok then
     parts.read(self)
+    confine(self)
   end
   return ok, err, code
 end
@@ -212,10 +253,7 @@ function M.open(node, given)
   if given.map then
     self:set_map(given.map)
   end
-  node.db.may_expire = function(row)
-    return copying.may_expire(self.ownership, row)
-  end
-  node.executor.groups, self.router, self.moves = self, routers.new(node, self), moving.new(self)
+  self.router, self.moves = routers.new(node, self), moving.new(self)
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)
   end

@@ -54,6 +54,9 @@ local HOLDS = {
   watched_exec = function(args, visit) -- behind the id of the watch
     return visit_queued(args, 2, visit)
   end,
+  scan_from = function(args, visit) -- kv.groups.all_keys
+    return visit(math.tointeger(args[1]))
+  end,
   as = function(args, visit) -- under a user's rules
     return M.visit(require("lunode.kv.acl_check").entry(args[2]), table.move(args, 3, #args, 1, {}), visit)
   end,

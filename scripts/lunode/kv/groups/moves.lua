@@ -30,14 +30,6 @@ for name, run in pairs(transitions.entries) do -- in any order
   end, { touches = false, frees = transitions.SMALL[name] })
 end
 
----Whether keys of a slot may expire now: not while it changes hands, as the other group would not know.
----@param ownership lunode.groups.ownership
----@param row string
----@return boolean
-function M.may_expire(ownership, row)
-  return row >= keys.SLOTS_END or ownership.served[(keys.position(row))] or false
-end
-
 ---Runs an entry of lunode.groups.transitions.
 ---@param node lunode.kv.node
 ---@param name string

@@ -22,7 +22,7 @@ local PASSED_ON = {
   ["\0exec"] = true, ["\0watch"] = true, ["\0watched_exec"] = true, ["\0unwatch"] = true, ["\0as"] = true,
   ["\0part_lock"] = true, ["\0part_decide"] = true, ["\0part_commit"] = true, ["\0part_abort"] = true,
   ["\0part_fate"] = true, ["\0part_forget"] = true, ["\0acl"] = true, ["\0publish"] = true, ["\0spublish"] = true,
-  ["\0once"] = true,
+  ["\0once"] = true, ["\0read_all"] = true, ["\0flush_all"] = true, ["\0scan_from"] = true,
 }
 
 local UNBLOCK = entries.new("unblock", {

@@ -12,8 +12,9 @@
 -- what it sends meanwhile waits: so its commands for a slot stay in their order while that moves. The same becomes of
 -- commands that only read when a connection is lost; of one that writes it is not known then whether it was done.
 local across = require "lunode.kv.groups.across"
+local all_keys = require "lunode.kv.groups.all_keys"
 local blocking = require "lunode.kv.path.blocking"
-local errands = require "lunode.kv.groups.transactions.errands"
+local errands = require "lunode.kv.groups.errands"
 local feeding = require "lunode.kv.groups.feeds"
 local key_slots = require "lunode.kv.groups.key_slots"
 local links = require "lunode.kv.groups.links"
@@ -56,6 +57,8 @@ local MOST_WORDS = 1000 -- that a function is given
 ---@field whole lunode.kv.whole?  that it is a part of
 ---@field place integer      in that
 ---@field address string?    where it was sent away to
+---@field asked table<string, boolean>?  the groups that kv.groups.all_keys asks
+---@field is_early boolean?  it came before this group knew the store's users
 ---@field deadline number
 ---@field tries integer
 ---@field delay number       before it is sent again
@@ -268,19 +271,44 @@ local function wait_for_group(self, places, call)
   hold_back(self, places, call)
 end
 
+---Sends it once more, when a slot that is changing hands may have done so.
+---@param call lunode.kv.group_call
+function methods:send_soon(call)
+  call.delay = AGAIN.TRYAGAIN
+  hold_back(self, call.session.places, call)
+end
+
+-- A command for several groups. What may take several rounds waits until nothing else of its session is under way.
+local function send_across(self, way, call)
+  local session = call.session
+  if not (way.of_all_keys or self.crossing and way.is_by_keys) then
+    across.begin(self, way, call)
+  elseif session.waiting > 1 then
+    hold_back(self, session.places, call)
+  elseif way.is_by_keys then
+    self.crossing:begin(way, call)
+  elseif self.groups.holders[1] then
+    all_keys.begin(self, way, call)
+  else
+    wait_for_group(self, session.places, call)
+  end
+end
+
 ---@param call lunode.kv.group_call
 function methods:send(call)
   local session, entry, groups = call.session, call.entry, self.groups
   local places, name, is_served = session.places, call.group, true
+  if groups:is_new() then
+    call.is_early = true
+    return wait_for_group(self, places, call)
+  elseif call.is_early and session.closed then -- it may have been turned out: kv.groups.common
+    return
+  end
   local way = not name and way_of(self, entry)
   if way then
     name = way:group(groups, call.args)
-    if not name and not (self.crossing and way.is_by_keys) then
-      return across.begin(self, way, call)
-    elseif not name and session.waiting > 1 then
-      return hold_back(self, places, call)
-    elseif not name then
-      return self.crossing:begin(way, call)
+    if not name then
+      return send_across(self, way, call)
     end
   elseif not name then
     local at = key_slots.of(entry, call.args) or call.slot
@@ -475,7 +503,7 @@ end
 ---@param channel string
 ---@param message string
 function methods:publish(channel, message)
-  for _, name in ipairs(self.groups:leads() and self.groups:names() or {}) do
+  for _, name in ipairs(self.groups:leads() and not self.groups:is_new() and self.groups:names() or {}) do
     if name ~= self.groups.name then
       errands.send(self, name, "publish", { channel, message }, function() end)
     end

@@ -10,6 +10,7 @@ local logger = require "lunode.logger"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local memory = require "lunode.kv.commands.memory"
+local slot = require "lunode.slot"
 
 local M = {}
 
@@ -71,11 +72,11 @@ local RANKS = {
 
 -- Looks at some keys of the selected database. Returns those that are to go, if any have to.
 local function look(self)
-  local db, store, may_expire = self.node.db, self.node.db.store, self.node.db.may_expire
+  local db, store, groups = self.node.db, self.node.db.store, self.node.db.groups
   local rows, ranks, seen, bytes = {}, {}, 0, 0
   local rank, may_stay, count = RANKS[self.by], self.may_stay, 0
   local function visit(row, value)
-    if (not may_stay or keys.expiry(value)) and (not may_expire or may_expire(row) ~= false) then
+    if (not may_stay or keys.expiry(value)) and (not groups or groups:may_expire(row)) then
       count = count + 1
       rows[count], ranks[count] = row, rank(store, row, value) -- before its size is looked at
     end
@@ -179,9 +180,10 @@ end
 
 -- Keys that were chosen.
 log_commands.add("evict", function(ctx, list)
-  local node = ctx.node
+  local node, groups = ctx.node, ctx.db.groups
   for _, key in ipairs(list) do
-    if ctx.db:delete(key) then
+    local is_here = not groups or groups.ownership.served[slot.of(key)] -- its slot may have left since
+    if is_here and ctx.db:delete(key) then
       node.stats.evicted_keys = node.stats.evicted_keys + 1
       node.changes:tell(key)
       ctx:notify("e", "evicted", key)

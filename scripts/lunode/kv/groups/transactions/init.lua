@@ -12,7 +12,7 @@
 --
 -- No lock is waited for while others are held: so there is no deadlock. Each lock and each decision is sent once: a
 -- copy that comes late could be taken for another transaction.
-local errands = require "lunode.kv.groups.transactions.errands"
+local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local plans = require "lunode.kv.groups.transactions.plan"

@@ -3,7 +3,7 @@
 --
 --   a part is locked     home is asked what became of the transaction: it is committed, or never will be
 --   home has decided     the others are told to commit; once all have, the decision can go
-local errands = require "lunode.kv.groups.transactions.errands"
+local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"

@@ -1,0 +1,48 @@
+-- A node's own commands for other groups, each with its reply; no client has sent them. What was refused because a
+-- group has another leader, or none for now, is sent again (kv.groups.router).
+local loop = require "lunode.loop"
+local log_commands = require "lunode.kv.path.log_commands"
+local places = require "lunode.kv.groups.places"
+local sessions = require "lunode.kv.path.session"
+
+local M = {}
+
+local BRIEFLY = 0.2 -- seconds: enough to find a group's leader
+
+local function ignore() end
+
+local function send(router, group, entry, args, fn, protocol, patience)
+  local session = sessions.without_connection(router.node, {
+    protocol = protocol, redirects = false, waiting = 1, asked = 1, answered = 0, places = nil, crowd = ignore,
+  })
+  places.of(session):send_away(1)
+  router:send {
+    session = session, entry = entry, args = args, number = 1, slot = nil, group = group,
+    whole = { add = function(_, _, bytes)
+      fn(bytes)
+    end },
+    place = 1, address = nil, deadline = loop.now() + patience, tries = 0, delay = 0,
+  }
+end
+
+---Sends a command of the node's own to a group, this one's own included.
+---@param router lunode.kv.router
+---@param group string
+---@param name string  as log_commands has it
+---@param args string[]
+---@param fn fun(bytes: string)  with the reply; UNKNOWN where it may have been done
+---@param protocol? 2|3  of the reply
+function M.send(router, group, name, args, fn, protocol)
+  send(router, group, log_commands.find_own(name), args, fn, protocol or 2, router.node.writes.patience)
+end
+
+---Sends any command to a group that may be gone for good: nobody waits for it.
+---@param router lunode.kv.router
+---@param group string
+---@param entry lunode.kv.entry
+---@param args string[]
+function M.offer(router, group, entry, args)
+  send(router, group, entry, args, ignore, 2, BRIEFLY)
+end
+
+return M
