@@ -54,7 +54,8 @@ end
 
 -- The specs that run members in the simulator.
 local function simulated_specs()
-  local pipe = assert(io.popen "grep -lE 'sim_it' spec/raft/*_spec.lua spec/kv/*_spec.lua spec/sim/*kv*_spec.lua")
+  local pipe = assert(io.popen("grep -lE 'sim_it' spec/raft/*_spec.lua spec/kv/*_spec.lua spec/sim/*kv*_spec.lua "
+    .. "spec/sim/whole_store_spec.lua"))
   local list = {}
   for path in pipe:lines() do
     list[#list + 1] = path

@@ -42,19 +42,19 @@ return {
     from = "  if forlorn[1] and not is_busy(self.inquirer) then", to = "  if false then",
   },
   {
-    name = "a transaction is checked when it comes, and not when it runs", kinds = "DISKS",
+    name = "a transaction is checked when it comes, and not when it runs", kinds = "DISKS", -- redis/redis#2515
     module = "lunode.kv.groups",
     from = "  local position = single[entry]\n  if position and self.ownership",
     to = "  local applying = self.node.executor.applying\n  if applying and applying.name == \"exec\" then return end\n"
       .. "  local position = single[entry]\n  if position and self.ownership",
   },
   {
-    name = "the source takes slots back where the target does not answer", world = "unheard",
+    name = "the source takes slots back where the target does not answer", world = "unheard", -- apache/kvrocks#3147
     module = "lunode.groups.moves",
     from = "    elseif reply then\n      self:log_and_wait(\"stay\"", to = "    else\n      self:log_and_wait(\"stay\"",
   },
   {
-    name = "WATCH does not hear that a slot moves",
+    name = "WATCH does not hear that a slot moves", -- redis/redis#151
     module = "lunode.groups.transitions", from = "  groups:are_leaving(first, last)\n", to = "",
   },
 }

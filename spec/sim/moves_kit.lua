@@ -175,6 +175,16 @@ function methods:run(seconds)
   return self.orphans == 0 and self:finish()
 end
 
+---Ends all faults.
+function methods:heal()
+  self.world:heal()
+  for _, name in ipairs(self.nodes) do
+    if self.world:get(name).state ~= "up" then -- a disk that failed has ended it
+      self.world:restart(name)
+    end
+  end
+end
+
 ---Until the move is done.
 ---@param seconds? number
 function methods:wait(seconds)

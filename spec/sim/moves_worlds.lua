@@ -16,8 +16,8 @@ local HOT = { "r1", "r1", "c1", "c1", "r2" } -- … and those that others look a
 
 -- ---------------------------------------------------------------- clients that look at more than one key's value
 
--- Follows whoever says that he has moved. One command after the other; nil where nobody answers.
-local function asker(places)
+---Follows whoever says that he has moved. One command after the other; nil where nobody answers.
+function M.asker(places)
   local loop, redis, task = require "lunode.loop", require "lunode.redis", require "lunode.task"
   local client, address
   return function(...)
@@ -46,7 +46,7 @@ end
 local COUNTED, COPIED = "{r1}count", "{r1}copy"
 
 local function count(places, told)
-  local ask, loop, task = asker(places), require "lunode.loop", require "lunode.task"
+  local ask, loop, task = M.asker(places), require "lunode.loop", require "lunode.task"
   task.spawn(function()
     while not told.ends do
       told.count = ask("INCR", COUNTED) or told.count
@@ -117,7 +117,7 @@ end
 local SESSION, FIELDS, MILLISECONDS = "{c1}session", 200, 700
 
 local function use_session(places, told)
-  local ask, task = asker(places), require "lunode.task"
+  local ask, task = M.asker(places), require "lunode.task"
   task.spawn(function()
     local words = {}
     for i = 1, FIELDS do
@@ -183,6 +183,39 @@ function M.keep_moving(moving, seconds)
   end
 end
 
+---Starts clients with histories.
+---@param moving table
+---@return fun() check  once all is well again: lets them end, and raises where what they were told is not linearizable
+---@return table told
+function M.clients(moving)
+  local world, told = moving.world, {}
+  local histories = { register = history.new { world = world }, counter = history.new { world = world },
+    list = history.new { world = world } }
+  for i, name in ipairs(CLIENTS) do
+    world:node(name, kv_kit.client, { name, histories, i * 40, i, told, moving.places })
+  end
+  local function are_done()
+    for i, name in ipairs { "ann", "bob", "cleo", "reader" } do
+      local one = told[name]
+      if not one or one.ok + one.refused + one.unknown < (name == "reader" and 40 or 40 * i) then
+        return false
+      end
+    end
+    return true
+  end
+  return function()
+    world:node("reader", kv_kit.client, { "reader", histories, 40, 1, told, moving.places })
+    local ends = world.now + 90
+    while not are_done() do
+      assert(world.now < ends, "commands are open in the end")
+      moving:run(0.5)
+    end
+    assert(histories.register:check(kv_kit.register))
+    assert(histories.counter:check "counter")
+    assert(histories.list:check "list")
+  end, told
+end
+
 ---Clients with histories write and read through moves: what they are told is linearizable, and in the end each slot has
 ---an owner.
 ---@param world lunode.sim.world
@@ -191,12 +224,8 @@ end
 ---@param options? table  as those of kv_cluster_kit.cluster
 ---@return table moving, table told
 function M.linearizable(world, sizes, kinds, options)
-  local moving, told = kit.start(world, sizes, options), {}
-  local histories = { register = history.new { world = world }, counter = history.new { world = world },
-    list = history.new { world = world } }
-  for i, name in ipairs(CLIENTS) do
-    world:node(name, kv_kit.client, { name, histories, i * 40, i, told, moving.places })
-  end
+  local moving = kit.start(world, sizes, options)
+  local check, told = M.clients(moving)
   local slow = kinds and world:stream "spec":chance(0.5) -- so that much is under way when something fails
     and world:fault { kind = "disk_latency", nodes = moving.nodes, seconds = 0.05 }
   if kinds then
@@ -220,34 +249,12 @@ function M.linearizable(world, sizes, kinds, options)
   if slow then
     slow:stop()
   end
-  world:heal()
-  for _, name in ipairs(moving.nodes) do
-    if world:get(name).state ~= "up" then -- a disk that failed has ended it
-      world:restart(name)
-    end
-  end
+  moving:heal()
   moving:wait(30)
-  world:node("reader", kv_kit.client, { "reader", histories, 40, 1, told, moving.places })
-  local function is_done()
-    for i, name in ipairs { "ann", "bob", "cleo", "reader" } do
-      local one = told[name]
-      if not one or one.ok + one.refused + one.unknown < (name == "reader" and 40 or 40 * i) then
-        return false
-      end
-    end
-    return true
-  end
-  local ends = world.now + 90
-  while not is_done() do
-    assert(world.now < ends, "commands are open in the end")
-    moving:run(0.5)
-  end
+  check()
   assert(not watched.stale, watched.stale)
   assert(kinds or watched.fields == FIELDS, ("a session has lost %d fields"):format(FIELDS - (watched.fields or 0)))
   moving:agree()
-  assert(histories.register:check(kv_kit.register))
-  assert(histories.counter:check "counter")
-  assert(histories.list:check "list")
   return moving, told
 end
 
