@@ -8,14 +8,18 @@ groups_in() { # NAME: how many there are
   case $1 in lunode) echo 9 ;; three) echo 3 ;; *) echo 1 ;; esac
 }
 
+give_ports() { # NAME
+  mkdir -p "$work/$1/data"
+  for what_for in address peer redirect; do
+    free_port
+    echo "127.0.0.1:$port" >"$work/$1/$what_for"
+  done
+}
+
 start_groups() {
   contender=$1 count=$(groups_in "$1") groups='' slots=''
   for i in $(seq "$count"); do
-    mkdir -p "$work/$1$i/data"
-    for what_for in address peer redirect; do
-      free_port
-      echo "127.0.0.1:$port" >"$work/$1$i/$what_for"
-    done
+    give_ports "$1$i"
     groups="$groups${groups:+,}\"g$i\":{\"number\":$i,\"nodes\":{\"n$i\":\"$(cat "$work/$1$i/redirect")\"}}"
     slots="$slots${slots:+,}[$(((i - 1) * 16384 / count)),$((i * 16384 / count - 1)),\"g$i\"]"
   done
