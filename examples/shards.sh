@@ -41,7 +41,8 @@ start() { # GROUP N…
 	for n in "$@"; do
 		"$LUNODE" kv --id "n$n" --listen "127.0.0.1:$((port + n))" --data "$dir/n$n" \
 			--cluster-listen "127.0.0.1:$((port + 10 + n))" --cluster-init "$members" \
-			--topology "$etcd/shop" --group "$group" --redirect-port $((port + 20 + n)) >"$dir/n$n.log" 2>&1 &
+			--topology "$etcd" --cluster shop --group "$group" --redirect-port $((port + 20 + n)) \
+			>"$dir/n$n.log" 2>&1 &
 		pids="$pids $!"
 		eval "pid_n$n=$!"
 	done

@@ -26,6 +26,16 @@ describe("--topology", function()
     assert.equal("kv", groups_of("http://a:2379").topology.name)
   end)
 
+  it("leaves the name of the store to --cluster, and refuses two names", function()
+    local function named(topology)
+      return groups_of(topology, { group = "g1", cluster = {}, store_name = "shop" })
+    end
+    assert.equal("shop", named("http://a:2379").topology.name)
+    assert.equal("shop", named("http://a:2379/shop").topology.name)
+    assert.matches("give one name", named "http://a:2379/mail")
+    assert.matches("%-%-cluster is for a node with", options.read { store_name = "shop" })
+  end)
+
   it("reads a map that never changes from a file", function()
     local file = tmp.write(tmp.dir() .. "/groups.json", [=[{ "name": "shop", "slots": [[0, 16383, "g1"]],
       "groups": { "g1": { "number": 0, "nodes": { "n1": "127.0.0.1:7001" } } } }]=])

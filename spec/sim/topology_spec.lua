@@ -144,6 +144,26 @@ describe("groups whose map is in etcd", function()
     agree(world, groups, "nobody has ended the move", function(map) return #map.moves == 0 end)
   end)
 
+  sim_it("have a controller that changes nothing once another one has its key", { seeds = 1 }, function(world)
+    local store = placed.start(world, { g1 = 1 })
+    world:node("another", function(endpoints)
+      local task = require "lunode.task"
+      task.run(function()
+        local client <close> = require("lunode.etcd").connect { endpoints = endpoints }
+        client:put("/lunode/shop/map/controller", "g9/n9")
+        task.sleep(5)
+        client:delete "/lunode/shop/map/controller"
+      end)
+    end, { store.etcd.endpoints })
+    store:run(1)
+    store:add("g2", 1)
+    store:run(3)
+    assert.is_string(store.etcd:get "/lunode/shop/nodes/g2/g2-1")
+    assert.is_nil(store:read_map().groups.g2)
+    store:run(5)
+    assert.is_table(store:read_map().groups.g2)
+  end)
+
   for _, case in ipairs { { "at once" }, { "also where the leader dies that was copying", is_killed = true } } do
     sim_it("end a move that is cancelled, " .. case[1], { seeds = 1 }, function(world)
       local store = placed.start(world, { g1 = 1, g2 = 3 })

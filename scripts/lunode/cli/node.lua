@@ -186,7 +186,7 @@ local function read_again(kind, node, words, settings)
     return logger.error("SIGHUP: the configuration stays as it was: %s", message)
   end
   for _, option in ipairs(kind.options) do
-    local key = options.config_key(option.name)
+    local key = option.setting or options.config_key(option.name)
     if not is_same(settings[key], read[key]) then
       local change = CHANGES[key] or kind.changes[key]
       local err = change and change(node, read[key], read) or not change and "that takes a restart"

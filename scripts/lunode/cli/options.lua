@@ -7,6 +7,7 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 ---@class lunode.cli.option
+---@field setting? string  its key in the settings, where that of its name is taken
 ---@field name string     "log-level": the option --log-level, the variable LUNODE_LOG_LEVEL, the config key log_level
 ---@field value string    what help shows for its value: "LEVEL"
 ---@field help string     one line
@@ -279,7 +280,7 @@ local function gather(list, words, getenv)
     if not found and option.default then
       value = option.parse(option.default)
     end
-    settings[M.config_key(option.name)] = value
+    settings[option.setting or M.config_key(option.name)] = value
   end
   return settings
 end

@@ -6,10 +6,11 @@ local M = {}
 
 local MAX_FILE = 64 << 20 -- bytes
 local DEFAULT_NAME = "kv" -- of the store
+local NAMES = "letters, digits, _ . and -, at most 64 of them"
 
 -- A node in no group does without the memory that they take.
-local function is_name(text)
-  return not require("lunode.groups.read").name("group", text)
+local function parse_name(text)
+  return not require("lunode.groups.read").name("group", text) and text or nil
 end
 
 -- http://etcd1:2379,http://etcd2:2379/shop: the name of the store is behind the last one.
@@ -25,7 +26,7 @@ local function urls(text)
     end
     list[#list + 1] = scheme .. where
   end
-  return (not name or is_name(name))
+  return (not name or parse_name(name))
     and { endpoints = list, name = name, username = username, password = password } or nil
 end
 
@@ -44,13 +45,19 @@ M.options = {
     end,
   },
   {
+    name = "cluster",
+    setting = "store_name",
+    value = "NAME",
+    help = "of the store that all groups are together, in etcd; the same as /NAME behind --topology",
+    accepts = NAMES,
+    parse = parse_name,
+  },
+  {
     name = "group",
     value = "NAME",
     help = "of the group that this node's cluster is",
-    accepts = "letters, digits, _ . and -, at most 64 of them",
-    parse = function(text)
-      return is_name(text) and text or nil
-    end,
+    accepts = NAMES,
+    parse = parse_name,
   },
   {
     name = "redirect-port",
@@ -87,18 +94,21 @@ end
 
 ---Adds to `settings.cluster` what a node takes of groups.
 ---@param settings table
----@param name? string  of the store, where --topology does not say it
+---@param name? string  of the store, where no option says it
 ---@return string? fault  one line: what is wrong, and what to do
 function M.read(settings, name)
-  local topology, group, cluster = settings.topology, settings.group, settings.cluster
+  local topology, group, cluster, store = settings.topology, settings.group, settings.cluster, settings.store_name
   if not topology and not group then
-    return settings.redirect_port and "--redirect-port is for a node with a --topology and a --group"
-      or settings.cross_slot and "--cross-slot is for a node with a --topology and a --group" or nil
+    local option = settings.redirect_port and "--redirect-port" or settings.cross_slot and "--cross-slot"
+      or store and "--cluster"
+    return option and option .. " is for a node with a --topology and a --group" or nil
   elseif not (topology and group) then
     return "--topology and --group belong together: where the map of the groups is, and which one this is"
   elseif not cluster then
     return "--topology is for a member of a group, which is a cluster, be it of one: give --id NAME, "
       .. "--cluster-listen HOST:PORT and --cluster-init NAME=HOST:PORT, too"
+  elseif store and (topology.file or (topology.name or store) ~= store) then
+    return ("--cluster %s: --topology names the store already; give one name"):format(store)
   end
   cluster.redirect_port = settings.redirect_port
   if topology.file then
@@ -110,7 +120,7 @@ function M.read(settings, name)
     return err
   end
   cluster.groups = { name = group, cross_slot = settings.cross_slot, topology = {
-    endpoints = topology.endpoints, name = topology.name or name or DEFAULT_NAME,
+    endpoints = topology.endpoints, name = topology.name or store or name or DEFAULT_NAME,
     username = topology.username, password = topology.password,
     tls = settings.tls_ca_cert_file and {
       ca = settings.tls_ca_cert_file, cert = settings.tls_cert_file, key = settings.tls_key_file,
