@@ -96,10 +96,28 @@ g1 → g3  5461 slots  5462-10922
       nodes[1]:client():call("SET", key, "old")
     end
     run("move", stays .. "," .. leaves, "g2")
-    local backup = tmp.dir() .. "/backup"
-    assert.equal(0, (lunode.run { "backup", nodes[2].dir, backup }))
-    run("move", tostring(leaves), "g1")
-    run("move", tostring(comes), "g2")
+    nodes[1]:client():call("RPUSH", "{leaves}list", ("v"):rep(10000)) -- a large collection, with a version of g2's
+    for i = 1, 20 do
+      nodes[1]:client():call("SET", "{comes}" .. i, ("v"):rep(50000))
+    end
+    local function back_up(node)
+      local dir = tmp.dir() .. "/backup"
+      assert.equal(0, (lunode.run { "backup", node.dir, dir }))
+      local code, out = lunode.run { "check", dir }
+      assert.equal(0, code, out)
+      return dir
+    end
+    run("move", tostring(comes), "g2", "--rate", "1kb", "--no-wait")
+    local backup
+    wait.till(function() -- it has a part of what is on its way
+      backup = back_up(nodes[2])
+      return select(2, lunode.run { "dump", backup }):find "{comes}"
+    end, 30)
+    run("move", tostring(leaves), "g1", "--rate", "0")
+    wait.till(function()
+      return #maps.decode(nodes[1]:client():call("GROUPS", "MAP")).moves == 0
+    end, 30)
+    back_up(nodes[1])
     nodes[1]:client():call("SET", "leaves", "new")
     nodes[2]:kill9()
     start(2, backup)
@@ -108,6 +126,6 @@ g1 → g3  5461 slots  5462-10922
     end, 30)
     assert.equal("new", nodes[2]:client():call("GET", "leaves"))
     assert.equal(resp.null, nodes[1]:client():call("GET", "comes"))
-    assert.equal(2, nodes[1]:client():call "DBSIZE")
+    assert.same({ 3, 3 }, { nodes[1]:client():call "DBSIZE", #nodes[1]:client():call("KEYS", "*") })
   end)
 end)

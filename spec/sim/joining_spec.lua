@@ -134,6 +134,22 @@ describe("a cluster that has data", function()
     store:agree()
   end)
 
+  sim_it("keeps its collections apart from those of a group that has registered before it", { seeds = 1 },
+    function(world)
+      local store, cluster = kit.new(world), start(world, "g1", 1)
+      local old, new = ("o"):rep(10000), ("n"):rep(10000)
+      kv_kit.ask_at(world, cluster.places[1], { "SADD", key(5, "old"), old })
+      store:add("g2", 1)
+      store:run(4)
+      convert(store, "g1", cluster)
+      store:order("add-group", "g1")
+      store:order("move", "5", "g2")
+      store:wait()
+      local replies = store:ask("g2", { "SADD", key(5, "new"), new }, { "DEL", key(5, "new") },
+        { "SISMEMBER", key(5, "old"), old })
+      assert.same({ 1, 1, 1 }, replies)
+    end)
+
   sim_it("gets no slots as a later one until they are deleted, and says so", { seeds = 1 }, function(world)
     local store = kit.start(world, { g1 = 1 })
     convert(store, "g2", start(world, "g2", 1))

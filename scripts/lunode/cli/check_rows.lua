@@ -7,6 +7,7 @@ local keys = require "lunode.kv.keys"
 local readable = require "lunode.cli.readable"
 local slot = require "lunode.slot"
 local sorted = require "lunode.sorted"
+local transitions = require "lunode.groups.transitions"
 
 local M = {}
 
@@ -61,7 +62,7 @@ local function check_collection(self, row, value)
   if count < 1 then
     damage(self, "key %s is a collection of %d elements", quote(keys.key(row)), count)
   end
-  if version > self.version then
+  if keys.is_version_to_come(version, self.version) then
     damage(self, "key %s has version %d, and the last one that was given is %d", quote(keys.key(row)), version,
       self.version)
   end
@@ -134,7 +135,9 @@ end
 local function check_row(self, row, value)
   local report = self.report
   report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
-  if readable.is_key(row) then
+  if row >= self.arriving[1] and row < self.arriving[2] then
+    return -- a part of what another group has: neither whole nor counted
+  elseif readable.is_key(row) then
     check_key(self, row, value)
   elseif readable.is_element(row) then
     weigh_element(self, row, value)
@@ -212,7 +215,9 @@ end
 ---@param yield fun(report: lunode.cli.rows_report): boolean?  is called now and then; true ends the check
 ---@return lunode.cli.rows_report? report  nil: ended before
 function M.check(store, explain, yield)
+  local copy = transitions.copy(store)
   local self = {
+    arriving = { transitions.range(copy.first, copy.last) },
     store = store, explain = explain, count = 0, unindexed = {}, balances = {}, more = {}, lists = {}, version = 0,
     packed = {}, -- what reads small collections, by type
     counts = {}, -- place of a database → keys, expires

@@ -73,12 +73,17 @@ function M.take(place, db, map)
       moving[slot] = true
     end
   end
+  each_range(function(slot) -- what was being copied here is neither whole nor counted
+    return known:state(slot) == "arriving" and not place.ownership:state(slot)
+  end, function(first, last)
+    db.store:delete_range(transitions.range(first, last))
+  end)
   each_range(function(slot)
     return own[slot] and not moving[slot] and not place.ownership:state(slot)
   end, function(first, last)
     place.ownership:set(db, first, last, "here")
     each_range(function(slot)
-      return slot >= first and slot <= last and known:state(slot) ~= "here"
+      return slot >= first and slot <= last and known:state(slot) ~= "here" and known:state(slot) ~= "leaving"
     end, function(from, to)
       logger.warn("groups: slots %d to %d came here after the backup that was restored, and begin empty", from, to)
     end)

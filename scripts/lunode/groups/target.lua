@@ -105,17 +105,28 @@ function methods:stop()
   self.tellers = {}
 end
 
+local function is_wanted(self, part)
+  for _, move in ipairs(self.groups.map.moves) do
+    if move.id == part.move then
+      return not move.cancelled
+    end
+  end
+  return false
+end
+
 -- So many bytes have come, which were asked for at that time.
 local function spend(self, bytes, began)
   local rate = self.groups.map.rate
   self.spent = rate and math.max(self.spent, began) + bytes / rate or 0
 end
 
--- Waits for as long as what has come may take.
-local function pace(self)
-  if self.spent > loop.now() then
-    task.sleep(self.spent - loop.now())
+-- Waits for as long as what has come may take, or until there are other orders.
+local function pace(self, part)
+  local rate = self.groups.map.rate
+  while self.spent > loop.now() and self.groups.map.rate == rate and is_wanted(self, part) do
+    task.sleep(math.min(self.spent - loop.now() + 0.001, AGAIN))
   end
+  self.spent = 0
 end
 
 -- Clients come first: where a piece takes longer than the quickest ones did, somebody else wants the same processors or
@@ -126,15 +137,6 @@ local function give_way(self, took)
   if rest > 0 then
     task.sleep(rest)
   end
-end
-
-local function is_wanted(self, part)
-  for _, move in ipairs(self.groups.map.moves) do
-    if move.id == part.move then
-      return not move.cancelled
-    end
-  end
-  return false
 end
 
 -- Pulls all pieces into the log, and counts their bytes in `part`. Returns how many there were; or nil, why not.
@@ -180,7 +182,7 @@ local function pull(self, part, number)
       else
         self.bytes = pieces.BYTES
       end
-      pace(self)
+      pace(self, part)
     end
   until reply[3] == 1
   return n
@@ -215,7 +217,7 @@ end
 ---@return boolean? ok
 ---@return string? err
 function methods:bring(part)
-  pace(self) -- for the last pieces of the part before
+  pace(self, part) -- for the last pieces of the part before
   local moves, groups = self.moves, self.groups
   if not groups.ownership:has_slots() then
     local ok, err = prepare(self, part)

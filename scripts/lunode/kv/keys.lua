@@ -81,6 +81,7 @@ M.UNFINISHED = "unfinished"
 M.COUNT_ROW = "\xFFcount"
 M.SAVED_ROW = "\xFFsaved"
 M.VERSION_ROW = "\xFFversion"
+M.VERSION_BITS = 44 -- of a collection's version: what each group counts; above them is the group's number
 
 M.DATABASES = 16
 M.DATABASES_ROW = "\xFFdatabases"
@@ -303,6 +304,14 @@ end
 ---@return string
 function M.element_prefix(home, version)
   return pack(">I2Bi8", home, M.ELEMENT, version)
+end
+
+---Whether a node would yet give a collection this version. Other groups' it never gives.
+---@param version integer
+---@param last integer  that it has given
+---@return boolean
+function M.is_version_to_come(version, last)
+  return version > last and version >> M.VERSION_BITS == last >> M.VERSION_BITS
 end
 
 ---Just past the rows that begin with `prefix`, which holds a byte other than 0xFF.

@@ -26,7 +26,6 @@ local single, slot_of = key_slots.single, slot.of
 local M = {}
 
 local LEAP = 1 << 28 -- more collections than there were since a backup
-local VERSION_BITS = 44 -- of a collection's version: what each group counts; above them is the group's number
 
 local TRY_AGAIN = resp.error "TRYAGAIN The slot is just changing hands; the command was not executed"
 
@@ -54,7 +53,7 @@ log_commands.add("map", function(ctx, name, text)
   local number, was_restored = self:take_map(ctx.db, name, text)
   if number then
     confine(self)
-    ctx.db:raise_version(math.max(number << VERSION_BITS, was_restored and ctx.db.version + LEAP or 0))
+    ctx.db:raise_version(math.max(number << keys.VERSION_BITS, was_restored and ctx.db.version + LEAP or 0))
   end
 end, { touches = false })
 
