@@ -1,5 +1,6 @@
 -- `lunode cluster` about groups that share the slots: what it shows, and what it asks before slots move.
 
+local data = require "spec.support.data"
 local etcd = require "spec.support.etcd"
 local lunode = require "spec.support.lunode"
 local maps = require "lunode.groups.map"
@@ -15,6 +16,27 @@ local function map_of(count)
     map = maps.register(map, "g" .. i, "n1", "10.0.0.1:" .. 6000 + i)
   end
   return maps.finish(maps.add_group(map, "g1"), 1)
+end
+
+-- With a real etcd: the nodes, what starts the one of a group, and what runs `lunode cluster` until it succeeds.
+local function store()
+  local server, nodes, redirect = etcd.start(), {}, {}
+  local function start(i, dir)
+    local member = ports.free()
+    redirect[i] = redirect[i] or ports.free()
+    nodes[i] = lunode.kv { dir = dir, "--id", "n" .. i, "--cluster-listen", "127.0.0.1:" .. member, "--cluster-init",
+      ("n%d=127.0.0.1:%d"):format(i, member), "--topology", server.endpoints[1], "--cluster", "shop",
+      "--group", "g" .. i, "--redirect-port", tostring(redirect[i]) }
+  end
+  local function run(...)
+    local words, code, out = { "cluster", "--yes", env = { LUNODE_NODE = "127.0.0.1:" .. nodes[1].port }, ... }
+    wait.till(function()
+      code, out = lunode.run(words)
+      return code == 0
+    end, 30)
+    return out
+  end
+  return nodes, start, run
 end
 
 describe("lunode cluster", function()
@@ -74,19 +96,27 @@ g1 → g3  5461 slots  5462-10922
     node:stop()
   end)
 
+  it("says that a move has filled a disk, and takes it back", function()
+    local disk, why = data.small_disk "40m"
+    if not disk then
+      return pending(why)
+    end
+    local nodes, start, run = store()
+    start(1)
+    run("add-group", "g1")
+    data.fill(nodes[1]:client(), 400, 100000)
+    start(2, disk .. "/data")
+    run("move", "0-16383", "g2", "--no-wait")
+    wait.till(function()
+      return run("groups"):find "slots do not come to g2 for now: .* full disk"
+    end, 60)
+    run "cancel"
+    run("remove-group", "g2")
+    assert.matches("g1 +n1 +n1 +16,384 .* 400  ok", run "groups")
+  end)
+
   it("restores a group, which has the slots that the map gives it now", function()
-    local server, nodes, redirect = etcd.start(), {}, {}
-    local function start(i, dir)
-      local member = ports.free()
-      redirect[i] = redirect[i] or ports.free()
-      nodes[i] = lunode.kv { dir = dir, "--id", "n" .. i, "--cluster-listen", "127.0.0.1:" .. member, "--cluster-init",
-        ("n%d=127.0.0.1:%d"):format(i, member), "--topology", server.endpoints[1] .. "/shop", "--group", "g" .. i,
-        "--redirect-port", tostring(redirect[i]) }
-    end
-    local function run(...)
-      local words = { "cluster", "--yes", env = { LUNODE_NODE = "127.0.0.1:" .. nodes[1].port }, ... }
-      wait.till(function() return lunode.run(words) == 0 end, 30)
-    end
+    local nodes, start, run = store()
     start(1)
     run("add-group", "g1")
     start(2)

@@ -35,6 +35,8 @@ local NAMED_MAP = "s1z"
 ---@field is_holder table<string, boolean>
 ---@field needed string[]   those that a command for all groups waits for: the holders, and this one
 ---@field spare string[]    the others, which may be down, or gone for good
+---@field epoch integer     grows when commands may go other ways, for another reason than that `ownership` has changed
+---@field private learned table<integer, string>  slot → group, as other groups have told it since this map came
 ---@field private has_joined boolean
 ---@field private owners table<integer, string>  by slot, as the map has it
 ---@field private text string?  of a map that is newer than the one in the log
@@ -67,7 +69,7 @@ M.methods = methods
 local NO_MAP = { version = 0, groups = {}, slots = {}, moves = {} }
 
 local function use(self, map)
-  self.map, self.owners, self.is_holder = map, {}, {}
+  self.map, self.owners, self.is_holder, self.learned, self.epoch = map, {}, {}, {}, self.epoch + 1
   for _, range in ipairs(map.slots) do
     self.is_holder[range[3]] = true
     for at = range[1], range[2] do
@@ -215,10 +217,37 @@ function methods:group_of(at)
   local part = self.ownership.parts[at]
   if part and (part.state == "here" or part.state == "leaving") then
     return self.name
-  elseif part and part.state == "gone" and self.owners[at] == self.name then
+  elseif part and part.state == "gone"
+    and (self.owners[at] == self.name or part.move >= (self.map.next_move or math.huge)) then
     return part.group -- the map does not know it yet
   end
   return self.owners[at]
+end
+
+---The group to ask for a slot: the map has the slots of a move at its source until the last one has moved. Others are
+---told `group_of`, as hearsay that is passed on can go in circles.
+---@param at integer
+---@return string? name
+function methods:route(at)
+  local name = self:group_of(at)
+  return name ~= self.name and self.learned[at] or name
+end
+
+---Another group has said who has a slot.
+---@param at integer
+---@param name string
+function methods:learn(at, name)
+  if self:route(at) == name then
+    return
+  end
+  local first = at
+  for _, move in ipairs(self.map.moves) do -- slots move in their order
+    first = move.to == name and move.first <= at and at <= move.last and move.first or first
+  end
+  for slot = first, at do
+    self.learned[slot] = name ~= self.name and name or nil -- of its own slots its log tells
+  end
+  self.epoch = self.epoch + 1
 end
 
 ---The node that leads a group, as far as is known here; else its first one.
@@ -266,8 +295,12 @@ end
 
 ---Somebody has said that a node leads its group.
 ---@param address string
-function methods:leads_at(address)
+---@param at? integer  a slot that it serves
+function methods:leads_at(address, at)
   local name, id = node_at(self, address)
+  if name and at then
+    self:learn(at, name)
+  end
   if name and name ~= self.name then
     set_leader(self, name, id)
   end
@@ -292,7 +325,7 @@ end
 ---@param self lunode.groups.place
 ---@param name string  of its group
 function M.init(self, name)
-  self.name, self.number, self.reports, self.text, self.has_joined = name, nil, {}, nil, false
+  self.name, self.number, self.reports, self.text, self.has_joined, self.epoch = name, nil, {}, nil, false, 0
   use(self, NO_MAP)
   self.ownership = ownerships.new()
 end

@@ -57,7 +57,7 @@ local function stand_in(node)
     end,
     waiting = function()
       return node.writes:count_waiting() + (node.handing_over and 1 or 0)
-        + (node.groups and node.groups.router:count_waiting() or 0)
+        + (node.groups and node.groups.router.pool:count_waiting() or 0)
     end,
   }
   return setmetatable({
@@ -86,6 +86,9 @@ local function on_role(node, role, term, leader)
   logger.info("cluster: id=%s role=%s term=%d leader=%s applied=%d", member.id, role, term, leader or "none",
     member.applied)
   node.known_leader = leader or node.known_leader
+  if node.groups then
+    node.groups.epoch = node.groups.epoch + 1
+  end
   node.writes:role_changed()
 end
 

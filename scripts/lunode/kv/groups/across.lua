@@ -111,9 +111,9 @@ function by_keys:is_here(groups, args)
 end
 
 function by_keys:group(groups, args)
-  local name = groups:group_of(slot.of(args[1])) or ""
+  local name = groups:route(slot.of(args[1])) or ""
   for i = 1 + self.step, #args, self.step do
-    if (groups:group_of(slot.of(args[i])) or "") ~= name then
+    if (groups:route(slot.of(args[i])) or "") ~= name then
       return nil
     end
   end
@@ -123,7 +123,7 @@ end
 function by_keys:split(groups, args)
   local parts, by_name, step = {}, {}, self.step
   for i = 1, #args, step do
-    local name = groups:group_of(slot.of(args[i])) or ""
+    local name = groups:route(slot.of(args[i])) or ""
     local part = by_name[name]
     if not part then
       part = { group = nil, args = {}, places = {} } -- where its keys are is looked up again if it is refused

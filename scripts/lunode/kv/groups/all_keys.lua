@@ -114,12 +114,12 @@ local function conclude(router, way, call, answers)
   router:send_soon(call)
 end
 
----Asks all groups that have slots. REQUIRES: there are some; nothing else of the session is under way.
+---Asks all groups that have slots. REQUIRES: there are some; nothing else of the session runs, as a FLUSHALL that is
+---sent again must not meet what was written behind it.
 ---@param router lunode.kv.router
 ---@param way lunode.kv.way
 ---@param call lunode.kv.group_call
 function M.begin(router, way, call)
-  call.session:postpone_next() -- a FLUSHALL that is sent again must not meet what was written behind it
   call.asked = call.asked or {}
   for _, name in ipairs(router.groups.holders) do
     call.asked[name] = true

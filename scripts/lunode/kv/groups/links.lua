@@ -53,7 +53,7 @@ local function take(self, bytes)
   end
   calls[calls.first] = nil
   calls.first, self.bytes, self.quiet = calls.first + 1, self.bytes - call.size, 0
-  self.on_reply(call, bytes)
+  self.on_reply(call, bytes, self)
 end
 
 local function become_ready(self)
@@ -70,7 +70,7 @@ end
 ---@param node lunode.kv.node
 ---@param address string   "HOST:PORT", where clients that know Redis Cluster come
 ---@param protocol 2|3
----@param on_reply fun(call: lunode.kv.link_call, bytes: string)
+---@param on_reply fun(call: lunode.kv.link_call, bytes: string, link: lunode.kv.link)
 ---@param on_lost fun(call: lunode.kv.link_call, was_sent: boolean, address: string)
 ---@param on_told? fun(bytes: string)  all that comes; then there are no calls
 ---@return lunode.kv.link

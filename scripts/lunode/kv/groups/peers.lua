@@ -9,13 +9,14 @@ local entries = require "lunode.kv.entry"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
+local order = require "lunode.kv.groups.order"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
 local transport = require "lunode.raft.transport"
 
 local M = {}
 
-local FORMAT = 1 -- of what is passed on
+local FORMAT = 2 -- of what is passed on
 
 -- What clients' commands have become, and may be passed on as.
 local PASSED_ON = {
@@ -113,6 +114,8 @@ local REFUSED = resp.error("NOPERM another group's node has to know the secret o
 function M.find(name, args)
   if name == sessions.UNBLOCK then
     return UNBLOCK
+  elseif name == order.RESUME.log_name then
+    return order.RESUME
   elseif not PASSED_ON[name] then
     return command.find_logged(name)
   end

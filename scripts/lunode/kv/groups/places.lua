@@ -12,6 +12,7 @@ local MOST_BYTES = 1 << 20 -- kept: past it, the session sends no more before it
 ---@class lunode.kv.places
 ---@field flying integer  calls to other groups without an answer
 ---@field refused lunode.kv.group_call[]  those that are to be sent again, once all that is under way has come back
+---@field alone lunode.kv.group_call?  one that takes several rounds: others wait for its end
 ---@field ends boolean    the connection closes behind the last reply
 ---@field links table<string, lunode.kv.link>  by which its commands have gone to a group
 ---@field timer lunode.timer?  then what was refused is sent again
@@ -30,7 +31,7 @@ function M.of(session)
   local self = session.places
   if not self then
     self = setmetatable({
-      session = session, flying = 0, refused = {}, ends = false, links = {}, timer = nil,
+      session = session, flying = 0, refused = {}, alone = nil, ends = false, links = {}, timer = nil,
       elsewhere = {}, returned = {}, replies = {}, own = session.answered + 1, left = 0, bytes = 0,
     }, metatable)
     session.places = self
@@ -66,7 +67,7 @@ end
 ---Whether nothing is under way any more, here or elsewhere.
 ---@return boolean
 function methods:is_quiet()
-  return self.flying == 0 and self.session.waiting == self.left
+  return self.flying == 0 and not self.alone and self.session.waiting == self.left
 end
 
 ---A reply has come.
@@ -74,6 +75,7 @@ end
 ---@param bytes string
 function methods:fill(number, bytes)
   local session, replies, elsewhere = self.session, self.replies, self.elsewhere
+  self.alone = nil -- if there is one, nothing else could end
   if not elsewhere[number] then
     self.left = self.left + 1
   end

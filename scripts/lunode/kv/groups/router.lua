@@ -9,7 +9,7 @@
 --                          └─ it was refused, and not done: its slot has moved, or nobody leads there for now
 --
 -- What was refused is sent again, until `deadline`. Before that, all that the session has under way comes back, and
--- what it sends meanwhile waits: so its commands for a slot stay in their order while that moves. The same becomes of
+-- what it sends meanwhile waits: so its commands for a slot stay in their order (kv.groups.order). The same becomes of
 -- commands that only read when a connection is lost; of one that writes it is not known then whether it was done.
 local across = require "lunode.kv.groups.across"
 local all_keys = require "lunode.kv.groups.all_keys"
@@ -17,9 +17,10 @@ local blocking = require "lunode.kv.path.blocking"
 local errands = require "lunode.kv.groups.errands"
 local feeding = require "lunode.kv.groups.feeds"
 local key_slots = require "lunode.kv.groups.key_slots"
-local links = require "lunode.kv.groups.links"
 local loop = require "lunode.loop"
+local order = require "lunode.kv.groups.order"
 local places_of = require("lunode.kv.groups.places").of
+local pools = require "lunode.kv.groups.pool"
 local proposals = require "lunode.kv.cluster.proposals"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
@@ -66,8 +67,7 @@ local MOST_WORDS = 1000 -- that a function is given
 ---@class lunode.kv.router
 ---@field crossing lunode.kv.crossing?  what crosses slots does so as a whole
 ---@field feeds lunode.kv.feeds  what clients here listen for in other groups
----@field private links table<string, lunode.kv.link>  by protocol and address
----@field private list lunode.kv.link[]                the same
+---@field pool lunode.kv.link_pool
 ---@field private pauses table<lunode.timer, boolean>   after which something is sent again
 ---@field private closed boolean
 local methods = {}
@@ -78,16 +78,17 @@ local metatable = { __index = methods, __name = "lunode.kv.router" }
 ---@return lunode.kv.router
 function M.new(node, groups)
   local self = setmetatable({
-    node = node, groups = groups, links = {}, list = {}, feeds = nil, on_reply = nil, on_lost = nil, crossing = nil,
-    pauses = {}, closed = false,
+    node = node, groups = groups, pool = nil, feeds = nil, crossing = nil, pauses = {}, closed = false,
   }, metatable)
   self.feeds = feeding.new(self)
-  function self.on_reply(call, bytes)
+  self.pool = pools.new(node, function(call, bytes, link)
+    if bytes:byte() == MINUS and call.session and AGAIN[bytes:match "%u+"] then
+      order.resume(groups, link)
+    end
     self:was_answered(call, bytes)
-  end
-  function self.on_lost(...)
+  end, function(...)
     self:was_lost(...)
-  end
+  end)
   return self
 end
 
@@ -136,6 +137,13 @@ local function way_of(self, entry)
   return self.crossing and self.crossing:way_of(entry) or across.way_of(entry)
 end
 
+-- A member that does not lead hears of a lock too late to keep a client's commands in order: one may meet it in the
+-- log, and the next one not. So where there are locks, it passes them on to its leader as to another group.
+local function is_for_leader(self, session, entry)
+  return self.crossing and session.conn and not session.redirects and not session.read_mode
+    and (entry.write or entry.reads) and not self.groups:leads()
+end
+
 ---A command has come.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
@@ -143,18 +151,26 @@ end
 ---@return boolean taken  its reply comes from elsewhere
 ---@return lunode.resp.raw? refusal
 function methods:meet(session, entry, args)
+  if not session.conn then
+    return false
+  elseif session.is_node then
+    local refusal = self:refusal(session, entry, args) or self.node.writes.standing:redirection(session, entry, args)
+    return false, order.admit(session, entry, args, refusal)
+  end
   local served, position = self.groups.ownership.served, single[entry]
-  if not session.conn or position and served[slot_of(args[position])] and not entry.blocks then
+  local is_in_order = session.redirects
+    or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry))
+  if is_in_order and position and served[slot_of(args[position])] and not entry.blocks then
     return false -- as most are
   end
   local way, at, wants = way_of(self, entry), nil, nil
-  if way and not session.is_node and (not session.redirects or way.of_all_clients) then
+  if way and (not session.redirects or way.of_all_clients) then
     if way.prepare then
       way.prepare(session, args)
     end
     if #args % way.step ~= 0 then
       return false, entry.wrong_arity -- before it is split
-    elseif way:is_here(self.groups, args) then
+    elseif way:is_here(self.groups, args) and (is_in_order or not way:group(self.groups, args)) then
       return false
     end
   else
@@ -166,7 +182,7 @@ function methods:meet(session, entry, args)
     wants = self.feeds:wants_of(entry, args)
     if at == false then
       return false, OF_TRANSACTIONS[entry.name] and not self.crossing and CROSS_SLOT_IN_EXEC or CROSS_SLOT_TO_PLAIN
-    elseif (at == nil or served[at]) and not (wants or entry.blocks and session.places) then
+    elseif (at == nil or served[at] and is_in_order) and not (wants or entry.blocks and session.places) then
       if entry.name == "hello" and session.waiting > 0 then
         session:postpone_next() -- what follows gets its replies in another protocol
       end
@@ -202,33 +218,6 @@ local function request_of(entry, args)
     pieces[i + 2] = resp.encode(word)
   end
   return table.concat(pieces)
-end
-
-local function new_link(self, address, protocol)
-  return links.new(self.node, address, protocol, self.on_reply, self.on_lost)
-end
-
--- What blocks takes a connection of its session's own.
-local function own_link(self, session, address)
-  local link = session.own_link
-  if not link or link.closed or link.address ~= address or link.protocol ~= session.protocol then
-    if link then
-      link:abort()
-    end
-    link = new_link(self, address, session.protocol)
-    session.own_link = link
-  end
-  return link
-end
-
-local function shared_link(self, address, protocol)
-  local key = protocol .. address
-  local link = self.links[key]
-  if not link or link.closed then
-    link = new_link(self, address, protocol)
-    self.links[key], self.list[#self.list + 1] = link, link
-  end
-  return link
 end
 
 ---A command, or a part of one, runs here. A part has no reply of its own: somebody stands for the session.
@@ -274,23 +263,26 @@ end
 ---Sends it once more, when a slot that is changing hands may have done so.
 ---@param call lunode.kv.group_call
 function methods:send_soon(call)
-  call.delay = AGAIN.TRYAGAIN
+  call.delay, call.session.places.alone = AGAIN.TRYAGAIN, nil
   hold_back(self, call.session.places, call)
 end
 
 -- A command for several groups. What may take several rounds waits until nothing else of its session is under way.
 local function send_across(self, way, call)
-  local session = call.session
+  local places = call.session.places
   if not (way.of_all_keys or self.crossing and way.is_by_keys) then
-    across.begin(self, way, call)
-  elseif session.waiting > 1 then
-    hold_back(self, session.places, call)
-  elseif way.is_by_keys then
-    self.crossing:begin(way, call)
-  elseif self.groups.holders[1] then
+    return across.begin(self, way, call)
+  elseif not places:is_quiet() then
+    return hold_back(self, places, call)
+  elseif not self.groups.holders[1] then
+    return wait_for_group(self, places, call)
+  end
+  places.alone = call
+  call.session:postpone_next()
+  if way.of_all_keys then
     all_keys.begin(self, way, call)
   else
-    wait_for_group(self, session.places, call)
+    self.crossing:begin(way, call)
   end
 end
 
@@ -303,6 +295,8 @@ function methods:send(call)
     return wait_for_group(self, places, call)
   elseif call.is_early and session.closed then -- it may have been turned out: kv.groups.common
     return
+  elseif places.refused[1] or places.alone or order.could_overtake(groups, session) then
+    return hold_back(self, places, call)
   end
   local way = not name and way_of(self, entry)
   if way then
@@ -312,7 +306,7 @@ function methods:send(call)
     end
   elseif not name then
     local at = key_slots.of(entry, call.args) or call.slot
-    name = not at and groups.name or groups:group_of(at) or call.address -- its map may know of no owner yet
+    name = not at and groups.name or groups:route(at) or call.address -- its map may know of no owner yet
     is_served = not at or name ~= groups.name or groups.ownership.served[at]
   end
   local address = call.address or name and groups:address_of(name)
@@ -321,10 +315,10 @@ function methods:send(call)
     return wait_for_group(self, places, call)
   elseif entry.blocks and session.waiting > 1 then
     return hold_back(self, places, call)
-  elseif name == groups.name then
+  elseif name == groups.name and (call.group or not is_for_leader(self, session, entry)) then
     return self:run_here(call)
   end
-  local link = entry.blocks and own_link(self, session, address) or shared_link(self, address, session.protocol)
+  local link = entry.blocks and self.pool:own(session, address) or self.pool:shared(address, session.protocol)
   if places.links[name] ~= link and places.links[name] and places.flying > 0 then
     return hold_back(self, places, call) -- another node leads it: what is on its way to the one before comes first
   end
@@ -394,7 +388,10 @@ local function is_to_be_sent_again(self, call, bytes)
   call.delay = call.tries > MOST_MOVES and math.max(delay, AGAIN.CLUSTERDOWN) or delay
   if kind == "MOVED" then
     call.address = address
-    self.groups:leads_at(address)
+    -- A member that only points to its leader may name any slot.
+    self.groups:leads_at(address, key_slots.visit(call.entry, call.args, function(own)
+      return own == math.tointeger(at) and own
+    end) or nil)
   end
   return true
 end
@@ -451,6 +448,9 @@ end
 ---@param bytes string
 ---@return boolean taken  its slot has gone meanwhile: the reply comes from elsewhere
 function methods:follows(session, entry, args, bytes)
+  if session.is_node and AGAIN[bytes:match "^%-(%u+)"] then
+    order.fence(session, entry, args)
+  end
   local is_told = session.redirects and (session.is_node or not bytes:find "^%-TRYAGAIN ")
   if bytes:byte() ~= MINUS or is_told or not session.conn or entry.name == "?" then
     return false
@@ -542,43 +542,24 @@ function methods:unwatch(session, id)
   if not at or self.groups.ownership.served[at] then
     return false
   end
-  local address = self.groups:address_of(self.groups:group_of(at))
+  local address = self.groups:address_of(self.groups:route(at))
   if address then -- else it is forgotten with time
     local request = resp.command(UNWATCH.log_name, id)
-    shared_link(self, address, 2):send { session = nil, entry = UNWATCH, request = request }
+    self.pool:shared(address, 2):send { session = nil, entry = UNWATCH, request = request }
   end
   return true
 end
 
 -- ---------------------------------------------------------------- the node
 
----To be called several times in an election timeout: gives up connections on which nothing comes back.
+---To be called several times in an election timeout.
 ---@param seconds number  since the last time
 function methods:tick(seconds)
   self.feeds:tick()
   if self.crossing then
     self.crossing:tick()
   end
-  local open = {}
-  for _, link in ipairs(self.list) do
-    local first = link:first()
-    link.quiet = first and not first.entry.lasts and link.quiet + seconds or 0
-    if link.quiet > self.node.writes.patience then
-      link:abort()
-    end
-    open[#open + 1] = not link.closed and link or nil
-  end
-  self.list = open
-end
-
----How many nodes have yet to answer something.
----@return integer
-function methods:count_waiting()
-  local count = 0
-  for _, link in ipairs(self.list) do
-    count = count + (link:first() and 1 or 0)
-  end
-  return count
+  self.pool:tick(seconds)
 end
 
 ---The node ends.
@@ -591,9 +572,7 @@ function methods:close()
   if self.crossing then
     self.crossing:close()
   end
-  for _, link in ipairs(self.list) do
-    link:abort()
-  end
+  self.pool:close()
 end
 
 return M

@@ -51,6 +51,8 @@ local COMMAND_BYTES = 256 -- of a command, beside its words
 ---@field places lunode.kv.places?  while commands of it are under way in other groups
 ---@field own_link lunode.kv.link?  to another group's node: for commands of it that block
 ---@field unblocks "TIMEOUT"|"ERROR"|nil  of another group's node: its command that is on its way is not to wait
+---@field epoch integer  of the ways that its commands under way have taken (kv.groups.order)
+---@field fenced table<integer, boolean>?  of another group's node: slots that it is refused for now
 ---@field watched_slot integer?  of the keys that it watches, wherever they are
 ---@field watched_keys string[]?  the same where they may be in several slots
 local methods = {}
@@ -128,6 +130,8 @@ function M.new(node, conn, id, now, redirects)
     places = nil,
     own_link = nil,
     unblocks = nil,
+    epoch = 0,
+    fenced = nil,
     watched_slot = nil,
     watched_keys = nil,
   }, session_mt)

@@ -47,7 +47,6 @@ local NO_REPLIES = resp.encode(resp.error
 ---@class lunode.kv.crossing
 ---@field count integer  transactions under way
 ---@field private number integer  of the last id
----@field private learned table<integer, string>  slot → group, where that is newer than the map
 ---@field private done table<string, string[]>  home → ids of decisions that all groups know, and it may forget
 ---@field private pauses table<table, lunode.timer>  of transactions that are tried again
 local methods = {}
@@ -57,21 +56,10 @@ methods.way_of, methods.refusal = ways.of, ways.refusal
 
 -- ---------------------------------------------------------------- where slots are
 
----The group that serves a slot, as far as is known here.
----@param at integer
----@return string?
-function methods:group_of(at)
-  local groups = self.groups
-  if self.version ~= groups.map.version then
-    self.version, self.learned = groups.map.version, {}
-  end
-  return groups.ownership:state(at) ~= "here" and self.learned[at] or groups:group_of(at)
-end
-
 -- What "MOVED 5=g2 6=g2" says.
 local function learn(self, bytes)
   for at, name in bytes:gmatch " (%d+)=([^ \r]+)" do
-    self.learned[math.tointeger(at)] = name
+    self.groups:learn(math.tointeger(at), name)
   end
 end
 
@@ -271,7 +259,7 @@ local function lock(self, tx, others)
 end
 
 function attempt(self, tx)
-  local plan = plans.make(self, tx.words, tx.watched)
+  local plan = plans.make(self.groups, tx.words, tx.watched)
   if not plan then
     return try_again(self, tx, NOT_SERVED)
   elseif plan.slots > MOST_SLOTS and plan.parts[2] then
@@ -291,7 +279,7 @@ function attempt(self, tx)
   end
 end
 
----Runs a transaction, or a command, whose keys may be in several groups. REQUIRES: its session waits for nothing else.
+---Runs a transaction, or a command, whose keys may be in several groups. REQUIRES: nothing else of its session runs.
 ---@param way lunode.kv.way
 ---@param call lunode.kv.group_call
 function methods:begin(way, call)
@@ -305,7 +293,6 @@ function methods:begin(way, call)
   for _, word in ipairs(words) do
     bytes = bytes + #word
   end
-  call.session:postpone_next()
   self.count = self.count + 1
   local tx = {
     call = call, words = words, watch = is_watching and args[1] or "", watched = args.watched or {},
@@ -326,7 +313,7 @@ end
 function methods:unwatch(id, list)
   local known = {}
   for _, key in ipairs(list) do
-    local name = self:group_of(slot.of(key))
+    local name = self.groups:route(slot.of(key))
     if name and not known[name] then
       known[name] = true
       tell(self, name, "unwatch", { id })
@@ -365,7 +352,7 @@ end
 function M.new(router)
   return setmetatable({
     router = router, groups = router.groups, origin = loop.random(math.mininteger, math.maxinteger), number = 0,
-    count = 0, learned = {}, version = 0, done = {}, pauses = {},
+    count = 0, done = {}, pauses = {},
   }, metatable)
 end
 

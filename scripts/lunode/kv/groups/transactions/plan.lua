@@ -49,7 +49,7 @@ end
 
 -- The part that has a slot. Raises false where nobody serves it, as far as is known.
 local function part_at(self, view, at)
-  local name = view:group_of(at) or error(false, 0)
+  local name = view:route(at) or error(false, 0)
   local part = self.by_name[name]
   if not part then
     part = { name = name, slots = {}, words = {}, commands = 0, watched = {}, only_reads = true, known = {} }
@@ -116,7 +116,7 @@ local function make(self, view, words, watched)
   return self
 end
 
----@param view {group_of: fun(self, slot: integer): string?}  who serves a slot
+---@param view {route: fun(self, slot: integer): string?}  who serves a slot
 ---@param words string[]  arguments of a transaction, with a key at least
 ---@param watched string[]  keys
 ---@return lunode.kv.transaction_plan?  nil: nobody serves one of its slots, as far as is known

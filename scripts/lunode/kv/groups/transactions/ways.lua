@@ -25,7 +25,7 @@ end
 local function group_of_all(groups, entry, args)
   local name
   local is_spread = key_slots.visit(entry, args, function(at)
-    local own = groups:group_of(at) or ""
+    local own = groups:route(at) or ""
     name = name or own
     return own ~= name
   end)
@@ -73,7 +73,7 @@ end
 
 function watched_exec:group(groups, args)
   local at = only_slot(args)
-  return at and groups:group_of(at)
+  return at and groups:route(at)
 end
 
 -- Each group watches its own keys, under the same id.

@@ -1,0 +1,73 @@
+-- What a node passes on for clients that know no cluster, while slots move or are locked.
+
+local kit = require "spec.sim.moves_kit"
+local kv_kit = require "spec.sim.kv_kit"
+
+-- Counts every few milliseconds, and waits for no reply: the n-th one has to be n.
+local function count(place, key, seen)
+  local loop, sent = require "lunode.loop", 0
+  kv_kit.connect(function(send)
+    loop.timer(0, function()
+      sent = sent + 1
+      local own = sent
+      send({ "INCR", key }, function(reply)
+        assert(reply == own, ("command %d has the reply %s"):format(own, type(reply) == "table" and reply.err or reply))
+        seen[place.host] = own
+      end)
+    end, 0.005)
+  end, function() end, place)
+end
+
+local function start_counting(moving)
+  local world, seen = moving.world, {}
+  world:fault { kind = "latency", nodes = moving.nodes, latency = 0.01 }
+  for _, place in ipairs(moving.places) do
+    world:node("at-" .. place.host, count, { place, kit.key(5, place.host), seen })
+  end
+  return function()
+    for _, place in ipairs(moving.places) do
+      assert.is_true(seen[place.host] > 100)
+    end
+  end
+end
+
+describe("a node that passes commands on", function()
+  for _, cross_slot in ipairs { false, true } do
+    sim_it(("finds the keys of one command on both sides of a move (cross_slot = %s)"):format(cross_slot),
+      { seeds = 1 }, function(world)
+        local moving = kit.start(world, { g1 = 1, g2 = 1, g3 = 1 }, { cross_slot = cross_slot })
+        local moved, waiting = kit.key(5), kit.key(100)
+        kv_kit.ask_at(world, moving.places[1], { "SET", kit.key(100, "large"), ("v"):rep(50000) })
+        moving.map.rate = 1000
+        moving:move(0, 100, "g1", "g2")
+        moving:run(1)
+        for _, place in ipairs(moving.places) do
+          assert.same({ { ok = "OK" }, { "a", "b" }, 2 }, kv_kit.ask_at(world, place,
+            { "MSET", moved, "a", waiting, "b" }, { "MGET", moved, waiting }, { "DEL", moved, waiting }))
+        end
+      end)
+  end
+
+  sim_it("keeps a client's in order while their slot moves", { seeds = 1, full = 30 }, function(world)
+    local moving = kit.start(world, { g1 = 1, g2 = 3, g3 = 1 })
+    local check = start_counting(moving)
+    for i = 0, 3 do
+      moving:move(0, 20, moving.names[i % 3 + 1], moving.names[(i + 1) % 3 + 1])
+      moving:wait()
+    end
+    moving:run(0.5)
+    check()
+  end)
+
+  sim_it("keeps a client's in order while transactions lock their slot", { seeds = 1, full = 30 }, function(world)
+    local moving = kit.start(world, { g1 = 1, g2 = 3, g3 = 1 }, { cross_slot = true })
+    moving:move(0, 20, "g1", "g2") -- the first group by name decides, and locks nothing
+    moving:wait()
+    local check = start_counting(moving)
+    for i = 1, 12 do
+      kv_kit.ask_at(world, moving.places[i % 5 + 1], { "MSET", kit.key(100), "a", kit.key(5), "b" })
+      moving:run(0.05)
+    end
+    check()
+  end)
+end)
