@@ -46,6 +46,23 @@ describe("a node that passes commands on", function()
             { "MSET", moved, "a", waiting, "b" }, { "MGET", moved, waiting }, { "DEL", moved, waiting }))
         end
       end)
+
+    sim_it(("lets no transaction change the connection that its clients share (cross_slot = %s)"):format(cross_slot),
+      { seeds = 1 }, function(world)
+        local place, key = kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = cross_slot }).places[2], kit.key(5)
+        local function run(words)
+          return kv_kit.ask_at(world, place, { "MULTI" }, { "INCR", key }, words, { "EXEC" }, { "CLIENT", "GETNAME" })
+        end
+        assert.same({ 1, { ok = "PONG" } }, run({ "PING" })[4])
+        run { "SUBSCRIBE", "news" }
+        assert.same({ 1 }, kv_kit.ask_at(world, place, { "EXISTS", key }))
+        local replies = run { "CLIENT", "SETNAME", "ann" }
+        if cross_slot then
+          assert.equal("ann", replies[5])
+        else
+          assert.matches("^ERR CLIENT SETNAME is about the connection", replies[4].err)
+        end
+      end)
   end
 
   sim_it("keeps a client's in order while their slot moves", { seeds = 1, full = 30 }, function(world)

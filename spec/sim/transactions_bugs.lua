@@ -1,6 +1,6 @@
 -- Mistakes that can be made with two phases, each as a change of the source of our nodes. Contains no specs.
 --
--- kinds: the faults of the world that is to find it (spec/sim/transactions_worlds.lua); none: it needs none. is_quick:
+-- world: the function of spec/sim/transactions_worlds.lua that is to find it (default: run, without faults). is_quick:
 -- it is found at once, and so in each run.
 return {
   {
@@ -9,7 +9,8 @@ return {
     from = "    groups.ownership.served[at] = nil\n", to = "",
   },
   {
-    name = "the decision is forgotten", kinds = "PROCESSES", module = "lunode.kv.groups.transactions.parts",
+    name = "the decision is forgotten", world = "unheard", is_quick = true,
+    module = "lunode.kv.groups.transactions.parts",
     from = "    ctx.db:put_own(DECIDED .. id, others)\n", to = "",
   },
   {

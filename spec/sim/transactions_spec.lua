@@ -58,6 +58,10 @@ describe("a transaction over several groups", function()
     worlds.run(world, { g1 = 3, g2 = 3 }, worlds.FAULTS.ALL)
   end)
 
+  sim_it("is done in all groups where the one that has decided dies at once", { seeds = 1, full = 50 }, function(world)
+    worlds.unheard(world, { g1 = 1, g2 = 1 })
+  end)
+
   sim_it("is ended by the groups where its coordinator is silent, by what they have in their logs", { seeds = 1 },
     function(world)
       local groups = kit.groups(world, { g1 = 1, g2 = 1 }, { prepare = add_entries })
@@ -130,10 +134,9 @@ describe("worlds with transactions over several groups find it where", function(
   for _, bug in ipairs(bugs) do
     local test = (os.getenv "LUNODE_FULL" == "1" or bug.is_quick) and it or pending
     test(bug.name, function()
-      local options, members = { bug = cluster_kit.bug(bug), log_keep = 1000 }, bug.kinds and 3 or 1
+      local options = { bug = cluster_kit.bug(bug), log_keep = 1000 }
       for seed = bug.seed or 1, (bug.seed or 1) + SEEDS - 1 do
-        local world, sizes = sim.new { seed = seed }, { g1 = members, g2 = members }
-        if not pcall(worlds.run, world, sizes, worlds.FAULTS[bug.kinds], options) then
+        if not pcall(worlds[bug.world or "run"], sim.new { seed = seed }, { g1 = 1, g2 = 1 }, nil, options) then
           return
         end
       end

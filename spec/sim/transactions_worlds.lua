@@ -303,4 +303,34 @@ function M.run(world, sizes, faults, options)
   return told
 end
 
+---The home has decided, and dies with the coordinator before the other group has heard of it.
+---@param world lunode.sim.world
+---@param sizes table<string, integer>  g1 and g2, of one member each
+---@param _ nil
+---@param options? table  as those of kv_cluster_kit.cluster
+function M.unheard(world, sizes, _, options)
+  local moving = moves_kit.start(world, sizes, { cross_slot = true, bug = options and options.bug })
+  local first, second = moves_kit.key(0), moves_kit.key(16383)
+  local function wait_for(name, what)
+    assert(world:run_until(function()
+      return next(moving.groups[name]:is_up(name .. "-1").groups.parts[what])
+    end, 10))
+  end
+  local slow = world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.3 }
+  world:node("client", function()
+    kv_kit.connect(function(send)
+      send({ "MSET", first, "v", second, "v" }, function() end)
+    end, function() end, moving.places[1])
+  end)
+  wait_for("g2", "locked")
+  world:run(0.1)
+  world:fault { kind = "isolate", nodes = { "g2-1" }, duration = 2 }
+  wait_for("g1", "decided")
+  slow:stop()
+  world:fault { kind = "crash", nodes = { "g1-1" }, duration = 5 }
+  moving:run(15)
+  local found = kv_kit.ask_at(world, moving.places[2], { "MGET", first, second })[1]
+  assert(found[1] == "v" and found[2] == "v", "a transaction is done in part")
+end
+
 return M

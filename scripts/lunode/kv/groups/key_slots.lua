@@ -15,7 +15,7 @@ local function each_queued(args, at, fn)
   local command = require "lunode.kv.command"
   while at <= #args do
     local count = math.tointeger(args[at])
-    local entry = command.find(args[at + 1])
+    local entry = command.find_logged(args[at + 1])
     if entry and not entry.direct then
       entry = command.subcommand(entry, args[at + 2])
     end
@@ -44,6 +44,26 @@ function M.each(entry, args, fn)
   else
     fn(entry, args)
   end
+end
+
+-- By name, where their group does not tell it.
+local OF_CONNECTION = {
+  ping = false, echo = false, select = false, monitor = true, readonly = true, readwrite = true, readmode = true,
+}
+
+---A command of a transaction that is about its client's connection: so it cannot run at another node.
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return lunode.kv.entry?
+function M.of_connection(entry, args)
+  local found
+  M.each(entry, args, function(queued)
+    local is_one = OF_CONNECTION[queued.name]
+    if is_one or is_one == nil and (queued.options.group == "connection" or queued.name:find "subscribe$") then
+      found = queued
+    end
+  end)
+  return found
 end
 
 -- Commands that hold others.

@@ -144,6 +144,11 @@ local function is_for_leader(self, session, entry)
     and (entry.write or entry.reads) and not self.groups:leads()
 end
 
+local function not_in_transaction(code, entry, about)
+  return resp.error(("%s %s is about %s, and a transaction is about keys: send it before MULTI, or after EXEC")
+    :format(code, entry.name:upper():gsub("|", " "), about))
+end
+
 ---A command has come.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
@@ -182,6 +187,10 @@ function methods:meet(session, entry, args)
     wants = self.feeds:wants_of(entry, args)
     if at == false then
       return false, OF_TRANSACTIONS[entry.name] and not self.crossing and CROSS_SLOT_IN_EXEC or CROSS_SLOT_TO_PLAIN
+    end
+    local own = at and not session.redirects and OF_TRANSACTIONS[entry.name] and key_slots.of_connection(entry, args)
+    if own then
+      return false, not_in_transaction("ERR", own, "the connection")
     elseif (at == nil or served[at] and is_in_order) and not (wants or entry.blocks and session.places) then
       if entry.name == "hello" and session.waiting > 0 then
         session:postpone_next() -- what follows gets its replies in another protocol
@@ -301,7 +310,7 @@ function methods:send(call)
   local way = not name and way_of(self, entry)
   if way then
     name = way:group(groups, call.args)
-    if not name then
+    if not name or way.of_transactions and key_slots.of_connection(entry, call.args) then
       return send_across(self, way, call)
     end
   elseif not name then
@@ -521,8 +530,7 @@ function methods:refusal_in_transaction(session, entry, args)
   end
   local way = across.way_of(entry)
   if way and not way.is_by_keys and entry.name ~= "publish" then
-    return resp.error(("CROSSSLOT %s is about all groups, and a transaction is about keys: send it before MULTI, or "
-      .. "after EXEC"):format(entry.name:upper():gsub("|", " ")))
+    return not_in_transaction("CROSSSLOT", entry, "all groups")
   end
   return self.crossing and self.crossing:refusal(entry, args)
 end
