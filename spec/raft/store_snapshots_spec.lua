@@ -161,6 +161,14 @@ describe("a copy of a store", function()
     end)
   end
 
+  it("is refused once the log has overtaken it", function()
+    local receiver = copies.new(owner(tmp.dir(), nil))
+    assert(receiver:begin { name = "x", index = 9, term = 1, config = CONFIG, time = 0, chunks = 0 })
+    receiver:tick(9)
+    assert.matches("the log has brought", select(2, receiver:put(row("a", "1"), false, function() end)))
+    receiver:close()
+  end)
+
   it("is refused, and raises nothing, with whatever bytes", function()
     local rng = prng.new(3)
     for i = 1, 40 do

@@ -245,7 +245,9 @@ end
 function methods:put(bytes, _, fn)
   local disk = self.driver.storage
   local meta, n = disk.receiving, self.received + 1
-  if #bytes > PIECE or n > meta.chunks then
+  if not meta then
+    return nil, "the log has brought all that is in it meanwhile"
+  elseif #bytes > PIECE or n > meta.chunks then
     return nil, "a piece of a snapshot is too large, or is one too many"
   end
   self.received = n

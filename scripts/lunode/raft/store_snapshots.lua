@@ -264,7 +264,9 @@ end
 ---@return string? err  nothing that a peer should send
 function methods:put(bytes, last, fn)
   local receiving = self.receiving
-  if receiving.complete or #bytes > PIECE then
+  if not receiving then
+    return nil, "the log has brought all that is in it meanwhile"
+  elseif receiving.complete or #bytes > PIECE then
     return nil, "a piece of a copy is too large, or is one too many"
   end
   local ok, err = pcall(write_piece, receiving, bytes)
