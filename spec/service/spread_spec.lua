@@ -107,6 +107,22 @@ describe("a service that is spread", function()
       assert.same({ "EPERM", 1 }, seen)
     end)
 
+  sim_it("does a call whose group was starting again", { seeds = 1, full = 20 }, function(world)
+    local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 1, g2 = 1 })
+    groups:order("add-group", "g1")
+    groups:order("move", tostring(slot.of "k"), "g2")
+    assert(world:run_until(function() return groups:are_settled() end, 60))
+    local ended = client(world, "c", { addresses[1] }, function(c, task)
+      for n = 1, 10 do
+        assert(assert(c:add("k", 1)) == n)
+        task.sleep(0.2)
+      end
+    end)
+    world:run(0.8)
+    world:fault { kind = "crash", nodes = { "g2-1" }, duration = 0.1 }
+    assert(world:run_until(ended, 60))
+  end)
+
   sim_it("remembers requests, ids and when rows end where a key has moved to", { seeds = 1 }, function(world)
     local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 1, g2 = 1 })
     groups:order("add-group", "g1")

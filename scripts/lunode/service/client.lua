@@ -38,6 +38,7 @@ local FINAL = {
 ---@field peers lunode.rpc.peer[]
 ---@field at integer       the one that has answered last
 ---@field known integer?   up to where these know requests, as far as was heard: lunode.service.machine.mark
+---@field is_stale boolean  that is to be asked for again. It is not forgotten: a member that has just started says less
 
 ---A service, as its clients see it: each operation is a method, as in `jobs:enqueue("mail", "hello")`. It returns the
 ---operation's result; or nil and an error, whose `definite` says whether it is certain that nothing was done.
@@ -88,7 +89,7 @@ local function target_of(self, addresses)
   for i, address in ipairs(addresses) do
     peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls })
   end
-  return { text = table.concat(addresses, ","), peers = peers, at = 1, known = nil }
+  return { text = table.concat(addresses, ","), peers = peers, at = 1, known = nil, is_stale = false }
 end
 
 -- Where a group is, as somebody says now.
@@ -187,7 +188,7 @@ local function greet(self, target, ends)
   if not hello then
     return nil, errors.definite(err.code, err.message)
   end
-  target.known = math.max(target.known or 0, hello[3])
+  target.known, target.is_stale = math.max(target.known or 0, hello[3]), false
   self.keys = hello[4]
   return true
 end
@@ -245,7 +246,7 @@ function M.request(client, name, args, options)
   args = msgpack.array(args)
   while true do
     local answer, err, is_lost = true, nil, false
-    if not target.known then
+    if not target.known or target.is_stale then
       answer, err = greet(self, target, ends)
     end
     if answer then
@@ -274,7 +275,7 @@ function M.request(client, name, args, options)
         end
         target = group_of(self, moved)
         target.at = moved.at or target.at
-        target.known, self.owners[moved.slot] = nil, target
+        target.is_stale, self.owners[moved.slot] = true, target
       elseif not (err and err.code == LATE and err.definite and not uncertain) then
         if err and err.code == LATE then
           err = errors.indefinite(err.code, err.message)
