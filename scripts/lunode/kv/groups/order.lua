@@ -75,11 +75,14 @@ end
 ---@param session lunode.kv.session
 ---@return boolean
 function M.could_overtake(groups, session)
-  local epoch, places = groups.epoch + groups.ownership.changes, session.places
-  if session.epoch ~= epoch and (session.waiting == 0 or places and places:is_quiet()) then
+  local epoch = groups.epoch + groups.ownership.changes
+  if session.epoch == epoch then
+    return false
+  elseif session.waiting == 0 or session.places and session.places:is_quiet() then
     session.epoch = epoch
+    return false
   end
-  return session.epoch ~= epoch
+  return true
 end
 
 return M

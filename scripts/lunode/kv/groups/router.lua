@@ -140,7 +140,7 @@ end
 -- A member that does not lead hears of a lock too late to keep a client's commands in order: one may meet it in the
 -- log, and the next one not. So where there are locks, it passes them on to its leader as to another group.
 local function is_for_leader(self, session, entry)
-  return self.crossing and session.conn and not session.redirects and not session.read_mode
+  return session.conn and not session.redirects and not session.read_mode
     and (entry.write or entry.reads) and not self.groups:leads()
 end
 
@@ -164,7 +164,7 @@ function methods:meet(session, entry, args)
   end
   local served, position = self.groups.ownership.served, single[entry]
   local is_in_order = session.redirects
-    or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry))
+    or not (order.could_overtake(self.groups, session) or self.crossing and is_for_leader(self, session, entry))
   if is_in_order and position and served[slot_of(args[position])] and not entry.blocks then
     return false -- as most are
   end
@@ -324,7 +324,7 @@ function methods:send(call)
     return wait_for_group(self, places, call)
   elseif entry.blocks and session.waiting > 1 then
     return hold_back(self, places, call)
-  elseif name == groups.name and (call.group or not is_for_leader(self, session, entry)) then
+  elseif name == groups.name and (call.group or not self.crossing or not is_for_leader(self, session, entry)) then
     return self:run_here(call)
   end
   local link = entry.blocks and self.pool:own(session, address) or self.pool:shared(address, session.protocol)
