@@ -80,6 +80,21 @@ describe("./dev", function()
     assert.is_truthy(err:find("LUNODE_NO_INSTALL=1: npm\n", 1, true), err)
   end)
 
+  it("configures an existing build again, so that it finds libraries that were installed since", function()
+    local tree = tmp.dir()
+    os.execute(("cp dev %s && ln -s $(command -v grep) %s"):format(tmp.quote(tree), tmp.quote(bin)))
+    program("cmake", [[
+      echo "$1" >>calls
+      mkdir -p build/release
+      echo "CMAKE_HOME_DIRECTORY:INTERNAL=$(pwd -P)" >build/release/CMakeCache.txt
+      echo built >>build/release/build.ninja]])
+    for _ = 1, 2 do
+      assert.equal(0, (process.run { tree .. "/dev", "build", env = { PATH = bin, LUNODE_NO_INSTALL = "1" } }))
+    end
+    assert.equal("--preset\n--build\n--preset\n--build\n", tmp.read(tree .. "/calls"))
+    assert.equal(("built\n"):rep(4), tmp.read(tree .. "/build/release/build.ninja")) -- the build was not deleted
+  end)
+
   it("does nothing and says nothing where nothing is missing", function()
     program("dpkg-query", "echo 'clang-format=installed'")
     program("apt-get", "exit 1")
