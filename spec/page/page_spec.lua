@@ -1,9 +1,8 @@
 -- The page of a node: an hour of samples in a bounded ring, true figures, keys by pieces, and who may see them.
 
+local browser = require "spec.support.browser"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
-local process = require "lunode.test.process"
-local tmp = require "lunode.test.tmp"
 
 local hour = 3600
 
@@ -169,17 +168,10 @@ it("a protected node shows itself to its own machine only", function()
 end)
 
 it("a browser shows the page, with what users wrote as text", function()
-  if process.run { "sh", "-c", "command -v chromium" } ~= 0 then
-    return pending "there is no chromium"
-  end
-  local address, home = "127.0.0.1:" .. ports.free(), tmp.dir()
+  local address = "127.0.0.1:" .. ports.free()
   local node = lunode.kv { "--http", address }
   node:client():call("SET", "<script>document.title = 'taken'</script>", "1")
-  local _, dom = process.run {
-    "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-background-networking", "--no-first-run",
-    "--user-data-dir=" .. home, "--virtual-time-budget=3000", "--dump-dom",
-    "http://" .. address .. "/", seconds = 300,
-  }
+  local dom = browser.dom("http://" .. address .. "/", "--virtual-time-budget=3000")
   assert.is_truthy(dom:find(("<title>%s:%d "):format(node.host, node.port), 1, true), dom)
   assert.is_truthy(dom:find("&lt;script&gt;document.title = 'taken'&lt;/script&gt;", 1, true))
   assert.is_truthy(dom:find("1 found, 1 of 1 looked at", 1, true))

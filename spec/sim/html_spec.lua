@@ -1,5 +1,5 @@
+local browser = require "spec.support.browser"
 local html = require "lunode.sim.html"
-local process = require "lunode.test.process"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
@@ -96,37 +96,11 @@ describe("the page of a trace", function()
     assert.is_true(#text < 60000)
   end)
 
-  -- A browser is much to install for one spec: it runs where there is one.
   local function browse(text)
-    local dir = tmp.dir()
-    tmp.write(dir .. "/trace.html", text)
-    local browser = process.start {
-      "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
-      "--user-data-dir=" .. dir .. "/profile", "--window-size=1200,800",
-      "--dump-dom", "file://" .. dir .. "/trace.html",
-      env = { HOME = dir },
-    }
-    local done, code = pcall(browser.wait, browser, 50)
-    if not done then
-      browser:close()
-      pending "chromium did not end within 50 s: there is too little of this machine for it"
-    end
-    assert.equal(0, code, browser:stderr())
-    return browser:stdout()
-  end
-
-  local function without_browser()
-    if os.execute("command -v chromium >/dev/null") then
-      return false
-    end
-    pending "there is no chromium here: apt-get install chromium"
-    return true
+    return browser.dom("file://" .. tmp.write(tmp.dir() .. "/trace.html", text))
   end
 
   it("is drawn by a browser without an error, and nothing that was sent runs in it", function()
-    if without_browser() then
-      return
-    end
     local root = browse(page):match("<html[^>]*>")
     assert.is_truthy(root:find('data-state="ready"', 1, true), root)
     assert.is_truthy(root:find('data%-drawn="[1-9]'), root)
@@ -148,9 +122,6 @@ describe("the page of a trace", function()
   end
 
   it("goes from event to event with keys, and shows what is in each, as text", function()
-    if without_browser() then
-      return
-    end
     local dom = act [[
       press("Home"); tell("first", $("about").textContent);
       for (let i = 0; i < 1000; i++) press("j");
@@ -173,9 +144,6 @@ describe("the page of a trace", function()
   end)
 
   it("shows only the nodes, kinds, connection and text that are asked for", function()
-    if without_browser() then
-      return
-    end
     local root = act([[
       const all = visible.length;
       type("find", "listening nowhere", "input"); tell("none", visible.every(r => r.k === "fault"));
@@ -195,9 +163,6 @@ describe("the page of a trace", function()
   end)
 
   it("is drawn for a world in which nothing has happened, and for one with ten thousand records", function()
-    if without_browser() then
-      return
-    end
     local empty, full = sim.new(), sim.new()
     for i = 1, 5000 do
       local from, to = "n" .. i % 5, "n" .. (i + 1) % 5

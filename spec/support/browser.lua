@@ -1,0 +1,35 @@
+-- Loads a page in headless Chromium and returns the DOM after the page's scripts have run.
+
+local process = require "lunode.test.process"
+local tmp = require "lunode.test.tmp"
+
+local M = {}
+
+local FLAGS = {
+  "--headless", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--window-size=1200,800",
+  -- Chromium must contact nothing but the page under test.
+  "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync",
+  "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+}
+
+---Skips the test if Chromium is not installed. A browser that hangs or crashes fails it.
+---@param url string  a file: URL, or an http: URL on 127.0.0.1
+---@param ... string  more flags
+---@return string dom
+function M.dom(url, ...)
+  if not os.execute "command -v chromium >/dev/null" then
+    require("busted").pending "chromium is not installed (./dev test installs it)"
+  end
+  local home = tmp.dir()
+  local command = { "chromium", "--user-data-dir=" .. home .. "/profile", "--dump-dom", url, ... }
+  table.move(FLAGS, 1, #FLAGS, #command + 1, command)
+  if select(2, process.run { "id", "-u" }) == "0\n" then
+    command[#command + 1] = "--no-sandbox" -- Chromium refuses to start its sandbox as root
+  end
+  command.env = { HOME = home }
+  local code, dom, err = process.run(command)
+  assert(code == 0, ("chromium exited with code %d: %s"):format(code, err))
+  return dom
+end
+
+return M
