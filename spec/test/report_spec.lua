@@ -77,6 +77,22 @@ describe("results for other programs", function()
     has('name="b # &lt;&amp;&quot;\\x1b[31m&gt;&#10;\\x00\\xff ü"', text)
   end)
 
+  it("give the line in the spec file, also of a test that a helper declares", function()
+    local path = kit.dir .. "/out.xml"
+    tmp.write(kit.dir .. "/helper.lua", '\n\n\n\n\n\nreturn function() require("busted").it("d", function() end) end')
+    assert.equal(0, (run([[it("a", function() end)
+      sim_it("b", { seeds = 1 }, function() end)
+      describe_both("c", function() it("c", function() end) end)
+      dofile("helper.lua")()
+      pending "e"]], { "--junit", path })))
+    local lines = {}
+    for line in tmp.read(path):gmatch ' line="(%d+)"' do
+      lines[#lines + 1] = tonumber(line)
+    end
+    table.sort(lines)
+    assert.same({ 1, 2, 3, 3, 4, 5 }, lines)
+  end)
+
   it("are written where that can be, or the run fails", function()
     local code, out = run('it("a", function() end)', { "--junit", "no/such/dir/out.xml" })
     assert.equal(1, code)

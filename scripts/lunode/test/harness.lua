@@ -41,8 +41,7 @@ local function full_name(element)
 end
 
 local function place_of(element)
-  local trace = element.trace
-  return trace and ("%s:%d"):format(trace.short_src, trace.currentline) or nil
+  return element.trace and element.trace.place
 end
 
 -- ---------------------------------------------------------------- results
@@ -182,6 +181,7 @@ end
 local function cut_traceback(_, info)
   local cut = info.traceback:find "\n%s*%[C%]"
   info.traceback = info.traceback:sub(1, cut)
+  info.place = body.place() -- busted's own position is inside the helper, such as sim_it, that declared the test
   return info
 end
 
