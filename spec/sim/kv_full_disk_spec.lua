@@ -69,3 +69,24 @@ describe("a member whose own disk is full", function()
     cluster:agree()
   end)
 end)
+
+describe("a leader whose disk fills", function()
+  sim_it("hands over without refusing the writes of the other members' clients", SEEDS, function(world)
+    local cluster = cluster_kit.cluster(world, 3)
+    local leader = cluster:leader()
+    local follower = place_of(cluster, leader == "n1" and "n2" or "n1")
+    world:fault { kind = "disk_enospc", nodes = { leader } }
+    for i = 1, 20 do
+      assert.same({ i }, kit.ask_at(world, follower, { "INCR", "counter" }))
+    end
+    assert.not_equal(leader, cluster:leader())
+  end)
+
+  sim_it("refuses writes when the handover fails", SEEDS, function(world)
+    local cluster = cluster_kit.cluster(world, 3)
+    local leader = cluster:leader()
+    world:fault { kind = "disk_enospc", nodes = cluster.names }
+    assert.matches("^MISCONF", kit.ask_at(world, place_of(cluster, leader), { "SET", "k", "1" })[1].err)
+    assert.equal(leader, cluster:leader())
+  end)
+end)

@@ -25,8 +25,8 @@
 -- A turn of the loop is one batch of proposals, one round for reads, one write and one sync of the log.
 --
 -- A full disk counts as a slow one. What it does not take waits, in order, and nothing that rests on it is sent. A
--- leader refuses proposals meanwhile and hands its leadership over; a follower takes no entries. Any other failure of
--- the disk ends the member.
+-- leader transfers its leadership, and refuses proposals only if no other voter can take over; a follower takes no
+-- entries. Any other failure of the disk ends the member.
 
 local auth = require "lunode.raft.auth"
 local effects = require "lunode.raft.effects"
@@ -138,12 +138,8 @@ local function tick(self)
   self.state:tick()
   if loop.now() >= self.look_at then
     self.look_at = loop.now() + LOOK
-    local was_full = self.full
-    self.full = self:is_full()
-    if self.full then
+    if self:is_full() then
       self.state:make_room()
-    end
-    if self.full and was_full then -- by now it is known of the others, too, how they are
       self.requests:hand_over()
     end
   end
@@ -312,7 +308,7 @@ function M.open(options)
     turn_ended = -math.huge, -- when the last turn's end was
     ticks = false, -- it is time for core's tick
     reserve = (options.segment_size or SEGMENT) // 2, -- bytes of the log that are left alone while the disk is full
-    look_at = 0, full = false, -- when it is seen after the disk, and how that was
+    look_at = 0, -- when free disk space is checked next
     lacks = 0, lacks_since = -math.huge, -- the first index that is known to be committed and was not applied here then
     behind_at = -math.huge, -- when the leader's entries found no room, or a long copy of the state was on its way
     told_fault = nil, -- what was told last of what cannot be understood

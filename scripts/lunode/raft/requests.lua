@@ -13,6 +13,7 @@ local M = {}
 local CHANGE_HANDS = 2 -- election timeouts in which a transfer must come to an end
 local BACK = 1000 -- milliseconds that a clock may be behind an earlier entry's without a word
 local HAND_OVER = 10 -- election timeouts between two attempts of a leader with a full disk to let another one lead
+local REPORTS = 3 -- heartbeats after which a leader knows whether the disks of the others are full, too
 local ENTRY = 64 -- bytes that an entry takes in the log beside what is proposed, at most
 local IN_FLIGHT = 16 << 20 -- bytes of proposals under way, past which there is no room for more
 
@@ -38,6 +39,7 @@ function M.new(driver, max_payload, head)
     in_flight = 0, -- bytes proposed, of which it is not told yet what became of them
     said_no = false, -- `room` did
     handed_over = -math.huge, -- when it was tried last
+    handing_over = nil, -- a timer, while a leader with a full disk hands over
     clock_told = false, -- that the clock was set back
     readers = {}, -- this turn's
     batches = {}, -- id → { callbacks }: what core has been asked and has not answered yet
@@ -176,29 +178,59 @@ function methods:room(bytes, frees)
   if ok and not frees then
     ok, err, code = cluster_room(driver)
   end
+  if storage.is_full(code) and self:hand_over() then -- the next leader can take what this one would refuse
+    err, code = "the leader's disk is full, and another member is taking over", "EAGAIN"
+  end
   self.said_no = self.said_no or code == "EAGAIN"
   return ok and true or nil, err, code
 end
 
----A leader that has no room on its disk lets another one lead, if there is one that has all that it has itself.
-function methods:hand_over()
-  local driver, best = self.driver, nil
-  if loop.now() < self.handed_over + HAND_OVER * driver.options.election_timeout then
-    return
+-- The most up-to-date voter with free disk space.
+local function successor(core)
+  local best
+  for _, peer in ipairs(core.peer_list) do
+    if peer.voter and not peer.full and peer.state == "replicate" and (not best or peer.match > best.match) then
+      best = peer
+    end
   end
-  self.handed_over = loop.now()
-  loop.defer(function()
-    for _, peer in ipairs(driver.core and not driver.closed and driver.core.role == "leader" and driver.core.peer_list
-      or {}) do
-      if peer.voter and not peer.full and peer.state == "replicate" and (not best or peer.match > best.match) then
-        best = peer
-      end
-    end
-    if best then
-      logger.warn("raft: there is no room on the disk: %s is asked to lead", best.id)
-      driver:step { type = "transfer", to = best.id }
-    end
+  return best
+end
+
+local function end_hand_over(self)
+  if self.handing_over then
+    self.handing_over:close()
+    self.handing_over = nil
+    self:has_room() -- the proposals that waited are forwarded or refused now
+  end
+end
+
+local function transfer_to_successor(self)
+  local driver = self.driver
+  local best = driver:is_full() and successor(driver.core)
+  if not best then
+    return end_hand_over(self)
+  end
+  self.handing_over:close()
+  self.handing_over = loop.timer(driver.options.election_timeout, function()
+    end_hand_over(self)
   end)
+  logger.warn("raft: there is no room on the disk: %s is asked to lead", best.id)
+  driver:step { type = "transfer", to = best.id }
+end
+
+---Starts to transfer the leadership of a leader whose disk is full, if another voter has free space.
+---@return boolean in_progress  `on_room` is called when the attempt ends
+function methods:hand_over()
+  local driver = self.driver
+  local options, core = driver.options, driver.core
+  if not self.handing_over and loop.now() >= self.handed_over + HAND_OVER * options.election_timeout
+    and core and core.role == "leader" and driver:is_full() and successor(core) then
+    self.handed_over = loop.now()
+    self.handing_over = loop.timer(REPORTS * options.heartbeat, function()
+      transfer_to_successor(self)
+    end)
+  end
+  return self.handing_over ~= nil
 end
 
 ---There may be room again: who was told that there is none hears of it.
@@ -460,12 +492,16 @@ function methods:role_changed(role)
   end
   if role.role ~= "leader" then
     end_placed(self, math.maxinteger, unknown "the leadership was lost")
+    end_hand_over(self)
   end
 end
 
 ---@param failure string?
 function methods:close(failure)
   local reason = failure or "this member was closed"
+  if self.handing_over then
+    self.handing_over:close()
+  end
   if self.transfer then
     end_transfer(self, nil, unknown(reason))
   end

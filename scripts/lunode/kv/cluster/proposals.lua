@@ -163,6 +163,8 @@ local function propose(self, payload, previous, frees)
   local driver, core = self.driver, self.driver.core
   if not core or not core.leader then
     return false
+  elseif core.role ~= "leader" and not frees and driver:is_full() then -- it might never learn the outcome
+    return false, "the disk of this member is full", "ENOSPC"
   elseif core.role ~= "leader" then
     return driver:tell(core.leader, {
       "forward", core.term, previous, tag(self, core.term) .. payload, frees or nil,
