@@ -172,6 +172,14 @@ describe("--http", function()
     assert.equal(0, node:stop())
   end)
 
+  it("reports in one line that its address is taken", function()
+    local taken = "127.0.0.1:" .. lunode.kv().port
+    local code, _, err = lunode.run { "kv", "--data", tmp.dir() .. "/data", "--listen", "127.0.0.1:0", "--http", taken }
+    assert.equal(1, code)
+    assert.matches("lunode: [^\n]*in use[^\n]*%(%-%-http HOST:PORT%)\n", err)
+    assert.not_matches("traceback", err)
+  end)
+
   it("says of a member whether it can work", function()
     local address, member = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
     local founders = ("n1=%s,n2=127.0.0.1:%d"):format(member, ports.free()) -- the second one is not there

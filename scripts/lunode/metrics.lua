@@ -361,7 +361,10 @@ function M.listen(address, options)
   })
   if not ok or not server then
     history:close()
-    return ok and nil or error(server, 0), err, code
+    if not ok then
+      error(server, 0)
+    end
+    return nil, err, code
   end
   server.on_close = function()
     history:close()

@@ -49,15 +49,4 @@ function M.collect_member(driver)
   end
 end
 
----Whether a member of a cluster can do its work.
----@param driver lunode.raft.driver?
----@return boolean ready
----@return string? why  it is not
-function M.has_leader(driver)
-  if driver and not (driver.core and driver.core.leader) then
-    return false, "the members have no leader"
-  end
-  return true
-end
-
 return M

@@ -9,6 +9,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local node_options = require "lunode.cli.node_options"
 local options = require "lunode.cli.options"
+local readiness = require "lunode.node.readiness"
 local supervisor = require "lunode.supervisor"
 
 local M = {}
@@ -129,11 +130,13 @@ local function open_console(kind, node, settings)
 end
 
 local function open_http(kind, node, settings)
-  local ok, err = http.open(settings.http, settings.http_tls, node, "close", function()
-    return http.has_leader(node.cluster)
-  end, function(writer)
+  local view = kind.view(node)
+  local ready = readiness.new(node.cluster or node.driver, function()
+    return view.about().problem
+  end)
+  local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
-  end, kind.view(node))
+  end, view)
   if not ok then
     M.complain(err)
   end

@@ -1,0 +1,68 @@
+-- Whether a node can serve clients now: the answer of /readyz. A member proves it with a linearizable read, as a
+-- client's read would, because knowing the name of a leader says nothing about a partition or replication lag.
+
+local loop = require "lunode.loop"
+local task = require "lunode.task"
+
+local M = {}
+
+local TIMEOUT = 0.9 -- seconds; Kubernetes waits one second for a probe by default
+
+---Waits until a member has applied every write that the cluster acknowledged before this call. Runs in a task.
+---@param driver lunode.raft.driver
+---@param seconds number
+---@param on_end? fun()  called when the read ends, which may be after the timeout
+---@return boolean current
+---@return string? reason
+function M.confirm(driver, seconds, on_end)
+  local done = task.event()
+  driver:read(function(ok, err)
+    done:resolve { ok = ok == true, reason = err and err.message }
+    if on_end then
+      on_end()
+    end
+  end)
+  local outcome = done:wait(seconds)
+  if not outcome then
+    return false, "this member is behind the leader or cannot reach a majority"
+  end
+  return outcome.ok, outcome.reason
+end
+
+-- The reasons that a member knows without asking the others.
+---@param driver lunode.raft.driver
+---@return string? reason
+local function member_problem(driver)
+  if driver.closed then
+    return "the node is shutting down"
+  elseif not (driver.core and driver.core.leader) then
+    return "the members have no leader"
+  elseif driver:is_full() then
+    return "the disk is full: writes are refused"
+  elseif driver:is_behind() then
+    return "this member is behind the leader"
+  end
+end
+
+---Creates the readiness check of a node. The check waits for up to a second, so it runs in a task.
+---@param driver lunode.raft.driver?  nil for a node without a replicated log
+---@param problem fun(): string?  a reason that is specific to the kind of node
+---@return fun(): boolean, string?
+function M.new(driver, problem)
+  local overdue_at = nil ---@type number?
+  local function read_ended()
+    overdue_at = nil
+  end
+  return function()
+    local reason = driver and member_problem(driver) or problem()
+    if reason or not driver then
+      return reason == nil, reason
+    elseif overdue_at and loop.now() >= overdue_at then -- more reads would only queue up after the overdue one
+      return false, "this member is behind the leader or cannot reach a majority"
+    end
+    overdue_at = overdue_at or loop.now() + TIMEOUT
+    return M.confirm(driver, TIMEOUT, read_ended)
+  end
+end
+
+return M
