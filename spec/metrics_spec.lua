@@ -57,6 +57,52 @@ describe("metrics", function()
     check(metrics.text())
   end)
 
+  it("replace bytes that are not UTF-8, escape the help text, and write each series once", function()
+    local searches = metrics.counter("searches", "Those that match \\d+ in caf\xe9")
+    searches:add(1, { word = "caf\xe9" })
+    searches:add(2, { word = "caf\xe8" })
+    searches:add(4, { word = "" })
+    searches:add(8)
+    metrics.histogram("unbounded_seconds", "With +Inf among its bounds", { 1, math.huge }):observe(2)
+    metrics.collect(function(writer)
+      writer:put("my-service_errors_total", "counter", "Two\nlines", 1, { err = "\xff" })
+      writer:put("my-service_errors_total", "counter", "Two\nlines", 1, { err = "\xfe" })
+    end)
+    local text = metrics.text()
+    local values = parse(text)
+    assert.is_truthy(utf8.len(text))
+    assert.is_truthy(text:find("# HELP searches_total Those that match \\\\d+ in caf\u{fffd}\n", 1, true))
+    assert.is_truthy(text:find("# HELP my_service_errors_total Two\\nlines\n", 1, true))
+    assert.same({ 3, 12, 2, 1 }, { values['searches_total{word="caf\u{fffd}"}'], values.searches_total,
+      values['my_service_errors_total{err="\u{fffd}"}'], values['unbounded_seconds_bucket{le="+Inf"}'] })
+    check(text)
+  end)
+
+  it("survive callbacks that fail and names that collide, and log each failure once", function()
+    local script = tmp.dir() .. "/failing.lua"
+    tmp.write(script, [[
+      local metrics = require "lunode.metrics"
+      metrics.gauge("a_raises", "Raises", function() error "no value" end)
+      metrics.gauge("a_table", "Not a number", function() return {} end)
+      metrics.histogram("job_seconds"):observe(1)
+      metrics.gauge("job_seconds_count"):set(9)
+      metrics.gauge("working"):set(5)
+      metrics.text()
+      io.write(metrics.text())
+    ]])
+    local code, text, log = lunode.run { "run", script }
+    local values = parse(text)
+    assert.same({ 0, 5, 1, 6 }, { code, values.working, values.job_seconds_count, values.lunode_metrics_errors_total })
+    assert.equal(3, select(2, log:gsub("cannot collect metrics", "")))
+    check(text)
+  end)
+
+  it("return an error if their address is in use", function()
+    local taken <close> = assert(http.listen("127.0.0.1:0", {}))
+    local server, _, code = metrics.listen(taken:address())
+    assert.same({ nil, "EADDRINUSE" }, { server, code })
+  end)
+
   it("keep few series, whatever the labels", function()
     local many = metrics.counter "many_labels"
     for i = 1, 3000 do
@@ -73,6 +119,8 @@ describe("metrics", function()
     misuse("set is for a gauge", function() counter:set(1) end)
     misuse("some_things_total is a counter already", function() metrics.gauge "some_things_total" end)
     misuse("letters, digits and _", function() metrics.counter "some things" end)
+    misuse("le is reserved", function() metrics.histogram("some_seconds"):observe(1, { le = 1 }) end)
+    assert.is_false(pcall(counter.add, counter, 1, { __name__ = "other" }))
   end)
 end)
 

@@ -2,10 +2,13 @@
 --
 -- * Counting costs an addition. The text is made when somebody asks for it.
 -- * A metric has at most 1000 combinations of labels; what comes beyond them is counted with the labels `other`.
+-- * Prometheus drops a whole scrape for one invalid line, so no label, help text or callback may produce one.
 
 local http = require "lunode.http"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
 local version = require "lunode.version"
 
 local M = {}
@@ -21,15 +24,47 @@ local collectors = {} -- functions that know figures when they are asked
 
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 
+local function to_utf8(text)
+  local parts, from = {}, 1
+  while true do
+    local valid, at = utf8.len(text, from)
+    if valid then
+      return from == 1 and text or table.concat(parts) .. text:sub(from)
+    end
+    parts[#parts + 1] = text:sub(from, at - 1) .. "\u{fffd}"
+    from = at + 1
+  end
+end
+
+-- NUL is valid UTF-8, but not every scraper accepts it.
+local function clean(text)
+  return (to_utf8(text):gsub("%z", "\u{fffd}"))
+end
+
 local function label_text(labels)
   local parts = {}
-  for i, name in ipairs(suggest.names(labels)) do
+  for _, name in ipairs(suggest.names(labels)) do
     if type(name) ~= "string" or not name:find "^[%a_][%w_]*$" then
       error(("a label's name is letters, digits and _, got %s"):format(tostring(name)), 3)
+    elseif name == "__name__" then
+      error("the label __name__ is reserved by Prometheus", 3)
     end
-    parts[i] = ('%s="%s"'):format(name, tostring(labels[name]):gsub('[\\"\n]', ESCAPES))
+    local value = tostring(labels[name])
+    if value ~= "" then -- an empty label and a missing one are the same series to Prometheus
+      parts[#parts + 1] = ('%s="%s"'):format(name, clean(value):gsub('[\\"\n]', ESCAPES))
+    end
   end
   return table.concat(parts, ",")
+end
+
+-- Collectors build names from strings that they do not control, such as the name of a service.
+local function valid_name(name)
+  name = name:gsub("[^%w_:]", "_")
+  return name:find "^[%a_:]" and name or "_" .. name
+end
+
+local function check_value(name, value)
+  return tonumber(value) or error(("%s: a number is needed, got a %s"):format(name, type(value)), 0)
 end
 
 local function number_text(value)
@@ -42,9 +77,30 @@ local function number_text(value)
 end
 
 ---@class lunode.metrics.writer
----@field private families table<string, string[]>
+---@field private families table<string, { kind: string, help: string, series: string[] }>
+---@field private values table<string, number>  by the name and labels of a series
+---@field private owners table<string, string>  the family of each sample name
 local writer_methods = {}
 local writer_metatable = { __index = writer_methods }
+
+local SUFFIXES = {
+  counter = { "" }, gauge = { "" }, untyped = { "" }, summary = { "", "_sum", "_count" },
+  histogram = { "", "_bucket", "_sum", "_count" },
+}
+
+local function add_family(self, name, kind, help)
+  local suffixes = SUFFIXES[kind] or error(("%s: %s is not a kind of metric"):format(name, kind), 0)
+  for _, suffix in ipairs(suffixes) do
+    if self.owners[name .. suffix] then
+      error(("the name %s is taken by the metric %s"):format(name .. suffix, self.owners[name .. suffix]), 0)
+    end
+  end
+  for _, suffix in ipairs(suffixes) do
+    self.owners[name .. suffix] = name
+  end
+  self.families[name] = { kind = kind, help = clean(tostring(help)):gsub("[\\\n]", ESCAPES), series = {} }
+  return self.families[name]
+end
 
 ---@param name string
 ---@param kind "counter"|"gauge"|"histogram"
@@ -53,14 +109,19 @@ local writer_metatable = { __index = writer_methods }
 ---@param labels? table<string, any>|string
 ---@param suffix? string
 function writer_methods:put(name, kind, help, value, labels, suffix)
-  local lines = self.families[name]
-  if not lines then
-    lines = { ("# HELP %s %s\n# TYPE %s %s\n"):format(name, help, name, kind) }
-    self.families[name] = lines
+  name, value = valid_name(name), check_value(name, value)
+  labels = type(labels) == "table" and label_text(labels) or clean(labels or "")
+  local family = self.families[name] or add_family(self, name, kind, help)
+  if family.kind ~= kind then
+    error(("%s is a %s already"):format(name, family.kind), 0)
   end
-  labels = type(labels) == "table" and label_text(labels) or labels or ""
-  lines[#lines + 1] = ("%s%s%s %s\n"):format(name, suffix or "", labels ~= "" and "{" .. labels .. "}" or "",
-    number_text(value))
+  local series = name .. (suffix or "") .. (labels ~= "" and "{" .. labels .. "}" or "")
+  if self.values[series] then -- a series may appear only once, and different labels can be equal after `clean`
+    self.values[series] = self.values[series] + value
+  else
+    self.values[series] = value
+    family.series[#family.series + 1] = series
+  end
 end
 
 ---A histogram: how many values were at most so high, of all.
@@ -156,12 +217,13 @@ end
 function M.histogram(name, help, bounds)
   bounds = bounds or BUCKETS
   for i, bound in ipairs(bounds) do
-    if type(bound) ~= "number" or i > 1 and bound <= bounds[i - 1] then
+    if type(bound) ~= "number" or bound ~= bound or i > 1 and bound <= bounds[i - 1] then
       error("metrics.histogram: bounds are numbers, each above the one before", 2)
     end
   end
   local histogram = define(name, "histogram", help, "metrics.histogram")
-  histogram.bounds = histogram.bounds or table.move(bounds, 1, #bounds, 1, {})
+  local finite = bounds[#bounds] == math.huge and #bounds - 1 or #bounds -- the bucket +Inf always exists
+  histogram.bounds = histogram.bounds or table.move(bounds, 1, finite, 1, {})
   return histogram
 end
 
@@ -202,6 +264,8 @@ function methods:observe(value, labels)
   check(self, "histogram", "observe")
   if type(value) ~= "number" or value ~= value then
     error(("%s: a number is needed, got %s"):format(self.name, tostring(value)), 2)
+  elseif labels and labels.le ~= nil then
+    error(("%s: the label le is reserved for the buckets of a histogram"):format(self.name), 2)
   end
   local key = series_of(self, labels)
   local entry = self.series[key]
@@ -253,15 +317,34 @@ local function collect_process(writer)
     SPANS, times.late, times.late.seconds)
 end
 
+local failures = 0
+local last_failure = {} -- by source, so that a persistent failure is logged once
+
+-- A source that fails loses only its own samples.
+local function guarded(source, fn, ...)
+  local ok, err = pcall(fn, ...)
+  if ok then
+    return
+  elseif task.is_interrupt(err) then
+    error(err, 0)
+  end
+  failures = failures + 1
+  if last_failure[source] ~= tostring(err) then
+    last_failure[source] = tostring(err)
+    logger.warn("cannot collect metrics: %s", tostring(err))
+  end
+end
+
 -- Everybody who knows figures tells them.
 local function write_all(writer)
   collect_process(writer)
-  for _, collect in ipairs(collectors) do
-    collect(writer)
+  for i, collect in ipairs(collectors) do
+    guarded(i, collect, writer)
   end
   for _, name in ipairs(suggest.names(metrics)) do
-    write(metrics[name], writer)
+    guarded(name, write, metrics[name], writer)
   end
+  guarded(0, writer.put, writer, "lunode_metrics_errors_total", "counter", "Failures to collect a metric", failures)
 end
 
 -- Takes what a writer of text takes, and adds up what has the same name.
@@ -269,6 +352,7 @@ local sums_methods = {}
 local sums_metatable = { __index = sums_methods }
 
 function sums_methods:put(name, kind, help, value)
+  value = check_value(name, value)
   local known = self.values[name]
   if known then
     known.value = known.value + value
@@ -316,11 +400,15 @@ end
 ---All metrics of this process.
 ---@return string  in the text format of Prometheus
 function M.text()
-  local writer = setmetatable({ families = {} }, writer_metatable)
+  local writer = setmetatable({ families = {}, values = {}, owners = {} }, writer_metatable)
   write_all(writer)
   local parts = {}
-  for i, name in ipairs(suggest.names(writer.families)) do
-    parts[i] = table.concat(writer.families[name])
+  for _, name in ipairs(suggest.names(writer.families)) do
+    local family = writer.families[name]
+    parts[#parts + 1] = ("# HELP %s %s\n# TYPE %s %s\n"):format(name, family.help, name, family.kind)
+    for _, series in ipairs(family.series) do
+      parts[#parts + 1] = series .. " " .. number_text(writer.values[series]) .. "\n"
+    end
   end
   return table.concat(parts)
 end
