@@ -9,7 +9,9 @@
 
 #define POOL_TYPE "lunode.file_io.pool"
 
-enum { THREADS = 2 };
+/* One thread, so that operations run in the order of the calls. Ordering them by path would not be
+ * enough, because different paths can name the same file. */
+enum { THREADS = 1 };
 
 /* What every function has as its upvalue: the threads, once there was something for them. */
 struct pool {
@@ -129,11 +131,16 @@ static int file_write(lua_State *L) {
     size_t len = 0;
     check_path(L);
     const char *data = luaL_checklstring(L, 2, &len);
-    lua_Integer mode = luaL_checkinteger(L, 3);
-    luaL_argcheck(L, mode >= 0 && mode <= 0777, 3, "a mode expected, as 0600 in octal digits");
+    mode_t mode = LN_WHOLE_FILE_KEEP_MODE;
+    if (!lua_isnil(L, 3)) {
+        lua_Integer given = luaL_checkinteger(L, 3);
+        luaL_argcheck(L, given >= 0 && given <= 0777, 3,
+                      "a mode expected, as 0600 in octal digits");
+        mode = (mode_t)given;
+    }
     luaL_checktype(L, 4, LUA_TFUNCTION);
     lua_settop(L, 4);
-    return submit(L, (struct job){.writes = true, .mode = (mode_t)mode}, data, len);
+    return submit(L, (struct job){.writes = true, .mode = mode}, data, len);
 }
 
 static int pool_gc(lua_State *L) {

@@ -4,14 +4,17 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <limits.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/random.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { PIECE = 64 << 10 };
+enum { PIECE = 64 << 10, MAX_LINKS = 40 };
 
 static int read_all(int fd, size_t max, struct ln_buffer *out) {
     struct stat st;
@@ -79,23 +82,87 @@ static int sync_directory(const char *path) {
     return rc;
 }
 
-int ln_whole_file_write(const char *path, const char *data, size_t len, mode_t mode) {
-    char temporary[PATH_MAX];
-    if (snprintf(temporary, sizeof temporary, "%s.XXXXXX", path) >= (int)sizeof temporary)
+/* The length of the directory part of path, with its final slash. */
+static size_t directory_length(const char *path) {
+    const char *slash = strrchr(path, '/');
+    return slash ? (size_t)(slash - path) + 1 : 0;
+}
+
+/* Follows symbolic links to the name that has to be replaced. Unlike realpath, this also works if
+ * the last link points to a file that does not exist yet. */
+static int resolve_links(const char *path, char target[PATH_MAX]) {
+    if (snprintf(target, PATH_MAX, "%s", path) >= PATH_MAX)
         return -ENAMETOOLONG;
-    int fd = mkostemp(temporary, O_CLOEXEC);
-    if (fd < 0)
+    for (int i = 0; i <= MAX_LINKS; i++) {
+        char link[PATH_MAX];
+        ssize_t n = readlink(target, link, sizeof link);
+        if (n < 0)
+            return errno == EINVAL || errno == ENOENT ? LN_OK : -errno;
+        size_t start = link[0] == '/' ? 0 : directory_length(target);
+        if (start + (size_t)n >= PATH_MAX)
+            return -ENAMETOOLONG;
+        memcpy(target + start, link, (size_t)n);
+        target[start + (size_t)n] = '\0';
+    }
+    return -ELOOP;
+}
+
+/* Creates a file next to target and returns its descriptor, or a status. mkostemp would not let the
+ * kernel apply the umask, which a thread cannot read without changing it. */
+static int create_temporary(const char *target, mode_t mode, char temporary[PATH_MAX]) {
+    uint64_t suffix = 0;
+    if (getrandom(&suffix, sizeof suffix, 0) < 0)
         return -errno;
-    int rc = write_all(fd, data, len);
-    if (rc == LN_OK && (fchmod(fd, mode) != 0 || fsync(fd) != 0))
+    if (snprintf(temporary, PATH_MAX, "%.*s.lunode-%016" PRIx64, (int)directory_length(target),
+                 target, suffix) >= PATH_MAX)
+        return -ENAMETOOLONG;
+    int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
+    return fd < 0 ? -errno : fd;
+}
+
+/* old is the file that is being replaced, or NULL. */
+static int set_permissions(int fd, const struct stat *old, mode_t mode) {
+    bool same_group = old && (fchown(fd, old->st_uid, old->st_gid) == 0 ||
+                              fchown(fd, (uid_t)-1, old->st_gid) == 0);
+    if (mode == LN_WHOLE_FILE_KEEP_MODE) {
+        if (!old)
+            return LN_OK;
+        mode = old->st_mode & 0777;
+        if (!same_group) /* our own group must not inherit the access of the old one */
+            mode &= 0707 | (mode & 07) << 3;
+    }
+    return fchmod(fd, mode) == 0 ? LN_OK : -errno;
+}
+
+int ln_whole_file_write(const char *path, const char *data, size_t len, mode_t mode) {
+    /* stat comes first because it fails for links that the kernel refuses to follow
+     * (fs.protected_symlinks), and readlink does not. */
+    struct stat old;
+    bool exists = stat(path, &old) == 0;
+    if (!exists && errno != ENOENT)
+        return -errno;
+    if (exists && !S_ISREG(old.st_mode))
+        return S_ISDIR(old.st_mode) ? -EISDIR : -EINVAL;
+    char target[PATH_MAX], temporary[PATH_MAX];
+    int rc = resolve_links(path, target);
+    if (rc != LN_OK)
+        return rc;
+    bool default_mode = !exists && mode == LN_WHOLE_FILE_KEEP_MODE;
+    int fd = create_temporary(target, default_mode ? 0644 : 0600, temporary);
+    if (fd < 0)
+        return fd;
+    rc = write_all(fd, data, len);
+    if (rc == LN_OK)
+        rc = set_permissions(fd, exists ? &old : NULL, mode);
+    if (rc == LN_OK && fsync(fd) != 0)
         rc = -errno;
     if (close(fd) != 0 && rc == LN_OK)
         rc = -errno;
-    if (rc == LN_OK && rename(temporary, path) != 0)
+    if (rc == LN_OK && rename(temporary, target) != 0)
         rc = -errno;
     if (rc != LN_OK) {
         (void)unlink(temporary);
         return rc;
     }
-    return sync_directory(path);
+    return sync_directory(target);
 }

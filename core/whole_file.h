@@ -11,8 +11,12 @@
  * has more than max bytes. -EINVAL: it is a device, a pipe or a socket, which may have no end. */
 int ln_whole_file_read(const char *path, size_t max, struct ln_buffer *out);
 
-/* Puts a new file in place of the one that is there, if any: whatever happens, one of the two is
- * there, whole. It is on the disk when this returns LN_OK. */
+/* As a mode: an existing file keeps its mode, and a new file gets 0644 less the umask. */
+#define LN_WHOLE_FILE_KEEP_MODE ((mode_t)-1)
+
+/* Replaces or creates a file atomically; the file is on disk when this returns LN_OK. Follows
+ * symbolic links, and keeps the owner and the group if the process is permitted to. -EINVAL: path
+ * is a device, a pipe or a socket. */
 int ln_whole_file_write(const char *path, const char *data, size_t len, mode_t mode);
 
 #endif

@@ -69,12 +69,27 @@ static void a_write_that_fails_leaves_nothing_behind(void **state) {
     assert_int_equal(mkdir(dir, 0700), 0);
 }
 
+static void a_new_file_gets_the_umask_and_an_old_one_keeps_its_owner(void **state) {
+    (void)state;
+    struct stat st;
+    mode_t before = umask(027);
+    assert_int_equal(ln_whole_file_write(path_of("a"), "x", 1, LN_WHOLE_FILE_KEEP_MODE), LN_OK);
+    (void)umask(before);
+    uid_t owner = geteuid() == 0 ? 1 : geteuid(); /* only root can give a file away */
+    assert_int_equal(chown(path_of("a"), owner, (gid_t)-1), 0);
+    assert_int_equal(ln_whole_file_write(path_of("a"), "y", 1, LN_WHOLE_FILE_KEEP_MODE), LN_OK);
+    assert_int_equal(stat(path_of("a"), &st), 0);
+    assert_int_equal(st.st_mode & 0777, 0640);
+    assert_int_equal(st.st_uid, owner);
+}
+
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, make_dir, remove_dir)
     const struct CMUnitTest tests[] = {
         TEST(what_is_written_can_be_read),
         TEST(what_has_no_end_is_refused),
         TEST(a_write_that_fails_leaves_nothing_behind),
+        TEST(a_new_file_gets_the_umask_and_an_old_one_keeps_its_owner),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

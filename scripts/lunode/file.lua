@@ -8,14 +8,15 @@ local task = require "lunode.task"
 local M = {}
 
 local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil } }
-local WRITE_OPTIONS = { mode = { "text", "0644" }, callback = { "callback", nil } }
+local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
 ---@class lunode.file.read_options
 ---@field max? integer  bytes of the longest file that is read (default 16 MiB)
 ---@field callback? fun(text: string?, err: string?, code: lunode.code?)  then the call returns at once
 
 ---@class lunode.file.write_options
----@field mode? string  octal digits, as in "0600" for a secret (default "0644")
+---@field mode? string  octal digits, as in "0600" for a secret (default: the mode of the existing file; for a new
+---  file, "0644" less the umask)
 ---@field callback? fun(ok: boolean?, err: string?, code: lunode.code?)  then the call returns at once
 
 local function check_path(path, what)
@@ -50,7 +51,8 @@ function M.read(path, given)
 end
 
 ---Puts a file in place of the one that is there, if any. It is on the disk when this returns; whatever happens before,
----the old one or the new one is there, whole.
+---the old one or the new one is there, whole. Symbolic links are followed; devices and pipes are refused. Reads and
+---writes run in the order of the calls.
 ---@param path string
 ---@param text string
 ---@param given? lunode.file.write_options
@@ -59,10 +61,10 @@ end
 function M.write(path, text, given)
   check_path(path, "file.write")
   local checked = options.check(given, WRITE_OPTIONS, "file.write")
-  local mode = checked.mode:find "^[0-7]+$" and tonumber(checked.mode, 8)
+  local mode = checked.mode and checked.mode:find "^[0-7]+$" and tonumber(checked.mode, 8)
   if type(text) ~= "string" then
     error(("file.write: a string is needed, got a %s"):format(type(text)), 2)
-  elseif not mode or mode > 511 then
+  elseif checked.mode and (not mode or mode > 511) then
     error(('file.write: a mode is octal digits, as in "0600", got %s'):format(checked.mode), 2)
   end
   return await(checked.callback, function(callback)

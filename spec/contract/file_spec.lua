@@ -38,6 +38,53 @@ describe_both("a file", function(world)
     assert.is_nil(got)
     assert.equal("text", world:till(function() return got end))
   end)
+
+  it("is read and written in the order of the calls", function()
+    local path, seen, expected = dir .. "/state", {}, {}
+    for i = 1, 20 do
+      expected[i] = "newer " .. i
+      file.write(path, ("older"):rep(20000), { callback = function() end })
+      file.write(path, expected[i], { callback = function() end })
+      file.read(path, { callback = function(text) seen[#seen + 1] = text:sub(1, 10) end })
+    end
+    world:till(function() return #seen == #expected end)
+    assert.same(expected, seen)
+  end)
+end)
+
+describe("file.write", function()
+  local file, process = require "lunode.file", require "lunode.process"
+
+  local function shell(dir, script)
+    local result = assert(process.run { "sh", "-ec", script, dir = dir })
+    assert.same({ 0, "" }, { result.code, result.errors })
+    return result.output
+  end
+
+  it("keeps the mode of an existing file unless a mode is given", function()
+    local dir = tmp.dir()
+    shell(dir, "touch secret script given; chmod 600 secret given; chmod 755 script")
+    assert(file.write(dir .. "/secret", "new"))
+    assert(file.write(dir .. "/script", "new"))
+    assert(file.write(dir .. "/given", "new", { mode = "0664" }))
+    assert.equal("600\n755\n664\n", shell(dir, "stat -c %a secret script given"))
+  end)
+
+  it("follows chains of symbolic links, also to a file that does not exist yet", function()
+    local dir = tmp.dir()
+    shell(dir, 'mkdir sub; echo old >sub/a; ln -s a sub/b; ln -s "$PWD/sub/b" c; ln -s sub/new dangling')
+    assert(file.write(dir .. "/c", "one "))
+    assert(file.write(dir .. "/dangling", "two"))
+    assert.equal("one two", shell(dir, "test -L c; test -L sub/b; test -L dangling; cat sub/a sub/new"))
+  end)
+
+  it("refuses to replace a pipe or a loop of links", function()
+    local dir = tmp.dir()
+    shell(dir, "mkfifo pipe; ln -s loop loop")
+    assert.equal("EINVAL", select(3, file.write(dir .. "/pipe", "x")))
+    assert.is_nil((file.write(dir .. "/loop", "x")))
+    assert.equal("loop\npipe\n", shell(dir, "test -p pipe; test -L loop; ls -A"))
+  end)
 end)
 
 describe("a simulated node", function()

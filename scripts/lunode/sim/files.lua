@@ -3,6 +3,8 @@
 
 local M = {}
 
+local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thread pool
+
 local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is too long",
   ENOSPC = "No space left on device", EIO = "Input/output error" }
 
@@ -18,9 +20,15 @@ function M.module(node)
   end
   local files = disk.files
 
+  local queue = {} -- operations run one at a time, in the order of the calls
+
   -- Tells the outcome when the disk has done it; where the process has ended by then, nothing was done.
-  local function finish(path, what, callback, fn)
+  local function run_first()
     node.loop.internal_timer(disk:delay "sync", function()
+      local path, what, callback, fn = table.unpack(table.remove(queue, 1))
+      if queue[1] then
+        run_first()
+      end
       local code = disk:failure(what)
       local result
       if not code then
@@ -31,6 +39,16 @@ function M.module(node)
       end
       callback(result)
     end)
+  end
+
+  local function finish(path, what, callback, fn)
+    if #queue > MAX_QUEUED then
+      error("a thousand files are waiting", 3)
+    end
+    queue[#queue + 1] = { path, what, callback, fn }
+    if #queue == 1 then
+      run_first()
+    end
   end
 
   return {
