@@ -3,6 +3,7 @@
  * other. */
 #include "decoder.h"
 #include "msgpack_value.h"
+#include "resp_value.h"
 
 #include <errno.h>
 #include <math.h>
@@ -215,7 +216,8 @@ static void encode_value(lua_State *L, struct state *state, int index, int depth
         encode_table(L, state, index, depth);
         return;
     default:
-        if (lua_touserdata(L, index) != state->types->null)
+        if (lua_touserdata(L, index) != state->types->null &&
+            !luaL_testudata(L, index, LN_RESP_NULL_TYPE))
             luaL_error(L, "cannot encode a %s", luaL_typename(L, index));
         (void)yajl_gen_null(state->gen);
     }

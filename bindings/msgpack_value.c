@@ -1,5 +1,7 @@
 #include "msgpack_value.h"
 
+#include "resp_value.h"
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -159,7 +161,9 @@ static int encode_userdata(struct encoder *e, int index) {
     if (blob == e->types->null)
         return ln_msgpack_put_nil(e->out);
     if (!metatable || (metatable != e->types->bin && metatable != e->types->ext))
-        return refuse(e, "cannot encode a ", "userdata");
+        return luaL_testudata(e->L, index, LN_RESP_NULL_TYPE)
+                   ? ln_msgpack_put_nil(e->out)
+                   : refuse(e, "cannot encode a ", "userdata");
     lua_getiuservalue(e->L, index, 1);
     const char *data = lua_tolstring(e->L, -1, &len);
     if (metatable == e->types->bin)
