@@ -4,12 +4,14 @@
 -- * A command is a method: `r:get "key"`. It waits for the reply, and gives it in Lua's own terms: nil for null. An
 --   error is `nil, message, code`; the code of one that the server sends is its first word ("WRONGTYPE").
 -- * A lost connection is made anew. What was under way has failed then, and whether it was carried out is not known.
+--   The new connection has the user, database, settings and subscriptions of the old one; an open transaction aborts.
 
 local addresses = require "lunode.rpc.options"
+local clusters = require "lunode.redis.cluster"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
-local slots = require "lunode.slot"
+local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
 
 local M = {}
@@ -22,22 +24,16 @@ local OPTIONS = {
   tls = { "tls", nil },
 }
 
-local MOST_REDIRECTIONS = 5
-local MOST_NODES = 256
-
 ---@class lunode.redis.options
----@field timeout? number    seconds for a command, a connection included (default 5)
+---@field timeout? number    seconds for a command, a connection included (default 5); a blocking command's own
+---  timeout is added
 ---@field user? string
 ---@field password? string
 ---@field tls? boolean|lunode.tls_options  encrypt (default false)
 ---@field cluster? boolean   follow redirections to other nodes (default false: they are errors like others)
 
 ---@class lunode.redis.client
----@field private first string     the address that it was made with
----@field private options table
----@field private links table<string, lunode.redis.link>   by address
----@field private nodes integer    how many these are
----@field private slots table<integer, string>  where the keys of a slot are, as servers have told
+---@field private server lunode.redis.link|lunode.redis.cluster
 ---@field private handlers table<string, function>  "message news" → what is called
 ---@field private closed boolean
 local methods = {}
@@ -57,143 +53,30 @@ end
 
 local SUBSCRIBE = { message = "SUBSCRIBE", pmessage = "PSUBSCRIBE" }
 
--- After the connection was lost, the server has forgotten what was subscribed to.
-local function subscribe_again(self, link)
-  local commands = {}
-  for name in pairs(self.handlers) do -- in any order, which is put right below
-    local kind, channel = name:match "^(%a+) (.*)$"
-    commands[#commands + 1] = { SUBSCRIBE[kind], channel, n = 2 }
-  end
-  if #commands > 0 then
-    table.sort(commands, function(a, b)
-      return a[1] .. a[2] < b[1] .. b[2]
-    end)
-    task.spawn(function()
-      link:ask(commands)
-    end)
-  end
-end
-
--- ---------------------------------------------------------------- connections
-
-local function link_to(self, address)
-  local link = self.links[address]
-  if not link then
-    if self.nodes >= MOST_NODES then
-      return nil, ("more than %d nodes"):format(MOST_NODES), "ENOBUFS"
-    end
-    local host, port = addresses.address(address, "redis")
-    link = links.new({ address = address, host = host, port = port }, {
-      timeout = self.options.timeout, user = self.options.user, password = self.options.password, persistent = true,
-      tls = self.options.tls,
-    }, {
-      tell = function() end,
-      on_push = function(value)
-        on_push(self, value)
-      end,
-      on_ready = function()
-        if address == self.first then
-          subscribe_again(self, self.links[address])
-        end
-      end,
-    })
-    self.links[address], self.nodes = link, self.nodes + 1
-  end
-  return link
-end
-
--- Where a command goes: by its first argument, which is a key in most. Where it is none, the server says where to.
-local function address_of(self, words)
-  local key = self.options.cluster and words[2]
-  return key and self.slots[slots.of(tostring(key))] or self.first
-end
-
 -- ---------------------------------------------------------------- commands
 
--- Asks again where a reply says that another node has the key.
-local function follow(self, words, reply, seconds)
-  for _ = 1, MOST_REDIRECTIONS do
-    local kind, slot, address = nil, nil, nil
-    if type(reply) == "table" and reply.err then
-      kind, slot, address = reply.err:match "^(%u+) (%d+) (%S+:%d+)$"
-    end
-    if kind ~= "MOVED" and kind ~= "ASK" then
-      return reply
-    end
-    if kind == "MOVED" then
-      self.slots[math.tointeger(slot)] = address
-    end
-    local link, err, code = link_to(self, address)
-    if not link then
-      return nil, err, code
-    end
-    local replies
-    replies, err, code = link:ask(kind == "ASK" and { { "ASKING", n = 1 }, words } or { words }, seconds)
-    if not replies then
-      return nil, err, code
-    end
-    reply = replies[#replies]
-  end
-  return reply
-end
-
--- The commands that go to one node, with their places in the whole.
-local function ask_node(self, address, places, commands, results, seconds)
-  local mine = {}
-  for i, place in ipairs(places) do
-    mine[i] = commands[place]
-  end
-  local link, err, code = link_to(self, address)
-  local replies
-  if link then
-    replies, err, code = link:ask(mine, seconds)
-  end
-  if not replies then
-    return nil, err, code
-  end
-  for i, place in ipairs(places) do
-    local reply = replies[i]
-    if self.options.cluster then
-      reply, err, code = follow(self, mine[i], reply, seconds)
-      if reply == nil then
-        return nil, err, code
-      end
-    end
-    results[place] = reply
-  end
-  return true
-end
-
-local function ask(self, commands, seconds)
+local function ask(self, commands)
   if self.closed then
     return nil, "the client is closed", "ENOTCONN"
   end
-  local places, order, results = {}, {}, {}
-  for i, words in ipairs(commands) do
-    local address = address_of(self, words)
-    if not places[address] then
-      places[address] = {}
-      order[#order + 1] = address
-    end
-    table.insert(places[address], i)
-  end
-  for _, address in ipairs(order) do
-    local ok, err, code = ask_node(self, address, places[address], commands, results, seconds)
-    if not ok then
-      return nil, err, code
-    end
-  end
-  return results
+  return self.server:ask(commands)
 end
 
 local function check_words(what, ...)
   local words = table.pack(...)
   for i = 1, words.n do
     if math.type(words[i]) == "float" then
-      words[i] = ("%.17g"):format(words[i])
+      words[i] = links.format_float(words[i])
     elseif type(words[i]) ~= "string" and type(words[i]) ~= "number" then
       error(("%s: argument %d is a %s; commands take strings and numbers"):format(what, i - 1, type(words[i])), 3)
     end
+  end
+  local name = sessions.keyword(words)
+  if words.n == 0 then
+    error("a command needs a name", 3)
+  elseif name == "MONITOR"
+    or name == "CLIENT" and sessions.keyword(words, 2) == "REPLY" and sessions.keyword(words, 3) ~= "ON" then
+    error(("%s: not supported, because later commands would get the wrong replies"):format(table.concat(words, " ")), 3)
   end
   return words
 end
@@ -205,7 +88,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:call(name, ...)
   local words = check_words(tostring(name), name, ...)
-  local replies, err, code = ask(self, { words }, self.options.timeout)
+  local replies, err, code = ask(self, { words })
   if not replies then
     return nil, err, code
   end
@@ -230,7 +113,7 @@ function methods:pipeline(commands)
   if #all == 0 then
     return {}
   end
-  local replies, err, code = ask(self, all, self.options.timeout)
+  local replies, err, code = ask(self, all)
   if not replies then
     return nil, err, code
   end
@@ -256,12 +139,13 @@ local function subscribe(self, kind, channel, handler, what)
     error(('%s: a channel and a function are needed, as in r:subscribe("news", print)'):format(what), 3)
   end
   self.handlers[kind .. " " .. channel] = handler
-  local link = link_to(self, self.first)
-  local replies, err, code = link:ask { { SUBSCRIBE[kind], channel, n = 2 } }
+  local command = { SUBSCRIBE[kind], channel }
+  local replies, err, code = ask(self, { command })
   local reply = replies and replies[1]
   if reply and reply.err then
     return nil, reply.err, reply.err:match "^%S+"
   elseif not replies then
+    self.server.session:apply(command)
     return nil, err, code
   end
   return true
@@ -288,13 +172,22 @@ function methods:psubscribe(pattern, handler)
   return ok, err, code
 end
 
+local function unsubscribe(self, name, channel)
+  local reply, err, code = self:call(name, channel)
+  if err then
+    self.server.session:apply { name, channel }
+    return nil, err, code
+  end
+  return reply
+end
+
 ---Ends a subscription.
 ---@param channel string
 ---@return any reply
 ---@return string? err, lunode.code? code
 function methods:unsubscribe(channel)
   self.handlers["message " .. tostring(channel)] = nil
-  return self:call("UNSUBSCRIBE", channel)
+  return unsubscribe(self, "UNSUBSCRIBE", channel)
 end
 
 ---As unsubscribe, of a pattern.
@@ -303,15 +196,13 @@ end
 ---@return string? err, lunode.code? code
 function methods:punsubscribe(pattern)
   self.handlers["pmessage " .. tostring(pattern)] = nil
-  return self:call("PUNSUBSCRIBE", pattern)
+  return unsubscribe(self, "PUNSUBSCRIBE", pattern)
 end
 
 ---Closes its connections, for good.
 function methods:close()
   self.closed = true
-  for _, link in pairs(self.links) do -- each closes in a later turn, in the order of the loop's
-    link:close()
-  end
+  self.server:close()
 end
 
 -- Every other name is a command.
@@ -339,12 +230,18 @@ local metatable = {
 ---@param options? lunode.redis.options
 ---@return lunode.redis.client
 function M.connect(address, options)
-  addresses.address(address, "redis.connect")
-  local self = setmetatable({
-    first = address, options = addresses.check(options, OPTIONS, "redis.connect"), links = {}, nodes = 0, slots = {},
-    handlers = {}, closed = false,
-  }, metatable)
-  link_to(self, address)
+  local host, port = addresses.address(address, "redis.connect")
+  options = addresses.check(options, OPTIONS, "redis.connect")
+  options.persistent = true
+  local self = setmetatable({ server = nil, handlers = {}, closed = false }, metatable)
+  local hooks = {
+    tell = function() end,
+    on_push = function(value)
+      on_push(self, value)
+    end,
+  }
+  self.server = (options.cluster and clusters or links).new({ address = address, host = host, port = port }, options,
+    hooks)
   return self
 end
 

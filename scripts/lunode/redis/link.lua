@@ -1,9 +1,12 @@
 -- One connection to a Redis server: sends commands in pipelines, hands each reply to who waits for it, and connects
 -- again by itself. What was under way then has failed, its outcome unknown. Speaks RESP3 where the server does.
+-- A connection carries commands only after the server has accepted its credentials and its state (redis.session).
 
+local blocking = require "lunode.redis.blocking"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
+local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"
 
@@ -11,19 +14,34 @@ local M = {}
 
 local TIMEOUT = 5
 local MAX_REPLY = 64 << 20 -- bytes
+local MAX_QUEUED = 1 << 30 -- bytes; a value may have 512 MiB
 local FIRST_DELAY, LONGEST_DELAY = 0.1, 5
 
 ---@class lunode.redis.link
 ---@field address string
+---@field host string
+---@field closed boolean
+---@field code string?       the error code that goes with `trouble`
 ---@field status "connecting"|"connected"|"waiting"|"closed"
 ---@field timeout number     seconds for a command
 ---@field latency number?    of the last one
----@field refused string?    what the server has said to the password
+---@field refused string?    the error with which the server refused the credentials or the state in the last attempt
+---@field session lunode.redis.session
+---@field attempts integer   consecutive connections that were lost or could not be made
+---@field is_cluster boolean whether the server reported cluster mode
+---@field blocked lunode.task.event?  set while a blocking command is pending; resolved when it ends
 ---@field trouble string?    why it is not connected
 ---@field settled lunode.task.event   resolved where it is connected, or has failed to be
----@field private hooks table  on_push(value), tell(format, …), on_ready()
+---@field private hooks lunode.redis.link_hooks
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.redis.link" }
+
+---@class lunode.redis.link_hooks
+---@field on_push fun(value: any)
+---@field tell fun(format: string, ...: any)
+---@field on_ready? fun()
+---@field on_down? fun()      called when the connection was lost or could not be made
+---@field on_setting? fun()   called when a command has changed the session's settings
 
 local connect
 
@@ -43,6 +61,19 @@ local function take_reply(bytes, position)
   end
   local length, start = bytes:match("^%$(%d+)\r\n()", position)
   return nil, length and start - position + tonumber(length) + 2 or nil
+end
+
+---Formats a float with as few digits as read back as the same number. Whole numbers look like integers.
+---@param number number
+---@return string
+function M.format_float(number)
+  for digits = number % 1 == 0 and 17 or 15, 16 do
+    local text = ("%." .. digits .. "g"):format(number)
+    if tonumber(text) == number then
+      return text
+    end
+  end
+  return ("%.17g"):format(number)
 end
 
 ---A reply in Lua's own terms: texts, tables, nil for null; an error within a list stays `{ err = … }`.
@@ -78,16 +109,21 @@ local function fail_pending(self, why, code)
   end
 end
 
--- What nobody waits for: what comes unasked, and pushes, but for those that are the reply of SUBSCRIBE and its kin.
-local function is_unasked(value, waiting)
-  local is_push = type(value) == "table" and value.kind == "push"
-  return not waiting or is_push and value[1] ~= waiting.name
-end
+local MESSAGES = { message = true, pmessage = true, smessage = true }
 
 local function on_message(self, message)
   local value, pending = message[1], self.pending
   local waiting = pending[pending.first]
-  if is_unasked(value, waiting) then
+  local is_table = type(value) == "table"
+  -- RESP2 has no push type, but a subscribed connection accepts no command whose reply could look like a message.
+  local is_push = is_table and (value.kind == "push"
+    or self.protocol == 2 and MESSAGES[value[1]] and next(self.session.subscriptions))
+  if waiting and waiting.confirmations and is_table and value[1] == waiting.name then
+    waiting.confirmations = waiting.confirmations - 1
+    if waiting.confirmations > 0 then
+      return
+    end
+  elseif not waiting or is_push then
     return self.hooks.on_push(M.to_lua(value))
   end
   pending[pending.first] = nil
@@ -97,60 +133,129 @@ end
 
 -- ---------------------------------------------------------------- the connection
 
-local function queue(self, on_reply, name)
-  local pending = self.pending
-  pending.last = pending.last + 1
-  pending[pending.last] = { name = name:lower(), on_reply = on_reply }
+local function notify(self, hook)
+  if self.hooks[hook] then
+    self.hooks[hook]()
+  end
 end
 
-local function send(self, on_reply, name, ...)
-  queue(self, on_reply, name)
-  self.conn:write(resp.command(name, ...))
+-- Registers the receiver of a command's reply, and returns the command's bytes.
+local function queue(self, command, on_reply)
+  local pending, confirmations = self.pending, sessions.confirmations(command)
+  pending.last = pending.last + 1
+  pending[pending.last] = {
+    name = confirmations and command[1]:lower(), confirmations = confirmations, on_reply = on_reply,
+  }
+  return resp.command(table.unpack(command))
+end
+
+---Sends a command that changes no session state, without waiting. The link must be connected.
+---@param command lunode.redis.command
+---@param on_reply fun(reply: any)  not called if the connection is lost
+function methods:post(command, on_reply)
+  self.conn:write(queue(self, command, function(value, why)
+    if not why then
+      on_reply(value)
+    end
+  end))
 end
 
 local function ready(self)
-  if self.status ~= "connecting" then
-    return -- the connection was lost meanwhile, and with it the reply
-  end
-  self.status, self.attempts = "connected", 0
+  self.status, self.attempts, self.refused = "connected", 0, nil
   if self.lost then
     self.lost = false
     self.hooks.tell "connected again"
   end
-  self.hooks.on_ready()
+  notify(self, "on_ready")
   local settled = self.settled
   self.settled = task.event()
   settled:resolve(true)
 end
 
--- Asks for RESP3. A server that does not know it, or wants a password before, goes on with RESP2.
+-- Ends the connection; `lose` follows.
+local function drop(self, why, code, is_refusal)
+  self.status, self.greeting = "connecting", nil
+  self.dropped = { why = why, code = code, is_refusal = is_refusal }
+  self.conn:abort()
+end
+
+-- Authenticates, asks for RESP3, and restores the session. A server that does not know HELLO, or that requires a
+-- password when the client has none, continues with RESP2.
 local function greet(self)
-  local words = { "HELLO", "3" }
-  if self.password then
-    words[3], words[4], words[5] = "AUTH", self.user or "default", self.password
+  local settings, greeting = self.session.settings, {}
+  local password = settings.password or settings.user and "" -- a user without a password accepts any
+  self.status, self.greeting = "connecting", greeting
+
+  local function post(command, on_reply)
+    self:post(command, function(value)
+      if self.greeting == greeting then
+        on_reply(value)
+      end
+    end)
   end
-  send(self, function(value)
-    if is_error(value) and self.password and not value.err:find "^NOAUTH" and not value.err:find "^WRONGPASS" then
-      local auth = self.user and { "AUTH", self.user, self.password } or { "AUTH", self.password }
-      return send(self, function(answer)
-        self.refused = is_error(answer)
-        ready(self)
-      end, table.unpack(auth))
+  local function refuse(err)
+    local code = err:match "^%S+"
+    drop(self, err, code, code ~= "LOADING" and code ~= "BUSY")
+  end
+  local function restore()
+    local commands = self.session:restore_commands()
+    for i, command in ipairs(commands) do
+      post(command, function(value)
+        if is_error(value) then
+          refuse(("%s (while restoring %s after a reconnect)"):format(value.err, table.concat(command, " ")))
+        elseif i == #commands then
+          ready(self)
+        end
+      end)
     end
-    self.refused = self.password and is_error(value) or nil
-    ready(self)
-  end, table.unpack(words))
+    if #commands == 0 then
+      ready(self)
+    end
+  end
+
+  local hello = { "HELLO", settings.protocol, password and "AUTH", password and (settings.user or "default"), password }
+  post(hello, function(value)
+    local err = is_error(value)
+    self.protocol = err and 2 or settings.protocol
+    if not err then
+      self.is_cluster = type(value) == "table" and M.to_lua(value).mode == "cluster"
+      restore()
+    elseif password and err:find "^WRONGPASS" or self.persistent and err:find "^LOADING" then
+      refuse(err)
+    elseif password then
+      post(settings.user and { "AUTH", settings.user, password } or { "AUTH", password }, function(answer)
+        if is_error(answer) then
+          return refuse(answer.err)
+        end
+        restore()
+      end)
+    else
+      restore()
+    end
+  end)
+end
+
+---Applies the session again after it was changed from outside. Commands wait until the server has accepted it.
+function methods:resynchronize()
+  if self.greeting then
+    greet(self)
+  end
 end
 
 local function lose(self, why, code)
   if self.status == "closed" then
     return
   end
-  if self.status == "connected" then
+  local dropped = self.dropped
+  if dropped then
+    why, code = dropped.why, dropped.code
+  elseif self.status == "connected" then
     self.lost = true
     self.hooks.tell("the connection was lost: %s; connecting again", why)
   end
-  self.status, self.trouble, self.code = "waiting", why, code
+  self.status, self.trouble, self.code, self.dropped, self.greeting = "waiting", why, code, nil, nil
+  self.refused = dropped and dropped.is_refusal and why or nil
+  self.session:lose()
   fail_pending(self, ("the connection to %s was lost: %s; whether it was carried out is not known"):format(
     self.address, why), code or "ECONNRESET")
   local settled = self.settled
@@ -164,6 +269,7 @@ local function lose(self, why, code)
       connect(self)
     end)
   end
+  notify(self, "on_down")
 end
 
 function connect(self)
@@ -173,6 +279,7 @@ function connect(self)
     tls = self.tls,
     decoder = take_reply,
     max_message = MAX_REPLY,
+    cap = MAX_QUEUED,
     keepalive = 60,
     user_timeout = self.timeout, -- a server that is gone without a word: the next connection may reach it
     on_connect = function(_, err)
@@ -192,55 +299,130 @@ end
 
 -- ---------------------------------------------------------------- commands
 
--- Waits until it is connected. The delays between attempts are for when nobody waits.
-local function await_connection(self, give_up)
-  while self.status ~= "connected" do
+-- Waits until commands can be sent. The delays between attempts are for when nobody waits. Nothing is sent after a
+-- pending blocking command, because the server would execute it long after its caller has given up.
+local function await_turn(self, give_up)
+  while self.status ~= "connected" or self.blocked do
+    local left = math.max(0, give_up - loop.clock())
     if self.status == "closed" then
       return nil, ("%s: it is closed"):format(self.address), "ENOTCONN"
-    elseif self.status == "waiting" and self.timer and not self.hastened then
-      self.hastened = true
-      self.timer:again(FIRST_DELAY)
-    end
-    if self.settled:wait(math.max(0, give_up - loop.clock())) == nil then
-      return nil, ("%s: no connection: %s"):format(self.address, self.trouble or "it takes too long"),
-        self.code or "ETIMEDOUT"
+    elseif self.blocked then
+      if not self.blocked:wait(left) then
+        return nil, ("%s: not sent, because a blocking command occupies the connection; use a separate client for "
+          .. "blocking commands"):format(self.address), "ETIMEDOUT"
+      end
+    else
+      if self.status == "waiting" and self.timer and not self.hastened then
+        self.hastened = true
+        self.timer:again(FIRST_DELAY)
+      end
+      local settled = self.settled:wait(left)
+      if not settled and self.refused then
+        return nil, self.refused, self.code
+      elseif settled == nil then
+        return nil, ("%s: no connection: %s"):format(self.address, self.trouble or "it takes too long"),
+          self.code or "ETIMEDOUT"
+      end
     end
   end
   return true
 end
 
+-- The time for which commands may block. Within MULTI, they do not.
+local function blocking_seconds(self, commands)
+  local seconds, in_multi = 0, self.session.multi ~= nil
+  for _, command in ipairs(commands) do
+    local name = sessions.keyword(command)
+    in_multi = name == "MULTI" or in_multi and name ~= "EXEC" and name ~= "DISCARD"
+    seconds = seconds + (in_multi and 0 or blocking.seconds(command))
+  end
+  return seconds
+end
+
+local function on_reply(self, command, value)
+  if not self.session:on_reply(command, value) then
+    return
+  end
+  local name, settings = sessions.keyword(command), self.session.settings
+  if name == "RESET" then
+    greet(self) -- the server has switched to the default user
+  elseif name == "HELLO" and command[2] then
+    self.protocol = settings.protocol
+  elseif name == "AUTH" then
+    settings.protocol = self.protocol -- the replies keep their types after a reconnect
+  end
+  notify(self, "on_setting")
+end
+
+-- Sends commands. Returns an event that is resolved with their replies, or with nil, a message and a code.
+local function send(self, commands, blocks)
+  local answered, replies, bytes, left = task.event(), {}, {}, 0
+  local blocked = blocks and task.event() or nil
+  self.blocked = blocked
+  local function finish(...)
+    if blocked and blocked:resolve(true) then -- first, so that the commands that were held back get their turn
+      self.blocked = nil
+    end
+    answered:resolve(...)
+  end
+  for i, given in ipairs(commands) do
+    local command
+    command, replies[i] = self.session:admit(given)
+    if command then
+      left = left + 1
+      bytes[left] = queue(self, command, function(value, why, code)
+        if why then
+          return finish(nil, why, code)
+        end
+        on_reply(self, command, value)
+        replies[i], left = replies[i] or value, left - 1
+        if left == 0 then
+          finish(replies)
+        end
+      end)
+    end
+  end
+  if left == 0 then
+    finish(replies)
+  else
+    self.conn:write(bytes)
+  end
+  return answered
+end
+
 ---Sends commands together, and waits for their replies.
----@param commands any[][]  lists of strings and numbers
----@param seconds? number
+---@param commands lunode.redis.command[]
+---@param seconds? number  the time for which the commands may block is added to it
 ---@return any[]? replies  as resp.decode gives them
 ---@return string? err, lunode.code? code
+---@return boolean? unsent  true if the commands were certainly not executed
 function methods:ask(commands, seconds)
   seconds = seconds or self.timeout
   scheduler.check_wait()
+  if self.refused and #commands == 1 and self.session:apply(commands[1]) then
+    self:resynchronize() -- AUTH, SELECT and the like replace the setting that the server refuses
+  end
+  local block = blocking_seconds(self, commands)
   local give_up = loop.clock() + seconds
-  local ok, err, code = await_connection(self, give_up)
+  local ok, err, code = await_turn(self, give_up + (self.blocked and block or 0))
   if not ok then
-    return nil, err, code
+    for _, command in ipairs(commands) do -- a caller that ignores this failure must not run half a transaction
+      self.session:admit(command)
+    end
+    self.session:lose()
+    return nil, err, code, true
   end
-  local answered, replies, left = task.event(), {}, #commands
-  local started, bytes = loop.time(), {}
-  for i, words in ipairs(commands) do
-    bytes[i] = resp.command(table.unpack(words, 1, words.n))
-    queue(self, function(value, why, reason)
-      if why then
-        return answered:resolve(nil, why, reason)
-      end
-      replies[i], left = value, left - 1
-      if left == 0 then
-        answered:resolve(replies)
-      end
-    end, words[1])
-  end
-  self.conn:write(bytes)
+  local started, answered = loop.time(), send(self, commands, block > 0)
+  -- If the caller stops waiting, the server must stop too, or it would pop an element that nobody receives.
+  local _ <close> = block > 0 and setmetatable({}, { __close = function()
+    if not answered:is_resolved() and self.status ~= "closed" then
+      drop(self, "a blocking command was abandoned", "ECONNRESET")
+    end
+  end }) or nil
   local result
-  result, err, code = answered:wait(math.max(0, give_up - loop.clock()))
+  result, err, code = answered:wait(block > 0 and seconds + block or math.max(0, give_up - loop.clock()))
   if code == "ETIMEDOUT" and err == "timed out" then
-    err = ("%s: no reply within %g s; it may still be carried out"):format(self.address, seconds)
+    err = ("%s: no reply within %g s; it may still be carried out"):format(self.address, seconds + block)
   end
   self.latency = result and loop.time() - started or self.latency
   return result, err, code
@@ -248,7 +430,7 @@ end
 
 ---Closes the connection, for good.
 function methods:close()
-  self.status, self.closed = "closed", true
+  self.status, self.closed, self.greeting = "closed", true, nil
   if self.timer then
     self.timer:close()
   end
@@ -261,13 +443,14 @@ end
 ---@param where { address: string, host: string, port: integer? }
 ---@param options { timeout: number?, user: string?, password: string?, persistent: boolean?, tls: any }
 ---  persistent: go on trying where the first attempt fails
----@param hooks { on_push: fun(value: any), tell: fun(format: string, ...: any), on_ready: fun() }
+---@param hooks lunode.redis.link_hooks
+---@param settings? lunode.redis.settings  shared with other links; replaces the user and the password of the options
 ---@return lunode.redis.link
-function M.new(where, options, hooks)
+function M.new(where, options, hooks, settings)
   local self = setmetatable({
     address = where.address, host = where.host, port = where.port, timeout = options.timeout or TIMEOUT,
-    user = options.user, password = options.password, persistent = options.persistent or false,
-    tls = options.tls, hooks = hooks,
+    session = sessions.new(settings or sessions.settings(options)), persistent = options.persistent or false,
+    tls = options.tls, hooks = hooks, protocol = 2, is_cluster = false, blocked = nil, greeting = nil, dropped = nil,
     status = "connecting", settled = task.event(), pending = { first = 1, last = 0 }, attempts = 0,
     was_connected = false, lost = false, trouble = nil, code = nil, timer = nil, hastened = false, conn = nil,
     closed = false, refused = nil, latency = nil,

@@ -15,7 +15,7 @@ local function check_arguments(name, ...)
     if math.type(value) == "integer" then
       words[i] = ("%d"):format(value)
     elseif type(value) == "number" then
-      words[i] = ("%.17g"):format(value)
+      words[i] = links.format_float(value)
     elseif type(value) ~= "string" then
       error(("%s: argument %d is a %s; commands take strings and numbers"):format(name, i, type(value)), 0)
     end
@@ -39,13 +39,6 @@ local function call(link, name, ...)
   return links.to_lua(value)
 end
 
--- A password that was right is given again when the connection is.
-local function note_password(link, ...)
-  local count = select("#", ...)
-  link.connection.password = select(count, ...)
-  link.connection.user = count == 2 and (...) or nil
-end
-
 local own = {}
 
 ---@param name string
@@ -53,11 +46,7 @@ function own.call(link, name, ...)
   if type(name) ~= "string" or name == "" then
     error("call: the name of a command is needed, as in r:call(\"GET\", \"key\")", 0)
   end
-  local result = call(link, name, ...)
-  if name:lower() == "auth" then
-    note_password(link, ...)
-  end
-  return result
+  return call(link, name, ...)
 end
 
 function own.close(link)
@@ -86,7 +75,6 @@ local new_object = proxy.type("redis", "r", own, commands)
 function M.new(where, options, tell)
   local connection = links.new(where, options, {
     tell = tell,
-    on_ready = function() end,
     on_push = function(value)
       tell("%s", inspect.inspect(value, { size = 2000, width = math.huge }))
     end,
