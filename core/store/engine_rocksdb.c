@@ -9,10 +9,20 @@
 static int engine_check(struct ln_detail *detail) {
     return ln_detail_set(detail, -ENOSYS,
                          "this lunode was built without RocksDB: install librocksdb-dev and build "
-                         "anew, or ask for another engine");
+                         "again, or ask for another engine");
 }
 
-const struct ln_engine_ops ln_engine_rocksdb = {.name = "rocksdb", .check = engine_check};
+/* An existing directory names its engine itself, so open is reached without a check. */
+static int engine_open(const char *path, const struct ln_engine_options *options,
+                       struct ln_detail *detail, struct ln_engine **out) {
+    (void)path;
+    (void)options;
+    (void)out;
+    return engine_check(detail);
+}
+
+const struct ln_engine_ops ln_engine_rocksdb = {
+    .name = "rocksdb", .check = engine_check, .open = engine_open};
 
 #else
 

@@ -6,6 +6,11 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
+/* The engine as a build without RocksDB has it, whatever this build has. */
+#define ln_engine_rocksdb engine_without_rocksdb
+#include "engine_rocksdb.c" /* NOLINT(bugprone-suspicious-include) */
+#undef ln_engine_rocksdb
+
 const char *__tsan_default_options(void);
 const char *__tsan_default_options(void) {
     return "ignore_noninstrumented_modules=1"; /* the engines are built without it */
@@ -310,12 +315,23 @@ static void there_is_no_other_engine(void **state) {
     assert_null(ln_engine_find(""));
 }
 
+static void a_build_without_rocksdb_refuses_to_open_it(void **state) {
+    (void)state;
+    struct ln_engine *e = NULL;
+    struct ln_detail detail = {{0}};
+    assert_non_null(engine_without_rocksdb.open);
+    assert_int_equal(engine_without_rocksdb.open("db", &options, &detail, &e), -ENOSYS);
+    assert_non_null(strstr(detail.text, "built without RocksDB"));
+    assert_null(e);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(leveldb_keeps_the_contract),
         cmocka_unit_test(rocksdb_keeps_the_contract),
         cmocka_unit_test(memory_keeps_the_contract),
         cmocka_unit_test(there_is_no_other_engine),
+        cmocka_unit_test(a_build_without_rocksdb_refuses_to_open_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
