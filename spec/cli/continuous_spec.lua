@@ -1,6 +1,9 @@
 -- lunode backup --continuous, lunode restore --to: a node's data as they were at any moment.
 
 local data = require "spec.support.data"
+local history = require "lunode.cli.history"
+local http = require "lunode.http"
+local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local tmp = require "lunode.test.tmp"
@@ -125,6 +128,61 @@ describe("a continuous backup", function()
         and select(2, copier:stdout():gsub("following the log", "")) == 2
     end)
     assert.equal("another", restored "n")
+  end)
+
+  it("leaves no gap between one day's copy and the next", function()
+    node = lunode.kv {}
+    local copier = follow()
+    set "1"
+    wait_for(1)
+    copier:kill "TERM"
+    copier:wait(20)
+    data.sh("mv %s/2* %s", out, out .. os.date("!/%Y-%m-%dT%H%M%SZ", os.time() - 86400 - 60))
+    set "2"
+    follow()
+    wait.till(function()
+      local _, text = lunode.run { "check", out }
+      return #history.list(out) == 2 and text:find "goes back to" and not text:find "has a gap"
+    end, 20, "a second copy that joins the first")
+    set "3"
+    wait_for(3)
+    assert.equal("2", restored("n", "--to", "2"))
+    assert.equal("3", restored "n")
+  end)
+
+  it("of a member without a majority falls behind, and says so", function()
+    local page, addresses = "127.0.0.1:" .. ports.free(), { "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free() }
+    local init = ("n1=%s,n2=%s"):format(table.unpack(addresses))
+    node = lunode.kv { "--id", "n1", "--cluster-listen", addresses[1], "--cluster-init", init, "--http", page,
+      patient = false }
+    local other = lunode.kv { "--id", "n2", "--cluster-listen", addresses[2], "--cluster-init", init }
+    wait.till(function()
+      return other:client():call("SET", "n", "1").ok
+    end, 60, "a leader")
+    follow()
+    local function lag()
+      local response = assert(http.get("http://" .. page .. "/metrics"))
+      return tonumber(response.body:match "\nlunode_backup_lag_seconds (%S+)")
+    end
+    wait.till(lag, 30, "the metric")
+    other:kill9()
+    local lost = loop.time()
+    wait.till(function()
+      return loop.time() > lost + 2
+    end)
+    local elapsed = loop.time() - lost
+    assert.is_true(lag() >= elapsed)
+    local code, _, err = lunode.run { "restore", "--to", ("@%.3f"):format(lost + 0.1), out, tmp.dir() .. "/x" }
+    assert.equal(1, code)
+    assert.matches("covers nothing after", err)
+    code, _, err = lunode.run { "backup", node.dir, tmp.dir() .. "/plain" }
+    assert.equal(0, code)
+    assert.matches("may lack writes after", err)
+    other:start()
+    wait.till(function()
+      return lag() < loop.time() - lost - elapsed
+    end, 60, "the backup to catch up")
+    assert.equal("1", restored("n", "--to", ("@%.3f"):format(lost + 0.1)))
   end)
 
   it("does not hurt the node when its own disk is full, and goes on when there is room", function()

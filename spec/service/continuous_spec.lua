@@ -63,6 +63,10 @@ describe("a continuous backup of a service", function()
     wait_for_copy()
     assert.equal(3, restored("--to", tostring(third)))
     assert.equal(6, restored())
+    local idle = ("@%.3f"):format(require("lunode.loop").time()) -- only a watermark can cover it
+    wait.till(function()
+      return lunode.run { "restore", "--to", idle, out, tmp.dir() .. "/idle" } == 0
+    end, 60, "the backup to cover " .. idle)
     counter:close()
   end)
 end)

@@ -2,6 +2,10 @@
 
 local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
+local loop = require "lunode.loop"
+local ownership = require "lunode.cli.ownership"
+local readable = require "lunode.cli.readable"
+local snapshot_stream = require "lunode.node.snapshot_stream"
 local store = require "lunode.store"
 
 local M = {}
@@ -11,10 +15,12 @@ usage: lunode backup DATA|unix:PATH OUT
        lunode backup --continuous [--keep DAYS] [DATA|unix:PATH] OUT
 
 Copies the data of a node into the directory OUT, which must be empty or not there. A node that runs is asked through
-its console (DATA/console.sock, or the socket that is given), writes the copy itself, and goes on serving: the copy is
-what it had committed when it began. Of one that does not run, the store is copied, and what the log has beyond that;
-of a member of a cluster, the store alone, as nobody but its cluster knows what of the log counts. A copy of a member's
-data is that of a node by itself.
+its console (DATA/console.sock, or the socket that is given), and goes on serving: the copy is what it had committed
+when it began. OUT is a path as this command sees it, even if the node runs in a sandbox or as another user. Run as
+root, the command gives OUT to the node's user.
+
+Of a node that does not run, the store is copied, and what the log has beyond that; of a member of a cluster, the store
+alone, as nobody but its cluster knows what of the log counts. A copy of a member's data is that of a node by itself.
 
 OUT is a data directory: `lunode kv --data OUT` runs from it, `lunode check OUT` checks it, `lunode restore OUT DATA`
 copies it back. What is interrupted or fails is deleted; where that is impossible (SIGKILL, a power cut), no node starts
@@ -41,43 +47,83 @@ exit codes:
   2    wrong usage
   130  interrupted]]
 
--- Follows what the node tells until it is done.
-local function follow(stream)
+local STALE_RETRIES = 3 -- a full disk on the node can take the snapshot away
+local WINDOW = 1 << 20 -- bytes
+
+-- Shows the progress of a node that writes the copy itself, and checks that the copy has appeared here.
+local function watch(stream, chunk, out)
   local progress = files.progress()
-  for chunk in stream.receive, stream do
+  while chunk do
     local rows, bytes, total = chunk:match "^(%d+) (%d+) (%d+)$"
     if rows then
       progress:tell(math.tointeger(rows), math.tointeger(bytes), math.tointeger(total))
     end
+    chunk = stream:receive()
   end
+  progress:close()
   local result, err = stream:result()
-  local seconds = progress:close()
   if err then
-    return nil, err.code == "ENOMETHOD" and "what has this console makes no copies: is it an older node?" or err.message
+    return nil, err.code == "ENOMETHOD" and "what has this console makes no copies: is it an older node?"
+      or err.message, err.code
   elseif type(result) ~= "table" or not (math.tointeger(result.rows) and math.tointeger(result.bytes)
     and math.tointeger(result.index)) then
     return nil, "the node has answered with something else than what it copied"
+  elseif not store.inspect(out) then
+    return nil, ("the node wrote the copy to its own %s, which is not this directory (PrivateTmp, or a container); "
+      .. "upgrade the node, or give a directory that both can see"):format(out)
   end
-  return result, seconds
+  return result
+end
+
+-- Writes the rows that the node sends.
+local function receive(stream, header, out)
+  local snapshot = snapshot_stream.receive(stream, header)
+  local job, err = copy.write({
+    dir = out, snapshot = snapshot, remote = true, engine = header.engine, now = header.time,
+  }, header.total, function() end) -- an interrupt closes the connection, which fails the copy
+  if not job then
+    return nil, err, snapshot.code
+  end
+  return (stream:result())
+end
+
+local function request(peer, argument, out)
+  local stream <close>, failure = peer:open("backup", { argument }, { timeout = 3600, window = WINDOW })
+  if not stream then
+    return nil, failure.message, failure.code
+  end
+  local chunk = stream:receive()
+  local header = chunk and snapshot_stream.parse_header(chunk)
+  if header then
+    return receive(stream, header, out)
+  end
+  return watch(stream, chunk, out)
 end
 
 -- Asks the node, in a task.
 local function ask(path, out, on_interrupt)
-  local peer = require("lunode.rpc").peer("unix:" .. path, { timeout = 60 })
+  if store.inspect(out) then -- a node with other mounts would not notice
+    return nil, ("%s holds data already; give an empty or a new directory"):format(out)
+  end
+  local peer, started = require("lunode.rpc").peer("unix:" .. path, { timeout = 60 }), loop.time()
   on_interrupt(function()
-    peer:close() -- the node deletes what there is
+    peer:close() -- whoever writes the copy deletes what there is
   end)
   local result, err = files.greet(peer, path)
   if result then
-    local stream, failure = peer:open("backup", { files.absolute(out) }, { timeout = 3600 })
-    if stream then
-      result, err = follow(stream)
-    else
-      result, err = nil, failure.message
+    local argument, code = { dir = files.absolute(out), identity = snapshot_stream.file_system_identity() }
+    for _ = 0, STALE_RETRIES do
+      result, err, code = request(peer, argument, out)
+      if code ~= "ESTALE" then
+        break
+      end
+    end
+    if code == "EINVAL" then -- a node of an earlier release takes only a path
+      result, err = request(peer, argument.dir, out)
     end
   end
   peer:close()
-  return result, err
+  return result, result and loop.time() - started or err
 end
 
 local function run_continuous(source, out, on_interrupt, keep)
@@ -105,6 +151,7 @@ local function run(source, out, on_interrupt, given)
       return files.complain(files.without_option(err))
     end
   end
+  local owner = ownership.find(path or source)
   local result, seconds
   if path or info.locked then
     result, seconds = ask(path or source .. "/console.sock", out, on_interrupt)
@@ -114,7 +161,11 @@ local function run(source, out, on_interrupt, given)
   if not result then
     return files.complain(("no backup was made: %s"):format(files.without_option(seconds)))
   end
-  print(copy.summary(("backed up %s to %s"):format(source, out), result, seconds))
+  print(copy.summary(("backed up %s to %s%s"):format(source, out, ownership.give(out, owner)), result, seconds))
+  if result.is_stale then
+    files.complain(("warning: the member could not confirm that it is up to date, so the copy may lack writes after "
+      .. "%s; back up another member if one is available"):format(readable.time(result.complete_to)))
+  end
   return 0
 end
 

@@ -54,6 +54,7 @@ local MOST = 100 -- damages of the log that are told one by one
 ---@field member lunode.cli.member?
 ---@field foreign integer?    entries of a cluster's log that are no commands of keys
 ---@field not_checked string[]
+---@field unreadable string?  why this build cannot read the store
 ---@field span lunode.cli.span?  the moments to which it can be restored
 
 local function place(found)
@@ -118,9 +119,9 @@ end
 
 -- The store with the data: of a member of a cluster, beside the one that says whose it is.
 local function open_data(report)
-  local opened, err = view.open(report.dir)
+  local opened, err, code = view.open(report.dir)
   if not opened then
-    return nil, err
+    return nil, err, code
   end
   local ok, found, why = pcall(member.of, opened.store, report.dir)
   if not ok or why then
@@ -137,8 +138,11 @@ local function open_data(report)
 end
 
 local function check_store(report, on_interrupt)
-  local opened, err = open_data(report)
-  if not opened then
+  local opened, err, code = open_data(report)
+  if code == "ENOSYS" then -- this build lacks the engine, which says nothing about the data
+    report.unreadable = err
+    return
+  elseif not opened then
     report.damages[#report.damages + 1] = "store: " .. err
     return
   end
@@ -214,12 +218,15 @@ end
 
 -- Each copy with what came after it, and then how far back one can go.
 local function run_history(dir, format, run)
-  local code, from, to = 0, nil, nil
+  local code, from, to, gaps = 0, nil, nil, {}
   for _, name in ipairs((history.list(dir))) do
     local path = dir .. "/" .. name
     local span, err = history.span(path)
     if not span then
       return files.complain(err)
+    end
+    if to and to.time < span.from.time then
+      gaps[#gaps + 1] = ("%s: has a gap from %s to %s\n"):format(dir, history.describe(to), history.describe(span.from))
     end
     from, to = from or span.from, span.to
     local result = run(path, format, span)
@@ -229,8 +236,8 @@ local function run_history(dir, format, run)
     code = math.max(code, result)
   end
   if format ~= "json" then
-    print(("%s: goes back to %s (entry %d), and up to %s (entry %d)"):format(dir, readable.time(from.time), from.index,
-      readable.time(to.time), to.index))
+    print(("%s%s: goes back to %s, and up to %s"):format(table.concat(gaps), dir, history.describe(from),
+      history.describe(to)))
   end
   return code
 end
@@ -261,6 +268,8 @@ local function run(dir, format, span)
   end
   if code == files.EXIT_INTERRUPTED then
     return code
+  elseif report.unreadable then
+    return files.complain(report.unreadable)
   end
   describe_store(report)
   report.ok = #report.damages == 0

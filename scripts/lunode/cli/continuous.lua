@@ -10,6 +10,9 @@ local history = require "lunode.cli.history"
 local log = require "lunode.log"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local moments = require "lunode.cli.moment"
+local ownership = require "lunode.cli.ownership"
+local readable = require "lunode.cli.readable"
 local store = require "lunode.store"
 local task = require "lunode.task"
 
@@ -18,6 +21,7 @@ local M = {}
 local DAY = 86400
 local RETRY, RETRY_MOST = 0.5, 60 -- seconds: each time twice as long, as a copy of much data is much work
 local SILENCE = 60 -- seconds
+local LAG_WARNING = 30 -- seconds
 
 ---@class lunode.cli.continuous
 ---@field path string      of the node's console
@@ -25,7 +29,13 @@ local SILENCE = 60 -- seconds
 ---@field keep integer     days
 ---@field copy fun(path: string, out: string): table?, string  has the node make a copy
 ---@field log lunode.log_handle?  of the newest copy
----@field began number     when that was made
+---@field dir string?      of that copy
+---@field began integer    when that was made, in milliseconds since the epoch
+---@field watermark lunode.cli.moment?  the last one that is on disk
+---@field segments integer  of the log, when its files were last given to their owner
+---@field owner lunode.cli.owner?  of the node, if this process runs as root
+---@field is_new boolean   this process has created `out`, and not yet given it to the owner
+---@field is_lagging boolean  a warning was logged
 ---@field stopped boolean
 ---@field peer lunode.rpc.peer?
 ---@field told string?     the last complaint
@@ -61,22 +71,43 @@ local function tidy(self)
   end
 end
 
+-- The log creates its segments as this process's user.
+local function give_to_owner(self)
+  local segments = self.log:stats().segments
+  if segments ~= self.segments then
+    self.segments = segments
+    ownership.give(self.dir, self.owner)
+  end
+end
+
+local function close_log(self)
+  if self.log then
+    self.log:close()
+    self.log = nil
+    ownership.give(self.dir, self.owner)
+  end
+end
+
 local function open_newest(self)
+  close_log(self)
   local names = history.list(self.out)
   local name = names[#names]
   if not name then
     return nil
   end
-  local year, month, day, hour, min, sec = name:match "^(%d+)-(%d+)-(%d+)T(%d%d)(%d%d)(%d%d)Z$"
-  local there = os.time { year = year, month = month, day = day, hour = hour, min = min, sec = sec }
-  self.began = there + there - os.time(os.date("!*t", there))
+  local began = moments.parse(name)
+  if not began then
+    return nil, ("%s/%s is not named after a valid time; move it away"):format(self.out, name)
+  end
+  self.dir, self.began, self.segments = self.out .. "/" .. name, began.time, 0
+  self.watermark = history.read_watermark(self.dir .. "/log")
   local err
-  self.log, err = log.open(self.out .. "/" .. name .. "/log")
+  self.log, err = log.open(self.dir .. "/log")
   return self.log, err
 end
 
 -- The log's directory appears last, and with the entry that it follows: without one a copy is unfinished.
-local function begin_log(dir, index)
+local function begin_log(dir, index, complete_to)
   local handle, err = log.open(dir .. "/log.new")
   local ok = handle ~= nil
   if handle then
@@ -84,19 +115,18 @@ local function begin_log(dir, index)
     local closed, why = handle:close()
     ok, err = ok and closed, err or why
   end
+  if ok and complete_to then -- a node of an earlier release does not report it
+    ok, err = history.write_watermark(dir .. "/log.new", { index = index, time = complete_to })
+  end
   if ok then
     ok, err = os.rename(dir .. "/log.new", dir .. "/log")
   end
   return ok, err
 end
 
--- A new copy, while the node keeps the entries behind it.
-local function begin(self)
-  if self.log then
-    self.log:close()
-    self.log = nil
-  end
-  local _, failure = self.peer:call("retain", {})
+-- Makes a new copy, while the node keeps the entries after it, or after `index`. Returns its directory.
+local function make_copy(self, index)
+  local _, failure = self.peer:call("retain", { index })
   if failure then
     return nil, failure.code == "ENOMETHOD" and "the node has no log that can be followed" or failure.message
   end
@@ -109,13 +139,23 @@ local function begin(self)
   local result, err = self.copy(self.path, dir)
   local ok = result ~= nil
   if ok then
-    ok, err = begin_log(dir, result.index)
+    ok, err = begin_log(dir, result.index, result.complete_to)
   end
   if not ok then
     return nil, err
   end
+  ownership.give(self.is_new and self.out or dir, self.owner)
+  self.is_new = false
   print(("%s has %s, up to entry %d; following the log"):format(dir, files.count(result.rows, "row"), result.index))
   io.stdout:flush()
+  return dir
+end
+
+local function begin(self)
+  local dir, err = make_copy(self, nil)
+  if not dir then
+    return nil, err
+  end
   return open_newest(self)
 end
 
@@ -147,42 +187,95 @@ local function reader()
   end
 end
 
--- Until the stream breaks, or ends ("EOF"), or it is time for a new copy ("ESTALE"): returns why.
-local function follow(self)
+-- Tells the node how far the backup is, for its metrics, and warns while that is long ago.
+local function report(self, since)
+  local time = self.watermark and self.watermark.time
+  if not (time and since) then
+    return
+  end
+  local peer, is_lagging = self.peer, loop.time() - time / 1000 > LAG_WARNING
+  task.spawn(function()
+    peer:call("backed_up", { since, time })
+  end)
+  if is_lagging and not self.is_lagging then
+    logger.warn("the backup is complete only up to %s: it is catching up, or the member is behind or partitioned",
+      readable.time(time))
+  elseif self.is_lagging and not is_lagging then
+    logger.info "the backup has caught up"
+  end
+  self.is_lagging = is_lagging
+end
+
+-- A watermark counts once the entries before it are on disk.
+local function save_watermark(self, time)
+  local watermark, synced = { index = self.log:last(), time = time }, task.event()
+  local ok, err = self.log:sync(function(failure)
+    synced:resolve { err = failure }
+  end)
+  err = ok and synced:wait().err or err
+  if not err then
+    ok, err = history.write_watermark(self.dir .. "/log", watermark)
+  end
+  self.watermark = ok and not err and watermark or self.watermark
+  return err == nil, err
+end
+
+-- Until the stream breaks, or ends ("EOF"), or the copy covers the time `ends` ("ETIME"): returns why.
+local function follow(self, ends)
   local handle = self.log
   local last = handle:last()
   local entry = last >= handle:first() and handle:read(last, last)
   local oldest = history.start_of(self.out .. "/" .. history.list(self.out)[1])
-  local stream, failure = self.peer:open("follow", {
-    last, entry and entry[1].payload:sub(1, following.HEAD) or "", oldest and oldest.time,
+  local since = oldest and oldest.time
+  local stream <close>, failure = self.peer:open("follow", {
+    last, entry and entry[1].payload:sub(1, following.HEAD) or "", since,
   }, { timeout = SILENCE })
   if not stream then
     return failure.message, failure.code
   end
-  local read = reader()
+  local read, covered = reader(), 0
   local tick <close> = loop.timer(1, function()
     handle:sync(function() end)
+    give_to_owner(self)
+    report(self, since)
   end, 1)
+  local function take(index, kind, payload)
+    local time = #payload >= 8 and string.unpack(following.WATERMARK, payload) or nil -- an entry begins alike
+    covered = time or covered
+    if index == 0 and time then
+      return save_watermark(self, time)
+    elseif index == 0 then -- a sign of life
+      return true
+    elseif index ~= handle:last() + 1 then
+      return nil, "the entries do not follow each other", "ESTALE"
+    end
+    return handle:append(kind, payload, 0)
+  end
   for chunk in stream.receive, stream do
     self.told, self.delay = nil, RETRY
-    local ok, err, code = read(chunk, function(index, kind, payload)
-      if index == 0 then -- a sign of life
-        return true
-      elseif index ~= handle:last() + 1 then
-        return nil, "the entries do not follow each other", "ESTALE"
-      end
-      return handle:append(kind, payload, 0)
-    end)
+    local ok, err, code = read(chunk, take)
     if not ok then
-      handle:close() -- it may have failed for good
-      self.log = nil
+      close_log(self) -- it may have failed for good
       return err, code
-    elseif loop.time() > self.began + DAY then
-      return "a day has passed", "ESTALE"
+    elseif covered > ends then
+      return "a day has passed", "ETIME"
     end
   end
   local _, err = stream:result()
   return err and err.message, err and err.code or "EOF"
+end
+
+-- Begins the next day's copy. The old one is followed up to the start of the new one, so that there is no gap.
+local function rotate(self)
+  local dir, err = make_copy(self, self.log:last())
+  if not dir then
+    return nil, err
+  end
+  local start = history.start_of(dir)
+  if start then
+    follow(self, start.time)
+  end
+  return open_newest(self)
 end
 
 -- One connection to the node; returns why it is over, and whether that is for good.
@@ -192,6 +285,7 @@ local function connect(self)
     self.peer:close()
   end })
   local ok, err = files.greet(self.peer, self.path)
+  self.owner = ok and ownership.find(self.path) or self.owner
   if ok and not self.log then
     ok, err = open_newest(self)
     if not ok and not err then
@@ -200,10 +294,10 @@ local function connect(self)
   end
   while ok and not self.stopped do
     local code
-    err, code = follow(self)
-    if code == "ESTALE" then
+    err, code = follow(self, self.began + DAY * 1000)
+    if code == "ESTALE" or code == "ETIME" then
       logger.info("a new copy begins: %s", err)
-      ok, err = begin(self)
+      ok, err = (code == "ETIME" and rotate or begin)(self)
     elseif code ~= "EOF" then
       return err
     end
@@ -220,6 +314,7 @@ end
 ---@return integer code
 function M.run(path, out, keep, copy, on_interrupt)
   require("lunode.cli.log").open "text"
+  local is_new = not files.exists(out)
   local ok, err = files.shell("mkdir -p -m 700 -- " .. files.quote(out))
   if not ok then
     return files.complain(err)
@@ -227,7 +322,7 @@ function M.run(path, out, keep, copy, on_interrupt)
     return files.complain(("%s is a data directory; give another one for the copies"):format(out))
   end
   local self = { path = path, out = out, keep = keep, copy = copy, log = nil, began = 0, stopped = false,
-    delay = RETRY }
+    delay = RETRY, dir = nil, watermark = nil, segments = 0, owner = nil, is_new = is_new, is_lagging = false }
   ok, err = open_newest(self)
   if not ok and err then
     return files.complain(err)
@@ -246,9 +341,7 @@ function M.run(path, out, keep, copy, on_interrupt)
       self.delay = math.min(self.delay * 2, RETRY_MOST)
     end
   end
-  if self.log then
-    self.log:close()
-  end
+  close_log(self)
   return 0
 end
 

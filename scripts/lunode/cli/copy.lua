@@ -38,35 +38,24 @@ function M.summary(what, result, seconds)
     files.size(result.bytes), result.index, seconds)
 end
 
--- Copies what is open, in a task.
-local function perform(from, handle, tail, to, on_interrupt)
-  if handle:get(keys.FORMAT_ROW) == keys.UNFINISHED then
-    return nil, ("%s is a copy that was never finished; make it again"):format(from)
-  elseif handle:scan("")() == nil and not tail then
-    return nil, ("%s holds no data: no node ever ran from it"):format(from)
-  end
-  local snapshot, err = handle:snapshot()
-  if not snapshot then
-    return nil, err
-  end
-  local total, progress = estimate(handle), files.progress()
+---Writes a snapshot to a new data directory, and shows the progress. Runs in a task.
+---@param options lunode.node.backup_options  without its callbacks
+---@param total integer?  estimated number of rows
+---@param on_interrupt fun(fn: fun())
+---@return lunode.node.backup? result
+---@return number|string seconds_or_err
+function M.write(options, total, on_interrupt)
+  local progress = files.progress()
   local done, failure = task.event(), nil
-  local job
-  job, err = backup.start {
-    dir = to,
-    snapshot = snapshot,
-    engine = handle:stats().engine,
-    log = tail,
-    keep = files.exists(to),
-    now = math.floor(loop.time() * 1000),
-    on_progress = function(self)
-      progress:tell(self.rows, self.bytes, total)
-    end,
-    on_end = function(why)
-      failure = why
-      done:resolve()
-    end,
-  }
+  options.keep = files.exists(options.dir)
+  function options.on_progress(job)
+    progress:tell(job.rows, job.bytes, total)
+  end
+  function options.on_end(why)
+    failure = why
+    done:resolve()
+  end
+  local job, err = backup.start(options)
   if not job then
     return nil, err
   end
@@ -81,9 +70,25 @@ local function perform(from, handle, tail, to, on_interrupt)
   return job, seconds
 end
 
+-- Copies what is open, in a task.
+local function perform(from, handle, tail, to, on_interrupt)
+  if handle:get(keys.FORMAT_ROW) == keys.UNFINISHED then
+    return nil, ("%s is a copy that was never finished; make it again"):format(from)
+  elseif handle:scan("")() == nil and not tail then
+    return nil, ("%s holds no data: no node ever ran from it"):format(from)
+  end
+  local snapshot, err = handle:snapshot()
+  if not snapshot then
+    return nil, err
+  end
+  return M.write({
+    dir = to, snapshot = snapshot, engine = handle:stats().engine, log = tail, now = math.floor(loop.time() * 1000),
+  }, estimate(handle), on_interrupt)
+end
+
 -- The store with the data, as a view that changes nothing, and the log of what it lacks. Of a member of a cluster
 -- without that log: whether an entry in it is committed, no member knows by itself.
-local function open_data(from, moment)
+local function open_data(from, limit)
   local info = store.inspect(from)
   if info and info.locked then
     return nil, nil, ("%s is in use by process %s; stop that, or make a backup of it (lunode backup %s OUT)"):format(
@@ -96,7 +101,7 @@ local function open_data(from, moment)
   local whose, why = member.of(opened.store, from)
   if not whose and not why then
     local tail
-    tail, why = log_tail.read(from, opened.store:applied(), moment)
+    tail, why = log_tail.read(from, opened.store:applied(), limit)
     if not why then
       return opened, tail
     end
@@ -115,11 +120,11 @@ end
 ---@param from string
 ---@param to string
 ---@param on_interrupt fun(fn: fun())
----@param moment? lunode.cli.moment  nothing later comes along from its log
+---@param limit? integer  the last log entry to include
 ---@return lunode.node.backup? result
 ---@return number|string seconds_or_err
-function M.copy(from, to, on_interrupt, moment)
-  local opened, tail, err = open_data(from, moment)
+function M.copy(from, to, on_interrupt, limit)
+  local opened, tail, err = open_data(from, limit)
   if not opened then
     return nil, err
   end

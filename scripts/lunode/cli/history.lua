@@ -1,13 +1,21 @@
 -- A directory that `lunode backup --continuous` keeps: copies of a node's data, named by when each was begun. Each is a
 -- data directory, whose log has all that came after it. Finds the one that leads to a moment.
+--
+-- A log that ends cannot show whether the node was idle or the backup was away. So each copy has a watermark, the file
+-- log/WATERMARK = "INDEX TIME\n": the entries up to INDEX hold every write that was acknowledged before TIME.
 
 local files = require "lunode.cli.files"
 local keys = require "lunode.kv.keys"
 local log = require "lunode.log"
+local member = require "lunode.cli.member"
 local readable = require "lunode.cli.readable"
+local store = require "lunode.store"
 local view = require "lunode.cli.view"
 
 local M = {}
+
+local NAME = "%d%d%d%d%-%d%d%-%d%dT%d%d%d%d%d%dZ"
+local SKEW = 1000 -- milliseconds by which the times of entries may be out of order, as after a change of leader
 
 ---The copies in it, oldest first. Those without a log were never finished.
 ---@param dir string
@@ -15,7 +23,7 @@ local M = {}
 function M.list(dir)
   local whole, unfinished = {}, {}
   for name in (files.shell("LC_ALL=C ls -- " .. files.quote(dir)) or ""):gmatch "[^\n]+" do
-    if name:find "^%d%d%d%d%-%d%d%-%d%dT%d%d%d%d%d%dZ$" then
+    if name:find("^" .. NAME .. "$") then
       local list = files.exists(dir .. "/" .. name .. "/log") and whole or unfinished
       list[#list + 1] = name
     end
@@ -29,6 +37,34 @@ end
 function M.is_one(dir)
   return not files.exists(dir .. "/FORMAT") and #M.list(dir) > 0
 end
+
+-- ---- watermarks
+
+---@param log_dir string
+---@return lunode.cli.moment? watermark  both fields are set; nil in copies of earlier releases
+function M.read_watermark(log_dir)
+  local file <close> = io.open(log_dir .. "/WATERMARK", "rb")
+  local index, time = (file and file:read "a" or ""):match "^(%d+) (%d+)\n$"
+  return index and { index = tonumber(index, 10), time = tonumber(time, 10) }
+end
+
+---Overwrites the watermark in place, which keeps its owner and needs no free space. It is not synced: after a power
+---cut an older watermark only makes the copy claim less.
+---@param log_dir string
+---@param watermark lunode.cli.moment
+---@return boolean? ok
+---@return string? err
+function M.write_watermark(log_dir, watermark)
+  local path = log_dir .. "/WATERMARK"
+  local file, err = io.open(path, files.exists(path) and "r+b" or "wb")
+  if not file then
+    return nil, err
+  end
+  file:write(("%019d %019d\n"):format(watermark.index, watermark.time))
+  return file:close()
+end
+
+-- ---- what a copy covers
 
 ---Where a copy begins: when it was made, and its last entry.
 ---@param dir string
@@ -49,72 +85,172 @@ end
 ---@field from lunode.cli.moment  both are given
 ---@field to lunode.cli.moment    both are given
 
----What moments a copy leads to.
+---Where a restore stops.
+---@class lunode.cli.target
+---@field dir string          the data directory to copy
+---@field index integer       of the last entry to include
+---@field written? integer    the time of that entry, if the log has it
+---@field time integer        the moment whose state this is
+---@field is_repeated? boolean  the clock was set back, and passed that moment again
+
+-- Reads the log once. Returns the first entry from the store's index on, the last entry, and where `moment` cuts.
+local function scan(dir, applied, moment)
+  local first, last, cut, is_past = nil, nil, { dir = dir, index = applied }, false
+  local report, err, code = log.check(dir .. "/log", function(found)
+    if found.kind ~= "entry" or found.index < applied then
+      return
+    end
+    local time = #found.payload >= 8 and string.unpack(">i8", found.payload) or 0 -- 0: it only marks a place
+    last = { index = found.index, time = time > 0 and time or last and last.time or nil }
+    first = first or last.time and last
+    is_past = is_past or found.index > (moment.index or math.maxinteger) or time > (moment.time or math.maxinteger)
+    if not is_past then
+      cut.index, cut.written = found.index, last.time
+    elseif moment.time and time > 0 and time < moment.time - SKEW then
+      cut.is_repeated = true
+    end
+  end)
+  if not report and code ~= "ENOENT" then
+    return nil, err
+  end
+  return { first = first, last = last or { index = applied }, cut = cut, is_past = is_past }
+end
+
+-- The time from which the store's state is known to have held. The time at which a directory was copied says so only
+-- for a continuous backup: a node may have run from any other directory since.
+local function start_time(start, first, is_continuous)
+  if is_continuous and not (first and first.index == start.index) then
+    return start.time
+  end
+  return first and first.time or start.time
+end
+
+---What moments a data directory can be restored to.
 ---@param dir string
+---@param moment? lunode.cli.moment  (default: the last one)
 ---@return lunode.cli.span? span
----@return string? err
-function M.span(dir)
+---@return string|lunode.cli.target|nil err_or_target  no target: the span does not cover the moment
+function M.span(dir, moment)
+  moment = moment or {}
   local from, err = M.start_of(dir)
   if not from then
     return nil, err
   end
-  local to = { time = from.time, index = from.index }
-  local report
-  report, err = log.check(dir .. "/log", function(found)
-    if found.kind == "entry" and found.index > to.index and #found.payload >= 8 then
-      to.time, to.index = math.max(to.time, (string.unpack(">i8", found.payload))), found.index
-    end
-  end)
-  return report and { dir = dir, from = from, to = to }, err
+  local watermark = M.read_watermark(dir .. "/log") -- before the log, which may be growing
+  local found
+  found, err = scan(dir, from.index, moment)
+  if not found then
+    return nil, err
+  end
+  from.time = start_time(from, found.first, watermark ~= nil or dir:find(NAME .. "/*$") ~= nil)
+  local last, cut = found.last, found.cut
+  local to = { index = last.index, time = last.time or from.time }
+  if watermark and watermark.index <= last.index then -- else the end of the log was lost, as by a partial transfer
+    to.time = math.max(watermark.time, last.time or 0)
+  end
+  local is_covered = true
+  if moment.index then
+    is_covered, cut.time = cut.index == moment.index, cut.written or from.time
+  elseif moment.time then
+    is_covered, cut.time = moment.time >= from.time and (found.is_past or moment.time <= to.time), moment.time
+  else
+    cut.time = to.time
+  end
+  return { dir = dir, from = from, to = to }, is_covered and cut or nil
 end
 
----The data directory from which a moment can be had.
----@param dir string
----@param moment? lunode.cli.moment  (default: the last one)
----@return string? path
----@return string? err
-function M.find(dir, moment)
-  local names, oldest = M.list(dir), nil
+---@param moment lunode.cli.moment  both fields are set
+---@return string
+function M.describe(moment)
+  return ("%s (entry %d)"):format(readable.time(moment.time), moment.index)
+end
+
+-- ---- finding a moment
+
+local function is_before(moment, start)
+  return moment.index and moment.index < start.index or moment.time and moment.time < start.time
+end
+
+-- Why no copy covers a moment. `before` is where the copy before it ends, `after` where the copy after it begins.
+local function not_covered(dir, before, after)
+  if not before then
+    return ("%s goes back to %s, and no further"):format(dir, M.describe(after))
+  elseif after then
+    return ("%s has a gap from %s to %s; give one of these, or a moment outside the gap"):format(dir,
+      M.describe(before), M.describe(after))
+  end
+  return ("%s covers nothing after %s; give an earlier moment, or omit --to for its last state"):format(dir,
+    M.describe(before))
+end
+
+-- A node that was restored or replaced uses indexes again, so an index is looked for in all copies.
+local function find_in_history(dir, moment)
+  local names, before, after, target, newer = M.list(dir), nil, nil, nil, nil
   for i = #names, 1, -1 do
     local path = dir .. "/" .. names[i]
     local start, err = M.start_of(path)
     if not start then
       return nil, err
-    elseif not moment or moment.index and start.index <= moment.index or moment.time and start.time <= moment.time then
-      return path
+    elseif is_before(moment, start) then
+      after = not before and start or after
+    else
+      local span, cut = M.span(path, moment)
+      if not span then
+        return nil, cut
+      elseif cut and not moment.index then
+        return cut
+      elseif cut and target and cut.written ~= target.written and span.to.time < newer.from.time then
+        return nil, ("%s and %s each have a different entry %d; give a time, or one of these directories as BACKUP")
+          :format(path, target.dir, moment.index)
+      elseif cut then
+        target, newer = target or cut, span
+      elseif before and moment.time then -- copies overlap only with their neighbours
+        break
+      end
+      before = before or span.to
     end
-    oldest = start
   end
-  return nil, ("%s goes back to %s (entry %d), and no further"):format(dir, readable.time(oldest.time), oldest.index)
+  return target, not target and not_covered(dir, before, after) or nil
 end
 
----Reads what somebody has given as a moment: "2026-12-18 14:03" or with seconds, of this machine's time zone; with a Z
----behind it, UTC; or the index of an entry.
----@param text string
----@return lunode.cli.moment?
-function M.moment(text)
-  if text:find "^%d+$" then
-    return { index = math.tointeger(text) }
+local function find_in_directory(dir, moment)
+  local info, err = store.inspect(dir)
+  if not info then
+    return nil, err
+  elseif info.locked then
+    return nil, ("%s is in use by process %s; stop that first"):format(dir, info.pid or "?")
   end
-  local date, hour, min, rest = text:match "^(%d%d%d%d%-%d%d%-%d%d)[ T](%d%d):(%d%d)(.*)$"
-  local sec, part, utc = (rest or ""):match "^:(%d%d)(%.?%d*)(Z?)$"
-  if not sec then
-    sec, part, utc = "00", "", (rest or ""):match "^(Z?)$"
+  local opened
+  opened, err = view.open(dir)
+  if not opened then
+    return nil, err
   end
-  if not (date and utc) then
-    return nil
+  local whose = member.of(opened.store, dir)
+  opened:close()
+  if whose then
+    return nil, ("%s is the data directory of a cluster member, which has no earlier states; omit --to"):format(dir)
   end
-  local year, month, day = date:match "(%d+)-(%d+)-(%d+)"
-  local seconds = os.time { year = year, month = month, day = day, hour = hour, min = min, sec = sec }
-  if os.date("%Y-%m-%d %H:%M:%S", seconds) ~= ("%s %s:%s:%s"):format(date, hour, min, sec) then
-    return nil -- no such day, or hour
+  local span, cut = M.span(dir, moment)
+  if not span or cut then
+    return span and cut, not span and cut or nil
+  elseif is_before(moment, span.from) then
+    return nil, not_covered(dir, nil, span.from)
   end
-  if utc == "Z" then
-    local there = os.date("!*t", seconds)
-    there.isdst = os.date("*t", seconds).isdst
-    seconds = seconds + seconds - os.time(there)
+  return nil, not_covered(dir, span.to, nil)
+end
+
+---Finds where to restore a moment from. Fails unless the backup is known to hold exactly the state of that moment.
+---@param dir string  of a continuous backup, or a data directory
+---@param moment? lunode.cli.moment  (default: the last one)
+---@return lunode.cli.target? target
+---@return string? err
+function M.find(dir, moment)
+  local target, err = (M.is_one(dir) and find_in_history or find_in_directory)(dir, moment or {})
+  if target and target.is_repeated then
+    return nil, ("the node's clock was set back and passed %s twice, first after entry %d; give entry:INDEX (`lunode "
+      .. "dump --log %s` lists the entries)"):format(readable.time(target.time), target.index, target.dir)
   end
-  return { time = seconds * 1000 + math.floor((tonumber("0" .. part) or 0) * 1000) }
+  return target, err
 end
 
 return M

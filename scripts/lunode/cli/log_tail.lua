@@ -1,4 +1,4 @@
--- What the log of a node that does not run has behind its store, to its end or up to a moment: read without its lock,
+-- What the log of a node that does not run has behind its store, to its end or up to an index: read without its lock,
 -- and without a change to it.
 
 local log = require "lunode.log"
@@ -12,28 +12,16 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.cli.log_tail" }
 
----@class lunode.cli.moment
----@field index? integer  the last entry that counts
----@field time? integer   milliseconds since the epoch: no later entry does
-
--- Whether an entry came after the moment.
-local function is_later(found, moment)
-  return moment.index and found.index > moment.index
-    or moment.time and #found.payload >= 8 and string.unpack(">i8", found.payload) > moment.time
-end
-
 ---@param dir string      of the node
 ---@param applied integer  the last entry that its store holds
----@param moment? lunode.cli.moment
+---@param limit? integer  the last entry to include
 ---@return lunode.cli.log_tail?  nil alone: it has no log, as a backup has not
 ---@return string? err
-function M.read(dir, applied, moment)
+function M.read(dir, applied, limit)
   local self = setmetatable({ dir = dir .. "/log", applied = applied, last = applied }, metatable)
-  local over = false
   local report, err, code = log.check(self.dir, function(found)
     if found.kind == "entry" and found.index > applied then
-      over = over or moment ~= nil and is_later(found, moment)
-      self.last = over and self.last or found.index
+      self.last = math.min(found.index, limit or found.index)
     elseif found.kind == "truncate suffix" or found.kind == "reset" then
       self.last = math.max(math.min(self.last, found.index), applied)
     end

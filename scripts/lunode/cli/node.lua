@@ -22,6 +22,7 @@ local M = {}
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
 ---@field copies lunode.node.copies
+---@field followed { since: number, to: number }?  what a continuous backup covers, in seconds since the epoch
 
 ---What one kind of node brings.
 ---@class lunode.cli.kind
@@ -104,16 +105,22 @@ local function open_console(kind, node, settings)
   -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
   given.turn = node.cluster and node.cluster.options.election_timeout / 3
   given.methods = given.methods or {}
-  function given.methods.backup(ctx, dir)
-    return node.copies:serve(ctx, dir)
-  end
   local source = given.followed
   given.followed = nil
-  function given.methods.retain() -- of `lunode backup --continuous`, as is the next one
-    return following.retain(source)
+  function given.methods.backup(ctx, request)
+    local complete_to, is_stale = following.catch_up(source)
+    local result = node.copies:serve(ctx, request)
+    result.complete_to, result.is_stale = complete_to, is_stale
+    return result
   end
-  function given.methods.follow(ctx, index, head, since)
-    return following.follow(source, ctx, index, head, since)
+  function given.methods.retain(_, index) -- of `lunode backup --continuous`, as are the next ones
+    return following.retain(source, index)
+  end
+  function given.methods.follow(ctx, index, head)
+    return following.follow(source, ctx, index, head)
+  end
+  function given.methods.backed_up(_, since, to)
+    following.acknowledge(source, since, to)
   end
   local path = settings.console or settings.data .. "/console.sock"
   local console, err = require("lunode.repl.console").listen(path, objects, given)
@@ -136,6 +143,10 @@ local function open_http(kind, node, settings)
   end)
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
+    if node.followed then
+      writer:put("lunode_backup_lag_seconds", "gauge", "Age of the last moment that the continuous backup has",
+        math.max(loop.time() - node.followed.to, 0))
+    end
   end, view)
   if not ok then
     M.complain(err)

@@ -3,6 +3,9 @@
 local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
 local history = require "lunode.cli.history"
+local moments = require "lunode.cli.moment"
+local ownership = require "lunode.cli.ownership"
+local readable = require "lunode.cli.readable"
 local store = require "lunode.store"
 
 local M = {}
@@ -15,15 +18,19 @@ Copies a backup into the directory DATA, which must be empty or not there: then 
 of a service `lunode run FILE --data DATA`. The backup stays as it is, and may be on read-only media. (To run from the
 backup itself, give it as --data.)
 
-From what `lunode backup --continuous` keeps, it brings the last state, or with --to that of a moment: keys that have
-expired since are gone once a node runs. `lunode check BACKUP` tells how far back one can go.
+From what `lunode backup --continuous` keeps, it brings the last state, or with --to that of a moment, and prints the
+time that it has reached: keys that have expired since are gone once a node runs. A moment that the backup does not
+cover is refused; `lunode check BACKUP` prints what it covers.
+
+Run as root, the command gives DATA to the first owner other than root of: DATA itself, its parent, BACKUP.
 
 To restore a cluster, start the first member with --cluster-init that names it alone: it founds a cluster from DATA, and
 the others --join with empty directories.
 
 options:
-  --to MOMENT  "2026-12-18 14:03", also with seconds, in this machine's time zone; with Z behind it, in UTC; or the
-               index of the last entry that counts. DATA is ./data where it is not given
+  --to MOMENT  "2026-12-18 14:03", also with seconds and a fraction, in this machine's time zone or followed by Z, UTC
+               or an offset such as +01:00; @SECONDS, a Unix time; or entry:INDEX, the last log entry to include (the
+               number alone will do if it looks like no date or Unix time). DATA is ./data where it is not given
   --help       this text
 
 examples:
@@ -36,28 +43,46 @@ exit codes:
   2    wrong usage
   130  interrupted]]
 
+local function fail(err)
+  return files.complain("nothing was restored: " .. files.without_option(err))
+end
+
+local function describe(target)
+  local written = target.written and ("; entry %d was written at %s"):format(target.index,
+    readable.time(target.written)) or ""
+  return ("the data is as of %s%s"):format(readable.time(target.time), written)
+end
+
 local function run(from, to, on_interrupt, given)
-  local moment, source = given.to and history.moment(given.to), from
   to = to or "./data"
-  if given.to and not moment then
-    return files.complain(('--to: %q is not acceptable; give a moment, as in "2026-12-18 14:03", or the index of an '
-      .. "entry"):format(given.to), files.EXIT_USAGE)
-  elseif history.is_one(from) then
-    local why
-    source, why = history.find(from, moment)
-    if not source then
-      return files.complain("nothing was restored: " .. why)
+  local moment, target, err
+  if given.to then
+    moment, err = moments.parse(given.to)
+    if not moment then
+      return files.complain(("--to: %q is not acceptable; %s"):format(given.to, err), files.EXIT_USAGE)
     end
   end
-  local info, err = store.inspect(source)
-  if not info then
-    return files.complain(("nothing was restored: %s"):format(files.without_option(err)))
+  if moment or history.is_one(from) then
+    target, err = history.find(from, moment)
+  else
+    err = select(2, store.inspect(from))
   end
-  local result, seconds = copy.copy(source, to, on_interrupt, moment)
+  if err then
+    return fail(err)
+  end
+  local source = target and target.dir or from
+  local owner = ownership.find(to, to:match "^(.*/)[^/]+/*$" or ".", source)
+  local result, seconds = copy.copy(source, to, on_interrupt, target and target.index)
   if not result then
-    return files.complain(("nothing was restored: %s"):format(files.without_option(seconds)))
+    return fail(seconds)
+  elseif target and result.index ~= target.index then
+    store.remove(to, result.keep)
+    return fail(("the log in %s no longer reaches entry %d; try again"):format(source, target.index))
   end
-  print(copy.summary(("restored %s to %s"):format(from, to), result, seconds))
+  print(copy.summary(("restored %s to %s%s"):format(from, to, ownership.give(to, owner)), result, seconds))
+  if target then
+    print(describe(target))
+  end
   return 0
 end
 

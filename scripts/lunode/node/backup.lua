@@ -10,6 +10,7 @@ local keys = require "lunode.kv.keys"
 local log = require "lunode.log"
 local loop = require "lunode.loop"
 local store = require "lunode.store"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -26,6 +27,7 @@ local TERM = 0 -- where the log in front of the snapshot's end tells none
 ---@class lunode.node.backup_options
 ---@field dir string                   of the copy; it is made where it is missing, else it must be empty
 ---@field snapshot lunode.snapshot     closed at the end
+---@field remote? boolean             the snapshot's iterator waits, as that of lunode.node.snapshot_stream does
 ---@field engine? string               (default "leveldb")
 ---@field now integer                  milliseconds since the epoch: when it was made
 ---@field log? lunode.cli.log_tail  its entries behind the snapshot come along
@@ -77,7 +79,7 @@ local rows, entries, complete
 
 -- Goes on in the next turn, so that the node serves between any two.
 local function go_on(self, step)
-  loop.defer(function()
+  self.schedule(function()
     if self.ended then
       return
     end
@@ -235,6 +237,7 @@ function M.start(options)
   local self = setmetatable({
     dir = options.dir,
     snapshot = options.snapshot,
+    schedule = options.remote and task.spawn or loop.defer,
     log = options.log,
     now = options.now,
     keep = options.keep,

@@ -2,7 +2,9 @@
 -- a copy is made: lunode.node.backup.
 
 local backup = require "lunode.node.backup"
+local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
+local snapshot_stream = require "lunode.node.snapshot_stream"
 local task = require "lunode.task"
 
 local M = {}
@@ -45,6 +47,11 @@ local function take_snapshot(self, retries, fn)
   end)
 end
 
+local function engine_of_copy(self)
+  local engine = self.store():stats().engine
+  return engine ~= "memory" and engine or "leveldb" -- a copy that stays in memory were none
+end
+
 -- One try; `state.cancelled` may be set meanwhile.
 local function try(self, dir, state, on_end)
   self.starting = true
@@ -69,11 +76,10 @@ local function try(self, dir, state, on_end)
         return finish(err)
       end
     end
-    local engine = self.store():stats().engine
     self.job, err, code = backup.start {
       dir = path,
       snapshot = snapshot,
-      engine = engine ~= "memory" and engine or nil, -- a copy that stays in memory were none
+      engine = engine_of_copy(self),
       now = now,
       on_end = finish,
     }
@@ -106,16 +112,54 @@ function methods:start(dir, on_end)
   end
 end
 
+-- Sends the rows to the caller, who writes the copy.
+local function send(self, ctx)
+  local taken, snapshot, is_over = task.event(), nil, false
+  self.starting = true
+  local _ <close> = setmetatable({}, { __close = function()
+    self.starting, is_over = false, true
+    if snapshot then
+      snapshot:close()
+    end
+  end })
+  take_snapshot(self, SNAPSHOT_RETRIES, function(new, err, code)
+    if new and is_over then
+      return new:close()
+    end
+    snapshot = new
+    taken:resolve { code = code or "EIO", message = err, time = math.floor(loop.time() * 1000) }
+  end)
+  local outcome = taken:wait()
+  if not snapshot then
+    error({ code = outcome.code, message = outcome.message }, 0)
+  end
+  local ok, result = pcall(snapshot_stream.send, ctx, snapshot, {
+    index = snapshot:applied(), time = outcome.time, total = self.estimate(), engine = engine_of_copy(self),
+  })
+  if not ok then
+    local _, lost, code = snapshot:get(keys.FORMAT_ROW) -- "ESTALE": a full disk has taken the snapshot
+    error(lost and { code = code, message = lost } or result, 0)
+  end
+  return result
+end
+
 ---Serves `lunode backup`, which has opened a stream: makes a copy as long as the caller is there, and tells how far it
----is.
+---is. If the caller is another user or sees other mounts, the path may mean something else here, so the caller gets
+---the rows and writes the copy.
 ---@param ctx lunode.rpc.context
----@param dir string  absolute
+---@param request string|{ dir: string, identity: string? }  an absolute path; see snapshot_stream.file_system_identity
 ---@return table result  rows, bytes, index
-function methods:serve(ctx, dir)
+function methods:serve(ctx, request)
+  local dir, is_foreign = request, false
+  if type(request) == "table" then
+    dir, is_foreign = request.dir, not request.identity or request.identity ~= snapshot_stream.file_system_identity()
+  end
   if type(dir) ~= "string" or dir:sub(1, 1) ~= "/" then
     error({ code = "EINVAL", message = "backup: the absolute path of a directory is needed" }, 0)
   elseif self:is_busy() then
     error({ code = "EBUSY", message = "a backup is being made already; wait for its end" }, 0)
+  elseif is_foreign then
+    return send(self, ctx)
   end
   local done, failure, job = task.event(), nil, nil
   local cancel = self:start(dir, function(err, code, ended)

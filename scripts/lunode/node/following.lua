@@ -3,27 +3,35 @@
 --
 -- A member of a cluster gives what is committed, in a form without terms: so do all members, with the same indexes, and
 -- what has followed one of them can go on with another.
+--
+-- Between the entries go watermarks: "you now have every write that was acknowledged before this time". A member sends
+-- one only after a linearizable read, so the watermarks of a partitioned member stop.
 local loop = require "lunode.loop"
+local readiness = require "lunode.node.readiness"
 local task = require "lunode.task"
 
 local M = {}
 
 ---What can be followed.
 ---@class lunode.node.followed
+---@field driver? lunode.raft.driver  of a member
 ---@field log fun(): lunode.log_handle
 ---@field last fun(): integer  index of the last entry that counts
 ---@field retain? fun(index: integer, seconds: number)  keeps the log behind it for so long
 ---@field translate? fun(entry: lunode.log_entry, time: integer): table, integer  how a follower has an entry, and its
 ---  time; given that of the entry before
----@field tell fun(span: { since: number, to: number }?)  to which moments the follower can go back, in seconds
+---@field tell fun(span: { since: number, to: number })  receives what the backup covers, in seconds since the epoch
 
 M.HEAD = 16 -- bytes at the start of an entry that no other one has: see lunode.replica
 M.FRAME = ">I8I1I4" -- index, type and length of an entry, in front of its bytes; index 0: a sign of life
+M.WATERMARK = ">i8" -- the bytes of a sign of life, if it has any: milliseconds since the epoch
 
 local PIECE = 64 << 10 -- bytes of a chunk
 local TURN = 1 << 20 -- bytes that are read at once
 local LOOK = 0.1 -- seconds between looks at the log
 local SIGN = 5 -- seconds
+local WATERMARKS = 0.5 -- seconds between watermarks
+local CONFIRM = 5 -- seconds that a copy waits for a member to catch up
 
 -- What was sent so long ago, in seconds, has arrived, or never will.
 local ARRIVAL = 10
@@ -73,13 +81,67 @@ local function encode(entries)
   return table.concat(parts)
 end
 
----Keeps the log from now on, for a copy of the data that is about to be made.
+local function now_ms()
+  return math.floor(loop.time() * 1000)
+end
+
+---Keeps the log, for a copy of the data that is about to be made.
 ---@param source lunode.node.followed
----@return integer index
-function M.retain(source)
+---@param index? integer  keep the entries after this one (default: from now on)
+---@return integer index  of the last entry
+function M.retain(source, index)
   local last = source.last()
-  retain(source, last, COPY)
+  retain(source, math.type(index) == "integer" and math.min(index, last) or last, COPY)
   return last
+end
+
+---Waits until the node has every acknowledged write, before a copy is made. Runs in a task.
+---@param source lunode.node.followed
+---@return integer time  milliseconds since the epoch: the node has every write that was acknowledged before
+---@return boolean is_stale  the member is partitioned or behind, and the time is that of its last entry
+function M.catch_up(source)
+  local time = now_ms()
+  if source.driver and not readiness.confirm(source.driver, CONFIRM) then
+    return source.driver.time, true
+  end
+  return time, false
+end
+
+---Records what a continuous backup has on its disk, for the page and the metrics.
+---@param source lunode.node.followed
+---@param since integer  milliseconds since the epoch
+---@param to integer
+function M.acknowledge(source, since, to)
+  if math.type(since) ~= "integer" or math.type(to) ~= "integer" then
+    refuse("EINVAL", "backed_up: two times in milliseconds are needed")
+  end
+  source.tell { since = since / 1000, to = to / 1000 }
+end
+
+-- Returns a function that is called with the index of the last entry sent, and returns the watermark that is due or "".
+local function watermarks(source)
+  local due, confirmed = 0, nil
+  return function(sent)
+    if loop.now() >= due then
+      local time = now_ms()
+      local function on_read(ok)
+        confirmed = ok and { time = time, index = source.last() } or nil
+        due = ok and math.huge or loop.now() + WATERMARKS
+      end
+      due = math.huge
+      if source.driver then
+        source.driver:read(on_read)
+      else
+        on_read(true)
+      end
+    end
+    if not confirmed or sent < confirmed.index then
+      return ""
+    end
+    local payload = string.pack(M.WATERMARK, confirmed.time)
+    due, confirmed = loop.now() + WATERMARKS, nil
+    return string.pack(M.FRAME, 0, 0, #payload) .. payload
+  end
 end
 
 ---Sends all behind an entry, and goes on as long as the caller is there, or for an hour.
@@ -87,15 +149,14 @@ end
 ---@param ctx lunode.rpc.context
 ---@param index integer
 ---@param head string  the first bytes of that entry; "": it is not known
----@param since? integer  milliseconds since the epoch: so far can the follower go back
-function M.follow(source, ctx, index, head, since)
+function M.follow(source, ctx, index, head)
   if math.type(index) ~= "integer" or type(head) ~= "string" then
     refuse("EINVAL", "follow: an index and the head of its entry are needed")
   end
   local time = #head == M.HEAD and string.unpack(">i8", head) or 0
   check(source, index, head, time)
   local sent, arrived, under_way, due, told = index, index, index, loop.now() + ARRIVAL, loop.now()
-  local ends = loop.now() + LONGEST
+  local ends, watermark = loop.now() + LONGEST, watermarks(source)
   while loop.now() < ends do
     if loop.now() >= due then
       arrived, under_way, due = under_way, sent, loop.now() + ARRIVAL
@@ -106,9 +167,8 @@ function M.follow(source, ctx, index, head, since)
       local entries
       entries, time = read(source, sent, time)
       bytes, sent = encode(entries), entries[#entries].index
-    else
-      source.tell(math.type(since) == "integer" and { since = since / 1000, to = loop.time() } or nil)
     end
+    bytes = bytes .. watermark(sent)
     if bytes == "" and loop.now() > told + SIGN then
       bytes = string.pack(M.FRAME, 0, 0, 0)
     end

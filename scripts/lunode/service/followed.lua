@@ -33,6 +33,7 @@ function M.new(member)
     last = function()
       return member.driver.applied
     end,
+    driver = member.driver,
     translate = translate,
     tell = function(span)
       member.followed = span

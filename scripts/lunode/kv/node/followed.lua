@@ -33,7 +33,7 @@ function M.new(node)
       last = function()
         return node.cluster.applied
       end,
-      translate = translate, tell = tell,
+      driver = node.cluster, translate = translate, tell = tell,
     }
   end
   return {

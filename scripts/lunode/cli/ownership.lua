@@ -1,0 +1,46 @@
+-- Gives the directories that root's `lunode backup` and `lunode restore` create to the user who runs the node. Data
+-- directories are private to their owner, so the node could not open them otherwise.
+
+local files = require "lunode.cli.files"
+
+local M = {}
+
+---@class lunode.cli.owner
+---@field ids string   "UID:GID"
+---@field name string
+
+---The owner of the first of these paths that exists and is not root's.
+---@param ... string
+---@return lunode.cli.owner? owner  nil if there is none, or if this process does not run as root
+function M.find(...)
+  if files.shell "id -u" ~= "0" then
+    return nil
+  end
+  for _, path in ipairs { ... } do
+    local line = files.shell("stat -L -c '%u %g %U' -- " .. files.quote(path)) or ""
+    local uid, gid, name = line:match "^(%d+) (%d+) (.*)"
+    if uid and uid ~= "0" then
+      return { ids = uid .. ":" .. gid, name = name == "UNKNOWN" and uid or name }
+    end
+  end
+end
+
+---Changes the owner of a directory and its contents. A failure, as on a file system without owners, is a warning: the
+---data is complete.
+---@param dir string
+---@param owner lunode.cli.owner?  nil: do nothing
+---@return string note  for the summary line: " (owner lunode)" or ""
+function M.give(dir, owner)
+  if not owner then
+    return ""
+  end
+  local ok, err = files.shell(("chown -R -h %s -- %s"):format(owner.ids, files.quote(dir .. "/")))
+  if not ok then
+    files.complain(("warning: %s could not be given to %s, whose node cannot open it: %s"):format(dir, owner.name,
+      tostring(err):match "%C*"))
+    return ""
+  end
+  return (" (owner %s)"):format(owner.name)
+end
+
+return M
