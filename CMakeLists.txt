@@ -34,6 +34,7 @@ find_library(OPENSSL_LIBRARY ssl HINTS ${OPENSSL_LIBRARY_DIRS} REQUIRED)
 file(REAL_PATH ${OPENSSL_LIBRARY} OPENSSL_FILE)
 get_filename_component(OPENSSL_SONAME ${OPENSSL_FILE} NAME) # loaded by tls.c
 pkg_check_modules(YAJL REQUIRED IMPORTED_TARGET yajl)
+pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)
 pkg_check_modules(EDIT REQUIRED IMPORTED_TARGET libedit)
 pkg_check_modules(SODIUM REQUIRED IMPORTED_TARGET libsodium)
 # Debian has llhttp as the sources that Node.js is built from.
@@ -281,6 +282,7 @@ set(BINDING_SOURCES
     bindings/decoder_resp.c
     bindings/file_io.c
     bindings/geo.c
+    bindings/gzip.c
     bindings/hash.c
     bindings/hll.c
     bindings/http_parser.c
@@ -364,7 +366,8 @@ set_source_files_properties(bindings/http_parser.c PROPERTIES INCLUDE_DIRECTORIE
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT} $<TARGET_OBJECTS:llhttp>)
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${LUA_INCLUDE_DIRS})
-target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::YAJL)
+target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::YAJL
+                      PkgConfig::ZLIB)
 
 add_executable(lunode bindings/lunode.c)
 target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
@@ -391,7 +394,8 @@ add_dependencies(lunode lunode_mac)
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.
 add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT} $<TARGET_OBJECTS:llhttp>)
 add_dependencies(lunode_module script_object)
-target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::YAJL)
+target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::YAJL
+                      PkgConfig::ZLIB)
 target_include_directories(lunode_module PRIVATE ${LUA_INCLUDE_DIRS})
 set_target_properties(lunode_module PROPERTIES PREFIX "" OUTPUT_NAME lunode
                                                LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4)

@@ -58,6 +58,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
 
 int luaopen_lunode_decoder(lua_State *L);
 int luaopen_lunode_geo(lua_State *L);
+int luaopen_lunode_gzip(lua_State *L);
 int luaopen_lunode_hash(lua_State *L);
 int luaopen_lunode_base64(lua_State *L);
 int luaopen_lunode_batch(lua_State *L);

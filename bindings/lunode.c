@@ -16,6 +16,7 @@
 static const luaL_Reg modules[] = {
     {"lunode.decoder", luaopen_lunode_decoder},
     {"lunode.geo", luaopen_lunode_geo},
+    {"lunode.gzip", luaopen_lunode_gzip},
     {"lunode.hash", luaopen_lunode_hash},
     {"lunode.base64", luaopen_lunode_base64},
     {"lunode.batch", luaopen_lunode_batch},
