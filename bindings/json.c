@@ -5,6 +5,7 @@
 #include "msgpack_value.h"
 #include "resp_value.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <math.h>
 #include <stdio.h>
@@ -54,6 +55,71 @@ static int state_gc(lua_State *L) {
     return 0;
 }
 
+/* ---- Unicode. yajl accepts overlong forms, surrogates and code points above U+10FFFF. */
+
+/* The length of the longest prefix of text that is UTF-8 (RFC 3629, section 4). */
+static size_t utf8_prefix(const char *text, size_t len) {
+    static const uint32_t smallest[] = {0, 0x80, 0x800, 0x10000};
+    const unsigned char *bytes = (const unsigned char *)text;
+    for (size_t i = 0; i < len; i++) {
+        if (bytes[i] < 0x80)
+            continue;
+        size_t more = bytes[i] >= 0xf0 ? 3 : bytes[i] >= 0xe0 ? 2 : 1;
+        if (bytes[i] < 0xc0 || bytes[i] > 0xf4 || more >= len - i)
+            return i;
+        uint32_t code = bytes[i] & (0x3fU >> more);
+        for (size_t k = 1; k <= more; k++) {
+            if ((bytes[i + k] & 0xc0) != 0x80)
+                return i;
+            code = code << 6 | (bytes[i + k] & 0x3fU);
+        }
+        if (code < smallest[more] || code > 0x10ffff || (code >= 0xd800 && code <= 0xdfff))
+            return i;
+        i += more;
+    }
+    return len;
+}
+
+enum { ESCAPE_LENGTH = 6 }; /* of "\uXXXX" */
+enum surrogate { NO_SURROGATE, HIGH_SURROGATE, LOW_SURROGATE };
+
+/* REQUIRES: text ends with a NUL, as Lua's strings do. */
+static enum surrogate surrogate_at(const char *text) {
+    if (text[0] != '\\' || text[1] != 'u' || (text[2] != 'd' && text[2] != 'D'))
+        return NO_SURROGATE;
+    for (int i = 3; i < ESCAPE_LENGTH; i++)
+        if (!isxdigit((unsigned char)text[i]))
+            return NO_SURROGATE;
+    return text[3] < '8'               ? NO_SURROGATE
+           : strchr("89abAB", text[3]) ? HIGH_SURROGATE
+                                       : LOW_SURROGATE;
+}
+
+/* Returns text, or a copy on the stack in which U+FFFD replaces each escaped surrogate that has no
+ * partner. yajl would merge such a surrogate with the next escape, or emit bytes that are not
+ * UTF-8. The copy has the same length, so the positions in errors stay right. */
+static const char *replace_lone_surrogates(lua_State *L, const char *text, size_t len) {
+    char *copy = NULL;
+    const char *escape = NULL;
+    for (size_t i = 0; i < len && (escape = memchr(text + i, '\\', len - i));) {
+        enum surrogate kind = surrogate_at(escape);
+        i = (size_t)(escape - text);
+        if (kind == NO_SURROGATE) {
+            i += 2; /* the escaped character may be a backslash */
+        } else if (kind == HIGH_SURROGATE &&
+                   surrogate_at(escape + ESCAPE_LENGTH) == LOW_SURROGATE) {
+            i += (size_t)2 * ESCAPE_LENGTH;
+        } else {
+            if (!copy)
+                copy = memcpy(lua_newuserdatauv(L, len + 1, 0), text, len + 1);
+            memset(copy + i + 2, 'f', 3); /* "fffd" */
+            copy[i + ESCAPE_LENGTH - 1] = 'd';
+            i += ESCAPE_LENGTH;
+        }
+    }
+    return copy ? copy : text;
+}
+
 /* ---- encoding */
 
 static void encode_value(lua_State *L, struct state *state, int index, int depth);
@@ -66,8 +132,9 @@ static size_t encoded_size(struct state *state) {
 }
 
 static void encode_string(lua_State *L, struct state *state, const char *text, size_t len) {
-    if (yajl_gen_string(state->gen, (const unsigned char *)text, len) == yajl_gen_invalid_string)
+    if (utf8_prefix(text, len) < len)
         luaL_error(L, "cannot encode a string that is not UTF-8");
+    (void)yajl_gen_string(state->gen, (const unsigned char *)text, len);
 }
 
 static void encode_number(lua_State *L, struct state *state, int index) {
@@ -234,7 +301,6 @@ static int json_encode(lua_State *L) {
         return luaL_error(L, "%s", ln_status_text(-ENOMEM));
     yajl_gen_reset(state->gen, NULL); /* what an error left there */
     yajl_gen_clear(state->gen);
-    (void)yajl_gen_config(state->gen, yajl_gen_validate_utf8, 1);
     (void)yajl_gen_config(state->gen, yajl_gen_beautify, indent != NULL);
     (void)yajl_gen_config(state->gen, yajl_gen_indent_string, indent ? indent : "");
     encode_value(L, state, 1, 0);
@@ -335,14 +401,10 @@ static int on_object(void *arg) {
 
 static int on_end(void *arg) {
     struct reader *r = arg;
-    if (r->counts[r->depth--] < 0) {
-        lua_pushnil(r->L);
-        if (lua_next(r->L, -2) != 0) {
-            lua_pop(r->L, 2);
-        } else { /* without the tag it would be an array */
-            lua_getiuservalue(r->L, r->types, LN_MSGPACK_USER_MAP);
-            lua_setmetatable(r->L, -2);
-        }
+    if (r->counts[r->depth--] <
+        0) { /* without the tag, an object that is emptied becomes an array */
+        lua_getiuservalue(r->L, r->types, LN_MSGPACK_USER_MAP);
+        lua_setmetatable(r->L, -2);
     }
     return put_value(r);
 }
@@ -411,8 +473,14 @@ static int json_decode(lua_State *L) {
         return ln_push_failure(L, -EMSGSIZE, &detail);
     }
     luaL_checkstack(L, 2 * MAX_DEPTH + LUA_MINSTACK, NULL);
+    text = replace_lone_surrogates(L, text, len);
     (void)ln_msgpack_push_types(L);
     struct reader r = {.L = L, .types = lua_gettop(L), .max_depth = (int)o.max_depth};
+    size_t valid = utf8_prefix(text, len);
+    if (valid < len) {
+        (void)refuse(&r, "lexical error: invalid bytes in UTF8 string.", 0);
+        return push_error(L, state, &r, text, valid + 1);
+    }
     free_parser(state); /* that an error left */
     state->parser = yajl_alloc(&callbacks, NULL, &r);
     if (!state->parser)
@@ -421,6 +489,8 @@ static int json_decode(lua_State *L) {
     size_t at = status == yajl_status_ok ? len : yajl_get_bytes_consumed(state->parser);
     if (status == yajl_status_ok)
         status = yajl_complete_parse(state->parser);
+    if (status == yajl_status_ok) /* yajl overlooks an unterminated string after the value */
+        status = yajl_parse(state->parser, (const unsigned char *)"\n", 1);
     int results =
         status == yajl_status_ok ? 1 : push_error(L, state, &r, text, at < len ? at : len);
     free_parser(state);

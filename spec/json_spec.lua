@@ -50,6 +50,36 @@ describe("json", function()
     assert.equal(json.null, json.decode("[null]")[1])
   end)
 
+  it("keeps a decoded object an object when its members are removed", function()
+    local value = json.decode '{"labels":{"a":1},"list":[1]}'
+    value.labels.a, value.list[1] = nil, nil
+    assert.equal('{"labels":{},"list":[]}', json.encode(value))
+  end)
+
+  it("replaces a surrogate that has no partner, and nothing next to it", function()
+    for text, expected in pairs {
+      ["\\ud83d\\ude00"] = "😀", ["\\ud83d"] = "\u{fffd}", ["\\uDE00cd"] = "\u{fffd}cd", ["\\ud83dx"] = "\u{fffd}x",
+      ["\\ud83d\\u2026"] = "\u{fffd}…", ["\\ud83d\\n"] = "\u{fffd}\n", ["\\ud83d\\ud83d\\ude00"] = "\u{fffd}😀",
+      ["\\ude00\\ud83d"] = "\u{fffd}\u{fffd}", ["\\\\ud83d"] = "\\ud83d", ["\\ud7ff"] = "\u{d7ff}",
+    } do
+      assert.same({ [expected] = expected }, json.decode(('{"%s":"%s"}'):format(text, text)))
+    end
+    refused("", '"\\ud83')
+  end)
+
+  it("reads and writes exactly the strings that are UTF-8", function()
+    local random = prng.new(2)
+    local bytes = { 0x41, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc2, 0xe0, 0xed, 0xef, 0xf0, 0xf4, 0xf5 }
+    for _ = 1, 3000 do
+      local text = string.char(bytes[random:int(8, #bytes)])
+      for _ = 1, random:int(0, 3) do
+        text = text .. string.char(bytes[random:int(1, 8)])
+      end
+      local valid = utf8.len(text) ~= nil
+      assert(valid == pcall(json.encode, text) and valid == (json.decode('"' .. text .. '"') == text), text)
+    end
+  end)
+
   it("writes what came as MessagePack", function()
     local value = msgpack.decode(msgpack.encode { a = msgpack.map {}, b = { msgpack.null } })
     assert.equal('{"a":{},"b":[null]}', json.encode(value))
@@ -70,7 +100,7 @@ describe("json", function()
   it("says what is wrong with a text, and where", function()
     assert.equal("EPROTO", refused("(line 3, byte 8)", '{\n"a": 1,\n  "b": x }'))
     for _, text in ipairs {
-      "", " ", "[1,]", "{a:1}", "[1] 2", "01", "0x10", "NaN", "'a'", '"\xff"', '"\n"', "[", '"a',
+      "", " ", "[1,]", "{a:1}", "[1] 2", "01", "0x10", "NaN", "'a'", '"\xff"', '"\n"', "[", '"a', '[1] "a',
     } do
       assert.equal("EPROTO", refused("", text))
     end

@@ -9,5 +9,6 @@ return function(choice, text)
     return
   end
   local written = json.encode(value, choice >= 128 and " " or nil)
+  assert(utf8.len(written), "the text is not UTF-8")
   assert(json.encode((json.decode(written))) == json.encode(value), "it does not say the same again")
 end
