@@ -101,6 +101,7 @@ set(CORE_SOURCES
     core/log/log_sync.c
     core/log/log_thread.c
     core/log/log_window.c
+    core/loop/fiber.c
     core/loop/loop.c
     core/loop/loop_async.c
     core/loop/loop_signal.c
@@ -171,6 +172,7 @@ set(CORE_TESTS
     log/log_crash
     log/log_damage
     log/log_faults
+    loop/fiber
     loop/loop
     loop/worker
     loop/worker_faults
@@ -291,6 +293,7 @@ set(BINDING_SOURCES
     bindings/limit.c
     bindings/log.c
     bindings/loop.c
+    bindings/meter.c
     bindings/msgpack.c
     bindings/msgpack_value.c
     bindings/nearby.c
@@ -299,8 +302,10 @@ set(BINDING_SOURCES
     bindings/resp.c
     bindings/resp_names.c
     bindings/resp_value.c
+    bindings/runner.c
     bindings/score.c
     bindings/script.c
+    bindings/script/pattern.c
     bindings/slot.c
     bindings/store.c
     bindings/store_combine.c

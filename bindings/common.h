@@ -77,6 +77,7 @@ int luaopen_lunode_nearby(lua_State *L);
 int luaopen_lunode_program(lua_State *L);
 int luaopen_lunode_ranks(lua_State *L);
 int luaopen_lunode_resp(lua_State *L);
+int luaopen_lunode_runner(lua_State *L);
 int luaopen_lunode_score(lua_State *L);
 int luaopen_lunode_script(lua_State *L);
 int luaopen_lunode_slot(lua_State *L);

@@ -11,8 +11,11 @@
  *   instructions that fill them. A single block past the limit is refused, too.
  * - each call has a coroutine to itself, and so the whole stack, of Lua and of C.
  *
- * What a hook cannot see is one long call of C's: a pattern that backtracks. */
+ * Pattern matching does not count as instructions. If the string library is guarded (meter.h), it
+ * has a separate limit of several minutes, so that a log entry with an endless match can be
+ * replayed. */
 #include "common.h"
+#include "meter.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -24,11 +27,15 @@ enum {
     LONG_STRING = 128 /* bytes with the head: more than any string has that Lua keeps once */
 };
 
+static const size_t MAX_STEPS = 100000000000;
+
 struct limit {
+    struct ln_meter meter;
+    size_t steps;
     lua_Integer most_instructions, instructions;
     size_t most_bytes, bytes;
     const char *over; /* which limit was passed */
-    bool active, paused;
+    bool paused;
     bool failed; /* the system has no memory */
     lua_Alloc alloc;
     void *alloc_data;
@@ -61,21 +68,21 @@ static void *count_alloc(void *data, void *block, size_t old_size, size_t size) 
     return made;
 }
 
-static void on_count(lua_State *L, lua_Debug *ar) {
-    (void)ar;
-    struct limit *l = push_limit(L);
-    lua_pop(L, 1);
-    if (!l->active) { /* a coroutine that has outlived its call */
-        lua_sethook(L, NULL, 0, 0);
-        return;
-    }
-    l->instructions += lua_gethookcount(L);
+static void count_instructions(struct ln_meter *meter, lua_State *L, int instructions) {
+    struct limit *l = (struct limit *)meter;
+    l->instructions += instructions;
     if (!l->over && l->instructions >= l->most_instructions)
         l->over = "instructions";
-    if (!l->over)
-        return;
-    lua_sethook(L, on_count, LUA_MASKCOUNT, 1);
-    luaL_error(L, "too many %s", l->over);
+    if (l->over)
+        ln_meter_stop(L);
+}
+
+static void count_steps(struct ln_meter *meter, lua_State *L, size_t steps) {
+    struct limit *l = (struct limit *)meter;
+    if (!l->over && (l->steps += steps) > MAX_STEPS)
+        l->over = "instructions";
+    if (l->over)
+        ln_meter_stop(L);
 }
 
 /* Keeps where an error was raised, as the limit's user value TRACEBACK. That is no matter of the
@@ -142,7 +149,7 @@ static int limit_call(lua_State *L) {
     int arguments = lua_gettop(L) - 2; /* and the function */
     struct limit *l = push_limit(L);
     lua_replace(L, 1);
-    if (l->active)
+    if (ln_meter)
         return luaL_error(L, "limit.call inside of limit.call");
     lua_State *thread = push_thread(L, 1);
     lua_replace(L, 2);
@@ -150,16 +157,18 @@ static int limit_call(lua_State *L) {
     lua_pushcfunction(thread, run);
     lua_xmove(L, thread, arguments);
 
-    *l = (struct limit){
-        .most_instructions = instructions, .most_bytes = (size_t)bytes, .active = true};
+    *l = (struct limit){.meter = {count_instructions, count_steps},
+                        .most_instructions = instructions,
+                        .most_bytes = (size_t)bytes};
     l->alloc = lua_getallocf(L, &l->alloc_data);
-    lua_sethook(thread, on_count, LUA_MASKCOUNT, COUNT);
+    ln_meter_hook(thread, COUNT);
+    ln_meter = &l->meter;
     lua_setallocf(L, count_alloc, l);
     int results = 0;
     int status = lua_resume(thread, NULL, arguments, &results);
     lua_setallocf(L, l->alloc, l->alloc_data);
     lua_sethook(thread, NULL, 0, 0);
-    l->active = false;
+    ln_meter = NULL;
 
     if (status != LUA_OK) { /* no memory for the thread itself: another one, next time */
         lua_pushnil(L);

@@ -35,6 +35,7 @@ static const luaL_Reg modules[] = {
     {"lunode.program", luaopen_lunode_program},
     {"lunode.ranks", luaopen_lunode_ranks},
     {"lunode.resp", luaopen_lunode_resp},
+    {"lunode.runner", luaopen_lunode_runner},
     {"lunode.score", luaopen_lunode_score},
     {"lunode.script", luaopen_lunode_script},
     {"lunode.slot", luaopen_lunode_slot},

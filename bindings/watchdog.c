@@ -169,9 +169,11 @@ static void enter(lua_State *L, lua_State *thread) {
         lua_sethook(thread, on_hook, LUA_MASKCOUNT, 1);
 }
 
-static void leave(void) {
-    lua_State *thread = dog.threads[dog.top - 1];
-    dog.top--;
+/* A runner can suspend a coroutine in one call and continue it in another, which has not entered
+ * it. */
+static void leave(lua_State *thread) {
+    if (dog.top > 0 && dog.threads[dog.top - 1] == thread)
+        dog.top--;
     if (dog.reason != NONE)
         lua_sethook(thread, NULL, 0, 0);
 }
@@ -196,7 +198,7 @@ static int watchdog_call(lua_State *L) {
     dog.calls--;
     int ended = dog.reason;
     dog.top = top + 1;
-    leave();
+    leave(L);
     dog.base = base;
     dog.reason = reason;
     dog.what = outer;
@@ -254,7 +256,7 @@ static int resume(lua_State *L, lua_State *thread, int arguments) {
     lua_xmove(L, thread, arguments);
     enter(L, thread);
     int status = lua_resume(thread, L, arguments, &results);
-    leave();
+    leave(thread);
     if (status != LUA_OK && status != LUA_YIELD) {
         lua_xmove(thread, L, 1);
         return -1;
@@ -281,7 +283,7 @@ static int watchdog_resume(lua_State *L) {
 static int reset(lua_State *L, lua_State *thread) {
     enter(L, thread);
     int status = lua_resetthread(thread);
-    leave();
+    leave(thread);
     return status;
 }
 

@@ -1,8 +1,20 @@
-/* string.find, match, gmatch, gfind, gsub: Lua 5.1's patterns, whose steps count. Those of the
- * library go on for hours with some patterns, and no hook is called meanwhile. */
+/* string.find, match, gmatch, gfind, gsub: Lua's patterns, whose steps count. Those of the
+ * library go on for hours with some patterns, and no hook is called meanwhile.
+ *
+ * This file is built twice: for the Lua 5.1 of EVAL, and for the Lua 5.4 of services. */
+#include <lua.h>
+
+#define IS_51 (LUA_VERSION_NUM == 501)
+#if IS_51
 #include "state.h"
+#define spend ln_script_spend
+#else
+#include "../meter.h"
+#define spend ln_meter_spend
+#endif
 
 #include <ctype.h>
+#include <stdbool.h>
 #include <string.h>
 
 enum {
@@ -15,7 +27,7 @@ enum {
 
 struct match {
     lua_State *L;
-    const char *text, *end;
+    const char *text, *end, *pattern_end;
     size_t steps;
     int depth, count;
     struct {
@@ -28,7 +40,7 @@ static const char *match_here(struct match *m, const char *s, const char *p);
 
 static void step(struct match *m) {
     if (++m->steps % LOOK == 0)
-        ln_script_spend(m->L, (size_t)2 * LOOK);
+        spend(m->L, (size_t)2 * LOOK);
 }
 
 /* ---- one character */
@@ -44,6 +56,11 @@ static bool is_of(int c, int class) {
         break;
     case 'd':
         is = isdigit(c);
+        break;
+    case 'g':
+        if (IS_51)
+            return class == c;
+        is = isgraph(c);
         break;
     case 'l':
         is = islower(c);
@@ -73,19 +90,19 @@ static bool is_of(int c, int class) {
 }
 
 /* Past the item that begins at p: a character, an escape, or a set. */
-static const char *past_item(lua_State *L, const char *p) {
+static const char *past_item(const struct match *m, const char *p) {
     if (*p == '%') {
-        if (p[1] == '\0')
-            luaL_error(L, "malformed pattern (ends with " LUA_QL("%%") ")");
+        if (p + 1 == m->pattern_end)
+            luaL_error(m->L, "malformed pattern (ends with '%%')");
         return p + 2;
     }
     if (*p != '[')
         return p + 1;
     p += p[1] == '^' ? 2 : 1;
     do { /* a ] right at the start is one of the set */
-        if (*p == '\0')
-            luaL_error(L, "malformed pattern (missing " LUA_QL("]") ")");
-        p += *p == '%' && p[1] != '\0' ? 2 : 1;
+        if (p == m->pattern_end)
+            luaL_error(m->L, "malformed pattern (missing ']')");
+        p += *p == '%' && p + 1 < m->pattern_end ? 2 : 1;
     } while (*p != ']');
     return p + 1;
 }
@@ -182,14 +199,16 @@ static const char *past_repeated(struct match *m, const char *s, int digit) {
     int i = digit - '1';
     if (i < 0 || i >= m->count || m->captures[i].len == OPEN)
         luaL_error(m->L, "invalid capture index");
+    if (!IS_51 && m->captures[i].len == PLACE)
+        return NULL;
     size_t len = m->captures[i].len > 0 ? (size_t)m->captures[i].len : 0;
-    ln_script_spend(m->L, len / 16);
+    spend(m->L, len / 16);
     return (size_t)(m->end - s) >= len && memcmp(m->captures[i].at, s, len) == 0 ? s + len : NULL;
 }
 
 /* %bxy */
 static const char *past_balanced(struct match *m, const char *s, const char *p) {
-    if (p[0] == '\0' || p[1] == '\0')
+    if (p + 1 >= m->pattern_end)
         luaL_error(m->L, "unbalanced pattern");
     if (s >= m->end || *s != p[0])
         return NULL;
@@ -217,13 +236,13 @@ static bool is_frontier(const struct match *m, const char *s, const char *p, con
 
 /* Items that need no way back: goes on to the next as long as there are such. */
 static const char *match_items(struct match *m, const char *s, const char *p) {
-    while (*p != '\0') {
+    while (p < m->pattern_end) {
         step(m);
         if (*p == '(')
             return p[1] == ')' ? open_capture(m, s, p + 2, PLACE) : open_capture(m, s, p + 1, OPEN);
         if (*p == ')')
             return close_capture(m, s, p + 1);
-        if (*p == '$' && p[1] == '\0')
+        if (*p == '$' && p + 1 == m->pattern_end)
             return s == m->end ? s : NULL;
         if (*p == '%' && (p[1] == 'b' || isdigit((unsigned char)p[1]))) {
             s = p[1] == 'b' ? past_balanced(m, s, p + 2) : past_repeated(m, s, p[1]);
@@ -235,14 +254,14 @@ static const char *match_items(struct match *m, const char *s, const char *p) {
         if (*p == '%' && p[1] == 'f') {
             p += 2;
             if (*p != '[')
-                luaL_error(m->L, "missing " LUA_QL("[") " after " LUA_QL("%%f") " in pattern");
-            const char *past = past_item(m->L, p);
+                luaL_error(m->L, "missing '[' after '%%f' in pattern");
+            const char *past = past_item(m, p);
             if (!is_frontier(m, s, p, past))
                 return NULL;
             p = past;
             continue;
         }
-        const char *past = past_item(m->L, p);
+        const char *past = past_item(m, p);
         if (*past == '*')
             return match_most(m, s, p, past);
         if (*past == '-')
@@ -305,8 +324,15 @@ static int push_captures(const struct match *m, const char *s, const char *end) 
     return count;
 }
 
-static void begin(struct match *m, lua_State *L, const char *text, size_t len) {
+/* In Lua 5.1 a zero byte ends a pattern. */
+static size_t length_of(const char *p, size_t plen) {
+    return IS_51 ? strlen(p) : plen;
+}
+
+static void begin(struct match *m, lua_State *L, const char *text, size_t len, const char *p,
+                  size_t plen) {
     m->L = L;
+    m->pattern_end = p + length_of(p, plen);
     m->text = text;
     m->end = text + len;
     m->steps = 0;
@@ -319,13 +345,23 @@ static size_t start_of(lua_State *L, int index, size_t len) {
         at += (lua_Integer)len + 1;
     if (at < 1)
         at = 1;
-    return (size_t)at > len + 1 ? len : (size_t)at - 1;
+    if ((size_t)at > len + 1) /* Lua 5.4 finds nothing there, not even the empty string */
+        return IS_51 ? len : len + 1;
+    return (size_t)at - 1;
+}
+
+static bool is_plain(const char *p, size_t plen) {
+    for (const char *end = p + length_of(p, plen); p <= end; p += strlen(p) + 1)
+        if (strpbrk(p, "^$*+?.([%-"))
+            return false;
+    return true;
 }
 
 static int find_plain(lua_State *L, const char *text, size_t len, size_t from, const char *p,
                       size_t plen) {
-    ln_script_spend(L, (len - from) / 8);
     const char *found = memmem(text + from, len - from, p, plen);
+    /* The cost for EVAL is fixed: all members have to count alike. */
+    spend(L, ((found && !IS_51 ? (size_t)(found - text) : len) - from) / 8);
     if (!found) {
         lua_pushnil(L);
         return 1;
@@ -339,11 +375,11 @@ static int search(lua_State *L, bool finds) {
     size_t len, plen;
     const char *text = luaL_checklstring(L, 1, &len), *p = luaL_checklstring(L, 2, &plen);
     size_t from = start_of(L, 3, len);
-    if (finds && (lua_toboolean(L, 4) || !strpbrk(p, "^$*+?.([%-")))
+    if (finds && from <= len && (lua_toboolean(L, 4) || is_plain(p, plen)))
         return find_plain(L, text, len, from, p, plen);
     struct match m;
     bool anchored = *p == '^';
-    begin(&m, L, text, len);
+    begin(&m, L, text, len, p, plen);
     p += anchored;
     for (const char *s = text + from; s <= m.end; s++) {
         const char *end = match_at(&m, s, p);
@@ -371,18 +407,23 @@ static int string_match(lua_State *L) {
 
 /* ---- gmatch */
 
-/* Upvalues: the text, the pattern, where to go on. */
+/* Upvalues: the text, the pattern, where to go on, and whether a match has ended there. Lua 5.4
+ * takes no empty match at the end of the one before. */
 static int next_match(lua_State *L) {
-    size_t len;
+    size_t len, plen;
     const char *text = lua_tolstring(L, lua_upvalueindex(1), &len),
-               *p = lua_tostring(L, lua_upvalueindex(2));
+               *p = lua_tolstring(L, lua_upvalueindex(2), &plen),
+               *s = text + lua_tointeger(L, lua_upvalueindex(3)),
+               *last = !IS_51 && lua_toboolean(L, lua_upvalueindex(4)) ? s : NULL;
     struct match m;
-    begin(&m, L, text, len);
-    for (const char *s = text + lua_tointeger(L, lua_upvalueindex(3)); s <= m.end; s++) {
+    begin(&m, L, text, len, p, plen);
+    for (; s <= m.end; s++) {
         const char *end = match_at(&m, s, p);
-        if (end) {
-            lua_pushinteger(L, end - text + (end == s));
+        if (end && end != last) {
+            lua_pushinteger(L, end - text + (IS_51 && end == s));
             lua_replace(L, lua_upvalueindex(3));
+            lua_pushboolean(L, 1);
+            lua_replace(L, lua_upvalueindex(4));
             return push_captures(&m, s, end);
         }
     }
@@ -390,11 +431,14 @@ static int next_match(lua_State *L) {
 }
 
 static int string_gmatch(lua_State *L) {
-    (void)luaL_checkstring(L, 1);
+    size_t len;
+    (void)luaL_checklstring(L, 1, &len);
     (void)luaL_checkstring(L, 2);
+    size_t from = IS_51 ? 0 : start_of(L, 3, len);
     lua_settop(L, 2);
-    lua_pushinteger(L, 0);
-    lua_pushcclosure(L, next_match, 3);
+    lua_pushinteger(L, (lua_Integer)from);
+    lua_pushboolean(L, 0);
+    lua_pushcclosure(L, next_match, 4);
     return 1;
 }
 
@@ -411,6 +455,8 @@ static void add_text(const struct match *m, luaL_Buffer *b, const char *s, const
         }
         i++; /* the byte behind the text is a zero */
         if (!isdigit((unsigned char)text[i])) {
+            if (!IS_51 && text[i] != '%')
+                luaL_error(m->L, "invalid use of '%%' in replacement string");
             luaL_addchar(b, text[i]);
         } else if (text[i] == '0') {
             luaL_addlstring(b, s, (size_t)(end - s));
@@ -445,9 +491,13 @@ static void add_replacement(const struct match *m, luaL_Buffer *b, const char *s
 }
 
 static int string_gsub(lua_State *L) {
-    size_t len;
-    const char *s = luaL_checklstring(L, 1, &len), *p = luaL_checkstring(L, 2);
-    int type = lua_type(L, 3), most = luaL_optint(L, 4, (int)len + 1), count = 0;
+    size_t len, plen;
+    const char *s = luaL_checklstring(L, 1, &len), *p = luaL_checklstring(L, 2, &plen),
+               *last = NULL;
+    int type = lua_type(L, 3);
+    lua_Integer most = luaL_optinteger(L, 4, (lua_Integer)len + 1), count = 0;
+    if (IS_51)
+        most = (int)most;
     luaL_argcheck(L,
                   type == LUA_TNUMBER || type == LUA_TSTRING || type == LUA_TFUNCTION ||
                       type == LUA_TTABLE,
@@ -455,17 +505,19 @@ static int string_gsub(lua_State *L) {
     bool anchored = *p == '^';
     struct match m;
     luaL_Buffer b;
-    begin(&m, L, s, len);
+    begin(&m, L, s, len, p, plen);
     p += anchored;
     luaL_buffinit(L, &b);
     while (count < most) {
         const char *end = match_at(&m, s, p);
+        if (!IS_51 && end == last)
+            end = NULL;
         if (end) {
             count++;
             add_replacement(&m, &b, s, end);
         }
-        if (end && end > s)
-            s = end;
+        if (end && (end > s || !IS_51))
+            s = last = end;
         else if (s < m.end)
             luaL_addchar(&b, *s++); /* NOLINT(clang-analyzer-core.NullDereference): s is a string */
         else
@@ -475,11 +527,13 @@ static int string_gsub(lua_State *L) {
     }
     luaL_addlstring(&b, s, (size_t)(m.end - s));
     luaL_pushresult(&b);
-    ln_script_spend(L, lua_objlen(L, -1) / 16);
+    (void)lua_tolstring(L, -1, &len);
+    spend(L, len / 16);
     lua_pushinteger(L, count);
     return 2;
 }
 
+#if IS_51
 void ln_script_open_patterns(lua_State *L) {
     static const luaL_Reg functions[] = {{"find", string_find},     {"match", string_match},
                                          {"gmatch", string_gmatch}, {"gfind", string_gmatch},
@@ -489,3 +543,10 @@ void ln_script_open_patterns(lua_State *L) {
         lua_setfield(L, -2, f->name);
     }
 }
+#else
+const luaL_Reg ln_meter_patterns[] = {{"find", string_find},
+                                      {"match", string_match},
+                                      {"gmatch", string_gmatch},
+                                      {"gsub", string_gsub},
+                                      {NULL, NULL}};
+#endif
