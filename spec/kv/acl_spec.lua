@@ -105,6 +105,44 @@ user default on >pw ~* &* +@all
   end)
 end)
 
+describe("--requirepass", function()
+  local function restart(node, password)
+    assert.equal(0, node:stop())
+    return lunode.kv { dir = node.dir, password = password }
+  end
+
+  it("replaces the passwords of a default user that was changed, and leaves its rules", function()
+    local node = lunode.kv()
+    node:client():call("ACL", "SETUSER", "default", "-flushall")
+    for _, password in ipairs { "first", "second" } do
+      node = restart(node, password)
+      local client = redis.connect(node.host, node.port)
+      assert.matches("^NOAUTH", client:call("GET", "k").err)
+      assert.matches("^WRONGPASS", client:call("AUTH", password == "first" and "second" or "first").err)
+      assert.equal("OK", client:call("AUTH", password).ok)
+      assert.matches("^NOPERM", client:call("FLUSHALL").err)
+      assert.matches(" warn .*%-%-requirepass", node.process:stderr())
+    end
+    log_in(node, "default", "second"):call("ACL", "SETUSER", "default", ">third")
+    log_in(restart(node, "second"), "default", "third") -- it is one of them: all stay
+  end)
+
+  it("protects a default user that has no password in --aclfile, also after ACL LOAD", function()
+    local file = tmp.write(tmp.dir() .. "/users.acl", "user default on nopass ~* &* +@all\n")
+    local node = lunode.kv { "--aclfile", file, password = "pw" }
+    assert.matches("^NOAUTH", redis.connect(node.host, node.port):call("GET", "k").err)
+    assert.equal("OK", log_in(node, "default", "pw"):call("ACL", "LOAD").ok)
+    assert.matches("^NOAUTH", redis.connect(node.host, node.port):call("GET", "k").err)
+  end)
+
+  it("is refused if --aclfile has another password", function()
+    local file = tmp.write(tmp.dir() .. "/users.acl", "user default on >other ~* &* +@all\n")
+    local code, _, err = lunode.run { "kv", "--data", tmp.dir(), "--aclfile", file, "--requirepass", "pw" }
+    assert.equal(1, code)
+    assert.matches("another password than requirepass", err)
+  end)
+end)
+
 describe("the console", function()
   it("runs commands and scripts as any of them", function()
     local node = lunode.kv()

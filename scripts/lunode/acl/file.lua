@@ -1,5 +1,6 @@
 -- Users as a file has them, a line each: `user alice on #… ~* +@all`, as ACL LIST shows them. Touches no file: who
 -- starts the node gives it two functions for that.
+local accounts = require "lunode.acl.check"
 local rules = require "lunode.acl.rules"
 
 local M = {}
@@ -40,9 +41,10 @@ end
 ---Reads the file.
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
+---@param password? string  the node's `requirepass`; the user `default` gets it if the file gives it none
 ---@return string[]? words  (name, rules)…
 ---@return string? err  all that is wrong, in one line
-function M.load(file, vocabulary)
+function M.load(file, vocabulary, password)
   local text, why = file.read()
   if not text then
     return nil, ("Error loading ACLs, opening file '%s': %s"):format(file.path, why)
@@ -54,6 +56,9 @@ function M.load(file, vocabulary)
       local user, fault = parse_line(line, known, vocabulary)
       if user then
         known[user.name] = true
+        if user.name == "default" and (password or "") ~= "" and not user.passwords[1] then
+          rules.apply(user, "#" .. rules.sha256(password), vocabulary)
+        end
         words[#words + 1], words[#words + 2] = user.name, rules.describe(user)
       else
         faults[#faults + 1] = ("%s:%d%s"):format(file.path, number, fault)
@@ -64,6 +69,22 @@ function M.load(file, vocabulary)
     return nil, table.concat(faults) .. UNCHANGED
   end
   return words
+end
+
+---As `load`, for the start of a node and for a reload: a file that would make `requirepass` ineffective is refused.
+---@param file lunode.acl.file
+---@param vocabulary lunode.acl.vocabulary
+---@param password? string
+---@return string[]? words
+---@return string? err
+function M.configured(file, vocabulary, password)
+  local words, err = M.load(file, vocabulary, password)
+  for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
+    if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
+      return nil, ("%s gives the user default another password than requirepass; remove one of them"):format(file.path)
+    end
+  end
+  return words, err
 end
 
 ---@param user lunode.acl.user

@@ -11,9 +11,11 @@ local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local log = require "lunode.acl.log"
 local log_commands = require "lunode.kv.path.log_commands"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local rules = require "lunode.acl.rules"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -23,6 +25,9 @@ local DEFAULT = "default"
 
 local NO_KEY = resp.error("NOPERM this user has no permissions to access one of the keys used as arguments")
 local NO_CHANNEL = resp.error("NOPERM this user has no permissions to access one of the channels used as arguments")
+local DENIED = resp.error("DENIED the node is in protected mode, as it has no password: it takes connections from its "
+  .. "own machine only. Give it a password (--requirepass, LUNODE_REQUIREPASS, or CONFIG SET requirepass there), or, "
+  .. "where the network is to be trusted, end the mode (--protected no, or CONFIG SET protected-mode no)")
 local IN_SCRIPT = {
   command = resp.error("ERR The user executing the script can't run this command or subcommand"),
   key = resp.error("ERR The user executing the script can't access at least one of the keys mentioned in the command "
@@ -35,13 +40,15 @@ local IN_SCRIPT = {
 ---@field private node lunode.kv.node
 ---@field private users table<string, lunode.acl.user>  those that have rows
 ---@field private plain lunode.acl.user?  `default` without a row; made when it is asked for
+---@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
+---@field private submitted string?  the words of the first of them, once they were sent to the log
 local methods = {}
 local metatable = { __name = "lunode.kv.acl", __index = methods }
 
 ---@param node lunode.kv.node
 ---@return lunode.kv.acl
 function M.new(node)
-  return setmetatable({ node = node, users = {}, plain = nil, log = {} }, metatable)
+  return setmetatable({ node = node, users = {}, plain = nil, log = {}, pending = {}, submitted = nil }, metatable)
 end
 
 -- ---------------------------------------------------------------- who there is
@@ -65,12 +72,6 @@ function methods:find(name)
   return self.plain
 end
 
----Whether `default` has rows: then its password is in them.
----@return boolean
-function methods:has_default()
-  return self.users[DEFAULT] ~= nil
-end
-
 ---@return lunode.acl.user[]  ordered by name
 function methods:list()
   return rules.sorted(self.users, self:find(DEFAULT))
@@ -84,9 +85,22 @@ local function set_user(session, user)
   session.user = not check.is_unrestricted(user) and user or nil
 end
 
+local function is_local(conn)
+  local host = conn:peer() or ""
+  return host:find("^127%.") ~= nil or host == "::1" or host:find("^::ffff:127%.") ~= nil or host:find("^unix:") ~= nil
+end
+
+---Why protected mode refuses a connection, if it does.
+---@param conn lunode.conn
+---@return lunode.resp.raw?
+function methods:protection(conn)
+  return self.node.settings.protected and self:find(DEFAULT).nopass and not is_local(conn) and DENIED or nil
+end
+
 ---A new connection is the default user, and has to say a password where that has one.
 ---@param session lunode.kv.session
 function methods:welcome(session)
+  self.node.gate:watch(session)
   if not self.users[DEFAULT] and not self.node.requirepass then
     session.user_name, session.user = DEFAULT, nil
     return
@@ -98,13 +112,30 @@ function methods:welcome(session)
   end
 end
 
+---Judges a connection that was made before the users were known.
+---@param session lunode.kv.session
+---@return boolean stays
+function methods:welcome_late(session)
+  local user, refusal = self:find(DEFAULT), self:protection(session.conn)
+  if refusal then
+    self.node.stats.rejected = self.node.stats.rejected + 1
+    resp.reply(session.conn, refusal)
+    session.conn:close()
+    return false
+  end
+  set_user(session, user)
+  session:set_authenticated(user.enabled and user.nopass)
+  return true
+end
+
 ---Whether somebody may see all that there is: who may do everything.
 ---@param name string  "": the default user
 ---@param password string
 ---@return boolean
 function methods:admits(name, password)
   local user = self:find(name ~= "" and name or DEFAULT)
-  return user ~= nil and user.enabled and accounts.is_right(user, password) and check.is_unrestricted(user)
+  return self.node.gate:knows_users() and user ~= nil and user.enabled and accounts.is_right(user, password)
+    and check.is_unrestricted(user)
 end
 
 ---A connection says who it is.
@@ -118,6 +149,9 @@ function methods:log_in(session, name, password, command_name)
   if not (user and user.enabled and accounts.is_right(user, password)) then
     self:note(session, "auth", session.multi and "multi" or "toplevel", command_name, name)
     return false
+  end
+  if session.conn then
+    self.node.gate:watch(session, password)
   end
   set_user(session, user)
   session:set_authenticated(true)
@@ -140,12 +174,21 @@ local function hears_too_much(session, user)
   return false
 end
 
+-- Whether the session was admitted by an old version of its user, with credentials that the new one rejects.
+local function was_admitted_wrongly(session, user)
+  local ticket = session.ticket
+  return ticket ~= nil and not ticket.is_waiting and not ticket.is_confirmed and session.authenticated
+    and not (user.enabled and (user.nopass or ticket.password and accounts.is_right(user, ticket.password)))
+end
+
 -- Sessions follow their users; those of one that is gone end.
-local function update_sessions(self, name)
+local function update_sessions(self, name, is_loaded)
   local user, current = self:find(name), self.node.ctx.session
   for _, session in ipairs(self.node:list_sessions()) do
     if session.user_name ~= name then
       goto continue
+    elseif user and (is_loaded or session ~= current) and was_admitted_wrongly(session, user) then
+      session.conn:abort() -- replies that it waits for must not reach it
     elseif user and not hears_too_much(session, user) then
       set_user(session, user)
       if session.multi and session.user then
@@ -261,46 +304,107 @@ function methods:load()
     self.users[name] = rules.parse(name, text, check)
   end
   for name in pairs(before) do -- each has sessions of its own: no order can be seen
-    update_sessions(self, name)
+    update_sessions(self, name, true)
   end
   for name in pairs(self.users) do
     if not before[name] then
-      update_sessions(self, name)
+      update_sessions(self, name, true)
     end
   end
 end
 
--- By the node itself.
-local function submit(self, ...)
+-- ---- changes that the node's configuration asks for
+
+---Whether the users are as the node's options and files want them.
+---@return boolean
+function methods:is_configured()
+  for _, words_of in ipairs(self.pending) do
+    if words_of() then
+      return false
+    end
+  end
+  return true
+end
+
+---Submits the next pending change. A member's own commands can be lost, so kv.node.gate calls this until it succeeds.
+---REQUIRES: the users are current.
+---@return boolean done  no change is pending
+function methods:configure()
   local writes = self.node.writes
-  local way = writes.submit_own or writes.internal
-  way(writes, "acl", ...)
+  while self.pending[1] do
+    local words = self.pending[1]()
+    if not words then
+      table.remove(self.pending, 1)
+    elseif writes.submit_own or writes:ready() then
+      local submit = writes.submit_own or writes.internal
+      self.submitted = table.concat(words, "\n")
+      submit(writes, "acl", table.unpack(words))
+      if self.submitted then
+        return false
+      end
+    else
+      return false
+    end
+  end
+  self.submitted = nil
+  return true
+end
+
+local function add_pending(self, words_of)
+  self.pending[#self.pending + 1] = words_of
+  if self.node.cluster or not self:configure() then
+    self.node.gate:wake()
+  end
 end
 
 ---These, and no others, from now on.
 ---@param users string[]  (name, rules)…
 function methods:replace(users)
-  local before = {}
-  for _, user in ipairs(self:list()) do
-    if self.users[user.name] then
-      table.move({ user.name, rules.describe(user) }, 1, 2, #before + 1, before)
+  add_pending(self, function()
+    local is_same = #sorted.keys(self.users) * 2 == #users
+    for i = 1, #users, 2 do
+      is_same = is_same and self.users[users[i]] and rules.describe(self.users[users[i]]) == users[i + 1]
     end
+    return not is_same and { "replace", table.unpack(users) } or nil
+  end)
+end
+
+local function password_rule(password)
+  return password and "#" .. rules.sha256(password) or "nopass"
+end
+
+---At the start: `requirepass` replaces the stored passwords of `default`, unless it is one of them.
+function methods:enforce_password()
+  local password, has_warned = self.node.requirepass, false
+  if not password then
+    return
   end
-  if table.concat(before, "\n") ~= table.concat(users, "\n") then
-    submit(self, "replace", table.unpack(users))
-  end
+  add_pending(self, function()
+    local user = self.users[DEFAULT]
+    if not user or not user.nopass and accounts.is_right(user, password) then
+      return nil
+    elseif not has_warned then
+      has_warned = true
+      logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
+        .. "passwords; its other rules stay")
+    end
+    return { "set", DEFAULT, "resetpass", password_rule(password) }
+  end)
 end
 
 ---The node has another `requirepass`.
 function methods:password_changed()
+  local rule = password_rule(self.node.requirepass)
   self.plain = nil
-  if self:has_default() then
-    local password = self.node.requirepass
-    submit(self, "set", DEFAULT, "resetpass", password and "#" .. rules.sha256(password) or "nopass")
-  else
-    update_sessions(self, DEFAULT)
-  end
+  update_sessions(self, DEFAULT)
+  add_pending(self, function()
+    local user = self.users[DEFAULT]
+    local current = user and (user.nopass and "nopass" or "#" .. table.concat(user.passwords, " #"))
+    return user and current ~= rule and { "set", DEFAULT, "resetpass", rule } or nil
+  end)
 end
+
+-- ---- changes in the log
 
 local function keep(ctx, name, user)
   ctx.db:put_own(ROW .. name, user and rules.describe(user))
@@ -384,6 +488,12 @@ end
 
 ---What changes users, in the log: ("set" | "default" | "delete" | "replace", …).
 M.CHANGE = log_commands.add("acl", function(ctx, args)
+  local self = ctx.node.acl
+  if self.submitted and self.submitted == table.concat(args, "\n") then
+    self.submitted = nil
+    table.remove(self.pending, 1)
+    ctx.node.gate:wake()
+  end
   return verbs[args[1]](ctx, args)
 end, { variadic = true, touches = false })
 

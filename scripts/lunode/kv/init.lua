@@ -10,6 +10,7 @@ local cluster = require "lunode.kv.cluster"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.path.context"
 local database = require "lunode.kv.data.db"
+local gate = require "lunode.kv.node.gate"
 local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -98,6 +99,7 @@ local REMEDIES = {
 ---@field copies lunode.node.copies
 ---@field admin lunode.raft.admin?  of a member of a cluster
 ---@field requirepass string?
+---@field gate lunode.kv.gate
 ---@field maxclients integer
 ---@field watches lunode.kv.watches
 ---@field channels lunode.kv.channels
@@ -171,6 +173,7 @@ local function new_node(options)
   self.blocking = blocking.new(self)
   self.monitors = monitor.new(self)
   self.acl = acl.new(self)
+  self.gate = gate.new(self)
   self.timing = timing.new(self)
   self.tracking = tracking.new(self)
   self.changes = changes.new(self)
@@ -232,7 +235,8 @@ end
 function methods:set_password(password)
   self.requirepass = password ~= "" and password or nil
   self.acl:password_changed()
-  if not self.requirepass then
+  local default = self.acl:find "default"
+  if default.enabled and default.nopass then
     for _, session in ipairs(self:list_sessions()) do
       session:set_authenticated(true)
     end
@@ -395,7 +399,7 @@ function M.start(options)
   if options.aclfile and options.users then
     return nil, ("%s has users, and so has an aclfile: give one"):format(options.users.path), "EINVAL", "aclfile"
   elseif file then
-    users, wrong_users = require("lunode.acl.file").load(file, require "lunode.kv.acl_check")
+    users, wrong_users = require("lunode.acl.file").configured(file, require "lunode.kv.acl_check", options.requirepass)
     if not users then
       return nil, wrong_users, "EINVAL", "aclfile"
     end
@@ -419,10 +423,13 @@ function M.start(options)
   end)
   if users then
     node.acl:replace(users)
+  else
+    node.acl:enforce_password()
   end
   start_timers(node)
   if node.cluster then
     cluster.start(node, options)
+    node.gate:wake()
   end
   return node
 end

@@ -87,7 +87,7 @@ local function words_of_load(node)
   if not node.aclfile then
     return nil, NO_FILE
   end
-  local words, err = files.load(node.aclfile, check)
+  local words, err = files.load(node.aclfile, check, node.requirepass)
   if not words then
     return nil, errors.quoting("ERR %s", err)
   end

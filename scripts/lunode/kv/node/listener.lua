@@ -14,21 +14,10 @@ local OUTPUT_CAP = 8 << 30
 local KEEPALIVE = parameters.defaults().keepalive
 local MAXCLIENTS = resp.error("ERR max number of clients reached")
 
-local DENIED = resp.error("DENIED the node is in protected mode, as it has no password: it takes connections from its "
-  .. "own machine only. Give it a password (--requirepass, LUNODE_REQUIREPASS, or CONFIG SET requirepass there), or, "
-  .. "where the network is to be trusted, end the mode (--protected no, or CONFIG SET protected-mode no)")
-
-local function is_local(conn)
-  local host = conn:peer() or ""
-  return host:find("^127%.") ~= nil or host == "::1" or host:find("^::ffff:127%.") ~= nil or host:find("^unix:") ~= nil
-end
-
--- nil: it may stay.
+-- nil: it may stay. While the users are unknown, protected mode is left to kv.node.gate.
 local function refusal(node, conn)
-  if node.settings.protected and node.acl:find("default").nopass and not is_local(conn) then
-    return DENIED
-  end
-  return node.stats.clients >= node.maxclients and MAXCLIENTS or nil
+  return node.gate:knows_users() and node.acl:protection(conn)
+    or node.stats.clients >= node.maxclients and MAXCLIENTS or nil
 end
 
 ---@param node lunode.kv.node

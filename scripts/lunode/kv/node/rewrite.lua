@@ -116,6 +116,10 @@ function M.rewrite(node, on_end)
     changed[name] = parameters.parameters[name].get(node)
   end
   local users = not node.aclfile and node.acl:list() or nil -- else they are in that file
+  local password = users and node.requirepass
+  if password and not require("lunode.acl.check").is_right(node.acl:find "default", password) then
+    changed.requirepass = "" -- ACL SETUSER has replaced it; a file with both passwords would be refused
+  end
   for i, user in ipairs(users or {}) do
     users[i] = require("lunode.acl.file").line(user)
   end

@@ -1,6 +1,7 @@
 -- Which entry a client's command is, and whether it may run: its name, its arguments' number, the password.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local gate = require "lunode.kv.node.gate"
 local logger = require "lunode.logger"
 
 local M = {}
@@ -42,7 +43,7 @@ local refuse = M.refuse
 ---@param name string
 ---@param args string[]
 ---@return lunode.kv.entry? entry
----@return lunode.resp.raw? refusal
+---@return lunode.resp.raw? refusal  or gate.HOLD: the command has to wait
 function M.admit(session, name, args)
   local entry, count = (session.find or command.find)(name, args), #args
   if entry and not entry.direct and count > 0 then
@@ -61,6 +62,12 @@ function M.admit(session, name, args)
     return nil, unknown_command(name, args)
   elseif count < entry.min or count > entry.max then
     return refuse(session, entry, entry.wrong_arity)
+  end
+  local early = session.ticket and session.node.gate:refusal(session, entry)
+  if early == gate.HOLD then
+    return nil, early
+  elseif early then
+    return refuse(session, entry, early)
   elseif not session.authenticated and not entry.no_auth then
     return refuse(session, entry, errors.NOAUTH)
   end

@@ -13,6 +13,7 @@ local lasting = require "lunode.kv.path.lasting"
 local modes = require "lunode.kv.path.session_modes"
 local resp = require "lunode.resp"
 
+local HOLD = require("lunode.kv.node.gate").HOLD
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
 local getmetatable, list = getmetatable, executors.list
 
@@ -42,7 +43,10 @@ local function receive(node, session, name, args)
     return session:postpone(name, args)
   end
   local entry, reply = admission.admit(session, name, args)
-  if session.user and entry and entry.lasts then
+  if reply == HOLD then
+    session:postpone_next()
+    return session:postpone(name, args)
+  elseif session.user and entry and entry.lasts then
     entry, name, args = acl.under(session, entry, args)
   end
   local quiet = false

@@ -29,6 +29,7 @@ local COMMAND_BYTES = 256 -- of a command, beside its words
 ---@field authenticated boolean
 ---@field user_name string    who it is
 ---@field user lunode.acl.user?  the same, where that one may not do everything
+---@field ticket lunode.kv.ticket?  while the users that it is judged by are unknown or may be out of date
 ---@field created integer    milliseconds since the epoch
 ---@field last integer       when its last command came
 ---@field command table?     its last command
@@ -94,6 +95,7 @@ function M.new(node, conn, id, now, redirects)
     authenticated = true,
     user_name = "default",
     user = nil,
+    ticket = nil,
     created = now,
     last = now,
     command = nil,
@@ -145,7 +147,7 @@ function methods:update()
   local node = self.node
   self.special = self.waiting > 0 or self.multi ~= nil or self.postponed ~= nil or self:is_listener()
     or self.silence ~= nil or node.paused ~= nil or node.lasting ~= nil or node.monitors.count > 0
-    or self.tracking ~= nil or not self.authenticated or self.user ~= nil
+    or self.tracking ~= nil or not self.authenticated or self.user ~= nil or self.ticket ~= nil
     or node.cluster ~= nil -- there all commands wait
   local gets_names = node.monitors.count > 0 or node.cluster ~= nil -- or it would cost more than it saves
   if gets_names ~= self.gets_names then

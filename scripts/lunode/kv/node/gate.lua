@@ -1,0 +1,268 @@
+-- Holds a client's commands until the node knows by which users to judge them. Checks no password and no rule.
+--
+-- Users are replicated state. A member that has restarted, joined or been cut off may have an old version of them, and
+-- a new shard has none. A session that begins or authenticates at such a time has a `ticket`, in one of two stages:
+--
+--   waiting      The users are unknown. No command runs.
+--   provisional  The users are known but may be out of date. Commands that this member answers alone run; the others
+--                wait for a read index. If a change of users arrives first and the session's credentials no longer
+--                hold, kv.acl closes the session.
+--
+-- A member knows its users once it has reached a read index. Without a leader it falls back on the users in its store,
+-- provided that its log has no later change of them, so that operators can inspect a cluster that has lost its quorum.
+-- So does a server that has not reached its cluster or its shard map yet, and has no data; it runs administrative
+-- commands only for clients that have given a password.
+local loop = require "lunode.loop"
+local resp = require "lunode.resp"
+
+local M = {}
+
+---Returned instead of a refusal if the command has to wait.
+M.HOLD = {}
+
+local STANDALONE_INTERVAL, STANDALONE_PATIENCE = 0.1, 3 -- seconds
+
+local UNKNOWN_USERS = "this node does not know its current users yet"
+local LOADING = resp.error(("LOADING %s, and the command was not executed; retry, or use `lunode attach`")
+  :format(UNKNOWN_USERS))
+
+---@class lunode.kv.ticket
+---@field session lunode.kv.session
+---@field is_waiting boolean  false: provisional
+---@field password string?    that the session authenticated with
+---@field is_confirmed boolean  a read index that was requested after the ticket was issued has been reached
+---@field deadline number?    set while a command is held
+---@field has_paused boolean  the gate has paused the connection
+---@field refuses_until number  commands are refused instead of held, so that a pipeline does not time out one by one
+
+---@class lunode.kv.gate
+---@field private node lunode.kv.node
+---@field private tickets lunode.kv.ticket[]  in the order of issue
+---@field private started number
+---@field private has_caught_up boolean  a read index has been reached since the start
+---@field private is_reading boolean
+---@field private scanned integer  the last log index that was searched for changes of users
+---@field private last_change integer  the index of the last such change
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.gate" }
+
+---@param node lunode.kv.node
+---@return lunode.kv.gate
+function M.new(node)
+  return setmetatable({
+    node = node, tickets = {}, started = loop.now(), has_caught_up = false, is_reading = false, scanned = 0,
+    last_change = 0,
+  }, metatable)
+end
+
+local function patience(node)
+  return node.cluster and node.writes.patience or STANDALONE_PATIENCE
+end
+
+-- ---------------------------------------------------------------- what the node knows
+
+-- Entries contain command names verbatim. A value that merely looks like one errs on the safe side.
+local function has_unapplied_change(self, driver)
+  for index, payload in driver.storage.log:entries(math.max(self.scanned, driver.applied) + 1) do
+    self.scanned = index
+    if payload:find("\0acl", 1, true) or payload:find("\0common", 1, true) then
+      self.last_change = index
+    end
+  end
+  return self.last_change > driver.applied
+end
+
+local function has_waited(self)
+  return loop.now() >= self.started + patience(self.node) / 2
+end
+
+local function may_fall_back(self)
+  local node, driver = self.node, self.node.cluster
+  local core = driver.core
+  if not has_waited(self) or driver.closed then
+    return false
+  elseif not core then
+    return driver.founding ~= nil
+  elseif core.leader and not node.lasting and not driver:is_full() then
+    self.scanned = 0 -- the leader may replace entries
+    return false -- it is catching up
+  end
+  return not has_unapplied_change(self, driver)
+end
+
+local function awaits_other_shards(node)
+  return node.groups ~= nil and not node.has_own_users and node.groups:is_new()
+end
+
+local function is_outsider(node)
+  local driver = node.cluster
+  local config = driver.core and driver.core.config
+  return config and not (config.members[driver.id] or config.removed[driver.id]) or awaits_other_shards(node)
+end
+
+---Whether the node knows its users well enough to judge a client by them.
+---@return boolean
+function methods:knows_users()
+  local node = self.node
+  return (not node.cluster or self.has_caught_up or may_fall_back(self))
+    and (not awaits_other_shards(node) or node.groups.map.version == 0 and has_waited(self))
+    and node.acl:is_configured()
+end
+
+---Why new clients are not served, if they are not.
+---@return string?
+function methods:problem()
+  return not self:knows_users() and UNKNOWN_USERS or nil
+end
+
+local function may_be_stale(self)
+  local driver = self.node.cluster
+  return driver ~= nil and not (self.has_caught_up and driver.core.leader and not driver:is_behind()
+    and self.node.writes.standing:silence() <= driver.options.election_timeout and not awaits_other_shards(self.node))
+end
+
+-- ---------------------------------------------------------------- sessions
+
+---A session has begun or authenticated. It gets a ticket unless the users are current.
+---@param session lunode.kv.session
+---@param password string?
+function methods:watch(session, password)
+  local is_waiting = not self:knows_users()
+  if is_waiting or may_be_stale(self) or session.ticket then
+    local ticket = session.ticket
+    if not ticket then
+      ticket = { session = session, deadline = nil, has_paused = false, refuses_until = -math.huge }
+      session.ticket, self.tickets[#self.tickets + 1] = ticket, ticket
+    end
+    ticket.is_waiting, ticket.password, ticket.is_confirmed = is_waiting, password, not may_be_stale(self)
+    self:wake()
+  end
+end
+
+local function needs_leader(node, session, entry)
+  return entry.write or entry.may_replicate or entry.becomes_another or entry.name == "exec"
+    or node.cluster ~= nil and not node.writes.standing:may_answer(session, entry)
+end
+
+local function may_run(self, ticket, entry)
+  local node = self.node
+  if entry.name == "quit" or entry.name == "cluster|link" and node.cluster and node.cluster.options.secret then
+    return true -- another shard's node proves itself with the secret, whoever the users are
+  elseif ticket.is_waiting then
+    return false
+  elseif node.cluster and entry.admin and entry.name ~= "raft|status" and is_outsider(node) then
+    return ticket.password ~= nil and node.requirepass ~= nil and not needs_leader(node, ticket.session, entry)
+  end
+  -- A shard without a leader still forwards commands to other shards, and a member that lags has its own refusals.
+  return ticket.is_confirmed or self.has_caught_up and (node.groups or node.lasting or node.cluster:is_behind())
+    or not needs_leader(node, ticket.session, entry)
+end
+
+---Decides on a command of a session that has a ticket.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry
+---@return lunode.resp.raw|table|nil  a refusal, M.HOLD, or nil if the command may proceed
+function methods:refusal(session, entry)
+  local ticket, node = session.ticket, self.node
+  if session.is_node or may_run(self, ticket, entry) then
+    ticket.deadline = nil
+    return nil
+  elseif loop.now() < ticket.refuses_until then
+    ticket.deadline = nil
+    local is_down = node.cluster and needs_leader(node, session, entry)
+    return is_down and require("lunode.kv.cluster.proposals").DOWN or LOADING -- that module requires this one
+  end
+  ticket.deadline, ticket.has_paused = ticket.deadline or loop.now() + patience(node), true
+  session.conn:pause() -- the size limits for what follows depend on whether an AUTH among the held commands succeeds
+  return M.HOLD
+end
+
+-- Returns whether the session still needs its ticket.
+local function advance(self, ticket, knows_users)
+  local session = ticket.session
+  if session.closed then
+    return false
+  elseif ticket.is_waiting and knows_users then
+    ticket.is_waiting = false
+    if not session.is_node and not self.node.acl:welcome_late(session) then
+      return false
+    end
+  end
+  if ticket.is_confirmed and not ticket.is_waiting then
+    session.ticket = nil
+    session:update()
+  end
+  if ticket.deadline then
+    if loop.now() >= ticket.deadline then
+      ticket.refuses_until = loop.now() + patience(self.node) / 10
+    end
+    session:run_postponed() -- the command proceeds, is refused, or is held again
+  end
+  if ticket.has_paused and not (ticket.deadline and session.ticket == ticket) then
+    ticket.has_paused = false
+    if not (session.crowded or session.leaving or session.closed) then
+      session.conn:resume()
+    end
+  end
+  return session.ticket == ticket
+end
+
+-- ---------------------------------------------------------------- the timer
+
+local function request_read_index(self)
+  local asked = awaits_other_shards(self.node) and {} or table.move(self.tickets, 1, #self.tickets, 1, {})
+  self.is_reading = true
+  self.node.cluster:read(function(ok)
+    self.is_reading = false
+    if ok then
+      self.has_caught_up = true
+      for _, ticket in ipairs(asked) do
+        ticket.is_confirmed = true
+      end
+      self:wake()
+    end
+  end)
+end
+
+local function tick(self)
+  local node = self.node
+  local is_current = not node.cluster or self.has_caught_up
+  local is_done = is_current and not awaits_other_shards(node) and node.acl:configure()
+  local tickets, knows_users = self.tickets, self:knows_users()
+  self.tickets = {}
+  for _, ticket in ipairs(tickets) do
+    if advance(self, ticket, knows_users) then
+      self.tickets[#self.tickets + 1] = ticket
+    end
+  end
+  if node.closing then
+    return
+  elseif is_done and not self.tickets[1] and node.acl:is_configured() then
+    node.timers.gate:close()
+    node.timers.gate = nil
+    return
+  end
+  local needs_read = not is_current
+  for _, ticket in ipairs(self.tickets) do
+    needs_read = needs_read or not ticket.is_confirmed and not awaits_other_shards(node)
+  end
+  if needs_read and not self.is_reading then
+    request_read_index(self)
+  end
+end
+
+---Has the gate look at its tickets and at the pending changes of users in the next iteration, and then periodically
+---until none are left.
+function methods:wake()
+  local node = self.node
+  if node.closing or node.failed then
+    return
+  elseif node.timers.gate then
+    node.timers.gate:close()
+  end
+  node.timers.gate = loop.timer(0, function()
+    tick(self)
+  end, node.cluster and node.cluster.options.heartbeat or STANDALONE_INTERVAL)
+end
+
+return M
