@@ -899,6 +899,10 @@ function handle:snapshot() end
 ---@return string? err, lunode.code? code  "EINVAL" in the middle of an entry
 function handle:track(from, to, limit) end
 
+---A sum of hashes of the writes since the first call, which returns 0. Two stores that get the same writes, in any order, advance it by the same amount. Writes that were rolled back do not count. It is not stored.
+---@return integer
+function handle:digest() end
+
 ---From now on each row that is read or written remembers this number, until there is another one: for who deletes what was not used for long.
 ---@param mark integer  up to 2^32 - 1; 0: no more, and all is forgotten
 ---@return true? ok

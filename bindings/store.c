@@ -193,6 +193,11 @@ static int store_applied(lua_State *L) {
     return 1;
 }
 
+static int store_digest(lua_State *L) {
+    lua_pushinteger(L, (lua_Integer)ln_store_digest(check_store(L)->store));
+    return 1;
+}
+
 static int store_room(lua_State *L) {
     struct store_box *box = check_store(L);
     struct ln_detail detail;
@@ -791,25 +796,45 @@ static int store_remove(lua_State *L) {
 }
 
 static const luaL_Reg store_methods[] = {
-    {"get", store_get},           {"put", store_put},
-    {"delete", store_delete},     {"delete_range", store_delete_range},
-    {"take_all", store_take_all}, {"put_all", store_put_all},
-    {"begin", store_begin},       {"rollback", store_rollback},
-    {"scan", store_scan},         {"snapshot", store_snapshot},
-    {"rows", store_rows},         {"elements", store_elements},
-    {"chunks", store_chunks},     {"members", store_members},
-    {"packed", store_packed},     {"collect", store_collect},
-    {"count", store_count},       {"pending", store_pending},
-    {"reply", store_reply},       {"load", store_load},
-    {"fresh", store_fresh},       {"lend", store_lend},
-    {"commit", store_commit},     {"advance", store_advance},
-    {"applied", store_applied},   {"room", store_room},
-    {"flush", store_flush},       {"stats", store_stats},
-    {"copy", store_copy},         {"combine", store_combine},
-    {"places", store_places},     {"scored", store_scored},
-    {"pack", store_pack},         {"track", store_track},
-    {"mark_use", store_mark_use}, {"last_use", store_last_use},
-    {"close", store_close},       {NULL, NULL},
+    {"get", store_get},
+    {"put", store_put},
+    {"delete", store_delete},
+    {"delete_range", store_delete_range},
+    {"take_all", store_take_all},
+    {"put_all", store_put_all},
+    {"begin", store_begin},
+    {"rollback", store_rollback},
+    {"scan", store_scan},
+    {"snapshot", store_snapshot},
+    {"rows", store_rows},
+    {"elements", store_elements},
+    {"chunks", store_chunks},
+    {"members", store_members},
+    {"packed", store_packed},
+    {"collect", store_collect},
+    {"count", store_count},
+    {"pending", store_pending},
+    {"reply", store_reply},
+    {"load", store_load},
+    {"fresh", store_fresh},
+    {"lend", store_lend},
+    {"commit", store_commit},
+    {"advance", store_advance},
+    {"applied", store_applied},
+    {"room", store_room},
+    {"flush", store_flush},
+    {"stats", store_stats},
+    {"copy", store_copy},
+    {"combine", store_combine},
+    {"places", store_places},
+    {"scored", store_scored},
+    {"pack", store_pack},
+    {"track", store_track},
+    {"mark_use", store_mark_use},
+    {"last_use", store_last_use},
+    {"close", store_close},
+    {"digest", store_digest},
+    {NULL, NULL},
 };
 
 static const luaL_Reg snapshot_methods[] = {

@@ -4,12 +4,14 @@
 #include "store_dir.h"
 #include "store_impl.h"
 
+#define XXH_INLINE_ALL
 #include <assert.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include <xxhash.h>
 
 enum { PACKS_PART = 8 /* of the cache: what ranges that are read again have in one piece */ };
 
@@ -407,9 +409,10 @@ void ln_value_release(struct ln_value *value) {
 /* A cached row is what the engine has. Where an overlay knows better, it is not looked at, and it
  * must be gone by the time the engine has the overlay. So it goes with the first write: as long as
  * the key lies in an overlay, reads do not bring it back. */
-static int written(struct ln_store *s, int rc) {
+static int written(struct ln_store *s, int rc, uint64_t digest) {
     if (rc != LN_OK || s->lending)
         return rc;
+    s->digest = digest;
     s->dirty = true;
     if (s->active_since == 0)
         s->active_since = ln_loop_now(s->loop) + 1; /* 0: nothing was written */
@@ -422,6 +425,27 @@ static int may_write(struct ln_store *s) {
         return LN_OK;
     ln_store_take_back(s);
     return s->failed;
+}
+
+enum write_kind { PUT = 1, DELETE, DELETE_RANGE, DELETE_TO_END };
+
+/* The digest as it will be if this write succeeds. Computed before the write, which may overwrite
+ * the memory that its arguments are borrowed from. The product ties a value to its key: with a sum,
+ * two keys could swap their values unnoticed. */
+__attribute__((flatten)) static uint64_t digest_with(const struct ln_store *s, enum write_kind kind,
+                                                     const void *key, size_t klen,
+                                                     const void *value, size_t vlen) {
+    return s->digest + (XXH3_64bits(key, klen) | 1) * (XXH3_64bits(value, vlen) + kind);
+}
+
+static inline uint64_t next_digest(const struct ln_store *s, enum write_kind kind, const void *key,
+                                   size_t klen, const void *value, size_t vlen) {
+    return s->digesting && !s->lending ? digest_with(s, kind, key, klen, value, vlen) : s->digest;
+}
+
+uint64_t ln_store_digest(struct ln_store *s) {
+    s->digesting = true;
+    return s->digest;
 }
 
 typedef int put_fn(struct ln_overlay *o, uint64_t hash, const void *key, size_t klen,
@@ -438,10 +462,11 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
     uint64_t hash = ln_overlay_hash(key, klen);
     use(s, hash);
     ln_row_cache_fetch_slot(s->cache, hash); /* it comes while the overlay has work */
+    uint64_t digest = next_digest(s, PUT, key, klen, value, vlen);
     rc = fn(&s->active->rows, hash, key, klen, value, vlen);
     if (s->active->rows.count > rows) /* last: key and value may be borrowed from there */
         ln_row_cache_drop(s->cache, hash, key, klen);
-    return written(s, rc);
+    return written(s, rc, digest);
 }
 
 int ln_store_put(struct ln_store *s, const void *key, size_t klen, const void *value, size_t vlen) {
@@ -466,10 +491,11 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
         return rc;
     uint64_t hash = ln_overlay_hash(key, klen);
     ln_row_cache_fetch_slot(s->cache, hash);
+    uint64_t digest = next_digest(s, DELETE, key, klen, "", 0);
     rc = ln_overlay_delete_hashed(&s->active->rows, hash, key, klen);
     if (rc == LN_OK)
         ln_row_cache_drop(s->cache, hash, key, klen);
-    return written(s, rc);
+    return written(s, rc, digest);
 }
 
 int ln_store_delete_range(struct ln_store *s, const void *from, size_t from_len, const void *to,
@@ -479,10 +505,12 @@ int ln_store_delete_range(struct ln_store *s, const void *from, size_t from_len,
     int rc = may_write(s);
     if (rc != LN_OK)
         return rc;
+    uint64_t digest = to ? next_digest(s, DELETE_RANGE, from, from_len, to, to_len)
+                         : next_digest(s, DELETE_TO_END, from, from_len, "", 0);
     rc = ln_overlay_delete_range(&s->active->rows, from, from_len, to, to_len);
     if (rc == LN_OK)
         ln_row_cache_drop_range(s->cache, from, from_len, to, to_len);
-    return written(s, rc);
+    return written(s, rc, digest);
 }
 
 void ln_store_begin(struct ln_store *s) {
@@ -496,6 +524,7 @@ void ln_store_rollback(struct ln_store *s) {
     ln_store_take_back(s);
     ln_overlay_rollback(&s->active->rows);
     s->dirty = s->was_dirty;
+    s->digest = s->digest_at_mark;
 }
 
 /* ---- rows that are lent: they lie behind the mark until somebody writes */

@@ -287,6 +287,14 @@ size_t ln_tracker_count(const struct ln_tracker *tracker);
 /* Before or after its store's close. */
 void ln_tracker_close(struct ln_tracker *tracker);
 
+/* ---- a digest of the writes, to compare replicas */
+
+/* The sum, modulo 2^64, of a hash of each put, delete and deleted range since the first call, which
+ * returns 0 and turns hashing on. Writes that were rolled back and lent rows do not count; neither
+ * do the order of the writes, flushes or the engine. Not stored. Members of a cluster compare it,
+ * so the hash must not change between releases. Call it where the mark is. */
+uint64_t ln_store_digest(struct ln_store *s);
+
 /* ---- when rows were last used, for who deletes what nobody needs any more */
 
 /* From now on each row that is read or written remembers `mark`, until there is another one; 0: no

@@ -145,6 +145,8 @@ struct ln_store {
     struct ln_tracker *trackers;
     uint32_t *uses; /* NULL, or a mark for each place */
     uint32_t use_mark;
+    bool digesting;
+    uint64_t digest, digest_at_mark;
     uint64_t batches, flushed_bytes, purged;
     int64_t flush_time;
     int lock_fd;
@@ -196,6 +198,7 @@ void ln_tracker_detach(struct ln_tracker *tracker);
 
 /* To be called before the mark moves: what was written up to here stays. */
 static inline void ln_store_note(struct ln_store *s) {
+    s->digest_at_mark = s->digest;
     if (s->trackers)
         ln_trackers_note(s);
 }

@@ -71,6 +71,44 @@ local function contract(world, engine)
     assert.equal(0, s:last_use("before"))
   end)
 
+  it("has a digest of the writes that ignores their order, commits, rollbacks and lent rows", function()
+    local a, b = new(), new()
+    a:put("earlier", "rows do not count")
+    a:begin()
+    assert.same({ 0, 0 }, { a:digest(), b:digest() })
+    a:put("x", "1")
+    a:delete "y"
+    a:delete_range("e", "f")
+    a:begin()
+    a:put("undone", "1")
+    a:rollback()
+    a:lend "lent"
+    a:put("lent row", "1")
+    a:lend()
+    b:delete_range("e", "f")
+    b:delete "y"
+    assert(b:commit())
+    b:put("x", "1")
+    assert.equal(a:digest(), b:digest())
+  end)
+
+  it("has another digest for each different set of writes", function()
+    local s, seen = new(), { [0] = true }
+    for _, writes in ipairs {
+      { { "put", "a", "" } }, { { "delete", "a" } }, { { "delete_range", "a" } }, { { "delete_range", "a", "b" } },
+      { { "put", "a", "b" } }, { { "put", "ab", "" } }, { { "put", "b", "a" } },
+      { { "put", "a", "1" }, { "put", "b", "2" } }, { { "put", "a", "2" }, { "put", "b", "1" } },
+      { { "put", "a", ("x"):rep(5000) .. "1" .. ("x"):rep(5000) } }, { { "put", "a", ("x"):rep(10001) } },
+    } do
+      local before = s:digest()
+      for _, write in ipairs(writes) do
+        s[write[1]](s, table.unpack(write, 2))
+      end
+      assert.is_nil(seen[s:digest() - before])
+      seen[s:digest() - before] = true
+    end
+  end)
+
   it("gives nil alone for a missing key", function()
     local s = new()
     assert.equal(1, select("#", s:get("missing")))

@@ -1,5 +1,7 @@
 -- Rows in the order of their keys, in memory: what a simulated store looks into. Knows nothing of disks.
 
+local hash = require "lunode.hash"
+
 local M = {}
 
 ---@class lunode.sim.rows
@@ -7,22 +9,44 @@ local M = {}
 ---@field private keys string[]   sorted, with keys that have no value any more
 ---@field private fresh string[]  new keys, not yet in `keys`
 ---@field private known table<string, boolean>  those in keys or fresh
+---@field private sum integer?  of the hashes of all rows, once it was asked for
+---@field private changed string[]  keys, since then
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.rows" }
 
 ---@return lunode.sim.rows
 function M.new()
-  return setmetatable({ values = {}, keys = {}, fresh = {}, known = {} }, metatable)
+  return setmetatable({ values = {}, keys = {}, fresh = {}, known = {}, sum = nil, changed = {} }, metatable)
 end
 
 ---@param key string
 ---@param value string?  nil: there is no such row any more
 function methods:set(key, value)
+  local old = self.values[key]
+  if self.sum and old ~= value then
+    self.sum = self.sum - (old and hash.of(0, key, old) or 0) + (value and hash.of(0, key, value) or 0)
+    self.changed[#self.changed + 1] = key
+  end
   self.values[key] = value
   if value and not self.known[key] then
     self.known[key] = true
     self.fresh[#self.fresh + 1] = key
   end
+end
+
+---A checksum of all rows. After the first call it is kept up to date with each write.
+---@return integer sum
+---@return string[] keys  changed since the last call
+function methods:checksum()
+  if not self.sum then
+    self.sum = 0
+    for key, value in next, self.values do -- a sum does not depend on the order
+      self.sum = self.sum + hash.of(0, key, value)
+    end
+  end
+  local changed = self.changed
+  self.changed = {}
+  return self.sum, changed
 end
 
 ---A flat list: key, value or false, …

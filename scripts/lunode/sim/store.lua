@@ -5,6 +5,7 @@
 -- and for a process that ends before they have reached the system.
 
 local directories = require "lunode.sim.store_directory"
+local hash = require "lunode.hash"
 local pieces = require "lunode.sim.store_pieces"
 local resp = require "lunode.resp"
 local scans = require "lunode.sim.store_scan"
@@ -98,7 +99,7 @@ end
 local function set_mark(self)
   local layer = self.layer
   trackers.note(self.trackers, layer.undo, layer.mark)
-  layer.mark = #layer.undo
+  layer.mark, self.sum_at_mark = #layer.undo, self.sum
 end
 
 -- As `mark_use` has it.
@@ -133,6 +134,7 @@ local function write(self, key, value)
     return
   end
   self.dirty = true
+  self.sum = self.sum and self.sum + hash.of(0, key, value)
   layer.since = layer.since or self.disk.node.world.now
 end
 
@@ -201,11 +203,12 @@ function methods:delete_range(from, to)
   from = check_string(from, 2, "delete_range")
   to = to ~= nil and check_string(to, 3, "delete_range") or nil
   local rows = self.directory.rows
-  local key = rows:first(from, to)
+  local key, sum = rows:first(from, to), self.sum
   while key do
     write(self, key, nil)
     key = rows:first(key .. "\0", to)
   end
+  self.sum = sum and sum + hash.of(1, from, to) -- the range counts, not the rows in it
   self.dirty = true
 end
 
@@ -220,7 +223,7 @@ function methods:rollback()
   check_open(self, "rollback")
   take_back(self)
   undo_to(self, self.layer.mark)
-  self.dirty = self.was_dirty
+  self.dirty, self.sum = self.was_dirty, self.sum_at_mark
 end
 
 function methods:pending()
@@ -626,6 +629,23 @@ function methods:applied()
   return self.index
 end
 
+function methods:digest()
+  check_open(self, "digest")
+  if not self.sum then
+    self.sum, self.sum_at_mark = 0, 0
+  end
+  return self.sum
+end
+
+---Only the simulated store has this: see sim/replicas.lua.
+---@param entry lunode.raft.entry  a command that was just applied
+function methods:compare_replicas(entry)
+  local node = self.disk.node
+  if node.world.replicas then
+    node.world.replicas:compare(node, entry, self.directory.rows)
+  end
+end
+
 function methods:room()
   check_open(self, "room")
   if self.failed then
@@ -750,6 +770,7 @@ local function open(node, dir, options)
     was_dirty = false, -- … as of `begin`
     batches = 0, flushed_bytes = 0, failed = false, said_no = false,
     trackers = {},
+    sum = false, sum_at_mark = false, -- the digest, once it was asked for
     uses = nil, use_mark = 0, -- row → mark
     lent = false, lending = false, -- when rows were lent that are there still; what is written now is lent
   }, metatable)

@@ -13,6 +13,7 @@ local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
 local nodes = require "lunode.sim.node"
 local random = require "lunode.sim.random"
+local replicas = require "lunode.sim.replicas"
 local script = require "lunode.sim.script"
 local traces = require "lunode.sim.trace"
 local watchdog = require "lunode.watchdog"
@@ -26,6 +27,7 @@ local M = {}
 ---@field nodes lunode.sim.node[]  in the order of making
 ---@field agenda lunode.sim.agenda
 ---@field net lunode.sim.net
+---@field replicas lunode.sim.replicas?
 ---@field schedule lunode.sim.planned[]  what the swarms have drawn, also those faults that were left out
 ---@field failures {node: string, t: number, text: string}[]  errors of nodes that no loop.on_error took
 ---@field current lunode.sim.node?  whose code runs
@@ -42,13 +44,15 @@ local metatable = { __index = methods, __name = "lunode.sim.world" }
 ---@field errors? "raise"|"record"  what `run` does about errors that no loop.on_error of a node takes (default "raise")
 ---@field trace? integer  how many records are kept (default 20000)
 ---@field keep? integer[] of a swarm's faults, apply only these (default: all)
+---@field compare? boolean  fail when members of a kv cluster or a service have different data (default true)
 ---@field latency? any, bandwidth? any  of the network's links, see lunode.sim.net
 
 local KNOWN = {
   seed = "number", epoch = "number", budget = "number", errors = "string", trace = "number", keep = "table",
+  compare = "boolean",
 }
 
-local OPTIONS = fields.set "seed epoch budget errors trace keep latency bandwidth"
+local OPTIONS = fields.set "seed epoch budget errors trace keep compare latency bandwidth"
 local NODE_OPTIONS = fields.set "globals errors clock drift env files programs pure"
 
 local function check(options)
@@ -93,6 +97,7 @@ function M.new(options)
     schedule = {}, -- of the swarm
     log = traces.new(options.trace or 20000),
     net = nil,
+    replicas = options.compare ~= false and replicas.new() or nil,
     running = false,
   }, metatable)
   self.log_add = self.log.add
