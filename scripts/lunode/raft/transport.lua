@@ -149,6 +149,7 @@ local function on_answer(self, peer, conn, frame)
     conn:write(msgpack.encode(value))
   elseif verdict == "known" then
     conn.data.known = true
+    conn:set { max_message = self.options.max_message } -- answers carry rows and clients' replies
     on_known(self, peer, conn, value)
   elseif verdict == "refused" then
     give_up(self, peer, conn, "refuses", "%s, at %s, refuses this member: %s", peer.id, peer.address, value:sub(1, 500))
