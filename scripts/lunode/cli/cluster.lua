@@ -22,6 +22,8 @@ usage: lunode cluster status [OPTION…]
        lunode cluster add ID HOST:PORT [OPTION…]
        lunode cluster promote|demote|remove|transfer ID [OPTION…]
        lunode cluster wait [leader|members|ID] [OPTION…]
+       lunode cluster verify [OPTION…]
+       lunode cluster rebuild ID [--from ID] [OPTION…]
        lunode cluster recover DATA [--yes]
        lunode cluster groups|rebalance|add-group|remove-group|move|cancel [ARGUMENT…] [OPTION…]
 
@@ -35,6 +37,9 @@ are made by the leader.
   remove    takes a member out for good: no server comes back under its id
   transfer  hands the leadership to another voter, say before a restart
   wait      until there is a leader; until all members are well (the default); until one of them is
+  verify    compares the data of all members at one log index, online, and names the keys that differ; in a
+            sharded deployment, in every group
+  rebuild   replaces the data of a running member with a snapshot of the majority's, and verifies the result
   recover   when a majority is lost for good: makes what one stopped member has a cluster of that one alone.
             It says what may be lost, and asks
 
@@ -50,8 +55,9 @@ Many groups share the slots where nodes have a --topology. These show what they 
 options:
   --node HOST:PORT[,…]  where to ask, as clients do; those that answer name the rest, and the newest answer counts
                         (default 127.0.0.1:6380; LUNODE_NODE)
-  --format text|json    of status and groups (default text)
-  --timeout SECONDS     to try for (default 10; of wait 60; of moves a day)
+  --format text|json    of status, verify and groups (default text)
+  --timeout SECONDS     to try for (default 10; of wait 60; of verify, rebuild and moves a day)
+  --from ID             rebuild from this member's data, even if no majority agrees with them
   --yes                 go on without being asked
   --dry-run             show what would move, and end
   --no-wait             do not wait until slots have moved
@@ -66,14 +72,15 @@ examples:
   lunode cluster rebalance --dry-run
 
 exit codes:
-  0    done; of status, groups and wait: there is a leader, and all members are well
+  0    done; of status, groups and wait: there is a leader, and all members are well; of verify: all members
+       were compared and are identical
   1    it failed, or is not so: the message says why
   2    wrong usage
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
 -- ---------------------------------------------------------------- the command line
 
-local VERBS = { "status", "add", "promote", "demote", "remove", "transfer", "wait", "recover" }
+local VERBS = { "status", "add", "promote", "demote", "remove", "transfer", "wait", "verify", "rebuild", "recover" }
 local IS_OF_GROUPS = {}
 for _, verb in ipairs(groups.VERBS) do
   VERBS[#VERBS + 1], IS_OF_GROUPS[verb] = verb, true
@@ -101,9 +108,10 @@ local KNOWN = {
   format = { parse = options.one_of { "text", "json" }, accepts = "text or json" },
   timeout = { parse = seconds, accepts = "seconds, from above 0 to 86400" },
   rate = { parse = kinds.parse_bytes, accepts = "bytes a second, as in 20mb, or 0 for no limit" },
+  from = { parse = function(id) return id ~= "" and id end, accepts = "the id of a member" },
   yes = {}, ["dry-run"] = {}, ["no-wait"] = {},
 }
-local NAMES = { "--format", "--help", "--node", "--timeout", "--yes", "--rate", "--dry-run", "--no-wait" }
+local NAMES = { "--format", "--help", "--node", "--timeout", "--yes", "--rate", "--dry-run", "--no-wait", "--from" }
 for _, option in ipairs(dial_options.options) do
   KNOWN[option.name], NAMES[#NAMES + 1] = option.flag and {} or option, "--" .. option.name
 end
@@ -153,6 +161,7 @@ local function ask_service(node, given, limit, ...)
   local peer <close> = require("lunode.rpc").peer(node.address, {
     timeout = math.min(given.timeout, limit), tls = given.as.tls,
   })
+  node.is_service = true
   local method = (...) == "GROUPS" and "service.groups" or "service.raft"
   local reply, err = require("lunode.service.client").ask(peer, given.as, method, { select(2, ...) })
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
@@ -209,7 +218,9 @@ local function trouble(status, id)
   for _, member in ipairs(status.members) do
     if id == nil or member.id == id then
       found = true
-      if member.state ~= "ok" or member.lag > CAUGHT_UP then
+      if member.state == "diverged" then
+        return ("the data of %s have diverged; see `lunode cluster verify`"):format(member.id)
+      elseif member.state ~= "ok" or member.lag > CAUGHT_UP then
         return ("%s is %s, and %d entries behind"):format(member.id, member.state, member.lag)
       elseif id and member.voter ~= "yes" then
         return ("%s is a learner"):format(id)
@@ -272,7 +283,7 @@ local function leads(given, id)
   return status and status.leader == id
 end
 
-local function change(given, done, ...)
+local function try_change(given, ...)
   local words = table.pack(...)
   local reply, err = try(given, function()
     local reply, err, code = ask(given, "RAFT", table.unpack(words))
@@ -282,7 +293,15 @@ local function change(given, done, ...)
     return reply or not PASSING[code] and { failure = err }, err
   end)
   if not reply or type(reply) == "table" then
-    return files.complain(reply and reply.failure or ("not within %g s: %s"):format(given.timeout, err))
+    return nil, reply and reply.failure or ("not within %g s: %s"):format(given.timeout, err)
+  end
+  return true
+end
+
+local function change(given, done, ...)
+  local ok, err = try_change(given, ...)
+  if not ok then
+    return files.complain(err)
   end
   print(done)
   return 0
@@ -303,6 +322,32 @@ for name, done in pairs(DONE) do
   end
 end
 
+---@return lunode.cli.cluster_access
+local function access_of(given)
+  local function through(nodes)
+    return setmetatable({ node = nodes, timeout = math.min(given.timeout, PATIENCE) }, { __index = given })
+  end
+  return {
+    status = function(nodes)
+      return status_of(through(nodes))
+    end,
+    ask = function(node, ...)
+      return ask_node(node, given, PATIENCE, ...)
+    end,
+    change = function(nodes, ...)
+      return try_change(through(nodes), ...)
+    end,
+  }
+end
+
+function verbs.verify(_, given)
+  return require("lunode.cli.cluster_verify").verify(access_of(given), given)
+end
+
+function verbs.rebuild(names, given)
+  return require("lunode.cli.cluster_verify").rebuild(access_of(given), given, names[2])
+end
+
 function verbs.recover(names, given)
   return require("lunode.cli.cluster_recover").run(names[2], given.yes)
 end
@@ -312,11 +357,15 @@ local WANTS = {
   status = { 0, 0, "nothing more is" }, add = { 2, 2, "ID and HOST:PORT are" }, promote = { 1, 1, "ID is" },
   demote = { 1, 1, "ID is" }, remove = { 1, 1, "ID is" }, transfer = { 1, 1, "ID is" },
   wait = { 0, 1, "leader, members or an ID is" }, recover = { 1, 1, "DATA is" },
+  verify = { 0, 0, "nothing more is" }, rebuild = { 1, 1, "ID is" },
 }
+local TIMEOUTS = { wait = 60, verify = 86400, rebuild = 86400 } -- seconds
 
 local function fault_of(names, given)
   local verb = names[1]
-  if IS_OF_GROUPS[verb] then
+  if given.from and verb ~= "rebuild" then
+    return "--from is an option of rebuild"
+  elseif IS_OF_GROUPS[verb] then
     return groups.fault(names, given)
   end
   local wants = WANTS[verb or ""]
@@ -371,7 +420,7 @@ function M.main(words)
     return files.complain(("LUNODE_NODE: %q is not acceptable; give %s"):format(variable, KNOWN.node.accepts),
       files.EXIT_USAGE)
   end
-  given.timeout = given.timeout or names[1] == "wait" and 60 or IS_OF_GROUPS[names[1]] and 86400 or 10
+  given.timeout = given.timeout or TIMEOUTS[names[1]] or IS_OF_GROUPS[names[1]] and 86400 or 10
   given.as = dial_options.read(given)
   return task.run(run, names, given) or 1
 end

@@ -34,6 +34,10 @@ function M.raft(writer, driver)
   writer:put("lunode_raft_term", "gauge", "The term: it grows with each election", status.term or 0)
   writer:put("lunode_raft_commit_index", "gauge", "The last entry that a majority has, as known here", commit)
   writer:put("lunode_raft_applied_index", "gauge", "The last entry that was applied here", status.applied)
+  writer:put("lunode_raft_diverged", "gauge", "Whether a verification found this member's data to be different",
+    driver.divergence and 1 or 0)
+  writer:put("lunode_raft_digest_mismatches_total", "counter", "Digests that were not the leader's",
+    driver.digest_mismatches or 0)
   for _, peer in ipairs(status.role == "leader" and status.peers or {}) do
     writer:put("lunode_raft_peer_lag_entries", "gauge", "Entries that another member lacks, as the leader knows",
       math.max(0, (status.last or commit) - (peer.match or 0)), { peer = peer.id })

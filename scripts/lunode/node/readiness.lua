@@ -35,6 +35,8 @@ end
 local function member_problem(driver)
   if driver.closed then
     return "the node is shutting down"
+  elseif driver.divergence then
+    return driver.divergence
   elseif not (driver.core and driver.core.leader) then
     return "the members have no leader"
   elseif driver:is_full() then

@@ -5,7 +5,9 @@
 --
 --   {"admin", number, "status"}           {"admin", number, own status}
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
+--   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
 
+local integrity = require "lunode.raft.integrity"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
@@ -18,6 +20,7 @@ local CHANGE_PATIENCE = 10
 
 ---@class lunode.raft.admin
 ---@field count integer  questions to other members that wait for their answers
+---@field integrity lunode.raft.integrity
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
 
@@ -39,12 +42,14 @@ end
 ---@param client_of fun(id: string): string?  where clients reach a member
 ---@return lunode.raft.admin
 function M.new(member, client_of)
-  return setmetatable({
-    member = member, client_of = client_of,
+  local self = setmetatable({
+    member = member, client_of = client_of, integrity = nil,
     asked = {}, -- number → { to, fn, timer }
     count = 0, -- of these
     number = 0, -- the last one given
   }, metatable)
+  self.integrity = integrity.new(self, member)
+  return self
 end
 
 -- ---------------------------------------------------------------- asking other members
@@ -76,6 +81,8 @@ local function ask(self, to, seconds, fn, ...)
   }
 end
 
+methods.ask = ask
+
 ---The connection to a member stands; or is lost, and it answers no more.
 ---@param id string
 ---@param up boolean
@@ -106,6 +113,7 @@ function methods:was_answered(from, what)
 end
 
 function methods:close()
+  self.integrity:close()
   for _, question in pairs(self.asked) do -- nobody is told: no order can be seen
     question.timer:close()
   end
@@ -114,13 +122,14 @@ end
 
 -- ---------------------------------------------------------------- what members are asked
 
-local function own_status(member)
+local function own_status(admin)
+  local member = admin.member
   local status = member:status()
   local own = {
     id = member.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, full = member.core ~= nil and member:is_full(), peers = {},
-    page = member.page,
+    page = member.page, diverged = member.divergence ~= nil, rebuild = admin.integrity.rebuild.state,
   }
   for i, peer in ipairs(status.role == "leader" and status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }
@@ -128,10 +137,11 @@ local function own_status(member)
   return own
 end
 
-local CHANGES = { add = true, promote = true, demote = true, remove = true }
+local CHANGES = { add = true, promote = true, demote = true, remove = true, rebuild = true }
 
 -- The leader does it; fn(ok, text, definite, passing): a definite refusal that passes may be asked again soon.
-local function change_here(member, change, fn)
+local function change_here(admin, change, fn)
+  local member = admin.member
   local function finish(_, err)
     if err then
       fn(false, err.message, err.definite, err.passing)
@@ -141,6 +151,8 @@ local function change_here(member, change, fn)
   end
   if change.kind == "transfer" then
     member:transfer(change.id, finish)
+  elseif change.kind == "rebuild" then
+    admin.integrity:begin_rebuild(change.id, change.address, fn)
   else
     member:change(change, finish)
   end
@@ -152,17 +164,20 @@ local function is_change(change)
 end
 
 ---Another member asks something of this one.
----@param _ string  which
+---@param from string
 ---@param what any[]
 ---@param answer fun(what: any)
-function methods:was_told(_, what, answer)
+function methods:was_told(from, what, answer)
   local number = what[2]
+  local function reply(result, text, definite, passing)
+    answer { "admin", number, result, text, definite, passing }
+  end
   if what[3] == "status" then
-    answer { "admin", number, own_status(self.member) }
+    answer { "admin", number, own_status(self) }
   elseif what[3] == "change" and is_change(what[4]) then
-    change_here(self.member, what[4], function(ok, text, definite, passing)
-      answer { "admin", number, ok, text, definite, passing }
-    end)
+    change_here(self, what[4], reply)
+  elseif what[3] == "integrity" then
+    self.integrity:answer(from, reply, table.unpack(what, 4, 7))
   else
     answer { "admin", number, false, "this member does not know what is asked of it: is it of an older version?", true }
   end
@@ -171,7 +186,8 @@ end
 -- ---------------------------------------------------------------- changes
 
 ---Has the leader make a change.
----@param wanted { kind: "add"|"promote"|"demote"|"remove"|"transfer", id: string, address?: string }
+---@param wanted { kind: "add"|"promote"|"demote"|"remove"|"transfer"|"rebuild", id: string, address?: string }  a
+---  rebuild has the id of its source as `address`, and has only begun when `fn` is called
 ---@param fn fun(refusal: string?)  once, later; what was refused begins with a word, as Redis's errors do: TRYAGAIN and
 ---  CLUSTERDOWN pass by themselves, of UNKNOWN nobody knows whether it was done
 function methods:change(wanted, fn)
@@ -190,9 +206,16 @@ function methods:change(wanted, fn)
       fn "CLUSTERDOWN The cluster is down: there is no leader now, and nothing was changed"
     end)
   elseif core.role == "leader" then
-    return change_here(self.member, wanted, done)
+    return change_here(self, wanted, done)
   end
   ask(self, core.leader, CHANGE_PATIENCE, done, "change", wanted)
+end
+
+---Begins a comparison of all members' contents, or reports on one.
+---@param run any  its name, from an earlier report; nil begins one
+---@param fn fun(report: any[]?, refusal: string?)  once, later; see verification.lua for the report
+function methods:verify(run, fn)
+  self.integrity:verify(type(run) == "string" and run or nil, fn)
 end
 
 ---Hands the leadership over before this member ends, if it leads and anybody else can: so the others need not find out
@@ -237,6 +260,10 @@ local function state_of(own, peer, lag, leads)
     return "snapshot"
   elseif not own then
     return "unreachable"
+  elseif own.rebuild == "running" then
+    return "rebuilding"
+  elseif own.diverged == true then
+    return "diverged"
   elseif own.full == true then
     return "disk full"
   elseif leads then
@@ -260,7 +287,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "term", own and integer(own.term) or 0, "applied", applied, "lag", lag,
     "last-contact-ms", leads and 0 or peer and math.floor((tonumber(peer.silent_for) or 0) * 1000) or -1,
     "state", state_of(own, peer, lag, leads), "version", own and tostring(own.version) or "",
-    "page", own and tostring(own.page or "") or "",
+    "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
   }
 end
 
@@ -301,7 +328,7 @@ function methods:status(fn, map)
   if not member.core then
     return loop.defer(fn)
   end
-  local answers, waits = { [member.id] = own_status(member) }, 1
+  local answers, waits = { [member.id] = own_status(self) }, 1
   local function one_less()
     waits = waits - 1
     if waits == 0 then

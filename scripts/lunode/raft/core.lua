@@ -35,7 +35,7 @@
 -- messages_after  to send when all that was handed out to persist before them, and with them, is durable (at once, if
 --                 it is already), in order
 -- install         {index, log_term, config}: put the snapshot that has been received in the place of the state machine
---                 and of the log, atomically
+--                 and of the log, atomically; with `keeps_log`, of the state machine alone
 -- committed       entries to apply, in order; then step `applied`
 -- proposed        {first, last, term, id}: the proposal's entries; lost if another term's is committed at their place
 -- reads           list of {id, index}: may be answered once all up to index is applied

@@ -22,6 +22,8 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field driver lunode.raft.driver
 ---@field store lunode.store_handle
 ---@field durable integer  up to here the store is on disk
+---@field observer lunode.raft.integrity?
+---@field rebuilding boolean  no entry is applied until a snapshot has replaced the store: see rebuild.lua
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last
 ---@field private bytes integer  of the entries applied, since any beginning
 ---@field private cutting boolean
@@ -122,7 +124,7 @@ function M.open(driver)
   local self = setmetatable({
     driver = driver, dir = driver.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
-    copies = nil, installing = false, flushing = false,
+    copies = nil, installing = false, flushing = false, observer = nil, rebuilding = false,
   }, metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
@@ -166,7 +168,16 @@ end
 
 ---@param _ number
 function methods:tick()
-  self.copies:tick(self.driver.applied)
+  self.copies:tick(self:covered())
+  if self.observer then
+    self.observer:tick()
+  end
+end
+
+---The index up to which a snapshot is of no use. A rebuild also takes one at the very index that the store has.
+---@return integer
+function methods:covered()
+  return self.driver.applied - (self.rebuilding and 1 or 0)
 end
 
 -- What was applied goes to the disk, so that the next start has less to do, and a copy of the directory is whole. Where
@@ -198,6 +209,9 @@ end
 ---is there has its bounds.
 ---@return boolean
 function methods:has_room()
+  if self.rebuilding then
+    return false
+  end
   local ok, _, code = self:room()
   return ok or code ~= "EAGAIN"
 end
@@ -208,6 +222,9 @@ function methods:was_applied(entry)
   local ok, err = self.store:advance(entry.index)
   if not ok then
     return self.driver:fail(err)
+  end
+  if self.observer then
+    self.observer:was_applied(entry)
   end
   local marks = #self.marks
   count(self, entry.payload)
@@ -290,7 +307,7 @@ end
 ---@return { n: integer, done: boolean, key: string? }? have
 ---@return string? err
 function methods:begin_receiving(meta)
-  if meta.index <= self.driver.applied then
+  if meta.index <= self:covered() then
     return { n = 0, done = true } -- core will say that it is here
   end
   return self.copies:begin(meta)
@@ -335,6 +352,9 @@ function methods:installed(meta)
   self.marks, self.bytes, self.first_bytes, self.cutting, self.installing = {}, 0, 0, false, false
   old:close()
   local ok, err = self:attach()
+  if ok and self.observer then
+    self.observer:was_replaced()
+  end
   if ok then
     ok, err = self:remove_other()
   end

@@ -231,6 +231,9 @@ end
 
 -- The log that is there is no longer wanted, and so is what waits to be written to it.
 local function reset_log(self, asked, fn)
+  if asked.keeps_log then
+    return fn()
+  end
   local disk = self.storage
   for _, item in ipairs(self.backlog) do
     item.update.truncate_from, item.update.entries = nil, nil

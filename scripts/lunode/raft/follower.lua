@@ -70,11 +70,16 @@ function on:heartbeat(m)
   })
 end
 
--- Chapter 5. The driver has received all of it. A snapshot that only holds what is here already is answered at once.
+-- Chapter 5. The driver has received all of it. A snapshot that only holds what is here already is answered at once,
+-- unless the driver wants to rebuild the state from it. Then the log stays: entries after the snapshot may have been
+-- acknowledged.
 function on:snapshot(m)
+  local in_log = m.index <= self.commit or self.log:term(m.index) == m.log_term
   if self.installing then
     return self:drop(m, "a snapshot is being installed")
-  elseif m.index <= self.commit or self.log:term(m.index) == m.log_term then
+  elseif in_log and m.rebuild and m.index > self.log.persisted then
+    return self:drop(m, "the state would be ahead of the log after a crash") -- the driver asks again
+  elseif in_log and not m.rebuild then
     commit_to(self, m.index)
     self:drop(m, "all that it holds is here")
     self:send_after("append_response", m.from, { session = m.session, index = m.index })
@@ -82,8 +87,9 @@ function on:snapshot(m)
   end
   self.installing = {
     index = m.index, log_term = m.log_term, config = m.config, term = m.term, from = m.from, session = m.session,
+    keeps_log = in_log,
   }
-  self.update.install = { index = m.index, log_term = m.log_term, config = m.config }
+  self.update.install = { index = m.index, log_term = m.log_term, config = m.config, keeps_log = in_log or nil }
 end
 
 function on:timeout_now(m)
@@ -133,9 +139,14 @@ function M:snapshot_installed(event)
   if not event.ok then
     return
   end
-  self.log:reset(installing.index, installing.log_term)
-  self.commit, self.handed, self.applied, self.applying_bytes = installing.index, installing.index, installing.index, 0
-  self:reset_configs(installing.index, assert(config.decode(installing.config)))
+  commit_to(self, installing.index)
+  self.handed, self.applied, self.applying_bytes = installing.index, installing.index, 0
+  if installing.keeps_log then
+    self:forget_configs(installing.index)
+  else
+    self.log:reset(installing.index, installing.log_term)
+    self:reset_configs(installing.index, assert(config.decode(installing.config)))
+  end
   if self.term == installing.term and self.leader == installing.from then
     self:send("append_response", installing.from, { session = installing.session, index = installing.index })
   end

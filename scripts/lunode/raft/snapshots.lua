@@ -203,18 +203,19 @@ function methods:on_chunk(from, frame, reply)
   end
 end
 
----Whether all that a message speaks of is here, so that core may hear of it.
+---Whether all that a message speaks of is here, so that core may hear of it. Marks the message with `rebuild` if the
+---snapshot is to replace the state even though the log could bring it.
 ---@param message table  core's, of type "snapshot"
 ---@param name any
 ---@return boolean
 function methods:is_complete(message, name)
   local state = self.driver.state
-  if self.driver.storage.snapshot.name == name and name ~= "" or message.index <= self.driver.applied then
-    return true -- core will say so
-  end
   local meta = state:complete()
-  return meta ~= nil and meta.name == name and meta.index == message.index and meta.term == message.log_term
+  local is_here = meta ~= nil and meta.name == name and meta.index == message.index and meta.term == message.log_term
     and meta.config == message.config
+  message.rebuild = is_here and state.rebuilding and meta.index > state:covered() or nil
+  return is_here or self.driver.storage.snapshot.name == name and name ~= ""
+    or message.index <= self.driver.applied -- core will say that it has all of it
 end
 
 return M

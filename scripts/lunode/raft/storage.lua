@@ -10,6 +10,7 @@
 --   "receiving"                   the same, of the one that a leader is sending
 --   "founded"                     the founders' disks, by id, when all know of all: see founding.lua
 --   "joined"                      that it has become a voter after it had asked for that
+--   "diverged"                    why this member's data are known to differ from the others': see integrity.lua
 --   "disk/" id                    the peer's disk, as it was met first
 --   "chunk/" name "/" n:u32be     the pieces of snapshots, n from 1 on
 --
@@ -375,6 +376,25 @@ end
 function methods:keep_joined(fn)
   write_and_sync(self, function()
     self.store:put("joined", "")
+  end, fn)
+end
+
+---Why this member's data are known to differ from the others', if they are.
+---@return string?
+function methods:divergence()
+  return (self.store:get "diverged")
+end
+
+---Keeps it; `fn(err)` is called when that is durable.
+---@param reason string?
+---@param fn fun(err: string?)
+function methods:keep_divergence(reason, fn)
+  write_and_sync(self, function()
+    if reason then
+      self.store:put("diverged", reason)
+    else
+      self.store:delete "diverged"
+    end
   end, fn)
 end
 

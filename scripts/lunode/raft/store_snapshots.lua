@@ -132,6 +132,14 @@ function methods:source()
   }
 end
 
+---The next source will be at this index or later.
+---@param index integer
+function methods:require_index(index)
+  if self.view and self.view.meta.index < index then
+    let_go(self, self.view)
+  end
+end
+
 ---The log behind this index is needed by who is being sent a copy.
 ---@param bytes integer  no more of it than so many bytes
 ---@return integer index

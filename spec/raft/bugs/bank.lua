@@ -175,7 +175,7 @@ return {
   },
   {
     name = "a late snapshot takes the state back", transcript = "snapshot_late", module = FOLLOWER,
-    from = "elseif m.index <= self.commit or self.log:term(m.index) == m.log_term then", to = "elseif false then",
+    from = "in_log = m.index <= self.commit or self.log:term(m.index) == m.log_term", to = "in_log = false",
   },
   {
     name = "a crash within the installation leaves the old log behind the new state", transcript = "snapshot_crash",

@@ -64,6 +64,22 @@ for _, kind in ipairs(KINDS) do
   end)
 end
 
+local TOO_MANY = resp.error("ERR syntax error")
+
+subcommand("VERIFY", -2, "[run]", "Begin to compare the data of all members, or report on that run", "O(N), of rows",
+  function(ctx, run, extra)
+    return extra and TOO_MANY or later(ctx, function(admin, finish)
+      admin:verify(run, function(report, refusal)
+        finish(report or resp.error(refusal))
+      end)
+    end)
+  end)
+
+subcommand("REBUILD", -3, "id [leader]", "Begin to replace a follower's data with the leader's", "O(N), of rows",
+  function(ctx, id, leader, extra)
+    return extra and TOO_MANY or later(ctx, change, { kind = "rebuild", id = id, address = leader })
+  end)
+
 local STARTING = resp.error("LOADING this member is reading its log")
 
 subcommand("STATUS", 2, "", "How the cluster's members are, as far as they can be reached", "O(N), of members",

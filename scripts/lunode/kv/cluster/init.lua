@@ -12,6 +12,7 @@ local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
+local owners = require "lunode.kv.cluster.owners"
 local places = require "lunode.node.member"
 local replicated = require "lunode.kv.cluster.replicated"
 local save = require "lunode.kv.node.save"
@@ -186,6 +187,7 @@ function M.open(node, options)
     local host, port = members.client_address(node, id)
     return host and ("%s:%d"):format(host, port)
   end)
+  node.admin.integrity.new_owner_finder = owners.new_finder
   talk:add(node.writes.proposals, "forward", "refused")
   talk:add(node.vocabulary, "commands")
   talk:add(node.admin, "admin")

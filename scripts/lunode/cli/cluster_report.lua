@@ -1,0 +1,136 @@
+-- The report of a verification (raft/verification.lua) in readable form. Asks nobody.
+
+local contents = require "lunode.raft.contents"
+local keys = require "lunode.kv.keys"
+local readable = require "lunode.cli.readable"
+local readable_service = require "lunode.cli.readable_service"
+
+local M = {}
+
+local quote = readable.quote
+
+local function record(list)
+  local fields = {}
+  for i = 1, #list, 2 do
+    fields[list[i]] = list[i + 1]
+  end
+  return fields
+end
+
+-- A diverged row may be malformed, and a long value is cut off, so neither is certain to decode.
+local function decode(row, value, is_service)
+  local ok, text = pcall(is_service and readable_service.row or readable.row, row, value)
+  return ok and text or nil
+end
+
+local function service_row_name(row)
+  local ok, key, at = pcall(string.unpack, ">s2", row, 4)
+  if row < keys.SLOTS_END and row:sub(3, 3) == "d" and ok then
+    return ("key %s row %s"):format(quote(key), quote(row:sub(at)))
+  end
+  return row:sub(1, 1) == "d" and "row " .. quote(row:sub(2)) or "internal row " .. quote(row)
+end
+
+local function kv_row_name(row, owner)
+  if readable.is_key(row) then
+    return "key " .. quote(keys.key(row))
+  elseif owner ~= "" then
+    return "an element of key " .. quote(keys.key(owner))
+  end
+  return readable.is_element(row) and "an element of a collection" or "internal row " .. quote(row)
+end
+
+local function describe(row, summary, is_service)
+  if not summary then
+    return "missing"
+  end
+  local beginning, length, sum = contents.read_summary(summary)
+  if sum then
+    return ("%d bytes with hash %016x, beginning %s"):format(length, sum, quote(beginning:sub(1, 48)))
+  end
+  return decode(row, beginning, is_service) or quote(beginning)
+end
+
+---@param reply any[]  of RAFT VERIFY
+---@param is_service boolean?
+---@return table report  its `differences` have a `name`, and `values`: a description by member
+function M.read(reply, is_service)
+  local report = record(reply)
+  for i, member in ipairs(report.members) do
+    report.members[i] = record(member)
+  end
+  for i, list in ipairs(report.differences) do
+    local difference, values = record(list), {}
+    local row, summaries = difference.row, record(difference.values)
+    for _, member in ipairs(report.members) do
+      if member.reason == "" or summaries[member.id] then
+        local text = describe(row, summaries[member.id], is_service)
+        values[member.id] = utf8.len(text) and text or quote(text)
+      end
+    end
+    report.differences[i] = {
+      name = is_service and service_row_name(row) or kv_row_name(row, difference.owner), values = values,
+    }
+  end
+  return report
+end
+
+---Whether all members were compared, and are equal.
+---@param report table
+---@return boolean
+function M.is_clean(report)
+  for _, member in ipairs(report.members) do
+    if member.result ~= "ok" then
+      return false
+    end
+  end
+  return true
+end
+
+local function rows(count)
+  return count == 1 and "1 row" or ("%d rows"):format(count)
+end
+
+local function add_advice(lines, report)
+  local agreeing, diverged = 0, {}
+  for _, member in ipairs(report.members) do
+    agreeing = agreeing + (member.result == "ok" and member.voter == "yes" and 1 or 0)
+    diverged[#diverged + 1] = member.result == "diverged" and member.id or nil
+  end
+  local node = report.group and " --node " .. report.node or ""
+  if diverged[1] and agreeing < report.quorum then
+    lines[#lines + 1] = "no majority agrees; choose a member to keep, and for each other one run: "
+      .. "lunode cluster rebuild ID --from KEPT_ID" .. node
+    return
+  end
+  for _, id in ipairs(diverged) do
+    lines[#lines + 1] = ("to repair %s: lunode cluster rebuild %s%s"):format(id, id, node)
+  end
+end
+
+---@param report table  as `read` returns it, with `cluster`, `quorum`, `node`, and `group` if it is one of several
+---@return string
+function M.render(report)
+  local lines = { ("%s: compared %s at entry %d; %s"):format(
+    report.group and "group " .. report.group or "cluster " .. report.cluster, rows(report.rows), report.index,
+    report.differing > 0 and ("%d of them %s"):format(report.differing, report.differing == 1 and "differs" or "differ")
+    or M.is_clean(report) and "all members are identical" or "not all members could be compared") }
+  for _, member in ipairs(report.members) do
+    lines[#lines + 1] = ("%s  %s%s"):format(member.id, member.result, member.reason ~= "" and ": " .. member.reason
+      or member.differing > 0 and " in " .. rows(member.differing) or "")
+  end
+  for _, difference in ipairs(report.differences) do
+    lines[#lines + 1] = difference.name
+    for _, member in ipairs(report.members) do
+      local value = difference.values[member.id]
+      lines[#lines + 1] = value and ("  %s  %s"):format(member.id, value)
+    end
+  end
+  if report.differing > #report.differences then
+    lines[#lines + 1] = ("and %d more"):format(report.differing - #report.differences)
+  end
+  add_advice(lines, report)
+  return table.concat(lines, "\n")
+end
+
+return M

@@ -1,0 +1,226 @@
+-- `lunode cluster verify` and `rebuild`: has the leader compare the members or repair one, waits, and prints the
+-- result. The work is done by raft/integrity.lua.
+
+local files = require "lunode.cli.files"
+local json = require "lunode.json"
+local loop = require "lunode.loop"
+local maps = require "lunode.groups.map"
+local options = require "lunode.cli.options"
+local reports = require "lunode.cli.cluster_report"
+local sorted = require "lunode.sorted"
+local task = require "lunode.task"
+
+local M = {}
+
+local POLL = 0.1 -- seconds
+local NO_LEADER = 10 -- seconds for which a cluster may have no leader
+
+---How a cluster is reached. Each function returns nil, a message and an error code on failure.
+---@class lunode.cli.cluster_access
+---@field status fun(nodes: table[]): table?, table|string  the status, and the node that gave it
+---@field ask fun(node: table, ...: string): any, string?, string?
+---@field change fun(nodes: table[], ...: string): true?, string?  retries refusals that pass
+
+local function begin(access, nodes, deadline)
+  local give_up = loop.now() + NO_LEADER
+  while true do
+    local status, node = access.status(nodes)
+    if not status then
+      return nil, node
+    end
+    local reply, err, code = access.ask(node, "RAFT", "VERIFY")
+    if reply then
+      return reply, node, status
+    elseif code ~= "TRYAGAIN" and not (code == "CLUSTERDOWN" and loop.now() < give_up) or loop.now() >= deadline then
+      return nil, err
+    end
+    task.sleep(POLL)
+  end
+end
+
+-- Verifies one Raft group. Returns the report, or nil and why there is none.
+local function verify(access, nodes, deadline)
+  local reply, node, status = begin(access, nodes, deadline)
+  local err = node
+  while reply do
+    local report = reports.read(reply, node.is_service)
+    if report.state == "done" then
+      report.cluster, report.quorum, report.node = status.group, status.quorum, node.address
+      return report
+    elseif loop.now() >= deadline then
+      return nil, ("it did not finish within --timeout; %d rows were compared"):format(report.rows)
+    end
+    task.sleep(POLL)
+    reply, err = access.ask(node, "RAFT", "VERIFY", report.run)
+  end
+  return nil, err
+end
+
+-- The Raft groups to verify: all of a sharded deployment. Returns nil and a message if that cannot be known.
+local function find_groups(access, nodes)
+  local status, node = access.status(nodes)
+  if not status then
+    return nil, node
+  end
+  local text, err = access.ask(node, "GROUPS", "MAP")
+  local map = text and maps.decode(text)
+  if tostring(err):find("is in no group", 1, true) then
+    return { { nodes = nodes } }
+  elseif not map then
+    return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the map cannot be read")
+  end
+  local groups = {}
+  for i, name in ipairs(maps.names(map)) do
+    groups[i] = { name = name, nodes = {} }
+    for _, id in ipairs(sorted.keys(map.groups[name].nodes)) do
+      local where = map.groups[name].nodes[id]
+      local address = options.address(where)
+      table.insert(groups[i].nodes, address and { address = where, host = address.host, port = address.port })
+    end
+  end
+  return groups
+end
+
+---@param access lunode.cli.cluster_access
+---@param given table  the options
+---@return integer code
+function M.verify(access, given)
+  local groups, unknown = find_groups(access, given.node)
+  if not groups then
+    return files.complain(unknown)
+  end
+  local deadline, results, is_clean = loop.now() + given.timeout, {}, true
+  for _, group in ipairs(groups) do
+    local report, err = nil, "it has no known address"
+    if group.nodes[1] then
+      report, err = verify(access, group.nodes, deadline)
+    end
+    is_clean = is_clean and report ~= nil and reports.is_clean(report)
+    results[#results + 1] = report or { error = err }
+    results[#results].group = group.name
+    if not report then
+      files.complain(("%s could not be verified: %s"):format(group.name and "group " .. group.name or "the cluster",
+        err))
+    elseif given.format ~= "json" then
+      print(reports.render(report))
+    end
+  end
+  if given.format == "json" then
+    print(json.encode({ ok = is_clean and not unknown, groups = results }, "  "))
+  end
+  return unknown and files.complain(unknown) or is_clean and 0 or files.EXIT_FAILURE
+end
+
+-- ---------------------------------------------------------------- rebuild
+
+local function find(members, id)
+  for _, member in ipairs(members) do
+    if member.id == id then
+      return member
+    end
+  end
+end
+
+-- A voter that a quorum agrees with; the leader if it is one, because then no election is needed.
+local function choose_source(report, id, leader)
+  local source, agreeing = nil, 0
+  for _, member in ipairs(report.members) do
+    if member.result == "ok" and member.voter == "yes" then
+      agreeing = agreeing + 1
+      source = member.id ~= id and (not source or member.id == leader) and member.id or source
+    end
+  end
+  return agreeing >= report.quorum and source or nil
+end
+
+local function find_source(access, given, id, deadline)
+  local status, err = access.status(given.node)
+  if not status then
+    return nil, err
+  elseif not find(status.members, id) then
+    return nil, ("%s is not a member; in a sharded deployment, give a --node of its group"):format(id)
+  elseif given.from then
+    local source = find(status.members, given.from)
+    if not source or source.voter ~= "yes" or given.from == id then
+      return nil, ("--from must name a voter other than %s"):format(id)
+    end
+    return given.from
+  end
+  local report
+  report, err = verify(access, given.node, deadline)
+  if not report then
+    return nil, "the members could not be compared: " .. err
+  end
+  return choose_source(report, id, status.leader), ("no majority of the voters is known to have the same data; see "
+    .. "`lunode cluster verify`, decide whose data to keep, and run `lunode cluster rebuild %s --from THAT_ID`")
+    :format(id)
+end
+
+local function wait_for_rebuild(access, nodes, id, deadline)
+  local give_up = loop.now() + NO_LEADER
+  while loop.now() < deadline do
+    local status = access.status(nodes)
+    local member = status and find(status.members, id)
+    if not member or member.state == "unreachable" then
+      if loop.now() > give_up then
+        return nil, "it cannot be reached"
+      end
+    elseif member.rebuild == "running" then
+      give_up = loop.now() + NO_LEADER
+    else
+      return member.rebuild == "done", member.rebuild == "" and "it has restarted" or member.rebuild
+    end
+    task.sleep(POLL)
+  end
+  return nil, "it did not finish within --timeout, and continues"
+end
+
+local function copy(access, nodes, id, source, deadline)
+  local status, err = access.status(nodes)
+  local ok = status ~= nil
+  if status and status.leader ~= source then
+    print(("transferring the leadership to %s"):format(source))
+    ok, err = access.change(nodes, "TRANSFER", source)
+  end
+  if ok then
+    print(("rebuilding %s from a snapshot of %s"):format(id, source))
+    ok, err = access.change(nodes, "REBUILD", id, source)
+  end
+  if not ok then
+    return nil, err
+  end
+  return wait_for_rebuild(access, nodes, id, deadline)
+end
+
+---@param access lunode.cli.cluster_access
+---@param given table  the options
+---@param id string
+---@return integer code
+function M.rebuild(access, given, id)
+  local deadline = loop.now() + given.timeout
+  local source, err = find_source(access, given, id, deadline)
+  if not source then
+    return files.complain("nothing was changed: " .. err)
+  end
+  local ok, report
+  ok, err = copy(access, given.node, id, source, deadline)
+  if not ok then
+    return files.complain(("%s was not rebuilt: %s"):format(id, err))
+  end
+  report, err = verify(access, given.node, deadline)
+  local rebuilt, original = report and find(report.members, id), report and find(report.members, source)
+  if not (rebuilt and original) or rebuilt.reason ~= "" or original.reason ~= "" then
+    return files.complain(("%s was rebuilt, but could not be compared with %s: %s"):format(id, source,
+      rebuilt and original and rebuilt.reason .. original.reason or err or "the members have changed"))
+  elseif rebuilt.fingerprint ~= original.fingerprint then
+    print(reports.render(report))
+    return files.complain(("%s was rebuilt, and differs from %s again"):format(id, source))
+  end
+  print(("%s has the same data as %s, verified at entry %d"):format(id, source, report.index))
+  if report.differing > 0 then
+    print "other members still differ: see `lunode cluster verify`"
+  end
+  return 0
+end
+
+return M

@@ -1,0 +1,166 @@
+-- A member's side of a verification: holds a view of its store at one log index, and reads it for the coordinator
+-- (verification.lua) in slices short enough not to delay heartbeats. Compares nothing.
+--
+--   {"pin", run, index}      true, once the member has applied exactly that index
+--   {"hash", run, from}      {hash, rows, next}: of a chunk of rows that begins at the key `from`
+--   {"list", run, from}      {{key, summary, key, summary, …}, next}: of a slice of rows
+--   {"release", run}         true
+--
+-- `next` is the key to continue from, or false after the last row. Chunks and slices end where the rows alone say, so
+-- members with the same rows give the same answers. A failure is answered with false and the reason.
+
+local hash = require "lunode.hash"
+local loop = require "lunode.loop"
+
+local M = {}
+
+local SLICE_ROWS, SLICE_BYTES = 1000, 256 << 10 -- read in one iteration of the event loop
+local CHUNK = 16 -- slices hashed for one request, so that round trips do not dominate
+local IDLE = 30 -- seconds after which the view of a silent coordinator is released
+local SHOWN = 256 -- bytes of a value in its summary
+local TAIL = ">I4i8" -- of the summary of a longer value: its length and its hash
+
+M.PAUSE = 0.001 -- seconds between two slices
+
+---@class lunode.raft.contents
+---@field private driver lunode.raft.driver
+---@field private pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.contents" }
+
+---@param driver lunode.raft.driver
+---@return lunode.raft.contents
+function M.new(driver)
+  return setmetatable({ driver = driver, pin = nil }, metatable)
+end
+
+local function summarize(value)
+  return #value <= SHOWN and value or value:sub(1, SHOWN) .. TAIL:pack(#value, hash.of(0, value))
+end
+
+---What a summary says about its value.
+---@param summary string
+---@return string beginning, integer length
+---@return integer? hash  only if the value is longer than its beginning
+function M.read_summary(summary)
+  if #summary <= SHOWN then
+    return summary, #summary
+  end
+  local length, sum = TAIL:unpack(summary, SHOWN + 1)
+  return summary:sub(1, SHOWN), length, sum
+end
+
+---Releases the view.
+---@param reason? string  for a coordinator that still waits for it
+function methods:release(reason)
+  local pin = self.pin
+  self.pin = nil
+  if pin and pin.view then
+    pin.view:close()
+  elseif pin then
+    pin.reply(false, reason or "the verification was canceled")
+  end
+end
+
+---Takes the view if the store has reached the index. To be called after each entry.
+function methods:advance()
+  local pin, applied = self.pin, self.driver.applied
+  if not pin or pin.view or applied < pin.index then
+    return
+  elseif applied > pin.index then
+    return self:release(("it had already applied entry %d"):format(applied))
+  end
+  local view, err = self.driver.store:snapshot()
+  if not view then
+    return self:release(err)
+  end
+  pin.view = view
+  pin.reply(true)
+end
+
+function methods:tick()
+  if self.pin and loop.now() > self.pin.used + IDLE then
+    self:release()
+  end
+end
+
+local function read_slice(view, from, to, visit)
+  local rows, bytes = 0, 0
+  for key, value in view:scan(from, to) do
+    visit(key, value)
+    rows, bytes = rows + 1, bytes + #key + #value
+    if rows == SLICE_ROWS or bytes >= SLICE_BYTES then
+      return key .. "\0"
+    end
+  end
+  return false
+end
+
+---Visits one slice of the rows in the view.
+---@param run string
+---@param from string
+---@param to string?
+---@param visit fun(key: string, value: string)
+---@return boolean ok
+---@return string|false next  the key to continue from, false after the last row; or why the rows cannot be read
+function methods:slice(run, from, to, visit)
+  local pin = self.pin
+  if not (pin and pin.run == run and pin.view) then
+    return false, "it has restarted, installed a snapshot, or begun another verification"
+  end
+  pin.used = loop.now()
+  return pcall(read_slice, pin.view, from, to, visit)
+end
+
+local function hash_chunk(self, run, from, reply)
+  local sum, rows, slices, of = 0, 0, 0, hash.of
+  local function visit(key, value)
+    sum, rows = of(sum, key, value), rows + 1
+  end
+  local function step()
+    local ok, next_key = self:slice(run, from, nil, visit)
+    from, slices = next_key, slices + 1
+    if not ok then
+      reply(false, next_key)
+    elseif next_key and slices < CHUNK then
+      loop.timer(M.PAUSE, step)
+    else
+      reply { sum, rows, next_key }
+    end
+  end
+  step()
+end
+
+local function list_slice(self, run, from, reply)
+  local list = {}
+  local ok, next_key = self:slice(run, from, nil, function(key, value)
+    list[#list + 1], list[#list + 2] = key, summarize(value)
+  end)
+  reply(ok and { list, next_key }, not ok and next_key or nil)
+end
+
+---Answers a request of the coordinator, now or later.
+---@param verb any
+---@param run any
+---@param argument any
+---@param reply fun(result: any, err: string?)
+function methods:answer(verb, run, argument, reply)
+  if verb == "pin" and math.type(argument) == "integer" then
+    self:release "it has begun another verification"
+    self.pin = { run = run, index = argument, used = loop.now(), view = nil, reply = reply }
+    self:advance()
+  elseif verb == "hash" and type(argument) == "string" then
+    hash_chunk(self, run, argument, reply)
+  elseif verb == "list" and type(argument) == "string" then
+    list_slice(self, run, argument, reply)
+  elseif verb == "release" then
+    if self.pin and self.pin.run == run then
+      self:release()
+    end
+    reply(true)
+  else
+    reply(false, "it does not understand the request")
+  end
+end
+
+return M

@@ -1,0 +1,59 @@
+-- The running digest of what a member has applied, and its recent values by log index. Sends nothing.
+--
+-- The digest is a sum that starts anew when the member starts or installs a snapshot. Members therefore never compare
+-- its value, only how much it grew between two indexes that both remember. That needs nothing on disk or in snapshots.
+
+local M = {}
+
+local RECENT = 4096 -- the digest is remembered for each of this many last entries,
+local STEP = 1024 -- and before those for every STEP-th entry,
+local KEPT = 4096 * STEP -- this far back
+M.STEP = STEP
+
+---@class lunode.raft.digests
+---@field first integer  the index at which the digest started
+---@field last integer
+---@field private store lunode.store_handle
+---@field private written integer  the store's digest at `last`
+---@field private sums table<integer, integer>  by index
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.digests" }
+
+---@param store lunode.store_handle
+---@param index integer  the last entry applied to the store
+---@return lunode.raft.digests
+function M.new(store, index)
+  return setmetatable({
+    store = store, written = store:digest(), first = index, last = index, sums = { [index] = 0 },
+  }, metatable)
+end
+
+---Adds the writes of the entry that was just applied.
+---@param index integer
+function methods:add(index)
+  local sums, written = self.sums, self.store:digest()
+  -- The factor makes the same write in another entry count differently. It is odd, so that no bit is lost.
+  sums[index] = sums[index - 1] + (written - self.written) * (2 * index + 1)
+  self.written, self.last = written, index
+  sums[index % STEP == 0 and index - KEPT or index - RECENT] = nil
+end
+
+---How much the digest grew from one index to another.
+---@param from any
+---@param to any
+---@return integer? growth  nil if either index is not remembered
+function methods:between(from, to)
+  local before, after = self.sums[from], self.sums[to]
+  return before and after and after - before
+end
+
+---The widest interval within the given one whose ends are remembered.
+---@param from integer
+---@param to integer
+---@return integer from, integer to  empty or reversed if there is none
+function methods:narrow(from, to)
+  from, to = math.max(from, self.first, self.last - KEPT + 1), math.min(to, self.last)
+  return self.sums[from] and from or from + -from % STEP, self.sums[to] and to or to - to % STEP
+end
+
+return M

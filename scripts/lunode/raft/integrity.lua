@@ -1,0 +1,402 @@
+-- Detects members whose data have diverged, and remembers whether this member has. Part of admin.lua, whose requests
+-- it uses; knows nothing about the meaning of rows.
+--
+-- Followers compare their running digest with the leader's. A mismatch is only a suspicion, because the same result can
+-- be reached by different writes: a member with a cold cache may write a row again that another member skips. The
+-- leader settles a suspicion by comparing the full contents, and only that marks a member as diverged or clears it.
+--
+--   {"digest", from, to, suspect}    follower to leader: {from, to, growth} of the part of the interval that it knows
+--   {"contents", …}                  see contents.lua
+--   {"verdict", index, reason}       the result for this member; reason is false if it agrees with the majority
+--   {"verify", run}                  to the leader, without a run: begins one. Answered with the report
+--   {"rebuild"}                      leader to follower
+--   {"snapshot", index}              follower to leader, while it is rebuilt
+
+local configs = require "lunode.raft.config"
+local contents = require "lunode.raft.contents"
+local entry_types = require "lunode.raft.core"
+local digests = require "lunode.raft.digests"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local rebuild = require "lunode.raft.rebuild"
+local task = require "lunode.task"
+local verification = require "lunode.raft.verification"
+
+local M = {}
+
+local INTERVAL = 1 -- seconds between two comparisons of digests
+local TIMEOUT = 10 -- seconds for an answer
+local RECHECK = 60 -- seconds after which a diverged member asks to be verified again
+local SETTLE = 2 -- seconds after an election or a snapshot transfer in which no automatic verification begins
+-- Seconds between automatic verifications: at least, and for each row, which takes about a hundredth of that to hash.
+local MIN_PAUSE, PAUSE_PER_ROW = 10, 1e-4
+local KEPT_RUNS = 4
+
+---@class lunode.raft.integrity
+---@field rebuild lunode.raft.rebuild
+---@field new_owner_finder? fun(): lunode.raft.owner_finder  for one verification
+---@field private admin lunode.raft.admin
+---@field private driver lunode.raft.driver
+---@field private contents lunode.raft.contents
+---@field private digests lunode.raft.digests?  nil while there is no other member
+---@field private checked integer  the index up to which the digest was compared
+---@field private check_at number
+---@field private check_index integer  under load the next comparison is due here, before the leader forgets `checked`
+---@field private asking boolean
+---@field private suspect integer?  this member needs a verdict for this index or a later one
+---@field private recheck_at number
+---@field private wanted boolean  a follower needs a verdict
+---@field private verify_at number  no automatic verification begins before
+---@field private runs lunode.raft.verification[]  the newest first
+---@field private task lunode.task?
+---@field private logged string?
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.integrity" }
+
+local function ignore() end
+
+-- The leader asks itself in the same way as the others.
+local function ask(self, id, fn, ...)
+  if id ~= self.driver.id then
+    return self.admin:ask(id, TIMEOUT, fn, "integrity", ...)
+  end
+  self:answer(id, fn, ...)
+end
+
+-- A member without peers does not pay for hashing.
+local function start_digests(self)
+  local driver = self.driver
+  if configs.decode(driver.applied_config).ids[2] then
+    self.digests, self.checked = digests.new(driver.store, driver.applied), driver.applied
+  end
+end
+
+---@param admin lunode.raft.admin
+---@param driver lunode.raft.driver  whose state is a store
+---@return lunode.raft.integrity
+function M.new(admin, driver)
+  local self = setmetatable({
+    admin = admin, driver = driver, contents = contents.new(driver), rebuild = nil, new_owner_finder = nil,
+    digests = nil, checked = 0, check_at = 0, check_index = 0, asking = false, suspect = nil, recheck_at = 0,
+    wanted = false, verify_at = 0, runs = {}, task = nil, logged = nil,
+  }, metatable)
+  self.rebuild = rebuild.new(driver, function(source, index)
+    ask(self, source, ignore, "snapshot", index)
+  end)
+  start_digests(self)
+  driver.state.observer, driver.divergence, driver.digest_mismatches = self, driver.storage:divergence(), 0
+  if driver.divergence then
+    logger.error("raft: %s", driver.divergence)
+  end
+  return self
+end
+
+function methods:close()
+  if self.task then
+    self.task:cancel()
+  end
+  self.contents:release()
+  self.driver.state.observer = nil
+end
+
+-- ---------------------------------------------------------------- the running digest
+
+---@param entry lunode.raft.entry
+function methods:was_applied(entry)
+  if self.digests then
+    self.digests:add(entry.index)
+  elseif entry.type == entry_types.CONFIG then
+    start_digests(self)
+  end
+  local store = self.driver.store
+  if store.compare_replicas and entry.type == entry_types.COMMAND then -- in the simulator
+    store:compare_replicas(entry)
+  end
+  self.contents:advance()
+end
+
+---A snapshot has replaced the store.
+function methods:was_replaced()
+  self.digests, self.recheck_at = nil, 0
+  start_digests(self)
+  self.contents:release "it has installed a snapshot"
+  self.rebuild:was_replaced()
+end
+
+local function compare_digest(self, own, answer)
+  local from, to, growth = answer[1], answer[2], answer[3]
+  if math.type(to) ~= "integer" or to > own.last then
+    return
+  end
+  local own_growth = own:between(from, to)
+  if growth and own_growth and own_growth ~= growth then
+    self.driver.digest_mismatches = self.driver.digest_mismatches + 1
+    logger.debug("raft: the digest of entries %d to %d is not the leader's; requesting a verification", from + 1, to)
+    self.suspect, self.check_at = self.suspect or to, 0
+  end
+  self.checked = math.max(self.checked, to)
+end
+
+local function report_to_leader(self, leader)
+  local own, from, to = self.digests, 0, 0
+  if own then
+    -- Under load, intervals end at the indexes that the leader remembers for longest.
+    local last = own.last - self.checked > digests.STEP and own.last - own.last % digests.STEP or own.last
+    from, to = own:narrow(self.checked, last)
+  end
+  if to <= from and not self.suspect then
+    return
+  end
+  self.asking, self.check_at, self.check_index = true, loop.now() + INTERVAL, self.driver.applied + digests.STEP
+  ask(self, leader, function(answer)
+    self.asking = false
+    if own and own == self.digests and type(answer) == "table" then
+      compare_digest(self, own, answer)
+    end
+  end, "digest", from, to, self.suspect ~= nil)
+end
+
+-- ---------------------------------------------------------------- verification
+
+local function take_verdict(self, index, reason)
+  local driver = self.driver
+  self.suspect, self.recheck_at = self.suspect and self.suspect > index and self.suspect or nil, loop.now() + RECHECK
+  local changed = (reason == nil) ~= (driver.divergence == nil)
+  driver.divergence = reason
+  if not changed then
+    return
+  elseif reason then
+    logger.error("raft: %s", reason)
+  else
+    logger.info("raft: the data of this member match the majority's again, as of entry %d", index)
+  end
+  driver.storage:keep_divergence(reason, function(err)
+    if err then
+      driver:fail(err)
+    end
+  end)
+end
+
+local function send_verdicts(self, run)
+  local members, voters = run:compared()
+  local delivered = {}
+  for _, member in ipairs(members) do
+    local reason = member.differing > 0 and ("the data of %s have diverged: %d %s as of entry %d; "
+      .. "see `lunode cluster verify`"):format(member.id, member.differing,
+      member.differing == 1 and "row differs" or "rows differ", run.index)
+    if reason or voters >= self.driver.core.config.quorum then -- agreement with a minority proves nothing
+      local event = task.event()
+      delivered[#delivered + 1] = event
+      ask(self, member.id, function()
+        event:resolve(true)
+      end, "verdict", run.index, reason)
+    end
+  end
+  for _, event in ipairs(delivered) do
+    event:wait()
+  end
+end
+
+local function log_result(self, run)
+  local parts = {}
+  for _, member in ipairs(run.members) do
+    if member.failure then
+      parts[#parts + 1] = ("%s could not be compared (%s)"):format(member.id, member.failure)
+    elseif member.differing > 0 then
+      parts[#parts + 1] = ("%s has diverged"):format(member.id)
+    end
+  end
+  local text = table.concat(parts, "; ")
+  if text ~= "" and text ~= self.logged then
+    logger.warn("raft: verification at entry %d: %s", run.index, text)
+  end
+  self.logged = text
+end
+
+-- A diverged leader would spread its data: in snapshots, and in the writes that it computes.
+local function step_down(self, run)
+  local driver = self.driver
+  for _, member in ipairs(driver.divergence and driver.core.role == "leader" and run:compared() or {}) do
+    if member.voter and member.differing == 0 and member.id ~= driver.id then
+      logger.warn("raft: transferring the leadership to %s, which agrees with the majority", member.id)
+      return driver:transfer(member.id, ignore)
+    end
+  end
+end
+
+local function finish(self, run, pinned)
+  run:compare(pinned)
+  if self.new_owner_finder then
+    run:find_owners(self.contents, self.new_owner_finder())
+  end
+  for _, member in ipairs(run.members) do
+    ask(self, member.id, ignore, "contents", "release", run.run)
+  end
+  send_verdicts(self, run)
+  log_result(self, run)
+  step_down(self, run)
+end
+
+local function begin(self, is_automatic)
+  local driver = self.driver
+  local name = ("%s/%x"):format(driver.id, loop.random(0, math.maxinteger))
+  local run = verification.new(name, driver.core, function(id, fn, ...)
+    ask(self, id, fn, "contents", ...)
+  end)
+  table.insert(self.runs, 1, run)
+  self.runs[KEPT_RUNS + 1] = nil
+  local pinned = run:pin()
+  self.task = task.spawn(function()
+    local _ <close> = setmetatable({}, { __close = function()
+      self.task, self.wanted = nil, false
+      if is_automatic then
+        self.verify_at = loop.now() + math.max(MIN_PAUSE, run.rows * PAUSE_PER_ROW)
+      end
+    end })
+    finish(self, run, pinned)
+    run.done = true
+  end)
+  return run
+end
+
+---To be called several times a second.
+function methods:tick()
+  local driver, now = self.driver, loop.now()
+  local core = driver.core
+  self.contents:tick()
+  self.rebuild:tick()
+  if driver.divergence and now >= self.recheck_at then
+    self.suspect = self.suspect or driver.applied
+  end
+  if core.role ~= "leader" or next(driver.snapshots.transfers) then
+    self.verify_at = math.max(self.verify_at, now + SETTLE)
+  elseif (self.wanted or self.suspect) and not self.task and now >= self.verify_at then
+    begin(self, true)
+  end
+  local is_due = now >= self.check_at or driver.applied >= self.check_index
+  if is_due and core.leader and core.leader ~= driver.id and not self.asking then
+    report_to_leader(self, core.leader)
+  end
+end
+
+-- ---------------------------------------------------------------- requests of members
+
+local requests = {}
+
+function requests:digest(_, reply, from, to, suspect)
+  self.wanted = self.wanted or suspect == true
+  if not self.digests or math.type(from) ~= "integer" or math.type(to) ~= "integer" then
+    return reply(false)
+  end
+  from, to = self.digests:narrow(from, to)
+  reply { from, to, from < to and self.digests:between(from, to) }
+end
+
+function requests:contents(_, reply, verb, run, argument)
+  if verb == "pin" and self.rebuild.state == "running" then
+    return reply(false, "it is being rebuilt")
+  end
+  self.contents:answer(verb, run, argument, reply)
+end
+
+function requests:verdict(_, reply, index, reason)
+  if math.type(index) == "integer" then
+    take_verdict(self, index, type(reason) == "string" and reason or nil)
+  end
+  reply(true)
+end
+
+function requests:verify(_, reply, name)
+  for i, run in ipairs(self.runs) do
+    if run.run == name and (run.done or i == 1 and self.task) then
+      return reply(run:report())
+    end
+  end
+  if name then
+    reply(false, ("ERR the verification was interrupted on %s; begin another one"):format(self.driver.id))
+  elseif self.driver.core.role ~= "leader" then
+    reply(false, "TRYAGAIN the leader has changed")
+  elseif self.task then
+    reply(false, "TRYAGAIN another verification is running")
+  else
+    reply(begin(self, false):report())
+  end
+end
+
+function requests:rebuild(from, reply)
+  local refusal = self.rebuild:start(from)
+  reply(not refusal, refusal, true, true)
+end
+
+function requests:snapshot(from, reply, index)
+  if math.type(index) == "integer" then
+    rebuild.send(self.driver, from, index)
+  end
+  reply(true)
+end
+
+---Answers a member's request, now or later.
+---@param from string
+---@param reply fun(result: any, err: string?, definite: boolean?, passing: boolean?)
+---@param name any
+---@param ... any
+function methods:answer(from, reply, name, ...)
+  if not requests[name] then
+    return reply(false, "it does not understand the request", true)
+  end
+  requests[name](self, from, reply, ...)
+end
+
+-- ---------------------------------------------------------------- requests of operators
+
+---Begins a verification, or reports on one.
+---@param name? string  of the run, from an earlier report
+---@param fn fun(report: any[]?, refusal: string?)  called once, later; a refusal begins with an error code
+function methods:verify(name, fn)
+  local core = self.driver.core
+  local coordinator = core and (name and name:match "^(.*)/" or core.leader)
+  local function finish_later(report, err)
+    loop.defer(function()
+      fn(report or nil, not report and tostring(err) or nil)
+    end)
+  end
+  if not coordinator then
+    return finish_later(nil, "CLUSTERDOWN there is no leader")
+  elseif name and not core.config.members[coordinator] then
+    return finish_later(nil, "ERR there is no such verification")
+  end
+  ask(self, coordinator, function(report, err, definite)
+    if not report and not tostring(err):find "^%u+ " then
+      -- An older leader refuses for certain; a lost connection may come back.
+      err = ("%s %s: %s"):format(report == false and definite and "ERR" or "TRYAGAIN", coordinator, err)
+    end
+    finish_later(report, err)
+  end, "verify", name or false)
+end
+
+---On the leader: has a follower begin to rebuild its store from this member's.
+---@param id string
+---@param source? string  the member that the operator wants the data from
+---@param fn fun(ok: boolean, text: string?, definite: boolean?, passing: boolean?)  called once, later
+function methods:begin_rebuild(id, source, fn)
+  local driver = self.driver
+  local refusal
+  if not driver.core.config.members[id] then
+    refusal = ("%s is not a member"):format(id)
+  elseif driver.core.role ~= "leader" or source and source ~= driver.id then
+    refusal = ("%s is not the leader, and only the leader sends snapshots"):format(source or driver.id)
+  elseif id == driver.id then
+    refusal = ("%s is the leader; transfer the leadership to the member whose data are right"):format(id)
+  elseif driver.divergence and not source then
+    refusal = ("the leader %s has diverged; name it as the source to copy its data anyway"):format(driver.id)
+  else
+    return ask(self, id, function(ok, text, definite, passing)
+      fn(ok == true, text and ("%s: %s"):format(id, text), definite, passing)
+    end, "rebuild")
+  end
+  loop.defer(function()
+    fn(false, refusal, true)
+  end)
+end
+
+return M

@@ -1,0 +1,243 @@
+-- One comparison of the full contents of all members at one log index, coordinated by the leader. Members hash the same
+-- chunk of their views (contents.lua); only chunks whose hashes differ are compared row by row. Changes nothing.
+
+local contents = require "lunode.raft.contents"
+local hash = require "lunode.hash"
+local sorted = require "lunode.sorted"
+local task = require "lunode.task"
+
+local M = {}
+
+local MAX_LISTED = 1000 -- differing rows in a report; all are counted
+local MAX_KEY = 1024 -- bytes of a key in a report
+
+---@class lunode.raft.verified_member
+---@field id string
+---@field voter boolean
+---@field failure string?  why it could not be compared
+---@field differing integer  rows in which it differs from the majority, or on which no majority agrees
+---@field fingerprint integer  of its versions of all differing rows: equal for members with equal contents
+
+---Finds the row that a row belongs to, such as the key of an element. Runs in a task.
+---@alias lunode.raft.owner_finder fun(row: string, scan: fun(from: string, to: string, visit: function)): string?
+
+---@class lunode.raft.verification
+---@field run string  unique, and begins with the coordinator's id
+---@field index integer
+---@field members lunode.raft.verified_member[]
+---@field rows integer  compared so far
+---@field differing integer
+---@field done boolean
+---@field private differences { row: string, owner: string?, summaries: table<string, string> }[]
+---@field private ask fun(id: string, fn: fun(result: any, err: string?), ...: any)
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.verification" }
+
+---@param run string
+---@param core lunode.raft  of the leader
+---@param ask fun(id: string, fn: fun(result: any, err: string?), ...: any)  sends a request of contents.lua
+---@return lunode.raft.verification
+function M.new(run, core, ask)
+  local members = {}
+  for i, id in ipairs(core.config.ids) do
+    members[i] = { id = id, voter = core.config:is_voter(id), failure = nil, differing = 0, fingerprint = 0 }
+  end
+  -- No member can have applied more than the leader's last entry, and later entries reach it after the request to pin
+  -- this one. So all members can stop at the same index without a log entry that older versions would not understand.
+  return setmetatable({
+    run = run, index = core.log.last, ask = ask, members = members, rows = 0, differing = 0, differences = {},
+    done = false,
+  }, metatable)
+end
+
+---The members that were compared so far.
+---@return lunode.raft.verified_member[] members
+---@return integer voters  how many of them vote
+function methods:compared()
+  local list, voters = {}, 0
+  for _, member in ipairs(self.members) do
+    if not member.failure then
+      list[#list + 1], voters = member, voters + (member.voter and 1 or 0)
+    end
+  end
+  return list, voters
+end
+
+local function is_cursor(value)
+  return value == false or type(value) == "string"
+end
+
+local VALID = {
+  pin = function(answer)
+    return answer == true
+  end,
+  hash = function(answer)
+    return type(answer) == "table" and math.type(answer[2]) == "integer" and is_cursor(answer[3])
+  end,
+  list = function(answer)
+    return type(answer) == "table" and type(answer[1]) == "table" and is_cursor(answer[2])
+  end,
+}
+
+-- Asks all remaining members at once. A member that does not answer is left out from then on.
+local function send_all(self, verb, argument)
+  local answers, events = {}, {}
+  for i, member in ipairs((self:compared())) do
+    events[i] = task.event()
+    self.ask(member.id, function(answer, err)
+      if VALID[verb](answer) then
+        answers[member] = answer
+      else
+        member.failure = tostring(err or "its answer is malformed")
+      end
+      events[i]:resolve(true)
+    end, verb, self.run, argument)
+  end
+  return events, answers
+end
+
+local function ask_all(self, verb, argument)
+  local events, answers = send_all(self, verb, argument)
+  for _, event in ipairs(events) do
+    event:wait()
+  end
+  return answers
+end
+
+-- The smaller of two cursors; false is the end of the store.
+local function earlier(a, b)
+  return a and (not b or a < b) and a or b
+end
+
+local function compare_row(self, members, voters, row, summaries)
+  local votes, same = {}, true
+  for _, member in ipairs(members) do
+    local summary = summaries[member.id] or false
+    votes[summary] = (votes[summary] or 0) + (member.voter and 1 or 0)
+    same = same and summaries[member.id] == summaries[members[1].id]
+  end
+  self.rows = self.rows + 1
+  if same then
+    return
+  end
+  for _, member in ipairs(members) do
+    member.fingerprint = hash.of(member.fingerprint, row, summaries[member.id])
+    if votes[summaries[member.id] or false] <= voters // 2 then
+      member.differing = member.differing + 1
+    end
+  end
+  self.differing = self.differing + 1
+  if self.differing <= MAX_LISTED then
+    self.differences[self.differing] = { row = row:sub(1, MAX_KEY), owner = nil, summaries = summaries }
+  end
+end
+
+-- Compares one slice row by row, as far as the shortest listing reaches. Returns the cursor after it.
+local function compare_slice(self, from)
+  local answers = ask_all(self, "list", from)
+  local members, voters = self:compared()
+  local to, rows = false, {}
+  for _, member in ipairs(members) do
+    to = earlier(to, answers[member][2])
+  end
+  for _, member in ipairs(members) do
+    local list = answers[member][1]
+    for i = 1, #list, 2 do
+      local row = list[i]
+      if not to or row < to then
+        rows[row] = rows[row] or {}
+        rows[row][member.id] = list[i + 1]
+      end
+    end
+  end
+  for _, row in ipairs(sorted.keys(rows)) do
+    compare_row(self, members, voters, row, rows[row])
+  end
+  return to
+end
+
+-- Returns the cursor after the chunk.
+local function compare_chunk(self, from)
+  local answers = ask_all(self, "hash", from)
+  local members = self:compared()
+  local first, to, same = answers[members[1]], false, true
+  for _, member in ipairs(members) do
+    local answer = answers[member]
+    same = same and answer[1] == first[1] and answer[3] == first[3]
+    to = earlier(to, answer[3])
+  end
+  if same then
+    self.rows = self.rows + (first and first[2] or 0)
+    return to
+  end
+  local at = from
+  repeat
+    task.sleep(contents.PAUSE)
+    at = compare_slice(self, at)
+  until not at or to and at >= to
+  return at
+end
+
+---Asks all members to pin the index. Must be called in the same iteration of the event loop as `new`.
+---@return lunode.task.event[] pinned
+function methods:pin()
+  return (send_all(self, "pin", self.index))
+end
+
+---Compares the members, in a task.
+---@param pinned lunode.task.event[]
+function methods:compare(pinned)
+  for _, event in ipairs(pinned) do
+    event:wait()
+  end
+  local from = "" ---@type string|false
+  while from do
+    from = compare_chunk(self, from)
+    task.sleep(contents.PAUSE)
+  end
+end
+
+---Finds out what the differing rows belong to, in a task.
+---@param own lunode.raft.contents  of the coordinator
+---@param find_owner lunode.raft.owner_finder
+function methods:find_owners(own, find_owner)
+  local function scan(from, to, visit)
+    local ok = true
+    while ok and from do
+      ok, from = own:slice(self.run, from, to, visit)
+      task.sleep(contents.PAUSE)
+    end
+  end
+  for _, difference in ipairs(self.differences) do
+    local owner = find_owner(difference.row, scan)
+    difference.owner = owner and owner:sub(1, MAX_KEY)
+  end
+end
+
+---The report: lists of names and values, which every client protocol can carry. Until the verification is done it only
+---says how far it is.
+---@return any[]
+function methods:report()
+  local members, differences = {}, {}
+  for i, member in ipairs(self.done and self.members or {}) do
+    members[i] = {
+      "id", member.id, "voter", member.voter and "yes" or "no",
+      "result", member.failure and "not compared" or member.differing > 0 and "diverged" or "ok",
+      "reason", member.failure or "", "differing", member.differing,
+      "fingerprint", ("%016x"):format(member.fingerprint),
+    }
+  end
+  for i, difference in ipairs(self.done and self.differences or {}) do
+    local values = {}
+    for _, id in ipairs(sorted.keys(difference.summaries)) do
+      values[#values + 1], values[#values + 2] = id, difference.summaries[id]
+    end
+    differences[i] = { "row", difference.row, "owner", difference.owner or "", "values", values }
+  end
+  return {
+    "run", self.run, "state", self.done and "done" or "running", "index", self.index, "rows", self.rows,
+    "differing", self.differing, "members", members, "differences", differences,
+  }
+end
+
+return M

@@ -1,0 +1,95 @@
+-- `lunode cluster verify` and `rebuild` on real processes whose data were changed on disk.
+
+local keys = require "lunode.kv.keys"
+local kit = require "spec.cluster.kit"
+local json = require "lunode.json"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local stores = require "lunode.store"
+local wait = require "lunode.test.wait"
+
+local function run(...)
+  local child = process.start { ... }
+  local code = child:wait(60)
+  return code, child:stdout() .. child:stderr()
+end
+
+local function cluster_command(address, ...)
+  return run(lunode.bin, "cluster", "--node", address, ...)
+end
+
+-- Rewrites the store of a stopped member with one row changed, at the same log index.
+local function change_row(dir, row, value)
+  local path = dir .. (stores.inspect(dir .. "/data-0") and "/data-0" or "/data-1")
+  local store, rows = assert(stores.open(path)), {}
+  for key, old in store:scan "" do
+    rows[key] = old
+  end
+  local index = store:applied()
+  store:close()
+  rows[row] = value
+  assert(stores.remove(path))
+  store = assert(stores.open(path))
+  for key, new in pairs(rows) do
+    store:put(key, new)
+  end
+  assert(store:advance(index))
+  assert(store:commit(true))
+  store:close()
+end
+
+describe("lunode cluster verify and rebuild, for kv", function()
+  it("find and repair a member, also the leader, and refuse to guess without a majority", function()
+    local c = kit.cluster { members = 3 }
+    local n1, n2, n3 = table.unpack(c.members)
+    local address, page = ("%s:%d"):format(n1.host, n1.port), "127.0.0.1:" .. ports.free()
+    local function command(expected, pattern, ...)
+      local code, output = cluster_command(address, ...)
+      assert.equal(expected, code, output)
+      assert.matches(pattern, output)
+      return output
+    end
+    local function corrupt(m, text)
+      wait.till(function()
+        return m:ask("GET", "balance") == "10"
+      end)
+      assert.equal(0, m:stop())
+      change_row(m.dir, keys.row "balance", keys.string_value(text))
+      c.words = m == n3 and { "--http", page } or {}
+      m:start()
+      command(0, "", "wait")
+    end
+    assert.same({ ok = "OK" }, c:leader():ask("SET", "balance", "10"))
+    command(0, "", "wait")
+    command(0, "all members are identical", "verify")
+
+    corrupt(n3, "11")
+    command(1, 'n3  diverged in 1 row\nkey "balance"\n  n1 .*"10"\n  n2 .*"10"\n  n3 .*"11"\n.*rebuild n3', "verify")
+    command(1, "\nn3 [^\n]* diverged", "status")
+    local _, readiness = run("curl", "-sw", " %{http_code}", page .. "/readyz")
+    assert.matches("the data of n3 have diverged.* 503", readiness)
+    assert.matches("\nlunode_raft_diverged 1\n", select(2, run("curl", "-s", page .. "/metrics")))
+    command(0, "n3 has the same data as n%d", "rebuild", "n3")
+    assert.equal("10", n3:ask("GET", "balance"))
+    wait.till(function()
+      return select(2, run("curl", "-s", page .. "/readyz")) == "ok\n"
+    end)
+
+    corrupt(n2, "12")
+    command(0, "", "transfer", "n2")
+    command(0, "n2 has the same data as n%d", "rebuild", "n2")
+    assert.equal("10", n2:ask("GET", "balance"))
+
+    corrupt(n2, "12")
+    corrupt(n3, "13")
+    command(1, "nothing was changed: no majority", "rebuild", "n2")
+    command(0, "other members still differ", "rebuild", "n2", "--from", "n3")
+    command(0, "n1 has the same data", "rebuild", "n1")
+    assert.equal("13", n1:ask("GET", "balance"))
+    assert.is_true(json.decode(command(0, "", "verify", "--format", "json")).ok)
+
+    c:follower(n1):kill9()
+    command(1, "n%d  not compared: ", "verify")
+  end)
+end)
