@@ -1,8 +1,11 @@
 -- lunode import: the keys of a real redis-server, of its dump files, and what changes there meanwhile.
 local encodings = require "lunode.redis.encodings"
+local generator = require "spec.support.commands"
+local groups = require "spec.support.groups"
 local lunode = require "spec.support.lunode"
 local rdb = require "lunode.redis.rdb"
 local redis = require "spec.support.redis"
+local redis_cluster = require "spec.support.redis_cluster"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -26,6 +29,10 @@ local function contents(client, database)
       end
       table.sort(items)
       value = items
+    elseif type == "zset" then
+      for i = 2, #value, 2 do
+        value[i] = value[i] == "-0" and "0" or value[i] -- the same score
+      end
     elseif type == "stream" then
       value = { value, client:call("XPENDING", key, "group", "-", "+", 10, "bob")[1] and "pending" }
     end
@@ -150,6 +157,245 @@ describe("lunode import", function()
     local code, _, message = lunode.run { "import", path, "--node", node.host .. ":" .. node.port }
     assert.equal(1, code)
     assert.matches("words: it is no dump of Redis", message)
+  end)
+end)
+
+local function address_of(server)
+  return server.host .. ":" .. server.port
+end
+
+local function start_import(from, node, ...)
+  return lunode.start { "import", type(from) == "string" and from or address_of(from), "--node", address_of(node), ... }
+end
+
+local function until_following(import)
+  wait.till(function()
+    return import:stdout():find "has all" or not import:is_alive()
+  end, 30)
+  assert(import:is_alive(), import:stderr())
+  return import
+end
+
+local function succeeds(import)
+  assert.equal(0, import:wait(60), import:stderr())
+end
+
+local function fails(pattern, import)
+  assert.equal(1, import:wait(60), import:stdout())
+  assert.matches(pattern, import:stderr())
+end
+
+describe("lunode import is complete, or it fails:", function()
+  local server, source
+
+  before_each(function()
+    server = redis.server()
+    source = server:client()
+  end)
+
+  local function until_dumping()
+    wait.till(function()
+      return source:call("INFO", "stats"):find "total_forks:1"
+    end, 30)
+  end
+
+  it("it applies the writes that were acknowledged before Ctrl-C", function()
+    local node = lunode.kv()
+    local import = until_following(start_import(server, node))
+    import:kill "STOP"
+    source:call("EVAL", "for _ = 1, 20000 do redis.call('INCR', 'n') end", 0)
+    import:kill "INT"
+    import:kill "CONT"
+    succeeds(import)
+    assert.equal("20000", node:client():call("GET", "n"))
+  end)
+
+  it("it keeps keys that are renewed after the dump has begun, with their real expiry times", function()
+    local node = lunode.kv()
+    source:call("CONFIG", "SET", "rdb-key-save-delay", 300000) -- the dump arrives after the first expiry times
+    source:pipeline { { "SET", "a", 1, "PX", 800 }, { "RPUSH", "b", 1 }, { "PEXPIRE", "b", 800 },
+      { "SET", "c", 1, "EX", 25 }, { "SET", "d", 1, "EX", 25 } }
+    local import = start_import(server, node, "--verify")
+    until_dumping()
+    source:pipeline { { "EXPIRE", "a", 3600 }, { "PERSIST", "b" }, { "RENAME", "c", "e" }, { "COPY", "e", "f" },
+      { "MOVE", "f", 1 }, { "GETSET", "d", 2 }, { "XADD", "s", "MAXLEN", "~", 5, "LIMIT", 9, "*", "LIMIT", 1 },
+      { "CONFIG", "SET", "rdb-key-save-delay", 0 } }
+    until_following(import):kill "INT"
+    succeeds(import)
+    for database = 0, 1 do
+      assert.same(contents(source, database), contents(node:client(), database))
+    end
+  end)
+
+  it("it postpones an expiry that comes near, and restores it even if the import fails", function()
+    if not os.getenv "LUNODE_FULL" then
+      return pending "takes five seconds; set LUNODE_FULL"
+    end
+    local node = lunode.kv()
+    local import, target = until_following(start_import(server, node, "--add")), node:client()
+    source:call("SET", "a", 1, "EX", 33)
+    local time = source:call("PEXPIRETIME", "a")
+    wait.till(function()
+      return target:call("PEXPIRETIME", "a") > time
+    end, 25)
+    source:call("ACL", "SETUSER", "default", "-info")
+    import:kill "INT"
+    fails("NOPERM", import)
+    assert.equal(time, target:call("PEXPIRETIME", "a"))
+  end)
+
+  it("it fails if the node refuses a command of a transaction", function()
+    local node = lunode.kv()
+    local import = until_following(start_import(server, node))
+    node:client():call("SET", "k", "text")
+    source:pipeline { { "MULTI" }, { "SET", "a", 1 }, { "RPUSH", "k", 1 }, { "EXEC" } }
+    fails('refuses RPUSH "k": WRONGTYPE', import)
+  end)
+
+  it("it fails if it cannot learn the source's offset", function()
+    source:call("ACL", "SETUSER", "copier", "on", "nopass", "+psync", "+replconf", "+ping")
+    local node = lunode.kv()
+    fails("NOPERM.*needs .*%+info", start_import(server, node, "--source-user", "copier"))
+    fails("WRONGPASS", start_import(server, node, "--source-user", "nobody"))
+    source:call("ACL", "SETUSER", "copier", "+info")
+    succeeds(start_import(server, node, "--source-user", "copier", "--once"))
+  end)
+
+  it("it fails if the source is still written to after Ctrl-C", function()
+    if not os.getenv "LUNODE_FULL" then
+      return pending "takes five seconds; set LUNODE_FULL"
+    end
+    local import = until_following(start_import(server, lunode.kv()))
+    import:kill "INT"
+    wait.till(function()
+      source:call("INCR", "n")
+      return not import:is_alive()
+    end, 30)
+    fails("still receiving writes", import)
+  end)
+
+  it("it does not flush keys that the node had before", function()
+    local node = lunode.kv()
+    node:client():call("SET", "mine", 1)
+    local import = until_following(start_import(server, node, "--add"))
+    source:pipeline { { "SET", "a", 1 }, { "FLUSHALL" } }
+    fails("executed FLUSHALL", import)
+    assert.equal("1", node:client():call("GET", "mine"))
+  end)
+
+  it("it does not take an append-only file for a dump", function()
+    source:call "SAVE"
+    local path = source:call("CONFIG", "GET", "dir")[2] .. "/dump.rdb"
+    tmp.write(path, tmp.read(path) .. "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
+    fails("more data follows the dump", start_import(path, lunode.kv()))
+  end)
+
+  it("it fills a sharded store, but never with the keys of another database", function()
+    local node = groups.start(2).nodes[1]
+    local target = redis.connect(node.host, node.port)
+    wait.till(function()
+      return target:call "DBSIZE" == 0
+    end)
+    source:call("SET", "a", "of database 0") -- the other shard has this key
+    local import = until_following(start_import(server, node, "--verify"))
+    source:pipeline { { "MULTI" }, { "INCR", "{a}n" }, { "INCR", "{b}n" }, { "EXEC" }, { "DEL", "{b}n" } }
+    import:kill "INT"
+    succeeds(import)
+    fails("has keys already", start_import(server, node))
+    source:pipeline { { "SELECT", 1 }, { "SET", "a", "of database 1" } }
+    fails("keys in database 1", start_import(server, node, "--add", "--once"))
+    assert.same({ "of database 0", "1" }, target:call("MGET", "a", "{a}n"))
+  end)
+
+  it("it takes all shards of a Redis Cluster, unless keys move between them", function()
+    local servers, node = redis_cluster.start(2), lunode.kv()
+    local first, second = servers[1]:client(), servers[2]:client()
+    first:call("SET", "b", 1)
+    second:call("SET", "a", 1)
+    local import = until_following(start_import(servers[1], node, "--verify"))
+    second:call("INCR", "a")
+    import:kill "INT"
+    succeeds(import)
+    assert.same({ "2", "1" }, node:client():call("MGET", "a", "b"))
+
+    import = until_following(start_import(servers[1], node, "--add"))
+    local slot = first:call("CLUSTER", "KEYSLOT", "b")
+    second:call("CLUSTER", "SETSLOT", slot, "IMPORTING", servers[1].id)
+    first:call("CLUSTER", "SETSLOT", slot, "MIGRATING", servers[2].id)
+    assert.same({ ok = "OK" }, first:call("MIGRATE", servers[2].host, servers[2].port, "b", 0, 30000))
+    fails("migrating slots", import)
+    fails("migrating slots", start_import(servers[1], node, "--add"))
+  end)
+
+  it("--verify names each key that differs, and changes nothing", function()
+    fill(source)
+    source:pipeline { { "XADD", "jobs", "1-1", "a", 1 }, { "XADD", "jobs", "2-1", "a", 1 },
+      { "XADD", "jobs", "3-1", "a", 1 }, { "XADD", "jobs", "18446744073709551615-1", "a", 1 },
+      { "XGROUP", "CREATE", "jobs", "group", 0 }, { "XREADGROUP", "GROUP", "group", "bob", "STREAMS", "jobs", ">" },
+      { "XTRIM", "jobs", "MAXLEN", 3 }, { "XDEL", "jobs", "3-1" }, { "SAVE" } }
+    local file, node = source:call("CONFIG", "GET", "dir")[2] .. "/dump.rdb", lunode.kv()
+    succeeds(start_import(file, node, "--verify"))
+    local target = node:client()
+    assert.same(source:call("XPENDING", "jobs", "group"), target:call("XPENDING", "jobs", "group"))
+    local changes = {
+      { "SETRANGE", "text", 100, "!" }, { "DEL", "negative" }, { "EXPIRE", "session", 2000 }, { "EXPIRE", "list", 99 },
+      { "LSET", "long list", 1400, "x" }, { "HSET", "long hash", "field 1400", 0 }, { "SADD", "mixed", "b" },
+      { "ZINCRBY", "long scores", 1e-9, "member 1400" }, { "SET", "hash", 1 }, { "SET", "extra", 1 },
+      { "XACK", "jobs", "group", "2-1" }, { "XDEL", "stream", "9-1" },
+    }
+    target:pipeline(changes)
+    target:call("FUNCTION", "FLUSH")
+    for _, from in ipairs { file, server } do
+      local import = start_import(from, node, "--verify")
+      fails(("found %d differences"):format(#changes + 1), import)
+      for _, change in ipairs(changes) do
+        assert.matches(('key "%s" in database 0'):format(change[2]), import:stderr())
+      end
+    end
+  end)
+
+  it("it follows generated commands that run on the source meanwhile", function()
+    local wanted = { multi = true, exec = true, discard = true, select = true, eval = true }
+    for _, info in ipairs(source:call "COMMAND") do
+      local flags = {}
+      for _, flag in ipairs(info[3]) do
+        flags[flag.ok] = true
+      end
+      wanted[info[1]] = wanted[info[1]] or flags.write and not flags.blocking
+    end
+    local function run(seed)
+      local list = {}
+      for _, step in ipairs(generator.sequence(seed)) do
+        for _, command in ipairs(step) do
+          list[#list + 1] = wanted[command[1]:lower()] and command or nil
+        end
+      end
+      source:pipeline(list)
+      source:call "RESET"
+      for _, key in ipairs(source:call("KEYS", "*")) do -- out of the next sequence's way, and through RESTORE
+        local payload = not key:find "^kept" and source:call("DUMP", key)
+        if type(payload) == "string" then
+          source:call("RESTORE", ("kept %d %s"):format(seed, key), 0, payload)
+        end
+      end
+    end
+    for round = 1, os.getenv "LUNODE_FULL" and 40 or 2 do
+      local node = lunode.kv()
+      source:call "FLUSHALL"
+      run(round * 100)
+      local import = start_import(server, node, "--verify")
+      for seed = round * 100 + 1, round * 100 + 20 do
+        run(seed)
+        if seed % 100 == 10 then
+          until_following(import)
+          source:call("CLIENT", "KILL", "TYPE", "replica")
+        end
+      end
+      import:kill "INT"
+      assert.equal(0, import:wait(60), ("round %d: %s"):format(round, import:stderr()))
+      assert.same(contents(source, 0), contents(node:client(), 0))
+      node:stop()
+    end
   end)
 end)
 

@@ -1,15 +1,18 @@
--- `lunode import`: brings the keys of a Redis server, or of one of its dump files, into a node, and goes on with what
--- changes there.
+-- `lunode import`: copies the keys of a Redis server, cluster or dump file into a node, and verifies the copy. The work
+-- is done by the modules in cli/import.
 
+local addresses = require "lunode.rpc.options"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
+local live = require "lunode.cli.import.live"
 local loop = require "lunode.loop"
 local options = require "lunode.cli.options"
-local rdb = require "lunode.redis.rdb"
-local rebuild = require "lunode.redis.rebuild"
-local redis = require "lunode.redis"
-local replica = require "lunode.redis.replica"
+local source = require "lunode.cli.import.source"
+local targets = require "lunode.cli.import.target"
+local task = require "lunode.task"
+local verifiers = require "lunode.cli.import.verifier"
+local writers = require "lunode.cli.import.writer"
 
 local M = {}
 
@@ -23,16 +26,19 @@ local SOURCE_OPTIONS = {
 M.help = ([[
 usage: lunode import HOST:PORT|FILE [OPTION…]
 
-Brings the keys of a Redis server into a node, with their expiry, and functions; then what changes there, as it changes,
-until Ctrl-C. So an application can move without a pause: once this says that the node has all, stop the application,
-press Ctrl-C, and start it with the node's address. The server takes this for a replica, so its user needs PSYNC. Where
-the connection is lost it is made anew, and nothing is missed.
-Or brings those of a dump file (dump.rdb).
+Copies the keys, expiry times and functions of a Redis server, a Redis Cluster (give any of its nodes) or a dump file
+(dump.rdb) into a node. From a server, it then follows the changes until Ctrl-C, and resumes after a lost connection.
+
+To move an application: wait until this says that the node has all changes, stop the application, and press Ctrl-C.
+The import applies the remaining changes. If it exits with 0, start the application with the node's address.
+The source's user needs +psync +replconf +ping +info, and in a cluster +cluster|nodes.
 
 options:
   --node HOST:PORT      where to (default 127.0.0.1:6380; LUNODE_NODE)
   --add                 also where the node has keys: those of the same name are replaced
-  --once                do not go on with what changes
+  --once                end as soon as the node has caught up with the source
+  --verify              after the import, compare all keys, values and expiry times with the source, which must be
+                        idle; if the node already has keys and --add is not given, only compare
 %s
 %s
 
@@ -40,206 +46,133 @@ The Redis server's password is read from the variable LUNODE_SOURCE_PASSWORD.
 %s
 
 examples:
-  lunode import 10.0.0.5:6379
+  lunode import 10.0.0.5:6379 --verify
   lunode import /var/lib/redis/dump.rdb --node 10.0.0.1:6380
 
 exit codes:
-  0    all was brought
-  1    it was not: the message says why
+  0    the import is complete, and --verify found no difference
+  1    it is incomplete, or the node differs: the message says why
   2    wrong usage
-  130  interrupted before all keys were there]]):format((options.help(SOURCE_OPTIONS, 20):gsub("\n[^\n]*$", "")),
+  130  interrupted before it was complete]]):format((options.help(SOURCE_OPTIONS, 20):gsub("\n[^\n]*$", "")),
     options.help(dial_options.options, 20), dial_options.help)
 
 local OPTIONS = {
   { name = "node", value = "", help = "", default = "127.0.0.1:6380", parse = options.address, accepts = "HOST:PORT" },
   { name = "add", value = "", help = "", accepts = "yes or no", parse = options.yes_no, flag = true },
+  { name = "verify", value = "", help = "", accepts = "yes or no", parse = options.yes_no, flag = true },
   { name = "once", value = "", help = "", accepts = "yes or no", parse = options.yes_no, flag = true },
 }
 table.move(SOURCE_OPTIONS, 1, #SOURCE_OPTIONS, #OPTIONS + 1, OPTIONS)
 table.move(dial_options.options, 1, #dial_options.options, #OPTIONS + 1, OPTIONS)
 
-local TOGETHER, BYTES = 500, 1 << 20 -- commands that are sent together, and about how many bytes
-local TELL = 10 -- seconds between two lines
+local PROGRESS_INTERVAL = 10 -- seconds
 
--- ---------------------------------------------------------------- to the node
+-- ---------------------------------------------------------------- the work
 
--- Commands on their way there, in their order. They begin in database `first`, and are in `database` by now.
-local writer = {}
-writer.__index = writer
-
-local function new_writer(client)
-  return setmetatable({ client = client, list = {}, bytes = 0, count = 0, first = 0, database = 0 }, writer)
+local function copy(job, target)
+  local keys, began, reported = 0, loop.now(), loop.now()
+  local function on_key()
+    keys = keys + 1
+    if loop.now() > reported + PROGRESS_INTERVAL then
+      reported = loop.now()
+      print(("%d keys so far"):format(keys))
+    end
+  end
+  local function on_copied()
+    print(("%s in %.1f s"):format(files.count(keys, "key"), loop.now() - began))
+  end
+  if job.is_file then
+    local writer = writers.new(target)
+    source.read_file(job.from, {
+      key = function(...)
+        writer:key(...)
+        on_key()
+      end,
+      library = function(code)
+        writer:library(code)
+      end,
+    })
+    target:finish()
+    return on_copied()
+  end
+  local commands = live.run {
+    address = job.from, as = job.as, target = target, once = job.settings.once, stop = job.stop, on_key = on_key,
+    on_copied = function()
+      job.is_following = not job.settings.once
+      on_copied()
+    end,
+  }
+  target:finish()
+  print(("the import is complete, with %s after the dump"):format(files.count(commands, "command")))
 end
 
-function writer:flush()
-  if not self.list[1] then
-    return
-  end
-  table.insert(self.list, 1, { "SELECT", self.first }) -- the connection may be another one
-  local replies, err = self.client:pipeline(self.list)
-  if not replies then
-    error("the node is lost, and may have all or nothing of the last commands: " .. err, 0)
-  end
-  for i, reply in ipairs(replies) do
-    if type(reply) == "table" and reply.err then
-      error(("the node refuses %s %q: %s"):format(self.list[i][1], tostring(self.list[i][2] or ""), reply.err), 0)
+local function verify(job, target)
+  local verifier = verifiers.new(target)
+  local sink = {
+    key = function(...)
+      verifier:key(...)
+    end,
+    library = function(code)
+      verifier:library(code)
+    end,
+  }
+  if job.is_file then
+    source.read_file(job.from, sink)
+  else
+    for _, address in ipairs((source.primaries(job.from, job.as))) do
+      source.read_server(address, job.as, sink):close()
     end
   end
-  self.count = self.count + #self.list - 1
-  self.list, self.bytes, self.first = {}, 0, self.database
-end
-
-function writer:select(database)
-  if not self.list[1] then
-    self.first = database
-  elseif database ~= self.database then
-    self.list[#self.list + 1] = { "SELECT", database }
+  target:flush()
+  if not (job.settings.add and target.had_keys) then
+    verifier:find_extra_keys()
   end
-  self.database = database
-end
-
-function writer:add(words)
-  self.list[#self.list + 1] = words
-  for _, word in ipairs(words) do
-    self.bytes = self.bytes + #tostring(word)
+  if verifier.differences > 0 then
+    error(("verification found %s:\n  %s"):format(files.count(verifier.differences, "difference"),
+      table.concat(verifier.examples, "\n  ")), 0)
   end
-  if #self.list >= TOGETHER or self.bytes >= BYTES then
-    self:flush()
-  end
-end
-
--- ---------------------------------------------------------------- from there
-
--- What reads a dump gives it to these.
-local function takers(to, state, replaces)
-  return function(database, key, expiry, value)
-    to:select(database)
-    if replaces then
-      to:add { "DEL", key }
-    end
-    for _, words in ipairs(rebuild.commands(key, expiry, value)) do
-      to:add(words)
-    end
-    state.keys = state.keys + 1
-    if loop.now() > state.told + TELL then
-      state.told = loop.now()
-      print(("%d keys so far"):format(state.keys))
-    end
-  end, function(code)
-    to:add { "FUNCTION", "LOAD", "REPLACE", code }
-  end
-end
-
-local PASSED_OVER = { PING = true, REPLCONF = true }
-
--- Goes on with what changes, until it is interrupted. Returns why it ended otherwise.
-local function follow(address, source, to, state)
-  local told, is_lost = 0, false
-  return source:follow(function(words)
-    local name = words[1]:upper()
-    if name == "SELECT" then
-      to:select(math.tointeger(words[2]))
-    elseif not PASSED_OVER[name] then
-      to:add(words)
-    end
-  end, function()
-    to:flush()
-    if is_lost then
-      is_lost = false
-      print(address .. " is there again; nothing was missed")
-    end
-    if to.count > told and loop.now() > state.told + TELL then
-      told, state.told = to.count, loop.now()
-      print(("the node has all that has changed: %d commands so far"):format(to.count - state.of_dump))
-    end
-  end, function(err)
-    is_lost = true
-    print(("%s: %s; trying again"):format(address, err))
-  end)
-end
-
-local function summary(state, began)
-  return ("%s in %.1f s"):format(files.count(state.keys, "key"), loop.now() - began)
-end
-
-local function from_server(address, settings, to, state, on_interrupt)
-  local source, err = replica.connect(address, {
-    user = settings.source_user, password = os.getenv "LUNODE_SOURCE_PASSWORD", tls = settings.source_tls,
-  })
-  if not source then
-    return nil, err
-  end
-  on_interrupt(function()
-    state.interrupted = true
-    source:close()
-  end)
-  local began = loop.now()
-  local ok
-  ok, err = source:read_dump(takers(to, state, settings.add))
-  if not ok then
-    return nil, err
-  end
-  to:flush()
-  state.of_dump, state.is_whole = to.count, true
-  print(summary(state, began))
-  if not settings.once then
-    print "now what changes there comes, too; Ctrl-C ends it"
-    err = follow(address, source, to, state)
-    to:flush()
-    if err then
-      return nil, err .. "; the node has what has changed until then"
-    end
-    print(("%s that have changed it since"):format(files.count(to.count - state.of_dump, "command")))
-  end
-  source:close()
-  return true
-end
-
-local function from_file(path, settings, to, state, on_interrupt)
-  local file, err = io.open(path, "rb")
-  if not file then
-    return nil, (err:gsub("^.*: ", ""))
-  end
-  local began = loop.now()
-  local ok
-  on_interrupt(function()
-    state.interrupted = true
-  end)
-  ok, err = rdb.read(function()
-    if state.interrupted then
-      error("interrupted", 0)
-    end
-    return file:read(1 << 18)
-  end, takers(to, state, settings.add))
-  file:close()
-  to:flush()
-  if ok then
-    state.is_whole = true
-    print(summary(state, began))
-  end
-  return ok, err
+  print(("verified %s: values and expiry times are equal"):format(files.count(verifier.keys, "key")))
 end
 
 -- Raises what is wrong.
-local function run(from, settings, state, on_interrupt)
-  local is_file = files.exists(from)
-  if not is_file and not options.address(from) then
-    error(from .. ": there is no such file, and it is no address as in 10.0.0.5:6379", 0)
+local function run(job)
+  local settings = job.settings
+  if not job.is_file and not options.address(job.from) then
+    error("there is no such file, and it is no address as in 10.0.0.5:6379", 0)
   end
-  local as, node = dial_options.read(settings), settings.node
-  local client <close> = redis.connect(("%s:%d"):format(node.host:find ":" and "[" .. node.host .. "]" or node.host,
-    node.port), { timeout = 60, user = as.user, password = as.password, tls = as.tls })
-  local keyspace, err = client:info "keyspace"
-  if not keyspace then
-    error("the node cannot be asked: " .. err, 0)
-  elseif keyspace:find "db%d" and not settings.add then
+  local target <close> = targets.connect(addresses.join(settings.node.host, settings.node.port),
+    dial_options.read(settings))
+  if settings.add or not target.had_keys then
+    copy(job, target)
+  elseif settings.verify then
+    print "the node has keys already, so nothing is imported; comparing only"
+  else
     error("the node has keys already; with --add they stay, and those of the same name are replaced", 0)
   end
-  local ok
-  ok, err = (is_file and from_file or from_server)(from, settings, new_writer(client), state, on_interrupt)
-  if not ok then
-    error(("%s: %s"):format(from, state.interrupted and "interrupted; the node has some of the keys" or err), 0)
+  if settings.verify then
+    verify(job, target)
   end
+end
+
+-- The first Ctrl-C while changes are followed ends the import in order. Any other aborts it.
+local function run_until_interrupted(job, on_interrupt)
+  local is_aborted = false
+  local worker = task.spawn(function()
+    local ok, err = pcall(run, job)
+    job.failure = not ok and tostring(err) or nil
+    job.is_complete = ok
+  end)
+  on_interrupt(function()
+    if not (job.is_following and job.stop:resolve()) then
+      is_aborted = worker:cancel()
+    end
+  end)
+  worker:join()
+  if job.is_complete then
+    return 0, true
+  end
+  return files.complain(("%s: %s"):format(job.from,
+    is_aborted and "interrupted; the node may have only some of the keys" or job.failure)), not is_aborted
 end
 
 -- ---------------------------------------------------------------- the verb
@@ -266,10 +199,13 @@ function M.main(words)
     return files.complain((message or "where from? an address, or a file, is needed") .. " (see `lunode help import`)",
       files.EXIT_USAGE)
   end
-  local state = { keys = 0, told = loop.now(), of_dump = 0, is_whole = false, interrupted = false }
+  local job = {
+    from = from, is_file = files.exists(from), settings = settings, stop = task.event(),
+    as = { user = settings.source_user, password = os.getenv "LUNODE_SOURCE_PASSWORD", tls = settings.source_tls },
+    is_following = false, is_complete = false, failure = nil,
+  }
   return interruptible.run(function(on_interrupt)
-    local ok, err = pcall(run, from, settings, state, on_interrupt)
-    return ok and 0 or files.complain(tostring(err)), state.is_whole
+    return run_until_interrupted(job, on_interrupt)
   end)
 end
 

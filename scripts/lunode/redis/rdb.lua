@@ -19,6 +19,9 @@ local NEWEST = 12
 ---@field type "string"|"list"|"set"|"zset"|"hash"|"stream"
 ---@field text string?
 ---@field items string[]?
+---@field entries table[]?
+---@field groups table[]?
+---@field last string?
 
 ---@class lunode.redis.dump_reader
 ---@field private more fun(): string?, string?
@@ -146,12 +149,22 @@ end
 
 -- ---------------------------------------------------------------- streams
 
+-- Both parts of an id are unsigned 64-bit integers.
+local function unsigned(n)
+  local tens = (n >> 1) // 5
+  return n >= 0 and tostring(n) or ("%d%d"):format(tens, n - tens * 10)
+end
+
+local function format_id(ms, seq)
+  return unsigned(ms) .. "-" .. unsigned(seq)
+end
+
 local function id_of(self)
-  return ("%d-%d"):format(length(self), length(self))
+  return format_id(length(self), length(self))
 end
 
 local function raw_id(self)
-  return ("%d-%d"):format(unpack(">I8I8", self:take(16)))
+  return format_id(unpack(">I8I8", self:take(16)))
 end
 
 -- The entries of a node: their ids are told by the difference to the node's, and many have its fields.
@@ -164,7 +177,7 @@ local function add_entries(entries, first_ms, first_seq, list)
   while list[at] do
     local flags = math.tointeger(list[at])
     local ms, seq = first_ms + math.tointeger(list[at + 1]), first_seq + math.tointeger(list[at + 2])
-    local entry, count = { id = ("%d-%d"):format(ms, seq) }, #fields
+    local entry, count = { id = format_id(ms, seq) }, #fields
     local has_own = flags & 2 == 0
     at = at + 3
     if has_own then
@@ -265,6 +278,7 @@ end
 
 local AUX, DATABASE, SIZES, EXPIRY_MS, EXPIRY, LAST, IDLE, FREQUENCY, LIBRARY, OF_MODULE =
   0xFA, 0xFE, 0xFB, 0xFC, 0xFD, 0xFF, 0xF8, 0xF9, 0xF5, 0xF7
+local SLOT_SIZES = 0xF4
 
 local function read_head(self)
   local head = self:take(9)
@@ -303,6 +317,10 @@ local function read_all(self, on_key, on_library)
     elseif code == SIZES then
       length(self)
       length(self)
+    elseif code == SLOT_SIZES then
+      length(self)
+      length(self)
+      length(self)
     elseif code == IDLE then
       length(self)
     elseif code == FREQUENCY then
@@ -332,6 +350,15 @@ function M.read(more, on_key, on_library)
     return nil, tostring(err)
   end
   return sub(self.text, self.at)
+end
+
+---Reads the value in the payload of a RESTORE command. Raises an error if it cannot be read.
+---@param key string
+---@param payload string
+---@return lunode.redis.value
+function M.read_payload(key, payload)
+  local self = setmetatable({ more = function() end, text = payload, at = 2, passed = 0, sum = 0 }, metatable)
+  return read_value(self, byte(payload), key)
 end
 
 return M

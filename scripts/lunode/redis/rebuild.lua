@@ -36,21 +36,66 @@ local function add_group(commands, key, group)
   end
 end
 
-local function add_stream(commands, key, value)
+local function precedes(a, b)
+  local a_ms, a_seq = a:match "(%d+)-(%d+)"
+  local b_ms, b_seq = b:match "(%d+)-(%d+)"
+  if a_ms == b_ms then
+    a_ms, b_ms = a_seq, b_seq
+  end
+  return #a_ms < #b_ms or #a_ms == #b_ms and a_ms < b_ms
+end
+
+-- The ids, in order, that are pending in a group although their entries were deleted or trimmed.
+local function deleted_pending(value)
+  local seen, ids = {}, {}
   for _, entry in ipairs(value.entries) do
+    seen[entry.id] = true
+  end
+  for _, group in ipairs(value.groups) do
+    for _, consumer in ipairs(group.consumers) do
+      for _, pending in ipairs(consumer.pending) do
+        ids[#ids + 1] = not seen[pending.id] and pending.id or nil
+        seen[pending.id] = true
+      end
+    end
+  end
+  table.sort(ids, precedes)
+  return ids
+end
+
+local function add_stream(commands, key, value)
+  -- XCLAIM ignores an id without an entry, so such ids get a placeholder until the groups are complete.
+  local placeholders, added = deleted_pending(value), 0
+  local function add_placeholders(before)
+    while placeholders[added + 1] and (not before or precedes(placeholders[added + 1], before)) do
+      added = added + 1
+      commands[#commands + 1] = { "XADD", key, placeholders[added], "x", "y" }
+    end
+  end
+  add_placeholders(value.entries[1] and value.entries[1].id)
+  local trimmed = added
+  for _, entry in ipairs(value.entries) do
+    add_placeholders(entry.id)
     commands[#commands + 1] = { "XADD", key, entry.id, table.unpack(entry) }
   end
-  if not value.entries[1] then -- made with an entry that is gone at once
+  add_placeholders()
+  if not commands[1] then -- made with an entry that is gone at once
     commands[1] = { "XADD", key, "MAXLEN", 0, value.last == "0-0" and "0-1" or value.last, "x", "y" }
+  end
+  for _, group in ipairs(value.groups) do
+    add_group(commands, key, group)
+  end
+  for i = trimmed + 1, #placeholders do
+    commands[#commands + 1] = { "XDEL", key, placeholders[i] }
+  end
+  if trimmed > 0 then
+    commands[#commands + 1] = { "XTRIM", key, "MAXLEN", #value.entries }
   end
   local words = { "XSETID", key, value.last }
   if value.added then
     table.move({ "ENTRIESADDED", value.added, "MAXDELETEDID", value.deleted }, 1, 4, 4, words)
   end
   commands[#commands + 1] = words
-  for _, group in ipairs(value.groups) do
-    add_group(commands, key, group)
-  end
 end
 
 ---@param key string  there is none of that name

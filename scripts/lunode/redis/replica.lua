@@ -21,8 +21,9 @@ local PATIENCE = 60 -- seconds without any
 ---@field private port integer
 ---@field private as lunode.redis.source
 ---@field private stream lunode.task.stream
----@field private history string   the id of the server's stream of commands
----@field private offset integer   bytes of it that were taken
+---@field history string   the id of the server's stream of commands
+---@field offset integer   bytes of it that were taken
+---@field applied integer  the offset when `on_pause` last returned
 ---@field private is_closed boolean
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.redis.replica" }
@@ -59,7 +60,7 @@ local function open(self, history, from)
     return nil, err
   end
   for _, words in ipairs {
-    as.password and { "AUTH", as.user or "default", as.password } or { "PING" },
+    as.user and { "AUTH", as.user, as.password or "" } or as.password and { "AUTH", as.password } or { "PING" },
     { "REPLCONF", "capa", "psync2" }, { "PSYNC", history, from },
   } do
     line, err = ask(stream, table.unpack(words))
@@ -92,6 +93,7 @@ function M.connect(address, as)
     return nil, "it answers PSYNC with " .. line
   end
   self.history, self.offset = history, math.tointeger(offset)
+  self.applied = self.offset
   return self
 end
 
@@ -100,12 +102,13 @@ end
 ---@param on_library function
 ---@return boolean? ok
 ---@return string? err
+---@return boolean? is_absent  true if the dump has not even begun
 function methods:read_dump(on_key, on_library)
   local stream = self.stream
   local line, err = next_line(stream)
   local left = math.tointeger(line and line:match "^%$(%d+)$")
   if not left then
-    return nil, err or "it sends no dump, but " .. tostring(line)
+    return nil, err or line and "it sends no dump, but " .. line or "it has failed to write a dump; see its log", true
   end
   local rest
   rest, err = rdb.read(function()
@@ -122,33 +125,36 @@ end
 -- Says from time to time how far it is.
 local function acknowledge(self, stream)
   while stream:is_open() do
-    stream:write(resp.command("REPLCONF", "ACK", self.offset))
+    stream:write(resp.command("REPLCONF", "ACK", self.applied))
     task.sleep(ACKNOWLEDGE)
   end
 end
 
 -- Gives the commands of this connection to `on_command`, until it ends. Returns why it did.
 local function take(self, on_command, on_pause)
-  local stream, text = self.stream, ""
-  local talker = task.spawn(acknowledge, self, stream)
+  local stream <close> = self.stream
+  local _ <close> = task.spawn(acknowledge, self, stream)
+  local chunks, size, wanted = {}, 0, 0
   local bytes, err = stream:read()
   while bytes do
-    text = text .. bytes
-    local at = 1
-    while true do
+    chunks[#chunks + 1], size = bytes, size + #bytes
+    if size >= wanted then -- a large command is joined once, not for each chunk
+      local text, at = table.concat(chunks), 1
       local words, next_at = resp.decode(text, at)
-      if words == nil then
-        break
+      while words do
+        self.offset, at = self.offset + next_at - at, next_at
+        on_command(words)
+        words, next_at = resp.decode(text, at)
       end
-      on_command(words)
-      self.offset, at = self.offset + next_at - at, next_at
+      if next_at then
+        error("the replication stream is malformed: " .. next_at, 0)
+      end
+      chunks, size, wanted = { text:sub(at) }, #text - at + 1, select(2, resp.split(text, at))
+      on_pause()
+      self.applied = self.offset
     end
-    text = text:sub(at)
-    on_pause()
     bytes, err = stream:read()
   end
-  talker:cancel()
-  stream:close()
   return err or "it has closed the connection"
 end
 
