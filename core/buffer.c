@@ -12,6 +12,7 @@
 enum {
     FIRST_CAP = 1024,
     SLACK = 1024, /* behind a long piece there is often a short one, for which it would be moved */
+    PIECE = 1 << 20, /* of a tight queue that is in two places while it moves */
 };
 
 void ln_buffer_init(struct ln_buffer *b) {
@@ -19,8 +20,40 @@ void ln_buffer_init(struct ln_buffer *b) {
 }
 
 void ln_buffer_free(struct ln_buffer *b) {
+    if (b->tight && b->base)
+        ln_release_pages(b->base, b->cap);
     free(b->base);
     ln_buffer_init(b);
+}
+
+void ln_buffer_tighten(struct ln_buffer *b) {
+    b->tight = b->base != NULL;
+    if (b->tight)
+        ln_release_pages(b->base, b->head);
+}
+
+/* Moves the bytes to the front of a larger block. */
+static int grow(struct ln_buffer *b, size_t cap) {
+    size_t len = ln_buffer_len(b);
+    bool in_place = b->head == 0 && !b->tight;
+    char *base = in_place ? realloc(b->base, cap) : malloc(cap);
+    if (!base)
+        return -ENOMEM;
+    if (!b->tight)
+        ln_pages(base, cap);
+    for (size_t at = 0; !in_place && at < len; at += PIECE) {
+        size_t n = len - at < PIECE ? len - at : PIECE;
+        memcpy(base + at, b->base + b->head + at, n);
+        if (b->tight)
+            ln_release_pages(b->base + b->head + at, n);
+    }
+    if (b->tight)
+        ln_release_pages(b->base, b->cap);
+    if (!in_place)
+        free(b->base);
+    b->base = base;
+    b->cap = cap;
+    return LN_OK;
 }
 
 int ln_buffer_reserve(struct ln_buffer *b, size_t n, char **space) {
@@ -32,20 +65,14 @@ int ln_buffer_reserve(struct ln_buffer *b, size_t n, char **space) {
             /* At least half of what is used lies behind us: moving the rest is paid for by the
              * bytes that were consumed. */
             memmove(b->base, b->base + b->head, len);
+            if (b->tight)
+                ln_release_pages(b->base + len, b->cap - len);
         } else {
             size_t cap = b->cap ? b->cap * 2 : FIRST_CAP;
             if (cap < len + n)
                 cap = len + n + SLACK;
-            char *base = b->head ? malloc(cap) : realloc(b->base, cap);
-            if (!base)
+            if (grow(b, cap) != LN_OK)
                 return -ENOMEM;
-            ln_pages(base, cap);
-            if (b->head) {
-                memcpy(base, b->base + b->head, len);
-                free(b->base);
-            }
-            b->base = base;
-            b->cap = cap;
         }
         b->head = 0;
         b->tail = len;

@@ -19,6 +19,7 @@ struct ln_buffer {
     size_t head; /* first byte that is still queued */
     size_t tail; /* one past the last */
     size_t cap;  /* bytes allocated */
+    bool tight;  /* see ln_buffer_tighten */
 };
 
 void ln_buffer_init(struct ln_buffer *b);
@@ -47,6 +48,11 @@ void ln_buffer_consume(struct ln_buffer *b, size_t n);
 
 /* Takes bytes back from the end, until len are queued. REQUIRES: len <= ln_buffer_len(b). */
 void ln_buffer_truncate(struct ln_buffer *b, size_t len);
+
+/* For a backlog that may stay for long. Returns the pages of the consumed bytes to the system, and
+ * from now on also those that growing and freeing leave behind, which the allocator would keep: the
+ * queue then occupies about as much memory as it is long. This costs page faults. */
+void ln_buffer_tighten(struct ln_buffer *b);
 
 /* Gives the memory back if the queue is empty. */
 void ln_buffer_trim(struct ln_buffer *b);

@@ -102,12 +102,38 @@ static void a_size_that_overflows_is_refused(void **state) {
     ln_buffer_free(&b);
 }
 
+/* Releasing pages must never touch a byte that is queued, wherever the queue moves. */
+static void a_tight_queue_keeps_its_bytes(void **state) {
+    (void)state;
+    struct ln_buffer b;
+    ln_buffer_init(&b);
+    srand(2);
+    static char piece[300 << 10];
+    size_t in = 0, out = 0;
+    for (int round = 0; round < 120; round++) {
+        size_t n = (size_t)rand() % sizeof piece + 1;
+        for (size_t i = 0; i < n; i++)
+            piece[i] = (char)(in++ % 251 + 1);
+        assert_int_equal(ln_buffer_append(&b, piece, n), LN_OK);
+        n = round % 30 == 29 ? ln_buffer_len(&b) / 4 * 3 : n / 4;
+        size_t wrong = 0;
+        for (size_t i = 0; i < n; i++)
+            wrong += ln_buffer_data(&b)[i] != (char)(out++ % 251 + 1);
+        assert_int_equal(wrong, 0);
+        ln_buffer_consume(&b, n);
+        ln_buffer_tighten(&b);
+    }
+    assert_int_equal(ln_buffer_len(&b), in - out);
+    ln_buffer_free(&b);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(bytes_come_out_as_they_went_in),
         cmocka_unit_test(any_mix_of_appends_and_consumes_keeps_order),
         cmocka_unit_test(a_queue_that_is_never_empty_does_not_grow_without_end),
         cmocka_unit_test(a_queue_grows_by_doubling),
+        cmocka_unit_test(a_tight_queue_keeps_its_bytes),
         cmocka_unit_test(an_empty_queue_gives_its_memory_back),
         cmocka_unit_test(a_size_that_overflows_is_refused),
     };

@@ -3,13 +3,22 @@
 #include <errno.h>
 #include <stdint.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
-enum { PAGE = 2 << 20 };
+enum { PAGE = 2 << 20, LEAST_RELEASED = 16 << 10 };
 
 void ln_want_large_pages(void *block, size_t len) {
     int error = errno;
     uintptr_t start = (uintptr_t)block, skip = (PAGE - start % PAGE) % PAGE;
     if (len >= skip + PAGE)
         (void)madvise((char *)block + skip, (len - skip) / PAGE * PAGE, MADV_HUGEPAGE);
+    errno = error;
+}
+
+void ln_release_pages(void *start, size_t len) {
+    int error = errno;
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), skip = (page - (uintptr_t)start % page) % page;
+    if (len >= LEAST_RELEASED && len >= skip + page)
+        (void)madvise((char *)start + skip, (len - skip) / page * page, MADV_DONTNEED);
     errno = error;
 }

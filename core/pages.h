@@ -12,7 +12,11 @@ enum { LN_LARGE_BLOCK = 4 << 20 };
  * pages, or where the system has none, stays as it is. errno is kept. */
 void ln_want_large_pages(void *block, size_t len);
 
-/* The same where that is worth a system call. */
+/* Returns the whole pages within a range of an allocated block to the system. Their contents are
+ * lost. A range of a few pages is not worth a system call, and stays as it is. errno is kept. */
+void ln_release_pages(void *start, size_t len);
+
+/* ln_want_large_pages where that is worth a system call. */
 static inline void ln_pages(void *block, size_t len) {
     if (len >= LN_LARGE_BLOCK && block)
         ln_want_large_pages(block, len);

@@ -7,7 +7,10 @@
 #include <stdlib.h>
 #include <sys/epoll.h>
 
-enum { FIRST_READ = 4 << 10 };
+enum {
+    FIRST_READ = 4 << 10,
+    BACKLOG = 8 << 20, /* queued by a server's streams, above which memory counts more than speed */
+};
 
 static void on_hangup(struct ln_stream *s, uint32_t events);
 
@@ -39,6 +42,10 @@ static size_t sendable(struct ln_stream *s) {
     if (!s->gate)
         return len;
     return (size_t)(ln_gate_pass(s->gate, &s->held, s->bytes_written + len) - s->bytes_written);
+}
+
+static bool has_backlog(const struct ln_stream *s) {
+    return s->want_write && s->totals && s->totals->queued > BACKLOG;
 }
 
 /* Sends until the queue is empty, or what is left is held, or the kernel's buffer is full. False
@@ -96,6 +103,8 @@ static void on_flush(struct ln_job *job) {
         return;
     size_t left = ln_buffer_len(&s->out);
     ln_stream_count_queued(s);
+    if (has_backlog(s))
+        ln_buffer_tighten(&s->out);
     bool is_last = s->state == LN_STREAM_CLOSING || (s->shutdown && !s->fin_sent);
     if (left == 0 && is_last && !tell_end(s))
         return;
@@ -164,6 +173,8 @@ int ln_stream_wrote(struct ln_stream *s) {
         ln_stream_abort(s, -ENOBUFS);
         return -ENOBUFS;
     }
+    if (!s->out.tight && has_backlog(s))
+        ln_buffer_tighten(&s->out);
     if (s->want_write) /* no flush will count it */
         ln_stream_count_queued(s);
     else if (s->state == LN_STREAM_OPEN)
