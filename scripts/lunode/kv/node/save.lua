@@ -22,11 +22,21 @@ local NO_CLIENT = resp.error("ERR SAVE is for a client that waits; use BGSAVE")
 
 ---@class lunode.kv.save
 ---@field copies lunode.node.copies
+---@field job lunode.node.backup?  the copy in progress
+---@field starting boolean        a copy is about to begin
 ---@field last integer            seconds since the epoch: when the last one was made
 ---@field ok boolean              so it went
 ---@field slot integer?           1 or 2: the next one's directory
 local methods = {}
-local save_mt = { __name = "lunode.kv.save", __index = methods }
+local save_mt = {
+  __name = "lunode.kv.save",
+  __index = function(self, key)
+    if key == "job" or key == "starting" then
+      return self.copies[key]
+    end
+    return methods[key]
+  end,
+}
 
 -- About how many rows a copy will have.
 local function estimate(db)

@@ -27,8 +27,22 @@ local CLOSE_LOOK = 10000 -- microseconds: slowlog-log-slower-than by default
 ---@field log table[]      the slow log, the newest first
 ---@field events table<string, table>
 ---@field by_name table<string, lunode.kv.command_stats>
+---@field commands table<string, table>  name → {calls, microseconds, buckets}, as of this access
 local methods = {}
-local timing_mt = { __name = "lunode.kv.timing", __index = methods }
+
+-- `commands` was released as a field and later as a method, so it is a table that returns itself when called.
+local commands_mt = {
+  __call = function(commands)
+    return commands
+  end,
+}
+
+local timing_mt = {
+  __name = "lunode.kv.timing",
+  __index = function(self, key)
+    return key == "commands" and setmetatable(methods.commands(self), commands_mt) or methods[key]
+  end,
+}
 
 -- Calls are counted in the entries, as that is cheapest: every - left of them are not accounted for yet. So the nodes
 -- of a process, where there are several, take some of each other's.
@@ -65,8 +79,9 @@ local function address(conn)
   return host and (host:find(":", 1, true) and "[%s]:%s" or "%s:%s"):format(host, port) or ""
 end
 
-local function add_slow(self, entry, args, microseconds)
-  local log, session = self.log, self.node.ctx.session
+local function add_slow(self, session, entry, args, microseconds)
+  local log = self.log
+  session = session or self.node.ctx.session
   table.insert(log, 1, {
     id = self.next_id, time = math.floor(loop.time()), microseconds = microseconds, words = shorten(entry, args),
     address = session and session.conn and address(session.conn) or "", name = session and session.name or "",
@@ -144,16 +159,42 @@ local function bucket_of(microseconds)
   return bucket
 end
 
----A command has run, and its time was taken.
----@param entry lunode.kv.entry
----@param seconds number
----@param list fun(a: any, b: any, c: any): string[]  makes a list of what follows, its arguments
----@param a any
----@param b any
----@param c any
-function methods:took(entry, seconds, list, a, b, c)
-  local microseconds = math.floor(math.max(seconds, 0) * 1e6)
+-- Returns the microseconds if the command belongs in the slow log.
+local function judge(self, entry, microseconds)
   local settings = self.node.settings
+  if settings.latency_threshold > 0 then
+    self:sample("command", microseconds // 1000)
+  end
+  if settings.slower_than >= 0 and microseconds >= settings.slower_than and not entry.skip_slowlog then
+    return microseconds
+  end
+end
+
+-- A call that a script has timed itself, and that the executor has not counted in its entry.
+local function took_since(self, entry, started)
+  local microseconds = math.floor(math.max(loop.time() - started, 0) * 1e6)
+  local stats, bucket = self:stats_of { counted_as = entry.counted_as or entry.name }, bucket_of(microseconds)
+  stats.calls, stats.microseconds = stats.calls + 1, stats.microseconds + microseconds
+  if self.node.settings.latency_tracking then
+    stats.buckets[bucket] = (stats.buckets[bucket] or 0) + 1
+  end
+  return judge(self, entry, microseconds)
+end
+
+---Records a command that has run. `took(entry, started)` counts one call and leaves the slow log to the caller. With
+---`list`, the second argument is the duration, and a slow command is added to the slow log.
+---@param entry lunode.kv.entry
+---@param seconds number  without `list`: loop.time() when the command began
+---@param list? fun(a: any, b: any, c: any): string[]  makes a list of what follows, its arguments
+---@param a? any
+---@param b? any
+---@param c? any
+---@return integer? microseconds  without `list`: if the command belongs in the slow log
+function methods:took(entry, seconds, list, a, b, c)
+  if not list then
+    return took_since(self, entry, seconds)
+  end
+  local microseconds = math.floor(math.max(seconds, 0) * 1e6)
   if entry.counted_as and not entry.is_listed then
     entry.is_listed = true
     entries[#entries + 1] = entry
@@ -162,33 +203,31 @@ function methods:took(entry, seconds, list, a, b, c)
   account(self, entry, microseconds)
   local untimed = entry.sampled and not self:looks_closer() and ONE_OF - 1 or 0
   entry.every, entry.left = untimed, untimed
-  if settings.latency_threshold > 0 then
-    self:sample("command", microseconds // 1000)
-  end
-  if settings.slower_than >= 0 and microseconds >= settings.slower_than and not entry.skip_slowlog then
-    add_slow(self, entry, list(a, b, c), microseconds)
+  if judge(self, entry, microseconds) then
+    add_slow(self, nil, entry, list(a, b, c), microseconds)
   end
 end
 
 ---Puts a command into the slow log, whatever it took.
----@param _ lunode.kv.session?
+---@param session lunode.kv.session?  (default: the one whose command is running)
 ---@param name string
 ---@param args string[]
 ---@param microseconds integer
-function methods:slow(_, name, args, microseconds)
-  add_slow(self, { name = name }, args, microseconds)
+function methods:slow(session, name, args, microseconds)
+  add_slow(self, session, { name = name }, args, microseconds)
 end
 
----A command has run that began at a time which loop.time() gave.
----@param _ lunode.kv.session?
+---Counts a command that began at a time which loop.time() gave, and adds it to the slow log if it was slow.
+---@param session lunode.kv.session?
 ---@param entry lunode.kv.entry
 ---@param _name string
 ---@param args string[]
 ---@param started number
-function methods:done(_, entry, _name, args, started)
-  self:took(entry, loop.time() - started, function()
-    return args
-  end)
+function methods:done(session, entry, _name, args, started)
+  local microseconds = took_since(self, entry, started)
+  if microseconds then
+    add_slow(self, session, entry, args, microseconds)
+  end
 end
 
 ---A command was called that needed no time.

@@ -50,9 +50,9 @@ end
 ---A key has changed.
 ---@param key string
 ---@param _ lunode.kv.session?
----@param database integer
+---@param database? integer  (default 0)
 function methods:touch(key, _, database)
-  local watched = self.keys[keys.tag(database, key)]
+  local watched = self.keys[keys.tag(database or 0, key)]
   if watched then
     self.clock = self.clock + 1
     watched.changed = self.clock
@@ -60,11 +60,11 @@ function methods:touch(key, _, database)
 end
 
 ---All keys may have changed.
----@param deleted? integer  nothing but this: all those that were in this database are gone
+---@param deleted? integer|boolean  nothing but this: all those that were in this database (true: 0) are gone
 function methods:touch_all(deleted)
   self.clock = self.clock + 1
   if deleted then
-    self.deleted[deleted] = self.clock
+    self.deleted[deleted == true and 0 or deleted] = self.clock
   else
     self.changed = self.clock
   end
