@@ -4,12 +4,15 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <spawn.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/pidfd.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -26,6 +29,7 @@ struct program {
     size_t written; /* of the input */
     pid_t pid;
     int ref;
+    int calls; /* callbacks that are running; the program stays pinned until they return */
 };
 
 static struct program *program_of(struct ln_io *io, int which) {
@@ -45,6 +49,8 @@ static void close_fd(struct program *p, int which) {
 /* The process is given back to the system last: until then its number is nobody else's, and what it
  * has started can be ended by it. */
 static void unpin_when_over(struct program *p) {
+    if (p->pid == 0 || p->calls > 0)
+        return;
     for (int i = 0; i < FDS; i++)
         if (p->io[i].fd >= 0)
             return;
@@ -62,6 +68,13 @@ static int tell(lua_State *L) {
     lua_pop(L, 1);
     lua_call(L, lua_gettop(L) - 1, 0);
     return 0;
+}
+
+static void notify(struct program *p, lua_CFunction fn, void *arg) {
+    p->calls++;
+    (void)ln_protect(p->main, fn, arg, 0);
+    p->calls--;
+    unpin_when_over(p);
 }
 
 static const char *const names[] = {[OUTPUT] = "output", [ERRORS] = "errors"};
@@ -93,8 +106,7 @@ static void read_pipe(struct program *p, int which) {
     struct piece piece = {p, which, data, n > 0 ? (size_t)n : 0};
     if (n <= 0)
         close_fd(p, which);
-    (void)ln_protect(p->main, tell_piece, &piece, 0);
-    unpin_when_over(p);
+    notify(p, tell_piece, &piece);
 }
 
 static void on_output(struct ln_io *io, uint32_t events) {
@@ -175,8 +187,7 @@ static void on_exit_of(struct ln_io *io, uint32_t events) {
         end.info.si_pid == 0)
         return;
     close_fd(end.program, EXIT);
-    (void)ln_protect(end.program->main, tell_end, &end, 0);
-    unpin_when_over(end.program);
+    notify(end.program, tell_end, &end);
 }
 
 static const ln_io_fn callbacks[] = {on_input, on_output, on_errors, on_exit_of};
@@ -229,7 +240,34 @@ static char **push_env(lua_State *L, int index) {
     return env;
 }
 
-static int spawn(struct program *p, int theirs[PIPES], char **words, char **env, const char *dir) {
+/* Finds a program as execvp would in the child: in the child's PATH, relative to the child's
+ * directory. posix_spawnp would search our own PATH. */
+static int find_program(const char *name, char **env, int dir_fd, char path[PATH_MAX]) {
+    if (strchr(name, '/'))
+        return snprintf(path, PATH_MAX, "%s", name) < PATH_MAX ? LN_OK : -ENAMETOOLONG;
+    while (*env && !names_same(*env, "PATH"))
+        env++;
+    const char *entry = *env && strchr(*env, '=') ? *env + strlen("PATH=") : "/bin:/usr/bin";
+    for (int rc = -ENOENT;; entry++) {
+        int len = (int)strcspn(entry, ":");
+        struct stat st;
+        if (snprintf(path, PATH_MAX, "%.*s%s/%s", len, entry, len ? "" : ".", name) < PATH_MAX &&
+            fstatat(dir_fd, path, &st, 0) == 0) {
+            if (S_ISREG(st.st_mode) && faccessat(dir_fd, path, X_OK, AT_EACCESS) == 0)
+                return LN_OK;
+            rc = -EACCES;
+        }
+        entry += len;
+        if (*entry == '\0')
+            return rc;
+    }
+}
+
+static int spawn(struct program *p, int theirs[PIPES], char **words, char **env, int dir_fd) {
+    char path[PATH_MAX];
+    int found = find_program(words[0], env, dir_fd, path);
+    if (found != LN_OK)
+        return found;
     posix_spawn_file_actions_t actions;
     posix_spawnattr_t attributes;
     sigset_t none, all;
@@ -237,18 +275,16 @@ static int spawn(struct program *p, int theirs[PIPES], char **words, char **env,
     sigfillset(&all);
     (void)posix_spawn_file_actions_init(&actions);
     (void)posix_spawnattr_init(&attributes);
-    int rc = 0;
+    int rc = dir_fd == AT_FDCWD ? 0 : posix_spawn_file_actions_addfchdir_np(&actions, dir_fd);
     for (int i = 0; i < PIPES && rc == 0; i++)
         rc = posix_spawn_file_actions_adddup2(&actions, theirs[i], i);
-    if (rc == 0 && dir)
-        rc = posix_spawn_file_actions_addchdir_np(&actions, dir);
     /* A group of its own, so that what it starts can be ended with it. */
     (void)posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGDEF |
                                                     POSIX_SPAWN_SETSIGMASK);
     (void)posix_spawnattr_setsigdefault(&attributes, &all);
     (void)posix_spawnattr_setsigmask(&attributes, &none);
     if (rc == 0)
-        rc = posix_spawnp(&p->pid, words[0], &actions, &attributes, words, env);
+        rc = posix_spawn(&p->pid, path, &actions, &attributes, words, env);
     (void)posix_spawn_file_actions_destroy(&actions);
     (void)posix_spawnattr_destroy(&attributes);
     return -rc;
@@ -271,11 +307,11 @@ static void kill_group(struct program *p, int signum) {
         (void)kill(-p->pid, signum);
 }
 
-static int start(lua_State *L, struct program *p, char **words, char **env, const char *dir) {
+static int start(lua_State *L, struct program *p, char **words, char **env, int dir_fd) {
     int theirs[PIPES] = {-1, -1, -1};
     int rc = open_pipes(p, theirs);
     if (rc == LN_OK)
-        rc = spawn(p, theirs, words, env, dir);
+        rc = spawn(p, theirs, words, env, dir_fd);
     for (int i = 0; i < PIPES; i++)
         if (theirs[i] >= 0)
             (void)close(theirs[i]);
@@ -314,12 +350,21 @@ static int program_start(lua_State *L) {
     lua_pushvalue(L, 4);
     lua_setiuservalue(L, -2, USER_INPUT);
     p->ref = ln_pin(L, -1);
-    int rc = start(L, p, words, env, dir);
+    /* The directory is opened here because posix_spawn does not say which of its steps failed. */
+    int dir_fd = dir ? open(dir, O_PATH | O_DIRECTORY | O_CLOEXEC) : AT_FDCWD;
+    bool bad_dir = dir && (dir_fd < 0 || faccessat(dir_fd, ".", X_OK, AT_EACCESS) != 0);
+    int rc = bad_dir ? -errno : start(L, p, words, env, dir_fd);
+    if (dir_fd >= 0)
+        (void)close(dir_fd);
     if (rc == LN_OK)
         return 1;
     ln_unpin(L, &p->ref);
     struct ln_detail detail;
-    ln_detail_set(&detail, rc, "cannot start %s: %s", words[0], ln_status_text(rc));
+    if (bad_dir)
+        ln_detail_set(&detail, rc, "cannot start %s: cannot enter the directory %s: %s", words[0],
+                      dir, ln_status_text(rc));
+    else
+        ln_detail_set(&detail, rc, "cannot start %s: %s", words[0], ln_status_text(rc));
     return ln_push_failure(L, rc, &detail);
 }
 
@@ -354,6 +399,14 @@ static int program_resume(lua_State *L) {
     return 0;
 }
 
+static int program_close_pipes(lua_State *L) {
+    struct program *p = check_program(L);
+    for (int i = 0; i < PIPES; i++)
+        close_fd(p, i);
+    unpin_when_over(p);
+    return 0;
+}
+
 /* The state closes: nobody is left to hear of it. */
 static int program_gc(lua_State *L) {
     struct program *p = check_program(L);
@@ -363,8 +416,11 @@ static int program_gc(lua_State *L) {
     return 0;
 }
 
-static const luaL_Reg methods[] = {
-    {"kill", program_kill}, {"pause", program_pause}, {"resume", program_resume}, {NULL, NULL}};
+static const luaL_Reg methods[] = {{"kill", program_kill},
+                                   {"pause", program_pause},
+                                   {"resume", program_resume},
+                                   {"close_pipes", program_close_pipes},
+                                   {NULL, NULL}};
 
 static const luaL_Reg functions[] = {{"start", program_start}, {NULL, NULL}};
 

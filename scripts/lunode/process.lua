@@ -21,7 +21,8 @@ local MOST_WAITING = 64 << 10 -- bytes of output that nobody has read yet: then 
 local MOST_ERRORS = 64 << 10  -- bytes of the standard error that are kept
 local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 
----The list part is the program, found in PATH, and its arguments: no shell reads them.
+---The list part is the program and its arguments: no shell reads them. The program is found in PATH, which
+---`env` can set.
 ---@class lunode.process.command
 ---@field dir? string          where it runs (default: where we do)
 ---@field env? table<string, string>  variables beside our own, or in their place
@@ -42,7 +43,7 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field private paused boolean
 ---@field private given_up boolean  nobody will read more
 ---@field private output_over boolean
----@field private open integer      ends that are to come: of output, of errors, of itself
+---@field private errors_over boolean
 ---@field private changed lunode.task.event
 ---@field private ended lunode.task.event
 ---@field private timer lunode.timer
@@ -62,35 +63,71 @@ local function add_output(self, data)
   self.last = self.last + 1
   self.pieces[self.last] = data
   self.waiting = self.waiting + #data
-  if self.waiting > MOST_WAITING and not self.paused then
+  if self.waiting <= MOST_WAITING then
+    return
+  elseif self.timed_out then
+    self.given_up = true -- a program that is shutting down must not block on its output
+  elseif not self.paused then
     self.paused = true
     self.handle:pause()
   end
 end
 
-local function on_event(self, what, value)
-  if what == "output" and value then
-    add_output(self, value)
-  elseif what == "errors" and value then
-    self.errors = #self.errors < MOST_ERRORS and (self.errors .. value):sub(1, MOST_ERRORS) or self.errors
-  else
-    self.open = self.open - 1
-    self.output_over = self.output_over or what == "output"
-    self.code, self.signal = what == "exit" and value or self.code, what == "signal" and value or self.signal
-    if self.open == 0 then
-      self.timer:close()
-      self.ended:resolve(true)
+local function check_ended(self)
+  if self.output_over and self.errors_over and (self.code or self.signal) then
+    if self.timed_out then
+      self.handle:kill "KILL" -- for descendants that ignored SIGTERM and do not hold the pipes
     end
+    self.timer:close()
+    self.ended:resolve(true)
   end
   wake(self)
 end
 
+local function on_event(self, what, value)
+  if what == "output" and value then
+    add_output(self, value)
+  elseif what == "output" then
+    self.output_over = true
+  elseif what == "errors" and value then
+    self.errors = #self.errors < MOST_ERRORS and (self.errors .. value):sub(1, MOST_ERRORS) or self.errors
+  elseif what == "errors" then
+    self.errors_over = true
+  elseif what == "exit" then
+    self.code = value
+  else
+    self.signal = value
+  end
+  check_ended(self)
+end
+
+-- Does not wait for the end of the output: a descendant in another process group survives and may hold the pipes.
+local function force_end(self)
+  self.handle:kill "KILL"
+  self.handle:close_pipes()
+  self.output_over, self.errors_over = true, true
+  check_ended(self)
+end
+
 local function end_in_time(self, seconds)
   self.timer = loop.timer(seconds, function(timer)
-    self.handle:kill(self.timed_out and "KILL" or "TERM")
-    self.timed_out = true
+    if self.timed_out then
+      return force_end(self)
+    end
+    self.timed_out, self.paused = true, false
+    self.handle:kill "TERM"
+    self.handle:resume()
     timer:again(GRACE)
   end)
+end
+
+-- The system would silently cut a string at its first NUL byte.
+local function check_string(value, what)
+  if type(value) ~= "string" then
+    error(("process: %s must be a string, got a %s"):format(what, type(value)), 3)
+  elseif value:find("\0", 1, true) then
+    error(("process: %s must not contain a NUL byte"):format(what), 3)
+  end
 end
 
 ---Starts a program.
@@ -108,13 +145,22 @@ function M.start(command)
     end
   end
   given = options.check(given, OPTIONS, "process")
+  for i = 1, #command do
+    check_string(words[i], "an argument")
+  end
+  check_string(given.dir or "", "dir")
   for i, name in ipairs(suggest.names(given.env or {})) do
-    env[i] = name .. "=" .. given.env[name]
+    local value = given.env[name]
+    if type(name) ~= "string" or not name:find "^[^=%z]+$" then
+      error(('process: env maps names to values, as in { LANG = "C" }, got the name %s'):format(name), 2)
+    end
+    check_string(math.type(value) and tostring(value) or value, "the variable " .. name)
+    env[i] = name .. "=" .. value
   end
   local self = setmetatable({
     code = nil, signal = nil, errors = "", timed_out = false, handle = nil, pieces = {}, first = 1, last = 0,
-    waiting = 0, paused = false, given_up = false, open = 3, output_over = false, changed = task.event(),
-    ended = task.event(), timer = nil,
+    waiting = 0, paused = false, given_up = false, output_over = false, errors_over = false,
+    changed = task.event(), ended = task.event(), timer = nil,
   }, metatable)
   local handle, err, code = program.start(words, env, given.dir, given.input, function(what, value)
     on_event(self, what, value)
@@ -154,6 +200,7 @@ function methods:chunks()
 end
 
 ---Waits until it has ended, and all that it has started and that writes to its output. What is not read holds it up.
+---The wait ends at most 2 s after its timeout.
 ---@return integer? code  nil where a signal has ended it
 ---@return string? err, lunode.code? reason  "ETIMEDOUT": its time was over; "EINTR": another signal
 function methods:wait()
@@ -174,9 +221,7 @@ end
 
 function metatable:__close()
   if not self.ended:is_resolved() then
-    self.given_up = true
-    self.handle:kill "KILL"
-    self.handle:resume() -- its end comes behind what it has written
+    force_end(self)
   end
 end
 

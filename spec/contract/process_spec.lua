@@ -54,6 +54,56 @@ describe("a program", function()
     assert.same({ nil, "it was ended by SIGTERM", "EINTR" }, { running:wait() })
   end)
 
+  in_both("is ended with its block, and a later wait returns", function(door)
+    local running = door.start { "sleep", "60" }
+    do
+      local held <close> = running -- luacheck: ignore 211
+    end
+    assert.same({ nil, "it was ended by SIGKILL", "EINTR" }, { running:wait() })
+  end)
+
+  in_both("is refused if the system would receive other strings than were given", function(door)
+    for message, command in pairs {
+      ["an argument must not contain a NUL byte"] = { "echo", "a\0b" },
+      ["an argument must be a string"] = { "echo", 1 },
+      ["dir must not contain a NUL byte"] = { "echo", dir = "/\0tmp" },
+      ["the variable A must not contain a NUL byte"] = { "echo", env = { A = "\0" } },
+      ["env maps names to values"] = { "echo", env = { "A=1" } },
+    } do
+      local ok, err = pcall(door.run, command)
+      assert.is_truthy(not ok and err:find(message, 1, true), message)
+    end
+  end)
+
+  it("times out although nobody reads its output", function()
+    local running <close> = process.start { "yes", timeout = 0.1 }
+    assert.equal("ETIMEDOUT", select(3, running:wait()))
+  end)
+
+  it("times out although a descendant in another process group holds its output", function()
+    local running <close> = process.start { "sh", "-c", "setsid sh -c 'echo $$; exec sleep 60' & wait", timeout = 0.3 }
+    local pid = (running:read() or ""):match "%d+"
+    local _, err = require("lunode.task").with_timeout(30, running.wait, running)
+    process.run { "sh", "-c", "kill " .. (pid or "") }
+    assert.equal("it took too long, and was ended", err)
+  end)
+
+  it("is found in the PATH that it is given, relative to its directory", function()
+    local dir = tmp.dir()
+    local script = "mkdir a b; touch a/mine; printf '#!/bin/sh\\necho found' >b/mine; chmod +x b/mine"
+    assert.equal(0, process.run({ "sh", "-ec", script, dir = dir }).code)
+    assert.equal("found\n", process.run({ "mine", env = { PATH = dir .. "/b" } }).output)
+    assert.equal("found\n", process.run({ "mine", dir = dir, env = { PATH = "none:a:b" } }).output)
+    assert.equal("found\n", process.run({ "b/mine", dir = dir }).output)
+    assert.equal("EACCES", select(3, process.run { "mine", dir = dir, env = { PATH = "a" } }))
+    assert.equal("ENOENT", select(3, process.run { "ls", env = { PATH = dir } }))
+  end)
+
+  it("names a directory that is missing", function()
+    assert.same({ nil, "cannot start ls: cannot enter the directory /no/dir: No such file or directory", "ENOENT" },
+      { process.run { "ls", dir = "/no/dir" } })
+  end)
+
   it("waits while nobody reads its output, and is ended with its block", function()
     do
       local running <close> = process.start { "sh", "-c", "while :; do echo line; done" }

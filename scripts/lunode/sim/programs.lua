@@ -8,12 +8,18 @@ local SECONDS = 0.01
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.program" }
 
+local function write(self, what, text)
+  if not self.pipes_closed then
+    self.callback(what, text)
+  end
+end
+
 local function finish(self, what, value)
   self.timer:close()
   if not self.over then
     self.over = true
-    self.callback("output", nil)
-    self.callback("errors", nil)
+    write(self, "output", nil)
+    write(self, "errors", nil)
     self.callback(what, value)
   end
 end
@@ -31,6 +37,10 @@ function methods:pause() end -- what it writes is there at once
 
 function methods:resume() end
 
+function methods:close_pipes()
+  self.pipes_closed = true
+end
+
 ---@param node lunode.sim.node
 ---@return table
 function M.module(node)
@@ -41,11 +51,13 @@ function M.module(node)
         return nil, ("cannot start %s: No such file or directory"):format(words[1]), "ENOENT"
       end
       local output, code, errors, seconds = run(words, input)
-      local self = setmetatable({ node = node, callback = callback, over = false, timer = nil }, metatable)
+      local self = setmetatable({
+        node = node, callback = callback, over = false, pipes_closed = false, timer = nil,
+      }, metatable)
       self.timer = node.loop.internal_timer(seconds or SECONDS, function()
         for what, text in pairs { output = output, errors = errors } do -- either first: they are apart
           if text ~= "" then
-            callback(what, text)
+            write(self, what, text)
           end
         end
         finish(self, "exit", code or 0)
