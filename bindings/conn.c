@@ -254,6 +254,13 @@ static int conn_abort(lua_State *L) {
     return 0;
 }
 
+static int conn_reset(lua_State *L) {
+    struct ln_conn *c = check_conn(L);
+    if (c->stream)
+        ln_stream_reset(c->stream);
+    return 0;
+}
+
 static int conn_shutdown(lua_State *L) {
     struct ln_conn *c = check_conn(L);
     if (c->stream)
@@ -413,13 +420,21 @@ static int conn_tostring(lua_State *L) {
     return 1;
 }
 
-static const luaL_Reg conn_methods[] = {{"write", conn_write}, {"close", conn_close},
-                                        {"abort", conn_abort}, {"shutdown", conn_shutdown},
-                                        {"pause", conn_pause}, {"resume", conn_resume},
-                                        {"set", conn_set},     {"peer", conn_peer},
-                                        {"sock", conn_sock},   {"credentials", conn_credentials},
-                                        {"stats", conn_stats}, {"is_open", conn_is_open},
-                                        {"tls", conn_tls},     {NULL, NULL}};
+static const luaL_Reg conn_methods[] = {{"write", conn_write},
+                                        {"close", conn_close},
+                                        {"abort", conn_abort},
+                                        {"reset", conn_reset},
+                                        {"shutdown", conn_shutdown},
+                                        {"pause", conn_pause},
+                                        {"resume", conn_resume},
+                                        {"set", conn_set},
+                                        {"peer", conn_peer},
+                                        {"sock", conn_sock},
+                                        {"credentials", conn_credentials},
+                                        {"stats", conn_stats},
+                                        {"is_open", conn_is_open},
+                                        {"tls", conn_tls},
+                                        {NULL, NULL}};
 
 static const luaL_Reg conn_meta[] = {
     {"__gc", conn_gc}, {"__close", conn_close}, {"__tostring", conn_tostring}, {NULL, NULL}};

@@ -112,6 +112,9 @@ void ln_stream_close(struct ln_stream *s, int status);
 /* Closes at once with status, dropping what is queued. Idempotent: the first status stays. */
 void ln_stream_abort(struct ln_stream *s, int status);
 
+/* As abort with LN_OK, but a TCP peer sees a reset instead of an orderly end. */
+void ln_stream_reset(struct ln_stream *s);
+
 /* For owners that go away: as abort, but no callback follows, on_close neither. */
 void ln_stream_discard(struct ln_stream *s);
 

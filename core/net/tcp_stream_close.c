@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 /* How long a peer that was sent our end may keep silent before it is left alone. */
@@ -25,6 +26,12 @@ void ln_stream_abort(struct ln_stream *s, int status) {
     ln_io_stop(&s->io);
     ln_timer_stop(&s->timer);
     ln_loop_closing(s->loop, &s->close_job, on_closing);
+}
+
+void ln_stream_reset(struct ln_stream *s) {
+    struct linger none = {.l_onoff = 1, .l_linger = 0};
+    (void)setsockopt(s->fd, SOL_SOCKET, SO_LINGER, &none, sizeof none); /* fails without a socket */
+    ln_stream_abort(s, LN_OK);
 }
 
 void ln_stream_discard(struct ln_stream *s) {

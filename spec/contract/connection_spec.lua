@@ -530,6 +530,17 @@ local function contract(world)
       assert.is_true(#there.data < 20000000)
     end)
 
+    it("is an error for the peer if it is a reset", function()
+      local there = kit.log()
+      local client = kit.pair(world, kit.log().callbacks, there.callbacks)
+      client:reset()
+      client:reset()
+      till(function()
+        return there.closed
+      end)
+      assert.equal("close:ECONNRESET", there.events[#there.events])
+    end)
+
     it("ends a close that waits for its peer", function()
       local log = kit.log()
       local client, server = kit.pair(world, log.callbacks)

@@ -238,6 +238,16 @@ function methods.abort(conn)
   end
 end
 
+function methods.reset(conn)
+  local c = check(conn, "reset")
+  if c.stream then
+    if c.stream.socket and c.stream.socket.family ~= "unix" then
+      c.stream.socket.resets = true
+    end
+    c.stream:abort(false)
+  end
+end
+
 function methods.shutdown(conn)
   local c = check(conn, "shutdown")
   if c.stream then

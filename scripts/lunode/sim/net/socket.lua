@@ -33,6 +33,7 @@ local FIN, RST, RECEIVE_BUFFER = transport.FIN, transport.RST, transport.RECEIVE
 ---@field connected boolean
 ---@field dead boolean     the kernel knows the connection no more: what comes for it is answered with a reset
 ---@field orphan boolean   no process has it any more
+---@field resets boolean   closing it sends a reset (SO_LINGER of 0)
 ---@field error string|false  what the next call is told
 ---@field ended boolean    the peer's FIN has arrived
 ---@field fin false|"queued"|"sent"  ours
@@ -59,6 +60,7 @@ function M.new(host, id, family)
     calm = false, -- connected, and neither end has gone or ended: what nearly all events find
     dead = false,
     orphan = false,
+    resets = false,
     error = false,
     received = buffers.new(),
     ended = false,
@@ -286,7 +288,7 @@ function methods:close()
     return
   elseif not self.connected then
     self:bury()
-  elseif self.received.size > 0 then -- Linux: unread bytes turn the end into a reset
+  elseif self.resets or self.received.size > 0 then -- Linux: unread bytes turn the end into a reset
     self:bury()
     transport.transmit(self, RST)
   else
