@@ -39,6 +39,7 @@ describe("a value", function()
     local shared = { 1 }
     assert.equal("{ { 1 }, { 1 } }", (show { shared, shared }))
     assert.equal("thing { 1 }", (show(setmetatable({ 1 }, { __name = "thing" }))))
+    assert.equal("{ a = lunode.msgpack.map {} }", (show(require("lunode.json").decode '{"a":{}}')))
     local function tostring_of(fn)
       return (show(setmetatable({}, { __tostring = fn })))
     end

@@ -295,6 +295,9 @@ local function render_object(r, value, level)
     return own_text(r, value)
   elseif type(value) == "table" then
     local name = field(meta, "__name")
+    if name == "lunode.msgpack.map" and rawlen(value) == 0 and next(value) ~= nil then
+      name = nil -- every decoded JSON object has this tag, which matters only if the table looks like an array
+    end
     return render_table(r, value, level, type(name) == "string" and M.escape(name:sub(1, 80)) or nil)
   end
   local text = null_text(value)
