@@ -129,10 +129,17 @@ static int on_beside(llhttp_t *http, const char *at, size_t len) {
 
 static int on_head(llhttp_t *http) {
     struct parser *p = parser_of(http);
-    if (p->no_body && http->status_code >= 200) {
-        http->flags |= F_SKIPBODY;
-        p->no_body = false;
+    unsigned status = http->status_code;
+    if (http->http_major != 1) {
+        (void)fail(p, -EPROTO, "the version is neither HTTP/1.1 nor HTTP/1.0");
+        return -1;
     }
+    /* These responses end with their head, whatever length it declares (RFC 9112, section 6.3). */
+    if (http->type == HTTP_RESPONSE &&
+        (p->no_body || status < 200 || status == 204 || status == 304))
+        http->flags |= F_SKIPBODY;
+    if (status >= 200)
+        p->no_body = false;
     p->keep_alive = llhttp_should_keep_alive(http) != 0;
     p->head_due = true;
     p->in_body = true;
@@ -365,6 +372,13 @@ static int parser_feed(lua_State *L) {
     return 0;
 }
 
+static int parser_has_input(lua_State *L) {
+    struct parser *p = check_parser(L);
+    lua_getiuservalue(L, 1, 1);
+    lua_pushboolean(L, p->at < lua_rawlen(L, -1));
+    return 1;
+}
+
 static int parser_finish(lua_State *L) {
     check_parser(L)->finished = true;
     return 0;
@@ -399,9 +413,13 @@ static int parser_new(lua_State *L) {
     return 1;
 }
 
-static const luaL_Reg methods[] = {{"feed", parser_feed},     {"next", parser_next},
-                                   {"finish", parser_finish}, {"skip_body", parser_skip_body},
-                                   {"close", parser_close},   {NULL, NULL}};
+static const luaL_Reg methods[] = {{"feed", parser_feed},
+                                   {"next", parser_next},
+                                   {"finish", parser_finish},
+                                   {"skip_body", parser_skip_body},
+                                   {"has_input", parser_has_input},
+                                   {"close", parser_close},
+                                   {NULL, NULL}};
 
 static const luaL_Reg functions[] = {{"new", parser_new}, {NULL, NULL}};
 

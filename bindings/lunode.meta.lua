@@ -138,6 +138,9 @@ function conn:close() end
 ---Closes at once and drops what is queued.
 function conn:abort() end
 
+---As `abort`, but a TCP peer gets "ECONNRESET" instead of an orderly end. Use it if the end of the stream would look like the end of a message.
+function conn:reset() end
+
 ---Sends what is queued, then ends our sending side (FIN); the peer can go on sending.
 function conn:shutdown() end
 
@@ -609,7 +612,8 @@ function json.encode(value, indent) end
 ---@field max_depth? integer  arrays and objects in each other (default 100, which is the most)
 
 ---Reads a text of one value. Null comes as `json.null`; a number without a point or an exponent as an integer, or as the nearest float where
----it does not fit 64 bits; an empty object with the tag of `json.object`. Of equal keys the last counts.
+---it does not fit 64 bits; every object with the tag of `json.object`; an escaped surrogate without its partner as U+FFFD. Of equal keys the
+---last counts.
 ---@param text string
 ---@param options? lunode.json.decode_options
 ---@return any value  nil where the text is refused
@@ -631,9 +635,37 @@ function base64.encode(bytes) end
 ---@return string bytes
 function base64.decode(text) end
 
+-- ---------------------------------------------------------------- lunode.gzip
+
+---Incremental gzip decompression (RFC 1952), as the HTTP client uses it.
+---@class lunode.gzip
+local gzip = {}
+
+---@return lunode.gzip.decoder
+function gzip.decoder() end
+
+---@class lunode.gzip.decoder
+local gzip_decoder = {}
+
+---Gives it more input. Call `next` until it returns nil before feeding again.
+---@param bytes string
+function gzip_decoder:feed(bytes) end
+
+---Decompresses up to 64 KiB. The caller has to bound the total: input can expand a thousandfold.
+---@return string? piece  nil, without an error, if more input is needed
+---@return string? err, lunode.code? code  "EPROTO": the input is not gzip, or is corrupt
+function gzip_decoder:next() end
+
+---Whether the input so far ends with a complete member whose checksum is correct.
+---@return boolean
+function gzip_decoder:is_complete() end
+
+---Frees its memory at once.
+function gzip_decoder:close() end
+
 -- ---------------------------------------------------------------- lunode.file_io
 
----Files as a whole, read and written by threads: what lunode.file is made on.
+---Files as a whole, read and written by a thread in the order of the calls: what lunode.file is made on.
 ---@class lunode.file_io
 local file_io = {}
 
@@ -644,7 +676,7 @@ function file_io.read(path, max, callback) end
 
 ---@param path string
 ---@param data string
----@param mode integer  of the new file
+---@param mode integer?  nil: an existing file keeps its mode, and a new file gets 0644 less the umask
 ---@param callback fun(ok: boolean?, err: string?, code: lunode.code?)
 function file_io.write(path, data, mode, callback) end
 
@@ -656,7 +688,7 @@ local program = {}
 
 ---Starts one. Its callback is called with "output" or "errors" and what it writes there, or alone at the end of that; and with "exit" and its
 ---code, or "signal" and the name of the one that ended it.
----@param words string[]  the program, found in PATH, and its arguments
+---@param words string[]  the program, found in the PATH of its own environment, and its arguments
 ---@param env string[]    "NAME=value": beside our own environment, or in place of variables there
 ---@param dir string?     where it runs (default: where we do)
 ---@param input string    what it can read
@@ -677,6 +709,9 @@ function program_object:pause() end
 
 ---Reads again.
 function program_object:resume() end
+
+---Closes its input, output and standard error, which a descendant may hold open. Only "exit" or "signal" is reported afterwards.
+function program_object:close_pipes() end
 
 -- ---------------------------------------------------------------- lunode.http_parser
 
@@ -713,6 +748,10 @@ function http_parser_object:feed(bytes) end
 ---@return lunode.http_parser.head|string|nil value  of "head" and "body"; or what is wrong
 ---@return lunode.code? code  "EPROTO": malformed; "EMSGSIZE": longer than max_head
 function http_parser_object:next() end
+
+---Whether bytes have been fed that `next` has not consumed yet.
+---@return boolean
+function http_parser_object:has_input() end
 
 ---Tells it that no more bytes come: the end of some responses.
 function http_parser_object:finish() end
@@ -2500,6 +2539,7 @@ return {
   decoder = decoder,
   edit = edit,
   geo = geo,
+  gzip = gzip,
   hash = hash,
   hll = hll,
   lcs = lcs,

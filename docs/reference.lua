@@ -140,7 +140,8 @@ local function collect(path, main, exported, functions, classes)
 end
 
 local function mentioned(item, visit)
-  for _, list in ipairs { item.params or {}, item.returns or {}, item.fields or {} } do
+  local alias = item.kind == "alias" and { item } or {}
+  for _, list in ipairs { item.params or {}, item.returns or {}, item.fields or {}, alias } do
     for _, value in ipairs(list) do
       for name in value.type:gmatch("lunode%.[%w_.]+") do
         visit((name:gsub("%.+$", "")))

@@ -66,6 +66,7 @@ describe("lunode.meta.lua", function()
     "hash",
     "file_io",
     "geo",
+    "gzip",
     "hll",
     "http_parser",
     "json",
@@ -91,6 +92,7 @@ describe("lunode.meta.lua", function()
   }
   local types = {
     program_object = "lunode.program",
+    gzip_decoder = "lunode.gzip.decoder",
     http_parser_object = "lunode.http_parser",
     timer = "lunode.timer",
     hook = "lunode.hook",

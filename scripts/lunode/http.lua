@@ -6,8 +6,10 @@
 -- * What is too long, takes too long or is no HTTP is refused with the status for it, and a line that names the limit.
 
 local client = require "lunode.http.client"
+local loop = require "lunode.loop"
 local server = require "lunode.http.server"
 local task = require "lunode.task"
+local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
 local M = {}
@@ -26,7 +28,8 @@ local M = {}
 ---@alias lunode.http.handler fun(request: lunode.http.request): (string|table|function|nil), integer?, table?
 
 ---Serves. A route is a method and a path, as "GET /jobs/:id" or "GET /files/*path": `request.params` has what stands
----there. The handler of GET answers HEAD, too.
+---there. Of the routes with the request's method, the most specific one is chosen.
+---The handler of GET answers HEAD, too.
 ---@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"; port 0 lets the kernel choose
 ---@param routes table<string, lunode.http.handler>
 ---@param options? lunode.http.server_options
@@ -42,15 +45,22 @@ end
 ---@field idle_timeout? number      seconds that a connection is kept without a request (default 30)
 ---@field max_connections? integer  at the same time; further requests wait (default 8)
 ---@field max_head? integer         bytes of an answer's head (default 64 KiB)
----@field max_body? integer         bytes of an answer's body (default 64 MiB)
+---@field max_body? integer         bytes of a response's body, after decompression (default 64 MiB; with `stream`, no
+---  limit)
 ---@field keepalive? { idle: integer, interval: integer, count: integer }  how a machine that is gone is noticed: as
 ---  lunode.tcp_client's (default: by the timeout)
 ---@field tls? lunode.tls_options    of https, where the authorities that the system trusts are not the right ones
 
+---The fields of a query or a form. A list repeats the field.
+---@alias lunode.http.fields table<string, string|number|boolean|(string|number|boolean)[]>
+
 ---@class lunode.http.request_options
 ---@field body? string|table|fun(write: fun(piece: string))  a table is sent as JSON; a function, piece by piece
----@field headers? table<string, string|string[]>
----@field timeout? number   seconds (default: the client's)
+---@field form? lunode.http.fields   sent URL-encoded, instead of `body`
+---@field query? lunode.http.fields  appended to the URL
+---@field headers? table<string, string|string[]>  with Accept-Encoding or Range, the body is not decompressed
+---@field max_body? integer  bytes (default: the client's)
+---@field timeout? number   seconds; with `stream`, for the head and again for each piece (default: the client's)
 ---@field stream? boolean   leave the body to `response:read()` (default false)
 ---@field callback? fun(response: lunode.http.response?, err: string?, code: lunode.code?)  then the call returns at
 ---  once, and may be made outside of tasks
@@ -65,19 +75,40 @@ end
 
 local REDIRECTS = { [301] = true, [302] = true, [303] = true, [307] = true, [308] = true }
 
--- Where a response leads, or nil.
-local function next_url(response, address, origin)
-  local location = REDIRECTS[response.status] and response.headers.location
-  if not location then
-    return nil
-  elseif location:find "^/" and not location:find "^//" then
-    return (address:find "^unix:" and address or origin) .. location
+local BODY_HEADERS = {
+  ["content-type"] = true, ["content-length"] = true, ["content-encoding"] = true, ["content-language"] = true,
+  ["content-location"] = true, expect = true,
+}
+
+-- Adapts the options to a redirect (RFC 9110, section 15.4), and returns the next method and URL. Returns nothing if
+-- the response is not a redirect that can be followed.
+local function follow(response, method, url, given)
+  local status, location = response.status, response.headers.location
+  local to = REDIRECTS[status] and location and urls.resolve(url, location)
+  local to_get = status == 303 and method ~= "HEAD" or status < 303 and method == "POST"
+  if not to or not to_get and type(given.body) == "function" then -- its source may be used up
+    return
   end
-  return location:find "^https?://[^/]" and location or nil
+  local same_origin, headers = to.address:lower() == url.address:lower() and to.encrypted == url.encrypted, {}
+  for name, value in pairs(same_origin and given.headers or {}) do -- into another table: the order does not show
+    if not (to_get and BODY_HEADERS[name:lower()]) then
+      headers[name] = value
+    end
+  end
+  given.headers, given.query = headers, nil
+  if to_get then
+    method, given.body, given.form = "GET", nil, nil
+  end
+  return method, to
+end
+
+local function request_once(method, url, given, tls)
+  local asked <close> = client.new(url.origin, { tls = tls })
+  return asked:request(method, url.target, given)
 end
 
 ---Asks once, over a connection of its own. Redirections are followed only where `redirects` says how many; one to
----another server does not take the headers with it.
+---another server does not take the headers with it. `timeout` covers all of them together.
 ---@param method string
 ---@param url string
 ---@param options? lunode.http.request_options|{ redirects: integer?, tls: lunode.tls_options? }
@@ -98,25 +129,21 @@ function M.request(method, url, options)
     end)
     return
   end
-  local tls = given.tls
+  local tls, current = given.tls, client.parse_url(url, "http.request")
   given.tls = nil
-  while true do
-    local address, host, target, encrypted = client.parse_url(url, "http.request")
-    local scheme = encrypted and "https://" or "http://"
-    local asked <close> = client.new(address:find "^unix:" and address or scheme .. host, { tls = tls })
-    local response, err, code = asked:request(method, target, given)
-    local location = response and left > 0 and next_url(response, address, scheme .. host)
-    if not location then
-      return response, err, code
+  local started = loop.clock()
+  local response, err, code = request_once(method, current, given, tls)
+  while response and left > 0 do
+    left = left - 1
+    method, current = follow(response, method, current, given)
+    if not current then
+      break
     end
-    if response.status == 303 or response.status < 303 and method == "POST" then
-      method, given.body = "GET", nil
-    end
-    if client.parse_url(location, "http.request") ~= address then
-      given.headers = nil
-    end
-    url, left = location, left - 1
+    response:close()
+    response, err, code = task.with_deadline(started + (given.timeout or client.TIMEOUT), request_once, method, current,
+      given, tls)
   end
+  return response, err, code
 end
 
 ---As `request` with "GET".
@@ -126,6 +153,35 @@ end
 ---@return string? err, lunode.code? code
 function M.get(url, options)
   return M.request("GET", url, options)
+end
+
+---Percent-encodes a string for use as one segment of a path, or as a name or a value in a query.
+---@param text string
+---@return string
+function M.escape(text)
+  return urls.escape(text)
+end
+
+---Decodes the percent escapes of a path segment. A "+" stays as it is.
+---@param text string
+---@return string
+function M.unescape(text)
+  return urls.unescape(text)
+end
+
+---Encodes a query or a form, sorted by name.
+---@param fields lunode.http.fields
+---@return string  "a=1&b=two%20words"
+function M.encode_query(fields)
+  return urls.encode_query(fields)
+end
+
+---Decodes a query or a form.
+---@param text string
+---@return table<string, string> values  of a repeated name, the last value
+---@return table<string, string[]> lists  all values of each name, in order
+function M.decode_query(text)
+  return urls.decode_query(text)
 end
 
 ---A time as headers have it.

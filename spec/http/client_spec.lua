@@ -136,6 +136,36 @@ describe("an HTTP client", function()
     assert.same({ 0, "secret" }, { code, out })
   end)
 
+  it("sends and streams bodies of more than 64 MiB", function()
+    local http, large = require "lunode.http", ("x"):rep(1 << 20):rep(70)
+    local function size_of(message)
+      local size = 0
+      for piece in message:chunks() do
+        size = size + #piece
+      end
+      return size
+    end
+    local server <close> = assert(http.listen("127.0.0.1:0", {
+      ["PUT /"] = function(request) return size_of(request) == #large and large or nil end,
+    }, { max_body = #large }))
+    assert.equal(#large, size_of(http.request("PUT", "http://" .. server:address(), { body = large, stream = true })))
+  end)
+
+  it("reads a response that arrives while it is still sending", function()
+    local http, body = require "lunode.http", ("x"):rep(1 << 20):rep(24) -- more than the kernel buffers
+    local server <close> = assert(http.listen("127.0.0.1:0", {
+      ["PUT /echo"] = function(request)
+        return function(write)
+          for piece in request:chunks() do
+            write(piece)
+          end
+        end
+      end,
+    }, { max_body = #body }))
+    assert.is_true(assert(http.request("PUT", "http://" .. server:address() .. "/echo", { body = body })).body == body)
+    assert.equal(404, assert(http.request("PUT", "http://" .. server:address(), { body = body })).status)
+  end)
+
   it("says what a URL is", function()
     local http = require "lunode.http"
     misuse('"http[s]://HOST[:PORT][/PATH]"', function() http.get "127.0.0.1" end)

@@ -105,6 +105,16 @@ describe("an HTTP server", function()
     assert.equal(BIG, curl("--http1.0", "-d", big_file(), address .. "/echo"))
   end)
 
+  it("reads the multipart forms of curl", function()
+    local seen
+    local address = serve { ["POST /"] = function(request) seen = { request:form() } end }
+    curl("-F", "a=1", "-F", "a=two\r\n\r\nlines", "-F", "empty=", "-F", "f=" .. big_file() .. ";type=a/b", address)
+    assert.same({
+      { a = "two\r\n\r\nlines", empty = "" }, { a = { "1", "two\r\n\r\nlines" }, empty = { "" } },
+      { f = { { filename = "big", content_type = "a/b", body = BIG } } },
+    }, seen)
+  end)
+
   it("keeps a connection, and answers requests that come together in their order", function()
     local address = serve {
       ["GET /:n"] = function(request)

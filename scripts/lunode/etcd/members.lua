@@ -247,8 +247,9 @@ function methods:stream(path, body, on_message)
       connect_timeout = seconds, timeout = QUIET * loop.random(800, 1200) / 1000, keepalive = KEEPALIVE,
       tls = self.options.tls,
     })
-    local response, text, code = client:request("POST", path, {
-      body = body, stream = true, timeout = seconds,
+    -- The client's timeout is for the silence between messages; the head has to come sooner.
+    local response, text, code = task.with_timeout(seconds, client.request, client, "POST", path, {
+      body = body, stream = true,
       -- Without this, a member that is cut off from the others would be silent.
       headers = { Authorization = self.token, ["Grpc-Metadata-hasleader"] = "true" },
     })

@@ -3,50 +3,53 @@
 local endpoint = require "lunode.task.endpoint"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
+local responses = require "lunode.http.response"
 local sync = require "lunode.task.sync"
 local task = require "lunode.task"
+local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
 local M = {}
 
+M.TIMEOUT = 30 -- seconds, by default
+
 local OPTIONS = {
-  timeout = { "seconds", 30 },
+  timeout = { "seconds", M.TIMEOUT },
   connect_timeout = { "seconds", 5 },
   idle_timeout = { "seconds", 30 },
   max_connections = { "count", 8 },
   max_head = { "count", 64 << 10 },
-  max_body = { "count", 64 << 20 },
+  max_body = { "count", nil },
   keepalive = { "table", nil },
   tls = { "tls", nil },
 }
 
 local REQUEST_OPTIONS = {
   body = { "anything", nil },
+  form = { "table", nil },
+  query = { "table", nil },
   headers = { "table", nil },
+  max_body = { "count", nil },
   timeout = { "seconds", nil },
   stream = { "boolean", false },
   callback = { "callback", nil },
 }
+
+local MAX_BUFFERED = 64 << 20 -- the default max_body of a response that is not streamed
 
 -- What may be sent again where a kept connection turns out to be closed: to do it twice is to do it once.
 local REPEATABLE = { GET = true, HEAD = true, PUT = true, DELETE = true, OPTIONS = true }
 
 ---@param url string
 ---@param what string  the function's name, for the error
----@return string address  "HOST:PORT" or "unix:/path"
----@return string host      as the header names it
----@return string target
----@return boolean encrypted
+---@return lunode.http.url
 function M.parse_url(url, what)
-  if type(url) == "string" and url:find "^unix:/" then
-    return url, "localhost", "/", false
-  end
-  local scheme, authority, target = tostring(url):match "^(%a[%w+.-]*)://([^/?#]+)([^#]*)"
-  if scheme ~= "http" and scheme ~= "https" or authority:find "[%s@]" or target:find "[%c ]" then
-    error(('%s: a URL is "http[s]://HOST[:PORT][/PATH]", got %s'):format(what, tostring(url)), 3)
-  end
-  local address = authority:find ":%d+$" and authority or authority .. (scheme == "https" and ":443" or ":80")
-  return address, authority, target:sub(1, 1) == "/" and target or "/" .. target, scheme == "https"
+  return urls.parse(url) or error(('%s: a URL is "http[s]://HOST[:PORT][/PATH]", got %s'):format(what, url), 3)
+end
+
+local function add_query(target, query)
+  local text = query and urls.encode_query(query) or ""
+  return text == "" and target or target .. (target:find("?", 1, true) and "&" or "?") .. text
 end
 
 -- ---------------------------------------------------------------- connections
@@ -66,13 +69,12 @@ local metatable = { __index = methods, __name = "lunode.http.client" }
 ---@param given table?
 ---@return lunode.http.client
 function M.new(url, given)
-  local address, host, _, encrypted = M.parse_url(url, "http.client")
-  options.address(address, "http.client")
+  local server = M.parse_url(url, "http.client")
   local checked = options.check(given, OPTIONS, "http.client")
-  checked.tls = encrypted and (checked.tls or true) or nil
+  checked.tls = server.encrypted and (checked.tls or true) or nil
   return setmetatable({
-    address = address, host = host, options = checked, idle = {}, slots = sync.semaphore(checked.max_connections),
-    timer = nil, closed = false,
+    address = server.address, host = server.host, options = checked, idle = {},
+    slots = sync.semaphore(checked.max_connections), timer = nil, closed = false,
   }, metatable)
 end
 
@@ -114,7 +116,7 @@ end
 local function take_connection(self)
   while #self.idle > 0 do
     local connection = table.remove(self.idle)
-    if connection.stream:is_open() and not connection.stream.ended then
+    if connection.reader:is_idle() then
       return connection
     end
     connection.stream:close()
@@ -122,112 +124,53 @@ local function take_connection(self)
   return connect(self)
 end
 
--- ---------------------------------------------------------------- responses
-
----@class lunode.http.response
----@field status integer
----@field reason string
----@field headers table<string, string|string[]>  by names in lower case
----@field body string?   where `stream` was not asked for
----@field private client lunode.http.client
----@field private connection table?   until all of it was read
----@field private keep_alive boolean
----@field private size integer
----@field private max_body integer
----@field private complete boolean
-local response_methods = {}
-local response_metatable = { __index = response_methods, __name = "lunode.http.response" }
-
--- Gives the connection back, or closes it where more of the response may come.
-local function release(response)
-  local client, connection = response.client, response.connection
-  if connection then
-    response.connection = nil
-    if response.complete and response.keep_alive and not client.closed then
-      connection.used = true
-      keep(client, connection)
-    else
-      connection.stream:abort()
-    end
-    client.slots:release()
-  end
-end
-
-local function read(response)
-  if not response.connection then
-    return nil
-  end
-  local piece, err, code = response.connection.reader:piece(response)
-  if not piece then
-    release(response)
-  end
-  return piece, err, code
-end
-
----Waits for the next piece of the body.
----@return string? piece  nil alone at its end
----@return string? err, lunode.code? code
-function response_methods:read()
-  local piece, err, code = task.with_timeout(self.client.options.timeout, read, self)
-  if err then
-    release(self)
-  end
-  return piece, err, code
-end
-
----The pieces of the body as they come: `for piece in response:chunks() do`. Raises where it is cut short.
----@return fun(response: lunode.http.response): string?
----@return lunode.http.response
-function response_methods:chunks()
-  return function()
-    local piece, err = self:read()
-    return piece or err and error(err, 0) or nil
-  end, self
-end
-
----Gives up what was not read yet.
-function response_methods:close()
-  release(self)
-end
-
-response_metatable.__close = response_methods.close
-
 -- ---------------------------------------------------------------- requests
 
-local function send(self, stream, method, target, given)
-  local headers, body = given.headers or {}, given.body
-  local produce = type(body) == "function" and body
-  local bytes, kind = nil, nil
-  if not produce then
-    bytes, kind = wire.encode_body(body, "http")
+-- Builds a request before a connection is taken, so that an invalid one fails without side effects.
+local function prepare(self, method, target, given)
+  local request, kind = { method = method, bytes = nil, produce = nil, length = nil }, nil
+  if given.form and given.body ~= nil then
+    error("http: a request has a body or a form, not both", 0)
+  elseif given.form then
+    request.bytes, kind = urls.encode_query(given.form), "application/x-www-form-urlencoded"
+  elseif type(given.body) == "function" then
+    request.produce = given.body
+  else
+    request.bytes, kind = wire.encode_body(given.body, "http")
   end
-  local lines = { method .. " " .. target .. " HTTP/1.1\r\n" }
-  if not wire.has_header(headers, "host") then
-    lines[2] = "Host: " .. self.host .. "\r\n"
+  local lines = { method .. " " .. add_query(target, given.query) .. " HTTP/1.1\r\n" }
+  local headers = wire.add_headers(lines, given.headers or {})
+  if not headers.host then
+    table.insert(lines, 2, "Host: " .. self.host .. "\r\n")
   end
-  wire.add_headers(lines, headers)
-  if kind and not wire.has_header(headers, "content-type") then
-    lines[#lines + 1] = "Content-Type: " .. kind .. "\r\n"
+  request.closes = wire.has_token(headers.connection, "close")
+  -- A part of a compressed body cannot be decompressed, and HEAD should describe the body that GET returns.
+  request.gzip = not headers["accept-encoding"] and not headers.range and method ~= "HEAD"
+  lines[#lines + 1] = request.gzip and "Accept-Encoding: gzip\r\n" or nil
+  lines[#lines + 1] = kind and not headers["content-type"] and "Content-Type: " .. kind .. "\r\n" or nil
+  if request.produce then
+    request.length = wire.declared_length(headers)
+    lines[#lines + 1] = not request.length and "Transfer-Encoding: chunked\r\n" or nil
+  elseif request.bytes or headers["content-length"] or method == "POST" or method == "PUT" or method == "PATCH" then
+    request.length = #(request.bytes or "")
   end
-  if produce then
-    lines[#lines + 1] = "Transfer-Encoding: chunked\r\n"
-  elseif bytes or method == "POST" or method == "PUT" or method == "PATCH" then
-    lines[#lines + 1] = ("Content-Length: %d\r\n"):format(bytes and #bytes or 0)
+  lines[#lines + 1] = request.length and ("Content-Length: %d\r\n"):format(request.length)
+  request.head = table.concat(lines) .. "\r\n"
+  return request
+end
+
+local function send(stream, request)
+  local function write(data)
+    return stream:write(data)
   end
-  lines[#lines + 1] = "\r\n"
-  lines[#lines + 1] = bytes
-  local ok, err, code = stream:write(lines)
-  if ok and produce then
-    produce(function(piece)
-      if ok and piece ~= "" then
-        ok, err, code = stream:write(wire.chunk(piece))
-      end
-      return ok, err, code
-    end)
-    if ok then
-      ok, err, code = stream:write(wire.LAST_CHUNK)
-    end
+  -- A server may respond while the request arrives. If we stopped reading, both sides would wait for each other.
+  local read_limit = stream.read_limit
+  stream.read_limit = MAX_BUFFERED
+  local ok, err, code = wire.send_message(write, { request.head }, request.bytes)
+  if ok and request.produce then
+    ok, err, code = wire.send_stream(write, request.produce, request.length, not request.length)
   end
+  stream.read_limit = read_limit
   return ok, err, code
 end
 
@@ -238,10 +181,16 @@ local function await_head(reader, method)
   end
   while true do
     local what, value, code = reader:next()
-    if what == "head" and value.status >= 200 then
-      return value
-    elseif not what then
+    if not what then
       return nil, value, code
+    elseif what == "head" and value.status == 101 then
+      return nil, "the server has switched to another protocol, which is not supported", "EPROTO"
+    elseif what == "head" and value.status >= 200 then
+      local coding = value.headers["transfer-encoding"]
+      if coding and coding:lower() ~= "chunked" and coding:lower() ~= "identity" then
+        return nil, "the only supported Transfer-Encoding is chunked", "EPROTO"
+      end
+      return value
     end
   end
 end
@@ -258,23 +207,22 @@ local holder_metatable = {
   end,
 }
 
-local function exchange(self, method, target, given)
+local function exchange(self, request, given)
   self.slots:acquire()
   local holder <close> = setmetatable({ client = self, connection = nil }, holder_metatable)
-  local head, err, code, repeats
+  local sent, head, err, code, repeats
   repeat
     holder.connection, err, code = take_connection(self)
     if not holder.connection then
       return nil, err, code
     end
     given.sent = true
-    local ok
-    ok, err, code = send(self, holder.connection.stream, method, target, given)
+    sent, err, code = send(holder.connection.stream, request)
     head = nil
-    if ok or code == "EPIPE" or code == "ECONNRESET" then -- it may have answered before it had read all
-      head, err, code = await_head(holder.connection.reader, method)
+    if sent or code == "EPIPE" or code == "ECONNRESET" then -- it may have answered before it had read all
+      head, err, code = await_head(holder.connection.reader, request.method)
     end
-    repeats = not head and holder.connection.used and REPEATABLE[method] and type(given.body) ~= "function"
+    repeats = not head and holder.connection.used and REPEATABLE[request.method] and not request.produce
       and (code == "EOF" or code == "ECONNRESET" or code == "EPIPE")
     if repeats then
       holder.connection.stream:abort()
@@ -283,37 +231,36 @@ local function exchange(self, method, target, given)
   if not head then
     return nil, ("no answer from %s: %s"):format(self.address, err), code
   end
-  local response = setmetatable({
-    status = head.status, reason = head.reason, headers = head.headers, body = nil, client = self,
-    connection = holder.connection, keep_alive = head.keep_alive, size = 0, max_body = self.options.max_body,
-    complete = false,
-  }, response_metatable)
+  local connection = holder.connection
+  local response = responses.new(connection.reader, head, {
+    max_body = given.max_body or self.options.max_body or given.stream and math.huge or MAX_BUFFERED,
+    timeout = given.timeout or self.options.timeout,
+    gzip = request.gzip,
+    release = function(complete)
+      if complete and sent and head.keep_alive and not request.closes and not self.closed then
+        connection.used = true
+        keep(self, connection)
+      else
+        connection.stream:abort()
+      end
+      self.slots:release()
+    end,
+  })
   holder.connection, holder.client = nil, nil
   return response
 end
 
-local function read_body(response)
-  local pieces = {}
-  while true do
-    local piece, err, code = read(response)
-    if piece then
-      pieces[#pieces + 1] = piece
-    elseif err then
-      return nil, ("the answer from %s was cut short: %s"):format(response.client.address, err), code
-    else
-      response.body = table.concat(pieces)
-      return response
-    end
-  end
-end
-
 local function fetch(self, method, target, given)
-  local response, err, code = exchange(self, method, target, given)
+  local response, err, code = exchange(self, prepare(self, method, target, given), given)
   if not response or given.stream then
     return response, err, code
   end
-  local held <close> = response -- luacheck: ignore 211
-  return read_body(response)
+  local ok
+  ok, err, code = responses.read_body(response)
+  if not ok then
+    return nil, ("the answer from %s was cut short: %s"):format(self.address, err), code
+  end
+  return response
 end
 
 local function fetch_in_time(self, seconds, method, target, given)
@@ -336,12 +283,15 @@ function methods:request(method, target, given)
     error(('client:request: a method is a word as "GET", got %s'):format(tostring(method)), 2)
   elseif type(target) ~= "string" or not target:find "^/[^%c ]*$" then
     error(("client:request: a path begins with / and has no space in it, got %s"):format(tostring(target)), 2)
-  elseif self.closed then
-    return nil, "the client is closed", "ENOTCONN"
   end
   given = options.check(given, REQUEST_OPTIONS, "client:request")
   local seconds, callback = given.timeout or self.options.timeout, given.callback
-  if callback then
+  if self.closed then
+    if callback then -- its caller does not look at the results
+      task.spawn(callback, nil, "the client is closed", "ENOTCONN", true)
+    end
+    return nil, "the client is closed", "ENOTCONN", true
+  elseif callback then
     given.callback = nil
     task.spawn(function()
       callback(fetch_in_time(self, seconds, method, target, given))

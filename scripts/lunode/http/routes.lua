@@ -1,25 +1,9 @@
 -- Which function answers a request: "GET /jobs/:id" → handler. Knows no connections.
 
 local suggest = require "lunode.options.suggest"
+local urls = require "lunode.http.url"
 
 local M = {}
-
--- "%2F" and its like. What is none stays as it is.
-local function unescape(text)
-  return (text:gsub("%%(%x%x)", function(digits)
-    return string.char(tonumber(digits, 16))
-  end))
-end
-
----@param text string  "a=1&b=two+words"
----@return table<string, string>  of a name that comes again, the last value
-function M.query(text)
-  local values = {}
-  for name, value in text:gmatch "([^&=]+)=?([^&]*)" do
-    values[unescape((name:gsub("+", " ")))] = unescape((value:gsub("+", " ")))
-  end
-  return values
-end
 
 ---@class lunode.http.routes
 ---@field private exact table<string, table<string, function>>  path → method → handler
@@ -27,14 +11,19 @@ end
 local methods = {}
 local metatable = { __index = methods }
 
--- "/jobs/:id/*rest" as a Lua pattern, with the names of what it captures.
+-- "/jobs/:id/*rest" as a Lua pattern, the names of its captures, and a key that sorts the more specific route first:
+-- from left to right, a literal comes before the end of the route, that before ":name", and that before "*name".
 local function compile(path)
   local names = {}
-  local pattern = path:gsub("[%^$()%%.%[%]+?-]", "%%%0"):gsub("([:*])([%w_]+)", function(kind, name)
+  local pattern = path:gsub("([^:*]*)([:*]?)([%w_]*)", function(literal, kind, name)
+    local prefix = urls.normalize_path(literal):gsub("%p", "%%%0")
+    if kind == "" or kind == ":" and name == "" then
+      return prefix .. kind
+    end
     names[#names + 1] = name
-    return kind == ":" and "([^/]+)" or "(.*)"
+    return prefix .. (kind == ":" and "([^/]+)" or "(.*)")
   end)
-  return "^" .. pattern .. "$", names
+  return "^" .. pattern .. "$", names, path:gsub(":[%w_]+", "\xfe"):gsub("%*[%w_]*", "\xff") .. "\xfd"
 end
 
 ---@param given table<string, function>
@@ -50,57 +39,65 @@ function M.new(given, what)
     elseif type(given[route]) ~= "function" then
       error(("%s: %s must lead to a function, got a %s"):format(what, route, type(given[route])), 3)
     end
-    local entry = by_path[path]
-    if not entry then
-      entry = { path = path }
-      by_path[path] = entry
-      if path:find "/[:*]" then
-        entry.pattern, entry.names = compile(path)
-        self.patterns[#self.patterns + 1] = entry
-      else
-        self.exact[path] = entry
+    local has_names = path:find "/[:*]"
+    local entries, key = has_names and by_path or self.exact, has_names and path or urls.normalize_path(path)
+    if not entries[key] then
+      entries[key] = { path = path }
+      if has_names then
+        entries[key].pattern, entries[key].names, entries[key].rank = compile(path)
+        self.patterns[#self.patterns + 1] = entries[key]
       end
     end
-    entry[method] = given[route]
+    entries[key][method] = given[route]
   end
   table.sort(self.patterns, function(a, b)
-    return a.path:gsub("[:*]", "\xff%0") < b.path:gsub("[:*]", "\xff%0") -- behind every letter
+    return a.rank < b.rank or a.rank == b.rank and a.path < b.path
   end)
   return self
 end
 
-local function allowed(entry)
-  local names = {}
-  for _, name in ipairs(suggest.names(entry)) do
-    names[#names + 1] = name:find "^%u+$" and name or nil
-  end
-  return table.concat(names, ", ")
+local function handler_of(entry, method)
+  return entry and (entry[method] or method == "HEAD" and entry.GET)
 end
 
+-- The methods of all routes that match the path, or nil.
+local function allowed(self, path)
+  local found = {}
+  local function add(entry)
+    for name in pairs(entry or {}) do -- into another table: the order does not show
+      found[name] = name:find "^%u+$"
+    end
+  end
+  add(self.exact[path])
+  for _, entry in ipairs(self.patterns) do
+    add(path:find(entry.pattern) and entry)
+  end
+  return next(found) and table.concat(suggest.names(found), ", ")
+end
+
+---Finds the most specific of the routes that have the method.
 ---@param method string
 ---@param path string
 ---@return function? handler
 ---@return table<string, string>|string|nil params  or, where only the method is wrong, those that there are
 function methods:find(method, path)
-  local entry, params = self.exact[path], {}
-  for _, candidate in ipairs(entry and {} or self.patterns) do
-    local found = table.pack(path:match(candidate.pattern))
-    if found[1] then
-      entry = candidate
-      for i, name in ipairs(candidate.names) do
-        params[name] = unescape(found[i])
+  path = urls.normalize_path(path)
+  local handler = handler_of(self.exact[path], method)
+  if handler then
+    return handler, {}
+  end
+  for _, entry in ipairs(self.patterns) do
+    handler = handler_of(entry, method)
+    local found = handler and { path:match(entry.pattern) }
+    if found and found[1] then
+      local params = {}
+      for i, name in ipairs(entry.names) do
+        params[name] = urls.unescape(found[i])
       end
-      break
+      return handler, params
     end
   end
-  if not entry then
-    return nil
-  end
-  local handler = entry[method] or method == "HEAD" and entry.GET
-  if handler then
-    return handler, params
-  end
-  return nil, allowed(entry)
+  return nil, allowed(self, path)
 end
 
 return M

@@ -41,13 +41,17 @@ local metatable = { __index = methods, __name = "lunode.http.server" }
 
 -- What is wrong with a head, as a status and a text; or nothing.
 local function fault_of(head)
-  local host, expected = head.headers.host, head.headers.expect
+  local host, expected, coding = head.headers.host, head.headers.expect, head.headers["transfer-encoding"]
   if head.minor > 0 and not host then
     return 400, "the header Host is missing"
   elseif host and host:find "[%s,]" then
     return 400, "the header Host does not name one host"
   elseif head.method == "CONNECT" then
     return 501, "this is no proxy"
+  elseif coding and (head.minor == 0 or not (" " .. coding:lower()):find "[ ,]chunked$") then -- RFC 9112, section 6.1
+    return 400, "Transfer-Encoding needs HTTP/1.1 and must end with chunked"
+  elseif coding and coding:lower() ~= "chunked" then
+    return 501, "the only supported Transfer-Encoding is chunked"
   elseif expected and expected:lower() ~= "100-continue" then
     return 417, "nothing but 100-continue can be expected"
   end
@@ -92,20 +96,6 @@ end
 
 -- ---------------------------------------------------------------- answering it
 
--- A handler whose client has left ends where it waits.
-local function run(handler, request)
-  local current, stream = scheduler.current(), request.reader.stream
-  local scope = current.scope
-  function stream.on_left()
-    scope.expired = scheduler.interrupt_error("the client has left", "ECANCELED")
-    scheduler.interrupt(current)
-  end
-  if stream.ended then
-    stream.on_left()
-  end
-  return true, handler(request)
-end
-
 -- What the handler says, or what is said instead of it.
 local function ask(self, request)
   local handler, params = self.routes:find(request.method, request.path)
@@ -117,11 +107,12 @@ local function ask(self, request)
     return wire.too_long(request) .. "\n", 413
   end
   request.params = params
-  local done, body, status, headers = task.with_timeout(self.options.handler_timeout, run, handler, request)
-  if not done and request.reader.stream.ended then
+  local done, body, status, headers =
+    task.with_timeout(self.options.handler_timeout, requests.while_connected, request, handler, request)
+  if not done and (request.reader.stream.ended or request.reader.stream.gone) then
     return "whoever closes a side of the connection does not wait for the answer: it was given up\n", 400
   elseif not done then
-    return ("the answer takes longer than %g s\n"):format(self.options.handler_timeout), 503
+    return ("the answer takes longer than %g s (handler_timeout)\n"):format(self.options.handler_timeout), 503
   end
   return body, status, headers
 end
@@ -139,12 +130,20 @@ local function report(err)
   loop.report(kept and rawequal(kept[1], err) and scheduler.failure_text(current) or tostring(err))
 end
 
+-- Returns false if the client has left, which is not an error of the server.
+local function respond_error(request, text, status)
+  local ok, err = pcall(request.respond, request, text .. "\n", status)
+  if not ok and not requests.is_refusal(err) then
+    error(err, 0)
+  end
+  return ok
+end
+
 -- Returns whether another request may follow.
 local function serve_one(self, request)
   local ok, err = xpcall(answer, scheduler.on_raise, self, request)
-  request.reader.stream.on_left = false
   if ok then
-    return request.keep and request:pass_over()
+    return request.keep and not self.closing and request:pass_over()
   elseif task.is_interrupt(err) then
     error(err, 0)
   end
@@ -153,12 +152,12 @@ local function serve_one(self, request)
     report(err)
   end
   if request.begun or refused and not err.status then
-    request.reader.stream:abort() -- half an answer must not look like a whole one
+    requests.abort(request)
     return false
   end
   request.keep = request.keep and not refused
-  request:respond(refused and err.text .. "\n" or "this request has failed\n", refused and err.status or 500)
-  return request.keep and request:pass_over()
+  return respond_error(request, refused and err.text or "this request has failed", refused and err.status or 500)
+    and request.keep and not self.closing and request:pass_over()
 end
 
 -- A connection that closes while the client sends takes back what it was sent: so it may read that first.
@@ -171,7 +170,7 @@ end
 
 local function refuse(self, reader, status, why)
   local head = { method = "GET", target = "/", headers = {}, minor = 1, keep_alive = false }
-  requests.new(reader, head, self.options):respond(why .. "\n", status)
+  respond_error(requests.new(reader, head, self.options), why, status)
 end
 
 local function serve(self, stream)

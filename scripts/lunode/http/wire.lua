@@ -53,26 +53,34 @@ function reader_methods:next()
   end
 end
 
----The next piece of the body of the message that is read.
----@param message { size: integer, max_body: integer, complete: boolean }
+---Whether nothing has arrived since the last message. Such bytes would be taken for the response to the next request.
+---@return boolean
+function reader_methods:is_idle()
+  local stream = self.stream
+  return stream:is_open() and not stream.ended and stream.buffer.size == 0 and not self.parser:has_input()
+end
+
+---The next piece of the body of the message that is read. After an error, every call returns it.
+---@param message lunode.http.request|lunode.http.response
 ---@return string? piece  nil alone at its end
 ---@return string? err, lunode.code? code  "EMSGSIZE": longer than max_body
 function reader_methods:piece(message)
-  if message.complete then
-    return nil
+  if message.complete or message.err then
+    return nil, message.err, message.code
   end
   local what, value, code = self:next()
   if what == "end" then
     message.complete = true
     return nil
-  elseif what ~= "body" then
-    return nil, value, code
+  elseif what == "body" then
+    message.size = message.size + #value
+    if message.size <= message.max_body then
+      return value
+    end
+    value, code = M.too_long(message), "EMSGSIZE"
   end
-  message.size = message.size + #value
-  if message.size > message.max_body then
-    return nil, M.too_long(message), "EMSGSIZE"
-  end
-  return value
+  message.err, message.code = value, code
+  return nil, value, code
 end
 
 ---@param message { max_body: integer }
@@ -117,35 +125,58 @@ local function check_field(name, value)
     error(("a header's name is made of letters, digits and -, got %s"):format(tostring(name)), 0)
   elseif type(value) ~= "string" and type(value) ~= "number" then
     error(("the header %s must be a string, got a %s"):format(name, type(value)), 0)
-  elseif type(value) == "string" and value:find "[%z\r\n]" then
-    error(("the header %s has a line break in it"):format(name), 0)
+  elseif type(value) == "string" and value:find "[\0-\8\10-\31\127]" then -- RFC 9110, section 5.5
+    local kind = value:find "[\r\n]" and "line break" or "control character"
+    error(("the header %s has a %s in it"):format(name, kind), 0)
   end
 end
 
----Appends header fields as lines, by name; a list is a line for each of its values.
+local FRAMING = { ["content-length"] = true, ["transfer-encoding"] = true }
+
+---Appends header fields as lines, by name; a list is a line for each of its values. Content-Length and
+---Transfer-Encoding are left out: the caller writes the one that describes what it really sends.
 ---@param lines string[]
 ---@param headers table<string, string|number|string[]>
+---@return table<string, string> given  all fields by lower-case name, repeated ones joined by ", "
 function M.add_headers(lines, headers)
+  local given = {}
   for _, name in ipairs(suggest.names(headers)) do
     local value = headers[name]
     for _, one in ipairs(type(value) == "table" and value or { value }) do
       check_field(name, one)
-      lines[#lines + 1] = name .. ": " .. one .. "\r\n"
+      local key = name:lower()
+      given[key] = given[key] and given[key] .. ", " .. one or tostring(one)
+      if not FRAMING[key] then
+        lines[#lines + 1] = name .. ": " .. one .. "\r\n"
+      end
     end
   end
+  return given
 end
 
----Whether a header is among those given, in whatever case.
----@param headers table<string, any>
----@param wanted string  in lower case
+---Whether a header that is a comma-separated list contains a token.
+---@param value string?
+---@param token string  in lower case
 ---@return boolean
-function M.has_header(headers, wanted)
-  for name in pairs(headers) do -- any of them: the order does not show
-    if type(name) == "string" and name:lower() == wanted then
+function M.has_token(value, token)
+  for found in (value or ""):lower():gmatch "[^,%s]+" do
+    if found == token then
       return true
     end
   end
   return false
+end
+
+---The Content-Length that a script has given.
+---@param given table<string, string>  as `add_headers` returns it
+---@return integer?
+function M.declared_length(given)
+  local text = given["content-length"]
+  local length = text and text:find "^%s*[%d.]+%s*$" and math.tointeger(tonumber(text))
+  if text and not length then
+    error(("the header Content-Length must be one number of bytes, got %s"):format(text), 0)
+  end
+  return length
 end
 
 ---What a body is that a script gives: a table is written as JSON.
@@ -163,13 +194,81 @@ function M.encode_body(body, what)
   end
 end
 
----One piece of a body whose length its head does not tell.
----@param piece string
----@return string[]
-function M.chunk(piece)
-  return { ("%x\r\n"):format(#piece), piece, "\r\n" }
+local SLICE = 1 << 20 -- bytes of one write; a connection closes if more than 64 MiB are queued
+
+---@alias lunode.http.send fun(data: string|string[]): boolean?, string?, lunode.code?
+
+local function send_slices(send, bytes, chunked)
+  for from = 1, #bytes, SLICE do
+    local slice = #bytes > SLICE and bytes:sub(from, from + SLICE - 1) or bytes
+    local ok, err, code = send(chunked and { ("%x\r\n"):format(#slice), slice, "\r\n" } or slice)
+    if not ok then
+      return nil, err, code
+    end
+  end
+  return true
 end
 
-M.LAST_CHUNK = "0\r\n\r\n"
+---Sends a head, and a body of any size.
+---@param send lunode.http.send
+---@param lines string[]
+---@param bytes string?
+---@return boolean? ok, string? err, lunode.code? code
+function M.send_message(send, lines, bytes)
+  if not bytes or #bytes <= SLICE then
+    lines[#lines + 1] = bytes
+    return send(lines)
+  end
+  local ok, err, code = send(lines)
+  if not ok then
+    return nil, err, code
+  end
+  return send_slices(send, bytes, false)
+end
+
+---Sends the body that a function writes. Raises an error if the body does not have the declared length. The last byte
+---of such a body is held back until the function returns, so that the peer never takes a failed body for a whole one.
+---@param send lunode.http.send
+---@param produce fun(write: fun(piece: string): boolean?, string?, lunode.code?)
+---@param length integer?  the declared length
+---@param chunked boolean
+---@return boolean? ok, string? err, lunode.code? code
+function M.send_stream(send, produce, length, chunked)
+  local size, ending, open = 0, chunked and "0\r\n\r\n" or "", true
+  local ok, err, code = true, nil, nil
+  local unfinished = 0 -- writes that raised an error, which the function may have caught
+  local closing <close> = setmetatable({}, { __close = function() open = false end }) -- luacheck: ignore 211
+  produce(function(piece)
+    if type(piece) ~= "string" then
+      error(("a piece of a body is a string, got a %s"):format(type(piece)), 2)
+    elseif not open then -- the connection may carry the next message by now
+      error("the body has ended: write must be called before the function that received it returns", 2)
+    end
+    size = size + #piece
+    if length and size > length then
+      error(("the body is longer than its Content-Length of %d bytes"):format(length), 2)
+    elseif size == length and piece ~= "" then
+      piece, ending = piece:sub(1, -2), piece:sub(-1)
+    end
+    if ok then
+      unfinished = unfinished + 1
+      local sent, why, status = send_slices(send, piece, chunked)
+      unfinished = unfinished - 1
+      if not sent then
+        ok, err, code = nil, why, status
+      end
+    end
+    return ok, err, code
+  end)
+  open = false
+  if not ok then
+    return nil, err, code
+  elseif unfinished > 0 then
+    return nil, "a write of the body was interrupted", "ECANCELED"
+  elseif length and size ~= length then
+    error(("the body has %d bytes, but its Content-Length is %d"):format(size, length), 0)
+  end
+  return send_slices(send, ending, false)
+end
 
 return M

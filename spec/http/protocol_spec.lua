@@ -1,0 +1,425 @@
+-- lunode.http against RFC 9110 and 9112, on real sockets and in the simulator: framing, routing, streams, redirects.
+
+local process = require "lunode.test.process"
+
+local function gzip(text)
+  local code, out = process.run { "gzip", "-c", stdin = text }
+  assert.equal(0, code)
+  return out
+end
+
+describe_both("HTTP", function(world)
+  local http, task, servers, reported, on_error
+
+  before_each(function()
+    http, task, servers, reported = world:require "lunode.http", world:require "lunode.task", {}, {}
+    on_error = world:require("lunode.loop").on_error(function(text)
+      reported[#reported + 1] = text
+    end)
+  end)
+
+  -- Runs fn as a task. Errors that the server reported, and that fn has not taken, fail the test.
+  local function test(name, fn)
+    it(name, function()
+      local closing <close> = setmetatable({}, { __close = function() -- luacheck: ignore 211
+        for _, server in ipairs(servers) do
+          server:close()
+        end
+        world:require("lunode.loop").on_error(on_error)
+      end })
+      world:await(fn)
+      assert.same({}, reported)
+    end)
+  end
+
+  local function serve(routes, options)
+    servers[#servers + 1] = assert(http.listen(world.address .. ":0", routes, options))
+    return "http://" .. servers[#servers]:address()
+  end
+
+  -- A server that answers each request head with the same bytes. Also returns the heads, by connection.
+  local function serve_bytes(answer, closes)
+    local connections = {}
+    servers[#servers + 1] = assert(task.listen(world.address, 0, {}, function(stream)
+      local heads = {}
+      connections[#connections + 1] = heads
+      repeat
+        local head = stream:read_until "\r\n\r\n"
+        heads[#heads + 1] = head
+      until not head or not stream:write(answer) or closes
+    end))
+    return ("http://%s:%d"):format(servers[#servers]:sock()), connections
+  end
+
+  local function connect(url)
+    local host, port = url:match "//(.+):(%d+)$"
+    return assert(task.connect(host, math.tointeger(port), { read_timeout = 20 }))
+  end
+
+  -- Sends bytes, and returns all that the server sends until it closes, and the error code of that.
+  local function exchange(url, request, half_closes)
+    local stream <close> = connect(url)
+    stream:write(request)
+    if half_closes then
+      stream:shutdown()
+    end
+    local text, piece, _, code = "", "", nil, nil
+    while piece do
+      text = text .. piece
+      piece, _, code = stream:read()
+    end
+    return text, code
+  end
+
+  local function count(text, pattern)
+    return select(2, text:lower():gsub(pattern, ""))
+  end
+
+  local function writes(...)
+    local pieces = { ... }
+    return function(write)
+      for _, piece in ipairs(pieces) do
+        write(piece)
+      end
+    end
+  end
+
+  describe("framing", function()
+    test("is written once, whatever headers a handler gives or relays", function()
+      local url
+      url = serve {
+        ["GET /own"] = function() return "hi", 200, { ["content-LENGTH"] = 2, ["Transfer-Encoding"] = "chunked" } end,
+        ["GET /stale"] = function() return "hi", 200, { ["Content-Length"] = "7" } end,
+        ["GET /sized"] = function() return writes("h", "i"), 200, { ["Content-Length"] = "2" } end,
+        ["GET /chunked"] = function() return writes("h", "", "i") end,
+        ["GET /relay/:to"] = function(request)
+          local response = http.request(request.method, url .. "/" .. request.params.to)
+          return response.body, response.status, response.headers
+        end,
+      }
+      for _, path in ipairs { "/own", "/stale", "/sized", "/chunked", "/relay/own", "/relay/chunked" } do
+        local text = exchange(url, ("GET %s HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"):format(path))
+        assert.equal(1, count(text, "\ncontent%-length:") + count(text, "\ntransfer%-encoding:"), path)
+        assert.equal(1, count(text, "\ndate:"), path)
+        assert.equal("hi", http.get(url .. path).body, path)
+      end
+      assert.equal("2", http.request("HEAD", url .. "/relay/own").headers["content-length"])
+    end)
+
+    test("is written once in requests", function()
+      local url = serve { ["POST /"] = function(request)
+        return request:body() .. " " .. (request.headers["content-length"] or "chunked")
+      end }
+      local function post(body, headers)
+        return http.request("POST", url, { body = body, headers = headers }).body
+      end
+      assert.equal("hi 2", post("hi", { ["Content-Length"] = "2", ["transfer-encoding"] = "chunked" }))
+      assert.equal("hi 2", post(writes("h", "i"), { ["Content-Length"] = "2" }))
+      assert.equal("hi chunked", post(writes("h", "i"), { ["Transfer-Encoding"] = "chunked" }))
+      assert.error_matches(function() post(writes "h", { ["Content-Length"] = "2" }) end, "has 1 bytes")
+    end)
+
+    test("never makes a failed stream look complete", function()
+      local function fails(write)
+        write "hi"
+        task.sleep(0.01)
+        error "failed"
+      end
+      local url = serve {
+        ["GET /short"] = function() return writes "h", 200, { ["Content-Length"] = 2 } end,
+        ["GET /long"] = function() return writes("hi", "!"), 200, { ["Content-Length"] = 2 } end,
+        ["GET /sized"] = function() return fails, 200, { ["Content-Length"] = 2 } end,
+        ["GET /chunked"] = function() return fails end,
+      }
+      for _, path in ipairs { "/short", "/long", "/sized", "/chunked" } do
+        assert.is_nil((http.get(url .. path)), path)
+        assert.is_truthy(table.remove(reported), path)
+      end
+      assert.equal("ECONNRESET", select(2, exchange(url, "GET /chunked HTTP/1.0\r\n\r\n")))
+      assert.is_truthy(table.remove(reported))
+    end)
+
+    test("has no body after 204, 205 and 304", function()
+      local url = serve {
+        ["GET /string/:status"] = function(request) return "body", math.tointeger(request.params.status) end,
+        ["GET /stream/:status"] = function(request) return writes "body", math.tointeger(request.params.status) end,
+      }
+      for _, path in ipairs { "string/204", "string/205", "string/304", "stream/204", "stream/205", "stream/304" } do
+        local text = exchange(url, ("GET /%s HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"):format(path))
+        assert.same({ 1, 0 }, { count(text, "\r\n\r\n"), count(text, "body") + count(text, "chunked") }, path)
+      end
+      for _, head in ipairs {
+        "304 Not Modified\r\nContent-Length: 5", "304 Not Modified\r\nTransfer-Encoding: chunked",
+        "204 No Content\r\nContent-Length: 5", "103 Early Hints\r\nContent-Length: 5\r\n\r\nHTTP/1.1 204 No Content",
+      } do
+        local address, connections = serve_bytes("HTTP/1.1 " .. head .. "\r\n\r\n")
+        local client <close> = http.client(address)
+        assert.same({ "", "", 1 }, { client:get("/").body, client:get("/").body, #connections }, head)
+      end
+    end)
+
+    test("is refused if the server cannot decode it", function()
+      local url = serve { ["POST /"] = function(request) return request:body() end }
+      for rest, status in pairs {
+        ["1.1\r\nHost: a\r\nTransfer-Encoding: gzip, chunked"] = "501", ["1.0\r\nTransfer-Encoding: chunked"] = "400",
+        ["2.0\r\nHost: a"] = "400", ["1.1\r\nHost: a\r\nX: a\1b"] = "400",
+      } do
+        assert.equal(status, exchange(url, "POST / HTTP/" .. rest .. "\r\n\r\n0\r\n\r\n"):match "^HTTP/1.1 (%d+)", rest)
+      end
+    end)
+  end)
+
+  describe("a connection", function()
+    test("closes after a handler or a request says Connection: close", function()
+      local url = serve { ["GET /"] = function() return "bye", 200, { Connection = "Close" } end }
+      local text, code = exchange(url, ("GET / HTTP/1.1\r\nHost: a\r\n\r\n"):rep(2))
+      assert.same({ 1, 1 }, { count(text, "bye"), count(text, "connection:"), code })
+      local address, connections = serve_bytes "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+      local client <close> = http.client(address)
+      for _ = 1, 2 do
+        assert(client:get("/", { headers = { Connection = "close" } }))
+      end
+      assert.equal(2, #connections)
+    end)
+
+    test("is not reused after the server has sent more than a response", function()
+      local ok = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"
+      local client <close> = http.client((serve_bytes(ok .. "right" .. ok .. "wrong")))
+      assert.same({ "right", "right" }, { client:get("/").body, client:get("/").body })
+    end)
+
+    test("carries no control characters in headers", function()
+      local url = serve { ["GET /"] = function(request) return "", 200, { X = request.query.x } end }
+      assert.equal("a\tb é", http.get(url, { query = { x = "a\tb é" } }).headers.x)
+      for _, byte in ipairs { "\0", "\1", "\27", "\127" } do
+        assert.equal(500, http.get(url, { query = { x = byte } }).status)
+        assert.matches("control character", table.remove(reported))
+        assert.error_matches(function() http.get(url, { headers = { X = byte } }) end, "control character")
+      end
+    end)
+  end)
+
+  test("chooses the most specific route that has the method", function()
+    local expected = {
+      ["GET /jobs/new"] = "/jobs/n%65w", ["GET /jobs/:id"] = "/jobs/a%2Fb", ["GET /jobs/:id.json"] = "/jobs/7.json",
+      ["GET /jobs/:a/log"] = "/jobs/7/log", ["GET /jobs/:id/:part"] = "/jobs/7/x", ["GET /jobs/*rest"] = "/jobs/1/2/3",
+      ["GET /:kind/7"] = "/users/7", ["DELETE /jobs/:name"] = "/jobs/new", ["OPTIONS /*any"] = "/jobs/new",
+      ["GET /café"] = "/caf%c3%a9", ["GET /a%20b/:c"] = "/a%20b/c", ["GET /files/*"] = "/files/a/b",
+    }
+    local routes = { ["GET /echo/:text"] = function(request) return request.path .. " " .. request.params.text end }
+    for route in pairs(expected) do
+      routes[route] = function() return route end
+    end
+    local client <close> = http.client(serve(routes))
+    for route, path in pairs(expected) do
+      assert.equal(route, client:request(route:match "^%u+", path).body)
+    end
+    assert.equal("DELETE, GET, OPTIONS", client:request("PUT", "/jobs/7").headers.allow)
+    assert.equal("/echo/a%2Fb%252F a/b%2F", client:get("/echo/a%2Fb%252F?x").body)
+    assert.equal("/echo/%%32%46 %2F", client:get("/echo/%%32%46").body)
+  end)
+
+  describe("a streaming handler", function()
+    test("ends when its client leaves, and frees the connection", function()
+      local url = serve({
+        ["GET /"] = function() return "free" end,
+        ["GET /events"] = function()
+          return function(write)
+            write "hello"
+            task.event():wait()
+          end
+        end,
+      }, { max_connections = 1 })
+      for _, how in ipairs { "close", "reset" } do
+        local stream = connect(url)
+        stream:write "GET /events HTTP/1.1\r\nHost: a\r\n\r\n"
+        assert(stream:read_until "hello")
+        stream.conn[how](stream.conn)
+      end
+      assert.equal("free", http.get(url).body)
+    end)
+
+    local function echo(request)
+      return function(write)
+        for piece in request:chunks() do
+          write(piece)
+        end
+      end
+    end
+
+    test("serves a client that has only shut down its sending side", function()
+      local body = ("x"):rep(200000)
+      local url = serve { ["POST /"] = echo }
+      local text = exchange(url, "POST / HTTP/1.0\r\nContent-Length: 200000\r\n\r\n" .. body, true)
+      assert.is_true(text:match "\r\n\r\n(.*)" == body)
+    end)
+
+    test("sends 100 Continue before its head", function()
+      local stream <close> = connect(serve { ["POST /"] = echo })
+      stream:write "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
+      assert.equal("HTTP/1.1 100 Continue", stream:read_until "\r\n\r\n")
+      stream:write "hi"
+      assert.matches("^HTTP/1.1 200 ", stream:read_until "\r\n\r\n")
+      assert.equal("2\r\nhi\r\n0", stream:read_until "\r\n\r\n")
+    end)
+
+    test("cannot write into the next response", function()
+      local kept
+      assert(http.get(serve { ["GET /"] = function() return function(write) kept = write end end }))
+      assert.error_matches(function() kept "late" end, "the body has ended")
+    end)
+  end)
+
+  describe("a request", function()
+    test("gives its body more than once, and an error more than once", function()
+      local url = serve({
+        ["POST /"] = function(request) return { #request:body(), request:json(), request:body() } end,
+        ["PUT /"] = function(request)
+          pcall(request.body, request)
+          return request:body()
+        end,
+      }, { max_body = 10 })
+      assert.equal('[3,[1],"[1]"]', http.request("POST", url, { body = { 1 } }).body)
+      assert.equal(413, http.request("PUT", url, { body = writes "more than ten" }).status)
+    end)
+
+    test("has every value of a repeated parameter or form field", function()
+      local seen
+      local url = serve { ["POST /"] = function(request)
+        seen = { request.query, request.query_lists, request:form() }
+      end }
+      http.request("POST", url .. "?a=1&flag", { query = { a = { 2, "x y&+" } }, form = { b = { "é", true } } })
+      assert.same({
+        { a = "x y&+", flag = "" }, { a = { "1", "2", "x y&+" }, flag = { "" } },
+        { b = "true" }, { b = { "é", "true" } }, {},
+      }, seen)
+      assert.equal(415, http.request("POST", url, { body = {} }).status)
+      local part = '--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n1\r\n'
+      for body, status in pairs { [part .. "--b--"] = 204, [part] = 400, [part .. "--b"] = 400, [""] = 400 } do
+        local headers = { ["Content-Type"] = 'multipart/form-data; boundary="b"' }
+        assert.equal(status, http.request("POST", url, { body = body, headers = headers }).status, body)
+      end
+    end)
+  end)
+
+  describe("a streamed response", function()
+    test("repeats its error instead of ending", function()
+      for _, rest in ipairs { "Content-Length: 9\r\n\r\nhalf", "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n" } do
+        local url = serve_bytes("HTTP/1.1 200 OK\r\n" .. rest, true)
+        local response = http.get(url, { stream = true })
+        assert.has_error(function() for _ in response:chunks() do end end)
+        assert.equal("EPROTO", select(3, response:read()))
+        assert.is_nil((http.get(url)))
+      end
+    end)
+
+    test("frees its connection when the loop is left", function()
+      local client <close> = http.client(serve { ["GET /"] = function() return "hi" end }, { max_connections = 1 })
+      for _ = 1, 2 do
+        local response = assert(client:get("/", { stream = true }))
+        for _ in response:chunks() do break end -- luacheck: ignore 512
+        assert.equal("ECANCELED", select(3, response:read()))
+      end
+    end)
+
+    test("waits for each piece as long as the request says", function()
+      local url = serve { ["GET /"] = function()
+        return function(write)
+          task.sleep(0.05)
+          write "late"
+        end
+      end }
+      local client <close> = http.client(url, { timeout = 0.001 })
+      local response <close> = client:get("/", { stream = true, timeout = 20 })
+      assert.equal("late", response:read())
+    end)
+  end)
+
+  describe("a redirect", function()
+    local function redirect(request)
+      return "moved", math.tointeger(request.query.status or 302), { Location = request.query.to }
+    end
+
+    local function describe_request(request)
+      local headers = request.headers
+      return ("%s %s %s %s"):format(request.method, request:body(), headers["content-type"], headers.authorization)
+    end
+
+    test("is followed to a relative location, and returned if it leads to no HTTP URL", function()
+      local url = serve {
+        ["GET /a/from"] = redirect, ["GET /a/to"] = function(request) return request.query.q or "" end,
+      }
+      for _, to in ipairs { "to", "../a/./to#part", url:sub(6) .. "/a/to", "HTTP" .. url:sub(5) .. "/a/to" } do
+        assert.equal(200, http.get(url .. "/a/from", { query = { to = to }, redirects = 1 }).status, to)
+      end
+      assert.equal("a é", http.get(url .. "/a/from", { query = { to = "to?q=a é" }, redirects = 1 }).body)
+      for _, to in ipairs { "mailto:a", "http://", "http://[", "http://a:99999/", "//a@b/" } do
+        assert.equal("moved", http.get(url .. "/a/from", { query = { to = to }, redirects = 1 }).body, to)
+      end
+    end)
+
+    test("keeps or drops the method, the body and the headers", function()
+      local routes = { ["POST /"] = redirect, ["HEAD /"] = redirect, ["GET /to"] = describe_request,
+        ["POST /to"] = describe_request }
+      local url, other = serve(routes), serve(routes)
+      local function ask(method, status, to, body)
+        return http.request(method, url, {
+          query = { status = status, to = to }, body = body, redirects = 1,
+          headers = { ["Content-Type"] = "a/b", ["Content-Length"] = body and 2, Authorization = "secret" },
+        }).body
+      end
+      assert.equal("GET  nil secret", ask("POST", 303, "/to", "hi"))
+      assert.equal("POST hi a/b secret", ask("POST", 307, "/to", "hi"))
+      assert.equal("GET  nil nil", ask("POST", 302, other .. "/to", "hi"))
+      assert.equal("", ask("HEAD", 303, "/to"))
+      assert.equal("moved", ask("POST", 307, "/to", writes "hi"))
+    end)
+
+    test("counts against the one timeout", function()
+      local url = serve { ["GET /"] = function()
+        task.sleep(0.02)
+        return nil, 302, { Location = "/" }
+      end }
+      assert.equal("ETIMEDOUT", select(3, http.get(url, { redirects = 20, timeout = 0.2 })))
+    end)
+  end)
+
+  describe("gzip", function()
+    local text = ("some text\n"):rep(30000)
+    local packed, empty
+
+    setup(function()
+      packed, empty = gzip(text), gzip ""
+    end)
+
+    local function serve_gzip(body)
+      return serve { ["GET /"] = function(request)
+        return body, 200, { ["Content-Encoding"] = "gzip", Asked = request.headers["accept-encoding"] }
+      end }
+    end
+
+    test("is requested and decompressed, unless the caller chooses an encoding", function()
+      local url = serve_gzip(packed)
+      local response = http.get(url)
+      assert.is_true(response.body == text)
+      assert.same({ "gzip" }, { response.headers.asked, response.headers["content-encoding"],
+        response.headers["content-length"] })
+      assert.is_true(http.get(url, { headers = { ["Accept-Encoding"] = "gzip" } }).body == packed)
+      local members = serve_gzip(writes(packed:sub(1, 5), packed:sub(6) .. empty .. packed:sub(1, 99), packed:sub(100)))
+      assert.is_true(http.get(members).body == text .. text)
+      assert.equal("", http.get(serve_gzip "").body)
+    end)
+
+    test("is bounded by max_body after decompression", function()
+      local url = serve_gzip(packed)
+      assert.equal(#text, #http.get(url, { max_body = #text }).body)
+      assert.equal("EMSGSIZE", select(3, http.get(url, { max_body = #text - 1 })))
+    end)
+
+    test("is an error if it is truncated or corrupt", function()
+      for _, body in ipairs { packed:sub(1, -2), packed:sub(1, -9) .. "checksum", packed .. "more", "plain" } do
+        assert.equal("EPROTO", select(3, http.get(serve_gzip(body))))
+      end
+    end)
+  end)
+end)
