@@ -16,6 +16,7 @@ local context = require "lunode.kv.path.context"
 local database = require "lunode.kv.data.db"
 local decoders = require "lunode.decoder"
 local dispatch = require "lunode.kv.path.dispatch"
+local gate = require "lunode.kv.node.gate"
 local monitor = require "lunode.kv.path.monitor"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
@@ -365,7 +366,7 @@ function M.new(options)
     stats = stats.new(),
   }, { __index = node_methods })
   self.blocking = blocking.new(self)
-  self.acl = acl.new(self)
+  self.acl, self.gate = acl.new(self), gate.new(self)
   self.monitors, self.timing, self.tracking = monitor.new(self), timing.new(self), tracking.new(self)
   self.changes = changes.new(self)
   self.replica = new_replica(self, options.sync)
