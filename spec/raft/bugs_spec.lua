@@ -3,29 +3,30 @@
 
 local bank = require "spec.raft.bugs.bank"
 local load_with = require "spec.raft.bugs.load"
+local mutation = require "spec.support.mutation"
 local transcripts = require "spec.raft.transcripts"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
 local SEEDS = 200
-local SECONDS = FULL and 60 or 20 -- of a world with faults
+local SECONDS = 60 -- of a world with faults, in the full run
 local AT_LEAST = 20
 
--- In the ordinary run: bugs that few worlds find, each of another kind.
+-- In the ordinary run: bugs of different kinds, each with its expected violation and a seed that detects it.
 local FEW = {
-  ["a vote that a crash takes back"] = true,
-  ["the leader counts what it has only stored"] = true,
-  ["an old append truncates newer entries"] = true,
-  ["a removed leader counts itself"] = true,
-  ["a late snapshot takes the state back"] = true,
-  ["reading before the term's first entry is committed"] = true,
+  ["a vote that a crash takes back"] = { "gives a vote in term %d+ that is not durable", 1 },
+  ["the leader counts what it has only stored"] = { "commits %d+, which %d+ of %d+ voters hold durably", 1 },
+  ["an old append truncates newer entries"] = { "acknowledges %d+ in term %d+, and holds", 2 },
+  ["a removed leader counts itself"] = { "commits %d+, which %d+ of %d+ voters hold durably", 9 },
+  ["a late snapshot takes the state back"] = { "^a snapshot takes n%d+ back to", 146 },
+  ["reading before the term's first entry is committed"] = { "^linearizability: read %d+ at n%d+ may miss entry", 2 },
 }
 
--- The first seed whose world notices, and what it says.
+-- The first seed that violates an invariant, and the violation. A Lua error, which has a traceback, does not count.
 local function hunt(bug)
   local model = load_with(bug) "spec.raft.model"
   for seed = 1, SEEDS do
     local violation = model.run(seed, { seconds = SECONDS }).violation
-    if violation then
+    if violation and not violation:find("stack traceback:", 1, true) then
       return seed, (violation:gsub("\n.*", ""))
     end
   end
@@ -47,30 +48,36 @@ describe("the bug bank", function()
     local ok, err = pcall(load_with { name = "none", module = "lunode.raft.log", from = "not there", to = "" },
       "spec.raft.model")
     assert.is_false(ok)
-    assert.matches("the bug none finds nothing to break", err)
+    assert.matches("the patch does not apply", err)
     ok, err = pcall(load_with { name = "many", module = "lunode.raft.log", from = "local", to = "" }, "spec.raft.model")
     assert.is_false(ok)
-    assert.matches("there more than once", err)
+    assert.matches("more than once", err)
   end)
 
   for _, bug in ipairs(bank) do
     it(("shows in the transcript %s: %s"):format(bug.transcript, bug.name), function()
       local text = transcripts.read(bug.transcript)
-      local ok, replayed = pcall(load_with(bug) "spec.raft.transcript".replay, text)
-      assert.is_true(not ok or replayed ~= text)
+      local replayed = load_with(bug) "spec.raft.transcript".replay(text)
+      assert.is_nil(replayed:match "\nerror: [^\n]*") -- the behaviour must differ; a Lua error does not count
+      assert.is_true(replayed ~= text)
     end)
   end
 end)
 
 describe("the swarm", function()
-  if not FULL then
-    for _, bug in ipairs(bank) do
-      if FEW[bug.name] then
-        it("finds " .. bug.name, function()
-          assert.is_truthy(hunt(bug))
+  for _, bug in ipairs(bank) do
+    if FEW[bug.name] then
+      it("finds " .. bug.name, function()
+        local expected = { violation = FEW[bug.name][1], seed = FEW[bug.name][2], seeds = 2 * SEEDS }
+        mutation.assert_detected(setmetatable(expected, { __index = bug }), function(seed)
+          local violation = load_with(nil) "spec.raft.model".run(seed, { seconds = 20 }).violation
+          assert(not violation, violation)
         end)
-      end
+      end)
     end
+  end
+
+  if not FULL then
     return
   end
 

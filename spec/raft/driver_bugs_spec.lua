@@ -1,17 +1,18 @@
 -- Bugs put into the driver's source, and worlds that notice each: so that the worlds without one mean something.
 
-local cleanup = require "lunode.test.cleanup"
-local data = require "spec.support.data"
 local kit = require "spec.raft.kit"
-local sim = require "lunode.sim"
-local tmp = require "lunode.test.tmp"
-
-local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEEDS = 40
+local mutation = require "spec.support.mutation"
 
 -- ---------------------------------------------------------------- worlds
 
 local OPTIONS = { store = true, log_keep = 2000, overlay = 3000 }
+
+local latest -- the cluster of the scenario that is running
+
+local function start(world, options)
+  latest = kit.cluster(world, 3, options)
+  return latest
+end
 
 local function up(world, cluster, name)
   assert(world:run_until(function()
@@ -21,7 +22,7 @@ end
 
 -- Power fails here and there while all write and cut their logs.
 local function cuts(world)
-  local cluster, rng = kit.cluster(world, 3, OPTIONS), world:stream "spec"
+  local cluster, rng = start(world, OPTIONS), world:stream "spec"
   for i = 1, 8 do
     for j = 1, 12 do
       cluster:write("k" .. (i * 12 + j) % 40, i .. ("v"):rep(300))
@@ -38,7 +39,7 @@ end
 -- One that has missed what the others have in their stores, and no more in their logs.
 local function lagging(world, small)
   local options = setmetatable({ overlay = 50000 }, { __index = OPTIONS })
-  local cluster = kit.cluster(world, 3, options)
+  local cluster = start(world, options)
   local away = cluster:others(cluster:leader())[1]
   world:crash(away)
   if not small then -- more than an overlay: it is brought to the disk
@@ -99,7 +100,7 @@ end
 
 -- Two of three have lost their disks.
 local function wiped(world)
-  local cluster = kit.cluster(world, 3, OPTIONS)
+  local cluster = start(world, OPTIONS)
   cluster:write("k", "v")
   cluster:agree(cluster.names)
   local rest = cluster:others(cluster:leader())
@@ -116,7 +117,7 @@ end
 
 -- Whoever has lost its disk is met by one that never met it before.
 local function newcomer(world)
-  local cluster = kit.cluster(world, 3, OPTIONS)
+  local cluster = start(world, OPTIONS)
   cluster:member("n4", nil, setmetatable({ join = "n1:7001" }, { __index = OPTIONS }))
   assert(world:run_until(function()
     local node = cluster:is_up "n4"
@@ -138,85 +139,76 @@ end
 
 local AT_ONCE = "(function(change, fn) disk:put_snapshot(change, function() end) fn() end)"
 
+local CORRUPT, STUCK = "^n%d does not come up: ECORRUPT", "^they do not come to the same index"
+
 local bugs = {
   {
-    name = "a copy is in force before it is on the disk", module = "lunode.raft.store_snapshots", world = cut_behind,
+    name = "a copy is in force before it is on the disk", module = "lunode.raft.store_snapshots",
+    scenario = cut_behind, violation = CORRUPT,
     from = "ok, err = receiving.store:flush(function(failure)",
     to = "ok, err = (function(fn) fn() return true end)(function(failure)",
   },
   {
-    name = "the log is reset before the copy is in force", module = "lunode.raft.effects", world = copies,
+    name = "the log is reset before the copy is in force", module = "lunode.raft.effects",
+    scenario = copies, violation = "^n%d does not come up",
     from = "self.storage:put_snapshot(meta, function(err)",
     to = "local disk = self.storage " .. AT_ONCE .. "(meta, function(err)",
   },
   {
-    name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data", world = cuts,
+    name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data",
+    scenario = cuts, violation = CORRUPT, seed = 5,
     from = "disk:put_snapshot(mark, function(err)", to = AT_ONCE .. "(mark, function(err)",
   },
   {
-    name = "the log is cut behind what the store has on the disk", module = "lunode.raft.data", world = cuts,
+    name = "the log is cut behind what the store has on the disk", module = "lunode.raft.data",
+    scenario = cuts, violation = CORRUPT,
     from = "math.min(self.durable, self.driver.told_applied,", to = "math.min(self.driver.told_applied,",
   },
   {
-    name = "a restart takes what was applied for new", module = "lunode.raft.data", world = cuts,
+    name = "a restart takes what was applied for new", module = "lunode.raft.data",
+    scenario = cuts, violation = "^n%d has another state at %d+",
     from = "disk.log:entries(disk.snapshot.index + 1, self.store:applied())",
     to = "disk.log:entries(disk.snapshot.index + 1, disk.snapshot.index)",
   },
   {
-    name = "pieces of two copies are mixed", seldom = true, module = "lunode.raft.store_snapshots", world = copies,
+    name = "pieces of two copies are mixed", module = "lunode.raft.store_snapshots",
+    scenario = copies, violation = STUCK, seed = 7,
     from = "if receiving and receiving.meta.name == meta.name then", to = "if receiving then",
   },
   {
-    name = "a view is taken for what the store is now", module = "lunode.raft.store_snapshots", world = copies,
+    name = "a view is taken for what the store is now", module = "lunode.raft.store_snapshots",
+    scenario = copies, violation = STUCK,
     from = "    meta = view.meta,\n",
     to = "    meta = setmetatable({ index = self.data.driver.applied }, { __index = view.meta }),\n",
   },
   {
-    name = "founders do not wait until all know", module = "lunode.raft.founding", world = wiped,
+    name = "founders do not wait until all know", module = "lunode.raft.founding",
+    scenario = wiped, violation = "^n%d takes part",
     from = "if not self.ending and #self:missing() == 0 then", to = "if not self.ending and has_all(self) then",
   },
   {
-    name = "a voter may come with another disk", module = "lunode.raft.peers", world = newcomer,
+    name = "a voter may come with another disk", module = "lunode.raft.peers",
+    scenario = newcomer, violation = "^it is let in",
     from = "if member and member.disk then", to = "if member and not member.id then",
   },
 }
 
--- Nodes find the module with the bug before the one without.
-local function put_in(bug)
-  local path = assert(package.searchpath(bug.module, package.path))
-  local source = tmp.read(path)
-  local from, to = source:find(bug.from, 1, true)
-  assert(from, "it finds nothing to break any more")
-  assert(not source:find(bug.from, to + 1, true), "what it breaks is there more than once")
-  local dir, before = tmp.dir(), package.path
-  data.sh("mkdir -p %s/lunode/raft", dir)
-  tmp.write(("%s/%s.lua"):format(dir, bug.module:gsub("%.", "/")), source:sub(1, from - 1) .. bug.to
-    .. source:sub(to + 1))
-  package.path = dir .. "/?.lua;" .. before
-  cleanup.add(function()
-    package.path = before
-  end)
-end
-
-local function notices(bug)
-  for seed = 1, SEEDS do
-    local ok = pcall(bug.world, sim.new { seed = seed, bandwidth = 2000000 })
+-- A member that fails exits, and the scenario sees only a timeout. Report the cause instead, so that a Lua error in the
+-- patch cannot pass for the expected timeout.
+for _, bug in ipairs(bugs) do
+  local scenario = bug.scenario
+  function bug.scenario(world)
+    local ok, err = pcall(scenario, world)
     if not ok then
-      return seed
+      for _, name in ipairs(latest.all) do
+        err = latest.state[name].failure or err
+      end
+      error(err, 0)
     end
   end
 end
 
-describe("the worlds of the driver notice that", function()
-  for _, bug in ipairs(bugs) do
-    if FULL or not bug.seldom then
-      it(bug.name, function()
-        put_in(bug)
-        assert.is_truthy(notices(bug))
-      end)
-    end
-  end
-end)
+mutation.describe("the worlds of the driver notice that", bugs, { bandwidth = 2000000 })
 
 describe("the worlds of the driver pass", function()
   for _, case in ipairs { { "cuts", cuts }, { "copies", copies }, { "cut_behind", cut_behind }, { "wiped", wiped },

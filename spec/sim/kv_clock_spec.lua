@@ -3,6 +3,7 @@
 
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local kit = require "spec.sim.kv_kit"
+local mutation = require "spec.support.mutation"
 local resp = require "lunode.resp"
 local sim = require "lunode.sim"
 
@@ -61,15 +62,13 @@ end)
 
 -- One member has the version before, for which time in entries never went back.
 describe("while members are upgraded one after the other", function()
-  local before = cluster_kit.bug {
-    name = "the version before", module = "lunode.kv.cluster", from = "local FORMAT = 3", to = "local FORMAT = 1",
-  }
+  local before = mutation.source { module = "lunode.kv.cluster", from = "local FORMAT = 3", to = "local FORMAT = 1" }
 
   sim_it("clocks that jump leave the same state on all", { seeds = 3, full = 30 }, function(world)
     local cluster = cluster_kit.cluster(world, 3, {
       prepare = function(state)
         if not state.is_new then
-          package.preload["lunode.kv.cluster"] = assert(load(before.source, "@lunode.kv.cluster"))
+          package.preload["lunode.kv.cluster"] = assert(load(before, "@lunode.kv.cluster"))
         end
       end,
     })

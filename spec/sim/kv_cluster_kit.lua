@@ -59,9 +59,6 @@ local function main(state, told, options)
     print(level .. ": " .. text)
     state.log[#state.log + 1] = text
   end
-  if options.bug then
-    package.preload[options.bug.module] = assert(load(options.bug.source, "@" .. options.bug.module))
-  end
   watch(require "lunode.store", told)
   if options.prepare then
     options.prepare(state)
@@ -100,26 +97,12 @@ local function main(state, told, options)
   require("os").exit(node.failed and 1 or 0)
 end
 
----A bug to put into the source of the nodes.
----@param bug {name: string, module: string, from: string, to: string}  `from` occurs once in the module
----@return table bug  with its source
-function M.bug(bug)
-  local file = assert(io.open(assert(package.searchpath(bug.module, package.path)), "r"))
-  local source = file:read "a"
-  file:close()
-  local first, last = source:find(bug.from, 1, true)
-  assert(first and not source:find(bug.from, last + 1, true),
-    ("the bug '%s' has to find one place to break in %s"):format(bug.name, bug.module))
-  bug.source = source:sub(1, first - 1) .. bug.to .. source:sub(last + 1)
-  return bug
-end
-
 -- ---------------------------------------------------------------- the cluster
 
 ---@param world lunode.sim.world
 ---@param count integer
----@param options? table  of the nodes: overlay, segment, log_keep, election_timeout, redirect, groups, secret; bug:
----  what `bug` gives; prepare: called in each before it starts, with its state; prefix: of their names (default "n")
+---@param options? table  of the nodes: overlay, segment, log_keep, election_timeout, redirect, groups, secret;
+---  prepare: called in each before it starts, with its state; prefix: of their names (default "n")
 function M.cluster(world, count, options)
   local self = setmetatable({
     world = world, options = options or {}, names = {}, states = {}, places = {},

@@ -2,10 +2,9 @@
 
 local groups_kit = require "spec.sim.groups_kit"
 local bugs = require "spec.sim.moves_bugs"
-local cluster_kit = require "spec.sim.kv_cluster_kit"
 local kit = require "spec.sim.moves_kit"
 local kv_kit = require "spec.sim.kv_kit"
-local sim = require "lunode.sim"
+local mutation = require "spec.support.mutation"
 local worlds = require "spec.sim.moves_worlds"
 
 local function large(name, key)
@@ -349,22 +348,4 @@ describe("slots that move to another group", function()
   end)
 end)
 
--- Each is found by the worlds above; within so many seeds, from `seed` on.
-local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEEDS = 40
-
-describe("worlds in which slots move find it where", function()
-  for _, bug in ipairs(bugs) do
-    local test = (FULL or bug.is_quick) and it or pending
-    test(bug.name, function()
-      local options = { bug = cluster_kit.bug(bug), log_keep = 1000 }
-      for seed = bug.seed or 1, (bug.seed or 1) + SEEDS - 1 do
-        local run = worlds[bug.world or "linearizable"]
-        if not pcall(run, sim.new { seed = seed }, { g1 = 3, g2 = 3 }, worlds[bug.kinds], options) then
-          return
-        end
-      end
-      error(("%d worlds have not found it"):format(SEEDS))
-    end)
-  end
-end)
+mutation.describe("the slot migration simulations detect the injected bug:", bugs)

@@ -270,10 +270,8 @@ end
 ---them.
 ---@param world lunode.sim.world
 ---@param sizes table<string, integer>
----@param _ nil
----@param options? table  as those of kv_cluster_kit.cluster
-function M.unheard(world, sizes, _, options)
-  local moving = kit.start(world, sizes, options)
+function M.unheard(world, sizes)
+  local moving = kit.start(world, sizes)
   local key = kit.key(0)
   kv_kit.ask_at(world, moving.groups.g1.places[1], { "SET", key, "v" })
   moving:move(0, 20, "g1", "g2")

@@ -1,13 +1,12 @@
 -- Transactions over several groups, in simulated ones: as a single node would do them, whatever fails.
 
 local bugs = require "spec.sim.transactions_bugs"
-local cluster_kit = require "spec.sim.kv_cluster_kit"
 local kit = require "spec.sim.groups_kit"
 local moves_kit = require "spec.sim.moves_kit"
 local kv_kit = require "spec.sim.kv_kit"
 local msgpack = require "lunode.msgpack"
+local mutation = require "spec.support.mutation"
 local resp = require "lunode.resp"
-local sim = require "lunode.sim"
 local slot = require "lunode.slot"
 local worlds = require "spec.sim.transactions_worlds"
 
@@ -127,20 +126,4 @@ describe("a transaction over several groups", function()
   end)
 end)
 
--- Each is found by the worlds above, within so many seeds.
-local SEEDS = 40
-
-describe("worlds with transactions over several groups find it where", function()
-  for _, bug in ipairs(bugs) do
-    local test = (os.getenv "LUNODE_FULL" == "1" or bug.is_quick) and it or pending
-    test(bug.name, function()
-      local options = { bug = cluster_kit.bug(bug), log_keep = 1000 }
-      for seed = bug.seed or 1, (bug.seed or 1) + SEEDS - 1 do
-        if not pcall(worlds[bug.world or "run"], sim.new { seed = seed }, { g1 = 1, g2 = 1 }, nil, options) then
-          return
-        end
-      end
-      error(("%d worlds have not found it"):format(SEEDS))
-    end)
-  end
-end)
+mutation.describe("the transaction simulations detect the injected bug:", bugs)

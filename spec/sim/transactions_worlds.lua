@@ -306,10 +306,8 @@ end
 ---The home has decided, and dies with the coordinator before the other group has heard of it.
 ---@param world lunode.sim.world
 ---@param sizes table<string, integer>  g1 and g2, of one member each
----@param _ nil
----@param options? table  as those of kv_cluster_kit.cluster
-function M.unheard(world, sizes, _, options)
-  local moving = moves_kit.start(world, sizes, { cross_slot = true, bug = options and options.bug })
+function M.unheard(world, sizes)
+  local moving = moves_kit.start(world, sizes, { cross_slot = true })
   local first, second = moves_kit.key(0), moves_kit.key(16383)
   local function wait_for(name, what)
     assert(world:run_until(function()

@@ -7,6 +7,8 @@
 -- A bug names a module, and a piece of its source that must occur exactly once: when the code changes, the bank says
 -- so.
 
+local mutation = require "spec.support.mutation"
+
 local function is_ours(name)
   return name:find "^lunode%.raft%." or name:find "^spec%.raft%."
 end
@@ -19,16 +21,6 @@ local function source_of(name)
   return source, path
 end
 
-local function replace(source, bug)
-  local from, to = source:find(bug.from, 1, true)
-  if not from then
-    error(("the bug %s finds nothing to break in %s any more"):format(bug.name, bug.module), 0)
-  elseif source:find(bug.from, to + 1, true) then
-    error(("what the bug %s breaks is there more than once in %s"):format(bug.name, bug.module), 0)
-  end
-  return source:sub(1, from - 1) .. bug.to .. source:sub(to + 1)
-end
-
 ---@param bug? { name: string, module: string, from: string, to: string }
 ---@return fun(name: string): any  a `require`
 return function(bug)
@@ -39,7 +31,7 @@ return function(bug)
     elseif loaded[name] == nil then
       local source, path = source_of(name)
       if bug and bug.module == name then
-        source = replace(source, bug)
+        source = mutation.source(bug)
       end
       loaded[name] = assert(load(source, "@" .. path, "t", env))(name)
     end

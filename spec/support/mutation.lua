@@ -1,0 +1,129 @@
+-- Mutation tests: inject a bug into a module's source, and assert that a simulation reports the expected violation.
+--
+--   it("detects a lost write", function()
+--     local bug = { module = "lunode.x", from = "sync()", to = "", violation = "^not linearizable", seed = 3 }
+--     mutation.assert_detected(bug, function(seed)
+--       scenario(sim.new { seed = seed }) -- raises when an invariant is violated
+--     end)
+--   end)
+--
+-- A change to the code shifts what each seed does. A directed scenario, which detects the bug under any seed, is
+-- therefore cheaper and more stable than a random workload.
+
+local body = require "lunode.test.body"
+local cleanup = require "lunode.test.cleanup"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local M = {}
+
+local DEFAULT_SEEDS = 40
+
+---@class spec.mutation
+---@field module string
+---@field from string  occurs exactly once in the module's source
+---@field to string
+---@field violation? string  Lua pattern for the first line of the error, without its "file:line: " prefixes
+---@field seed? integer  a seed that is known to detect the bug; it is tried first (default 1)
+---@field seeds? integer  how many seeds to try, from `seed` on (default 40)
+
+---Returns the module's source with the bug. Raises if the patch does not apply or the result does not compile.
+---@param bug spec.mutation
+---@return string
+function M.source(bug)
+  local source = tmp.read(assert(package.searchpath(bug.module, package.path)))
+  local first, last = source:find(bug.from, 1, true)
+  if not first then
+    error(("the patch does not apply: %s does not contain %q"):format(bug.module, bug.from), 0)
+  elseif source:find(bug.from, first + 1, true) then
+    error(("the patch is ambiguous: %s contains %q more than once"):format(bug.module, bug.from), 0)
+  end
+  source = source:sub(1, first - 1) .. bug.to .. source:sub(last + 1)
+  local chunk, err = load(source, "=" .. bug.module, "t")
+  if not chunk then
+    error("the patched module does not compile: " .. err, 0)
+  end
+  return source
+end
+
+---Makes simulated nodes load the module with the bug, until the test ends or the returned function is called.
+---@param bug spec.mutation
+---@return fun() remove
+function M.inject(bug)
+  local dir, original = tmp.dir(), package.path
+  local path = ("%s/%s.lua"):format(dir, (bug.module:gsub("%.", "/")))
+  assert(os.execute("mkdir -p " .. tmp.quote(path:match "^(.*)/")))
+  tmp.write(path, M.source(bug))
+  package.path = dir .. "/?.lua;" .. original
+  local function remove()
+    package.path = original
+  end
+  cleanup.add(remove)
+  return remove
+end
+
+---The first line of an error, without source positions. A traceback must not satisfy a pattern by accident.
+---@param err any
+---@return string
+function M.summary(err)
+  return (tostring(err):match("^[^\n]*"):gsub("%S+:%d+: ", ""))
+end
+
+---Runs the scenario with the bug, seed after seed, until it raises the expected violation. No other error counts. The
+---same seed must then pass without the bug.
+---@param bug spec.mutation
+---@param scenario fun(seed: integer)
+---@return integer seed  the seed that detected the bug
+function M.assert_detected(bug, scenario)
+  assert(type(bug.violation) == "string", "the bug does not name its expected violation")
+  local remove, first, others = M.inject(bug), bug.seed or 1, {}
+  local last = first + (bug.seeds or DEFAULT_SEEDS) - 1
+  for seed = first, last do
+    body.extend() -- each seed has the time of one test, as in sim_it
+    local ok, err = pcall(scenario, seed)
+    if not ok and M.summary(err):find(bug.violation) then
+      remove()
+      ok, err = pcall(scenario, seed)
+      if not ok then
+        error(("seed %d also fails without the bug: %s"):format(seed, tostring(err)), 0)
+      end
+      return seed
+    elseif not ok then
+      others[#others + 1] = ("\nseed %d raised another error: %s"):format(seed, M.summary(err))
+    end
+  end
+  remove()
+  error(("seeds %d to %d did not report %q%s"):format(first, last, bug.violation, table.concat(others)), 0)
+end
+
+---Declares a test for each bug. Besides the fields of spec.mutation, a bug has:
+---  name      the test's name
+---  scenario  a function of a new simulated world
+---  full      optionally, a slower way to detect it that runs with LUNODE_FULL=1: scenario, violation, seed, seeds
+---@param title string
+---@param bugs table[]
+---@param options? lunode.sim.options  for each world
+function M.describe(title, bugs, options)
+  local busted = require "busted"
+  local function declare(name, bug)
+    busted.it(name, function()
+      M.assert_detected(bug, function(seed)
+        local own = { seed = seed }
+        for key, value in pairs(options or {}) do
+          own[key] = value
+        end
+        bug.scenario(sim.new(own))
+      end)
+    end)
+  end
+  busted.describe(title, function()
+    for _, bug in ipairs(bugs) do
+      declare(bug.name, bug)
+      if bug.full and os.getenv "LUNODE_FULL" == "1" then
+        declare(bug.name .. " (random workload)", setmetatable(bug.full, { __index = bug }))
+      end
+    end
+  end)
+end
+
+return M
