@@ -85,18 +85,28 @@ local function copies(world)
   cluster:agree(cluster.names)
 end
 
--- The power fails as soon as a copy is in force.
-local function cut_behind(world)
-  local cluster, away = lagging(world, true)
-  assert(world:run_until(function()
-    local node = cluster:is_up(away)
-    return node and node.state.name == "data-1"
-  end, 20))
-  world:crash(away)
-  world:restart(away)
-  up(world, cluster, away)
-  cluster:agree(cluster.names)
+-- The power fails at a certain step of installing a copy.
+local function cut_when(is_reached)
+  return function(world)
+    local cluster, away = lagging(world, true)
+    assert(world:run_until(function()
+      local node = cluster:is_up(away)
+      return node and is_reached(node)
+    end, 20))
+    world:crash(away)
+    world:restart(away)
+    up(world, cluster, away)
+    cluster:agree(cluster.names)
+  end
 end
+
+local cut_during_install = cut_when(function(node)
+  return node.storage.snapshot.index > 20 -- the snapshot is recorded, but not synced yet
+end)
+
+local cut_behind = cut_when(function(node)
+  return node.state.name == "data-1" -- the copy is in force
+end)
 
 -- Two of three have lost their disks.
 local function wiped(world)
@@ -150,9 +160,10 @@ local bugs = {
   },
   {
     name = "the log is reset before the copy is in force", module = "lunode.raft.effects",
-    scenario = copies, violation = "^n%d does not come up",
+    scenario = cut_during_install, violation = CORRUPT,
     from = "self.storage:put_snapshot(meta, function(err)",
-    to = "local disk = self.storage " .. AT_ONCE .. "(meta, function(err)",
+    to = "local function put(fn) reset_log(self, asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
+      .. "put(function(err)",
   },
   {
     name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data",

@@ -59,7 +59,8 @@ return {
     name = "the new owner says so before its followers know", -- redis/redis#6339
     module = "lunode.groups.target", from = "  moves:log_and_wait(\"take\", { number, n })",
     to = "  local copy = transitions.copy(groups:store())\n"
-      .. "  moves:ask(part.from, \"TAKEN\", number, copy.keys, copy.expires)\n  moves:log_and_wait(\"take\", { number, n })",
+      .. "  moves:ask(part.from, \"TAKEN\", number, copy.keys, copy.expires)\n"
+      .. "  moves:log_and_wait(\"take\", { number, n })",
     scenario = scenarios.target_loses_quorum, violation = LOST,
   },
   {

@@ -1,5 +1,5 @@
--- Directed scenarios of transactions over several groups. Each forces one interleaving, whatever the seed, and raises if
--- an invariant is violated. Contains no specs.
+-- Directed scenarios of transactions over several groups. Each forces one interleaving, whatever the seed, and raises
+-- if an invariant is violated. Contains no specs.
 
 local kv_kit = require "spec.sim.kv_kit"
 local moves_kit = require "spec.sim.moves_kit"

@@ -62,11 +62,11 @@ function M.inject(bug)
   return remove
 end
 
----The first line of an error, without source positions. A traceback must not satisfy a pattern by accident.
+---The first line of an error, without where and when it was raised. A traceback must not match by accident.
 ---@param err any
 ---@return string
 function M.summary(err)
-  return (tostring(err):match("^[^\n]*"):gsub("%S+:%d+: ", ""))
+  return (tostring(err):match("^[^\n]*"):gsub("%S+:%d+: ", ""):gsub("^node %S+, virtual time %S+ s: ", ""))
 end
 
 ---Runs the scenario with the bug, seed after seed, until it raises the expected violation. No other error counts. The
