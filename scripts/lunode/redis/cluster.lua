@@ -305,7 +305,9 @@ end
 ---@return any[]? replies
 ---@return string? err, string? code
 function methods:ask(commands)
-  local results, requests, ok, err, code = {}, {}, true, nil, nil
+  local results, requests = {}, {}
+  ---@type boolean?, string?, string?
+  local ok, err, code = true, nil, nil
   for i, command in ipairs(commands) do
     local request
     request, results[i] = self:plan(command, i)

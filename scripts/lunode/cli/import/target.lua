@@ -35,12 +35,13 @@ function M.error_of(reply)
 end
 
 ---Sends one command, bypassing the queue. Raises an error if it fails.
+---@param name string
 ---@param ... string|integer
 ---@return any
-function methods:call(...)
-  local reply, err = self.client:call(...)
+function methods:call(name, ...)
+  local reply, err = self.client:call(name, ...)
   if err then
-    error(("the node does not answer %s: %s"):format(..., err), 0)
+    error(("the node does not answer %s: %s"):format(name, err), 0)
   end
   return reply
 end

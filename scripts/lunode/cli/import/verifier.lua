@@ -91,7 +91,7 @@ for name, rule in pairs {
   hash = { "HLEN", "HMGET", 2, tostring },
   zset = { "ZCARD", "ZMSCORE", 2, function(score) return INFINITE[score] or tonumber(score) + 0.0 end },
 } do
-  local size, lookup, step, reply_for = table.unpack(rule)
+  local size, lookup, step, reply_for = rule[1], rule[2], rule[3], rule[4]
   TYPES[name] = function(expect, key, value)
     local items = assert(value.items)
     expect("size", { size, key }, #items // step)

@@ -46,70 +46,70 @@ end
 -- Milliseconds in each unit of expiry. Redis 7 replicates absolute times only; older servers also relative ones.
 local UNITS = { EX = 1000, PX = 1, EXAT = 1000, PXAT = 1 }
 
----@param self lunode.import.writer
+---@param writer lunode.import.writer
 ---@param unit string  a key of UNITS
 ---@param amount string
 ---@return integer
-local function absolute(self, unit, amount)
-  return math.tointeger(amount) * UNITS[unit] + (unit:find "AT" and 0 or self.target:now())
+local function absolute(writer, unit, amount)
+  return math.tointeger(amount) * UNITS[unit] + (unit:find "AT" and 0 or writer.target:now())
 end
 
 -- Each rule tracks the expiry times, and returns the command to queue, or nil if it has queued it. The source
 -- replicates only commands that took effect, so their conditions (NX, GT, …) need not be evaluated again.
----@type table<string, fun(self: lunode.import.writer, database: integer, command: string[]): lunode.redis.command?>
+---@type table<string, function>
 local RULES = {}
 
-function RULES.SET(self, database, command)
+function RULES.SET(writer, database, command)
   local key, time = command[2], nil
   for i = 4, #command do
     local option = command[i]:upper()
     if option == "KEEPTTL" then
       return command
     elseif UNITS[option] then
-      time = absolute(self, option, command[i + 1])
+      time = absolute(writer, option, command[i + 1])
     end
   end
-  time = self.expiries:set(database, key, time)
+  time = writer.expiries:set(database, key, time)
   return { "SET", key, command[3], time and "PXAT", time }
 end
 
 for name, unit in pairs { SETEX = "EX", PSETEX = "PX" } do
-  RULES[name] = function(self, database, command)
-    return RULES.SET(self, database, { "SET", command[2], command[4], unit, command[3] })
+  RULES[name] = function(writer, database, command)
+    return RULES.SET(writer, database, { "SET", command[2], command[4], unit, command[3] })
   end
 end
 
 for name, unit in pairs { EXPIRE = "EX", PEXPIRE = "PX", EXPIREAT = "EXAT", PEXPIREAT = "PXAT" } do
-  RULES[name] = function(self, database, command)
-    return { "PEXPIREAT", command[2], self.expiries:set(database, command[2], absolute(self, unit, command[3])) }
+  RULES[name] = function(writer, database, command)
+    return { "PEXPIREAT", command[2], writer.expiries:set(database, command[2], absolute(writer, unit, command[3])) }
   end
 end
 
-function RULES.DEL(self, database, command)
+function RULES.DEL(writer, database, command)
   for i = 2, #command do
-    self.expiries:set(database, command[i], nil)
+    writer.expiries:set(database, command[i], nil)
   end
   return command
 end
 RULES.UNLINK, RULES.PERSIST = RULES.DEL, RULES.DEL
 
-function RULES.RENAME(self, database, command)
-  self.expiries:transfer(database, command[2], database, command[3], false)
+function RULES.RENAME(writer, database, command)
+  writer.expiries:transfer(database, command[2], database, command[3], false)
   return command
 end
 RULES.RENAMENX = RULES.RENAME
 
-function RULES.MOVE(self, database, command)
-  self.expiries:transfer(database, command[2], math.tointeger(command[3]), command[2], false)
+function RULES.MOVE(writer, database, command)
+  writer.expiries:transfer(database, command[2], math.tointeger(command[3]), command[2], false)
   return command
 end
 
-function RULES.COPY(self, database, command)
+function RULES.COPY(writer, database, command)
   local to_database = database
   for i = 4, #command do
     to_database = command[i]:upper() == "DB" and math.tointeger(command[i + 1]) or to_database
   end
-  self.expiries:transfer(database, command[2], to_database, command[3], true)
+  writer.expiries:transfer(database, command[2], to_database, command[3], true)
   return command
 end
 
@@ -134,49 +134,49 @@ end
 RULES.XTRIM = RULES.XADD
 
 -- The node's DUMP format is not Redis's.
-function RULES.RESTORE(self, database, command)
+function RULES.RESTORE(writer, database, command)
   local unit = "PX"
   for i = 5, #command do
     unit = command[i]:upper() == "ABSTTL" and "PXAT" or unit
   end
-  local expiry = command[3] ~= "0" and absolute(self, unit, command[3]) or nil
-  self:key(database, command[2], expiry, rdb.read_payload(command[2], command[4]), true)
+  local expiry = command[3] ~= "0" and absolute(writer, unit, command[3]) or nil
+  writer:key(database, command[2], expiry, rdb.read_payload(command[2], command[4]), true)
 end
 
 -- The shards' streams are not ordered with each other, so the old shard's DEL could follow the new shard's RESTORE.
-RULES["RESTORE-ASKING"] = function(self, database, command)
-  if self.is_shard then
+RULES["RESTORE-ASKING"] = function(writer, database, command)
+  if writer.is_shard then
     error("the source cluster is migrating slots; start again with an empty node when it has finished", 0)
   end
-  return RULES.RESTORE(self, database, command)
+  return RULES.RESTORE(writer, database, command)
 end
 
 for _, name in ipairs { "FLUSHALL", "FLUSHDB", "SWAPDB" } do
-  RULES[name] = function(self, database, command)
-    if self.is_shard or self.target.had_keys then
+  RULES[name] = function(writer, database, command)
+    if writer.is_shard or writer.target.had_keys then
       error(("the source executed %s, which on the node would also affect the keys %s; start again"):format(name,
-        self.is_shard and "of the other shards" or "that it had before"), 0)
+        writer.is_shard and "of the other shards" or "that it had before"), 0)
     end
-    self.target:flush() -- a sharded store orders a pipeline by key only
+    writer.target:flush() -- a sharded store orders a pipeline by key only
     if name == "SWAPDB" then
-      self.expiries:swap(math.tointeger(command[2]), math.tointeger(command[3]))
+      writer.expiries:swap(math.tointeger(command[2]), math.tointeger(command[3]))
     else
-      self.expiries:clear(name == "FLUSHDB" and database or nil)
+      writer.expiries:clear(name == "FLUSHDB" and database or nil)
     end
-    self.target:add(database, command)
-    self.target:flush()
+    writer.target:add(database, command)
+    writer.target:flush()
   end
 end
 
 -- Each primary of a cluster has its own copy of the libraries, and replicates the same change.
-function RULES.FUNCTION(self, database, command)
+function RULES.FUNCTION(writer, database, command)
   local subcommand = command[2]:upper()
   if subcommand == "LOAD" then
-    return self:library(command[#command])
-  elseif subcommand ~= "DELETE" or not self.is_shard then
+    return writer:library(command[#command])
+  elseif subcommand ~= "DELETE" or not writer.is_shard then
     return command
   end
-  self.target:add(database, command, function(reply)
+  writer.target:add(database, command, function(reply)
     local err = targets.error_of(reply)
     if err and not err:find "Library not found" then
       error("the node refuses FUNCTION DELETE: " .. err, 0)
