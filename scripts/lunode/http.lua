@@ -19,7 +19,8 @@ local M = {}
 ---@field max_body? integer         bytes of a request's body (default 8 MiB)
 ---@field max_connections? integer  more of them wait (default 1000)
 ---@field head_timeout? number      seconds from a head's first byte to its last (default 10)
----@field body_timeout? number      seconds that `request:body()` waits (default 60)
+---@field body_timeout? number      seconds that `request:body()` waits, and a streaming response for each piece of
+---  the request (default 60)
 ---@field handler_timeout? number   seconds until a handler returns (default 60)
 ---@field idle_timeout? number      seconds that a connection waits for its next request (default 60)
 ---@field write_timeout? number     seconds in which a client takes nothing of what it is sent (default 60)

@@ -254,6 +254,12 @@ describe_both("HTTP", function(world)
       assert.is_true(text:match "\r\n\r\n(.*)" == body)
     end)
 
+    test("gives up on a request whose body stalls", function()
+      local url = serve({ ["POST /"] = echo }, { body_timeout = 0.05 })
+      local text, code = exchange(url, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf")
+      assert.same({ 0 }, { count(text, "\n0\r\n"), code })
+    end)
+
     test("sends 100 Continue before its head", function()
       local stream <close> = connect(serve { ["POST /"] = echo })
       stream:write "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"

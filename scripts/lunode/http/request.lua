@@ -123,7 +123,12 @@ local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 function methods:read()
   send_continue(self)
   local suspended <close> = self.watch and self.watch:suspend() -- luacheck: ignore 211
-  local piece, err, code = self.reader:piece(self)
+  local piece, err, code
+  if self.begun then -- handler_timeout no longer applies, and a silent client must not hold its connection forever
+    piece, err, code = task.with_timeout(self.body_timeout, self.reader.piece, self.reader, self)
+  else
+    piece, err, code = self.reader:piece(self)
+  end
   if err then
     refuse(STATUS[code], err)
   end
