@@ -198,7 +198,8 @@ function conn:is_open() end
 ---@return {version: string, cipher: string, alpn: string?, peer: string?}?  `peer`: the subject of its certificate
 function conn:tls() end
 
----TLS, from version 1.2 on. Files are in PEM format, and read once, until they change. A file that cannot be taken raises.
+---TLS, from version 1.2 on, or from the `MinProtocol` of OpenSSL's configuration if that is higher. Files are in PEM
+---format, and read once, until they change. A file that cannot be taken raises, as does an encrypted or mismatched key.
 ---@class lunode.tls_options
 ---@field cert? string  path of the certificate to show, with those that lead to its authority. Servers need one
 ---@field key? string   path of its key (default: in `cert`)
@@ -207,6 +208,7 @@ function conn:tls() end
 ---@field server_name? string  clients: whom the certificate must be for (default: the host); "": whoever has one of `ca`
 ---@field plain? boolean  servers: clients that speak first, and no TLS, may come, too: for a change-over. Their `conn:tls()` is nil
 ---@field alpn? string[]  protocols, the best first. A client and a server that share none do not connect
+---@field loaded? userdata  clients: the result of `tcp_client.load_tls`, used instead of `cert`, `key`, `ca`, `verify` and `alpn`
 
 ---Length-prefixed frames: the payload's length, then the payload.
 ---@class lunode.length
@@ -264,6 +266,18 @@ local tcp_client = {}
 ---@param options lunode.client_options
 ---@return lunode.conn
 function tcp_client.connect(host, port, options) end
+
+---@class lunode.tls_certificate
+---@field not_before integer  Unix time from which the certificate and its chain are valid
+---@field not_after integer  Unix time at which the certificate, or the first one of its chain, expires
+---@field untrusted? string  why the authorities in `ca` reject the certificate
+
+---Reads and validates TLS files now, and raises if they cannot be used. Connections that pass the result as `tls.loaded`
+---are not affected by later changes to the files. A simulated world reads no files, and its certificates never expire.
+---@param options lunode.tls_options
+---@return userdata loaded
+---@return lunode.tls_certificate? certificate  if `cert` is given
+function tcp_client.load_tls(options) end
 
 ---@class lunode.tcp_server
 local tcp_server = {}

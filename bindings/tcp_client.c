@@ -2,7 +2,7 @@
 #include "tcp_client.h"
 #include "conn.h"
 #include "resolver.h"
-#include "tls.h"
+#include "tls_option.h"
 
 #include <errno.h>
 
@@ -76,7 +76,8 @@ static int client_connect(lua_State *L) {
     return 1;
 }
 
-static const luaL_Reg functions[] = {{"connect", client_connect}, {NULL, NULL}};
+static const luaL_Reg functions[] = {
+    {"connect", client_connect}, {"load_tls", ln_tls_load}, {NULL, NULL}};
 
 int luaopen_lunode_tcp_client(lua_State *L) {
     ln_lua_loop(L); /* made first, so that it goes last */

@@ -4,6 +4,7 @@
 #include "common.h"
 #include "conn.h"
 
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 
@@ -12,6 +13,12 @@
 /* The address of this is the key of the contexts in the registry: a table from what a context was
  * made of to its box, as long as somebody has it. Clients that connect often read no file twice. */
 static const char contexts_key = 0;
+
+/* The registry key of the contexts that were created last. The table above is weak, and a client
+ * between two connections holds no reference; parsing the system's authorities again takes tens of
+ * milliseconds. */
+static const char recent_key = 0;
+enum { RECENT_CONTEXTS = 8 };
 
 struct context_box {
     struct ln_tls *tls; /* NULL: closed */
@@ -36,6 +43,8 @@ static void push_contexts(lua_State *L) {
     lua_setmetatable(L, -2);
     lua_pushvalue(L, -1);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &contexts_key);
+    lua_createtable(L, RECENT_CONTEXTS, 0);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &recent_key);
     ln_new_type(L, CONTEXT_TYPE, (const luaL_Reg[]){{NULL, NULL}}, context_gc);
 }
 
@@ -90,7 +99,7 @@ static unsigned check_alpn(lua_State *L, int table, uint8_t wire[ALPN_BYTES]) {
 
 static void check_options(lua_State *L, int table, enum ln_conn_side side, uint8_t *alpn,
                           struct ln_tls_options *o) {
-    static const char *const names[] = {"alpn",  "ca",          "cert",   "key",
+    static const char *const names[] = {"alpn",  "ca",          "cert",   "key", "loaded",
                                         "plain", "server_name", "verify", NULL};
     ln_check_names(L, table, names);
     *o = (struct ln_tls_options){.server = side == LN_SERVER,
@@ -108,11 +117,19 @@ static void check_options(lua_State *L, int table, enum ln_conn_side side, uint8
 /* A file by its path and its state: one that was written anew is another one. */
 static void add_file(luaL_Buffer *b, const char *path) {
     struct stat st = {0};
-    if (path && stat(path, &st) == 0)
-        luaL_addlstring(b, (const char *)&st.st_mtim, sizeof st.st_mtim);
+    if (path &&
+        stat(path, &st) == 0) /* `cp -p` preserves the modification time, but not this one */
+        luaL_addlstring(b, (const char *)&st.st_ctim, sizeof st.st_ctim);
+    luaL_addlstring(b, (const char *)&st.st_size, sizeof st.st_size);
     luaL_addlstring(b, (const char *)&st.st_ino, sizeof st.st_ino);
     luaL_addstring(b, path ? path : "");
     luaL_addchar(b, '\0');
+}
+
+/* A path that changes when the system's authorities do. */
+static const char *system_authorities(void) {
+    const char *file = getenv("SSL_CERT_FILE");
+    return file ? file : "/etc/ssl/certs";
 }
 
 /* Pushes what the context is known by. */
@@ -124,8 +141,21 @@ static void push_key(lua_State *L, const struct ln_tls_options *o) {
     add_file(&b, o->cert);
     add_file(&b, o->key);
     add_file(&b, o->ca);
+    add_file(&b, o->ca || o->verify == LN_TLS_TRUST_ALL ? NULL : system_authorities());
     luaL_addlstring(&b, (const char *)o->alpn, o->alpn_len);
     luaL_pushresult(&b);
+}
+
+/* Keeps the box on top of the stack alive, and releases the oldest one. */
+static void keep_recent(lua_State *L) {
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &recent_key);
+    for (int i = RECENT_CONTEXTS; i > 1; i--) {
+        lua_rawgeti(L, -1, i - 1);
+        lua_rawseti(L, -2, i);
+    }
+    lua_pushvalue(L, -2);
+    lua_rawseti(L, -2, 1);
+    lua_pop(L, 1);
 }
 
 /* Pushes the box of a context. */
@@ -141,6 +171,7 @@ static struct ln_tls *push_context(lua_State *L, const struct ln_tls_options *o)
         int rc = ln_tls_open(o, &detail, &box->tls);
         if (rc != LN_OK)
             luaL_error(L, "%s", detail.text[0] ? detail.text : ln_status_text(rc));
+        keep_recent(L);
         lua_replace(L, -2);   /* contexts, key, box */
         lua_pushvalue(L, -1); /* contexts, key, box, box */
         lua_insert(L, -3);    /* contexts, box, key, box */
@@ -150,6 +181,37 @@ static struct ln_tls *push_context(lua_State *L, const struct ln_tls_options *o)
     }
     lua_remove(L, -2);
     return ((struct context_box *)lua_touserdata(L, -1))->tls;
+}
+
+/* Pushes the box in the field `loaded`. Without that field it pushes nothing and returns NULL. */
+static struct ln_tls *push_loaded(lua_State *L, int table, enum ln_conn_side side) {
+    if (lua_getfield(L, table, "loaded") == LUA_TNIL) {
+        lua_pop(L, 1);
+        return NULL;
+    }
+    const struct context_box *box = luaL_testudata(L, -1, CONTEXT_TYPE);
+    if (box && box->tls && side == LN_CLIENT)
+        return box->tls;
+    luaL_error(L, "option 'tls.loaded' is for clients, and must come from tcp_client.load_tls");
+    return NULL;
+}
+
+int ln_tls_load(lua_State *L) {
+    uint8_t alpn[ALPN_BYTES];
+    struct ln_tls_options o;
+    struct ln_tls_certificate certificate;
+    luaL_checktype(L, 1, LUA_TTABLE);
+    check_options(L, 1, LN_CLIENT, alpn, &o);
+    if (!ln_tls_certificate(push_context(L, &o), &certificate))
+        return 1;
+    lua_createtable(L, 0, 3);
+    lua_pushinteger(L, certificate.not_before);
+    lua_setfield(L, -2, "not_before");
+    lua_pushinteger(L, certificate.not_after);
+    lua_setfield(L, -2, "not_after");
+    if (certificate.untrusted)
+        ln_set_string(L, "untrusted", certificate.untrusted);
+    return 2;
 }
 
 void ln_tls_take_option(lua_State *L, enum ln_conn_side side, int list,
@@ -170,7 +232,9 @@ void ln_tls_take_option(lua_State *L, enum ln_conn_side side, int list,
     options->server_name = check_text(L, table, "server_name");
     lua_getfield(L, table, "server_name"); /* kept, as the table may not be */
     lua_rawseti(L, list, LN_TLS_NAME);
-    options->tls = push_context(L, &o);
+    options->tls = push_loaded(L, table, side);
+    if (!options->tls)
+        options->tls = push_context(L, &o);
     lua_rawseti(L, list, LN_TLS);
     lua_settop(L, table - 1);
 }

@@ -10,6 +10,9 @@
 void ln_tls_take_option(lua_State *L, enum ln_conn_side side, int list,
                         struct ln_conn_options *options);
 
+/* tcp_client.load_tls(options) */
+int ln_tls_load(lua_State *L);
+
 /* conn:tls(): what both sides have agreed on. */
 int ln_push_tls(lua_State *L, const struct ln_tls_session *session);
 

@@ -13,21 +13,25 @@
 
 /* clang-format off */
 #define OPENSSL_MAP(X) \
-    X(BIO_clear_flags) X(BIO_free) X(BIO_get_data) X(BIO_get_new_index) X(BIO_meth_new) \
-    X(BIO_meth_set_ctrl) X(BIO_meth_set_read) X(BIO_meth_set_write) X(BIO_new) X(BIO_set_data) \
-    X(BIO_set_flags) X(BIO_set_init) X(ERR_clear_error) X(ERR_peek_last_error) \
-    X(ERR_reason_error_string) X(SSL_CIPHER_get_name) X(SSL_CTX_ctrl) X(SSL_CTX_free) \
-    X(SSL_CTX_load_verify_file) X(SSL_CTX_new) X(SSL_CTX_set_alpn_protos) \
-    X(SSL_CTX_set_alpn_select_cb) X(SSL_CTX_set_client_CA_list) \
-    X(SSL_CTX_set_default_verify_paths) X(SSL_CTX_set_options) X(SSL_CTX_set_session_id_context) \
-    X(SSL_CTX_set_verify) X(SSL_CTX_use_PrivateKey_file) X(SSL_CTX_use_certificate_chain_file) \
-    X(SSL_ctrl) X(SSL_do_handshake) X(SSL_free) X(SSL_get0_alpn_selected) X(SSL_get0_param) \
-    X(SSL_get0_peer_certificate) X(SSL_get_current_cipher) X(SSL_get_error) \
-    X(SSL_get_verify_mode) X(SSL_get_verify_result) X(SSL_get_version) X(SSL_is_server) \
-    X(SSL_load_client_CA_file) X(SSL_new) X(SSL_read) X(SSL_select_next_proto) X(SSL_set1_host) \
-    X(SSL_set_accept_state) X(SSL_set_bio) X(SSL_set_connect_state) X(SSL_shutdown) X(SSL_want) \
-    X(SSL_write) X(TLS_client_method) X(TLS_server_method) X(X509_NAME_oneline) \
-    X(X509_VERIFY_PARAM_set1_ip_asc) X(X509_get_subject_name)
+    X(ASN1_TIME_to_tm) X(BIO_clear_flags) X(BIO_free) X(BIO_get_data) X(BIO_get_new_index) \
+    X(BIO_meth_new) X(BIO_meth_set_ctrl) X(BIO_meth_set_read) X(BIO_meth_set_write) X(BIO_new) \
+    X(BIO_set_data) X(BIO_set_flags) X(BIO_set_init) X(ERR_clear_error) X(ERR_peek_last_error) \
+    X(ERR_reason_error_string) X(OPENSSL_sk_num) X(OPENSSL_sk_value) X(SSL_CIPHER_get_name) \
+    X(SSL_CTX_check_private_key) X(SSL_CTX_ctrl) X(SSL_CTX_free) X(SSL_CTX_get0_certificate) \
+    X(SSL_CTX_get_cert_store) X(SSL_CTX_load_verify_file) X(SSL_CTX_new) \
+    X(SSL_CTX_set_alpn_protos) X(SSL_CTX_set_alpn_select_cb) X(SSL_CTX_set_client_CA_list) \
+    X(SSL_CTX_set_default_passwd_cb) X(SSL_CTX_set_default_verify_paths) X(SSL_CTX_set_options) \
+    X(SSL_CTX_set_session_id_context) X(SSL_CTX_set_verify) X(SSL_CTX_use_PrivateKey_file) \
+    X(SSL_CTX_use_certificate_chain_file) X(SSL_ctrl) X(SSL_do_handshake) X(SSL_free) \
+    X(SSL_get0_alpn_selected) X(SSL_get0_param) X(SSL_get0_peer_certificate) \
+    X(SSL_get_current_cipher) X(SSL_get_error) X(SSL_get_verify_mode) X(SSL_get_verify_result) \
+    X(SSL_get_version) X(SSL_is_server) X(SSL_load_client_CA_file) X(SSL_new) X(SSL_read) \
+    X(SSL_select_next_proto) X(SSL_set1_host) X(SSL_set_accept_state) X(SSL_set_bio) \
+    X(SSL_set_connect_state) X(SSL_shutdown) X(SSL_want) X(SSL_write) X(TLS_client_method) \
+    X(TLS_server_method) X(X509_NAME_oneline) X(X509_STORE_CTX_free) X(X509_STORE_CTX_get_error) \
+    X(X509_STORE_CTX_init) X(X509_STORE_CTX_new) X(X509_VERIFY_PARAM_set1_ip_asc) \
+    X(X509_get0_notAfter) X(X509_get0_notBefore) X(X509_get_subject_name) X(X509_verify_cert) \
+    X(X509_verify_cert_error_string)
 /* clang-format on */
 
 static struct {
@@ -57,6 +61,7 @@ static int load_openssl(struct ln_detail *detail) {
     return LN_OK;
 }
 
+#define ASN1_TIME_to_tm                    openssl.ASN1_TIME_to_tm
 #define BIO_clear_flags                    openssl.BIO_clear_flags
 #define BIO_free                           openssl.BIO_free
 #define BIO_get_data                       openssl.BIO_get_data
@@ -72,14 +77,20 @@ static int load_openssl(struct ln_detail *detail) {
 #define ERR_clear_error                    openssl.ERR_clear_error
 #define ERR_peek_last_error                openssl.ERR_peek_last_error
 #define ERR_reason_error_string            openssl.ERR_reason_error_string
+#define OPENSSL_sk_num                     openssl.OPENSSL_sk_num
+#define OPENSSL_sk_value                   openssl.OPENSSL_sk_value
 #define SSL_CIPHER_get_name                openssl.SSL_CIPHER_get_name
+#define SSL_CTX_check_private_key          openssl.SSL_CTX_check_private_key
 #define SSL_CTX_ctrl                       openssl.SSL_CTX_ctrl
 #define SSL_CTX_free                       openssl.SSL_CTX_free
+#define SSL_CTX_get0_certificate           openssl.SSL_CTX_get0_certificate
+#define SSL_CTX_get_cert_store             openssl.SSL_CTX_get_cert_store
 #define SSL_CTX_load_verify_file           openssl.SSL_CTX_load_verify_file
 #define SSL_CTX_new                        openssl.SSL_CTX_new
 #define SSL_CTX_set_alpn_protos            openssl.SSL_CTX_set_alpn_protos
 #define SSL_CTX_set_alpn_select_cb         openssl.SSL_CTX_set_alpn_select_cb
 #define SSL_CTX_set_client_CA_list         openssl.SSL_CTX_set_client_CA_list
+#define SSL_CTX_set_default_passwd_cb      openssl.SSL_CTX_set_default_passwd_cb
 #define SSL_CTX_set_default_verify_paths   openssl.SSL_CTX_set_default_verify_paths
 #define SSL_CTX_set_options                openssl.SSL_CTX_set_options
 #define SSL_CTX_set_session_id_context     openssl.SSL_CTX_set_session_id_context
@@ -112,7 +123,15 @@ static int load_openssl(struct ln_detail *detail) {
 #define TLS_client_method                  openssl.TLS_client_method
 #define TLS_server_method                  openssl.TLS_server_method
 #define X509_NAME_oneline                  openssl.X509_NAME_oneline
+#define X509_STORE_CTX_free                openssl.X509_STORE_CTX_free
+#define X509_STORE_CTX_get_error           openssl.X509_STORE_CTX_get_error
+#define X509_STORE_CTX_init                openssl.X509_STORE_CTX_init
+#define X509_STORE_CTX_new                 openssl.X509_STORE_CTX_new
 #define X509_VERIFY_PARAM_set1_ip_asc      openssl.X509_VERIFY_PARAM_set1_ip_asc
+#define X509_get0_notAfter                 openssl.X509_get0_notAfter
+#define X509_get0_notBefore                openssl.X509_get0_notBefore
 #define X509_get_subject_name              openssl.X509_get_subject_name
+#define X509_verify_cert                   openssl.X509_verify_cert
+#define X509_verify_cert_error_string      openssl.X509_verify_cert_error_string
 
 #endif

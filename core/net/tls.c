@@ -8,6 +8,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <time.h>
 #include <unistd.h>
 
 struct ln_tls {
@@ -103,12 +104,41 @@ static int fail(struct ln_detail *detail, const char *what, const char *file) {
     return -EINVAL;
 }
 
+static _Thread_local bool passphrase_wanted;
+
+/* OpenSSL's default callback prompts on the terminal, which would block the loop. */
+/* NOLINTNEXTLINE(readability-non-const-parameter) */
+static int refuse_passphrase(char *buffer, int size, int writing, void *arg) {
+    (void)buffer;
+    (void)size;
+    (void)writing;
+    (void)arg;
+    passphrase_wanted = true;
+    return -1;
+}
+
+static int take_key(SSL_CTX *ctx, const char *key, const char *cert, struct ln_detail *detail) {
+    passphrase_wanted = false;
+    bool loaded = SSL_CTX_use_PrivateKey_file(ctx, key, SSL_FILETYPE_PEM) == 1;
+    if (!loaded && !passphrase_wanted)
+        return fail(detail, "key", key);
+    /* Loading compares the key with the certificate only if both use the same algorithm. */
+    if (loaded && (!cert || SSL_CTX_check_private_key(ctx) == 1))
+        return LN_OK;
+    ERR_clear_error();
+    return ln_detail_set(detail, -EINVAL, "cannot take the key in %s: %s", key,
+                         loaded ? "it does not match the certificate"
+                                : "it is encrypted; remove the passphrase with `openssl pkey`");
+}
+
 static int take_files(SSL_CTX *ctx, const struct ln_tls_options *o, struct ln_detail *detail) {
     const char *key = o->key ? o->key : o->cert;
+    SSL_CTX_set_default_passwd_cb(ctx, refuse_passphrase);
     if (o->cert && SSL_CTX_use_certificate_chain_file(ctx, o->cert) != 1)
         return fail(detail, "certificate", o->cert);
-    if (key && SSL_CTX_use_PrivateKey_file(ctx, key, SSL_FILETYPE_PEM) != 1)
-        return fail(detail, "key", key);
+    int rc = key ? take_key(ctx, key, o->cert, detail) : LN_OK;
+    if (rc != LN_OK)
+        return rc;
     if (o->verify == LN_TLS_TRUST_ALL)
         return LN_OK;
     if (!o->ca)
@@ -153,7 +183,8 @@ static void set_modes(SSL_CTX *ctx, const struct ln_tls_options *o) {
         [LN_TLS_OPTIONAL] = SSL_VERIFY_PEER,
         [LN_TLS_REQUIRED] = SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT,
     };
-    SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION);
+    if (SSL_CTX_get_min_proto_version(ctx) < TLS1_2_VERSION) /* the system may demand more */
+        SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION);
     SSL_CTX_set_verify(ctx, modes[o->verify], NULL);
     SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE);
     /* An idle connection keeps no buffers, and the queue that is sent may move. */
@@ -186,6 +217,42 @@ int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
     set_modes(tls->ctx, options);
     *out = tls;
     return LN_OK;
+}
+
+/* A malformed time counts as the epoch, so such a certificate is reported as expired. */
+static int64_t unix_time(const ASN1_TIME *time) {
+    struct tm fields;
+    return ASN1_TIME_to_tm(time, &fields) == 1 ? timegm(&fields) : 0;
+}
+
+static void narrow_validity(struct ln_tls_certificate *out, const X509 *cert) {
+    int64_t from = unix_time(X509_get0_notBefore(cert)), to = unix_time(X509_get0_notAfter(cert));
+    out->not_before = from > out->not_before ? from : out->not_before;
+    out->not_after = to < out->not_after ? to : out->not_after;
+}
+
+static const char *verify_own(const SSL_CTX *ctx, X509 *cert, STACK_OF(X509) * chain) {
+    X509_STORE_CTX *check = X509_STORE_CTX_new();
+    int result = X509_V_ERR_OUT_OF_MEM;
+    if (check && X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(ctx), cert, chain) == 1)
+        result = X509_verify_cert(check) == 1 ? X509_V_OK : X509_STORE_CTX_get_error(check);
+    X509_STORE_CTX_free(check);
+    ERR_clear_error();
+    return result == X509_V_OK ? NULL : X509_verify_cert_error_string(result);
+}
+
+bool ln_tls_certificate(const struct ln_tls *tls, struct ln_tls_certificate *out) {
+    X509 *cert = SSL_CTX_get0_certificate(tls->ctx);
+    STACK_OF(X509) *chain = NULL;
+    if (!cert)
+        return false;
+    SSL_CTX_get0_chain_certs(tls->ctx, (void *)&chain);
+    *out = (struct ln_tls_certificate){.not_before = INT64_MIN, .not_after = INT64_MAX};
+    narrow_validity(out, cert);
+    for (int i = 0; i < sk_X509_num(chain); i++)
+        narrow_validity(out, sk_X509_value(chain, i));
+    out->untrusted = verify_own(tls->ctx, cert, chain);
+    return true;
 }
 
 void ln_tls_close(struct ln_tls *tls) {

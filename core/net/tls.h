@@ -3,7 +3,7 @@
  * A context has the certificate that its side shows and those that it trusts; it is read once, and
  * many sessions share it. A session is one connection's. It reads a socket in one system call, as a
  * plain stream does, and decrypts all that has come: nothing is left behind that epoll would not
- * tell of. TLS 1.2 and up. */
+ * tell of. TLS 1.2 and up, unless OpenSSL's configuration sets a higher minimum. */
 #ifndef LUNODE_TLS_H
 #define LUNODE_TLS_H
 
@@ -33,9 +33,18 @@ struct ln_tls_options {
     unsigned alpn_len;
 };
 
-/* Reads the files. LN_OK; or -EINVAL, -ENOMEM, with a sentence that names the file. */
+/* Reads the files. LN_OK; or -EINVAL, -ENOMEM, with a sentence that names the file. A key that is
+ * encrypted or does not match the certificate is refused. */
 int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
                 struct ln_tls **out);
+
+struct ln_tls_certificate {
+    int64_t not_before, not_after; /* Unix time: the period in which the whole chain is valid */
+    const char *untrusted;         /* why the context's own authorities reject it, or NULL */
+};
+
+/* Describes the certificate that the context presents. false: it has none. */
+bool ln_tls_certificate(const struct ln_tls *tls, struct ln_tls_certificate *out);
 
 /* Sessions that there are go on. */
 void ln_tls_close(struct ln_tls *tls);

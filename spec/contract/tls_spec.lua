@@ -147,6 +147,24 @@ kit.describe("a connection with TLS", function(world)
     assert.matches("another", peer())
   end)
 
+  it("presents the certificate that was loaded beforehand", function()
+    local loaded, validity = world.tcp_client.load_tls { cert = certificate, ca = certificate }
+    assert.is_nil(validity.untrusted)
+    assert.is_true(validity.not_before <= world.loop.time() and world.loop.time() < validity.not_after)
+    local peer
+    local server = kit.listen(world, { tls = { cert = certificate, ca = certificate }, on_connect = function(conn)
+      peer = conn:tls().peer
+    end })
+    kit.connect(world, select(2, server:sock()), { tls = { loaded = loaded, cert = "/no/such.pem" } })
+    kit.till(world, function()
+      return peer
+    end)
+    assert.matches("a%-spec", peer)
+    assert.error_matches(function()
+      world.tcp_client.connect(kit.HOST, 1, { tls = { loaded = "x" } })
+    end, "must come from tcp_client.load_tls")
+  end)
+
   it("takes no option that it does not know, and no server without a certificate", function()
     local function refusal(connect_or_listen, tls)
       local ok, err = pcall(connect_or_listen, kit.HOST, 0, { tls = tls })

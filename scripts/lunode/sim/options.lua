@@ -144,6 +144,7 @@ end
 
 local TLS = {
   alpn = "table", ca = "string", cert = "string", key = "string", plain = true, server_name = "string", verify = true,
+  loaded = true,
 }
 
 ---The option `tls`.
@@ -166,7 +167,13 @@ function M.take_tls(o, value, side)
       return ("option 'tls.%s' must be a %s"):format(field, expected)
     end
   end
-  if side == "server" and not value.cert then
+  local loaded = value.loaded
+  if loaded ~= nil then
+    if side == "server" or type(loaded) ~= "table" or not loaded.tls then
+      return "option 'tls.loaded' is for clients, and must come from tcp_client.load_tls"
+    end
+    value = loaded.tls
+  elseif side == "server" and not value.cert then
     return "option 'tls' of a server needs a certificate: cert, the path of a PEM file"
   end
   o.tls = value

@@ -207,6 +207,14 @@ function M.new(process)
       local conn = connect(process, host, port, options) -- no tail call: errors are the caller's
       return conn
     end,
+    load_tls = function(options)
+      local loaded = {}
+      local err = options_of.take_tls(loaded, options, "client")
+      if err then
+        error(err, 2)
+      end
+      return loaded, options.cert and { not_before = 0, not_after = math.maxinteger } or nil
+    end,
   }
 end
 
