@@ -23,7 +23,7 @@ local NOTES = {
   ["client|no-evict"] = "kept out of `maxmemory-clients`",
   ["config|get"] = "every parameter of Redis 7.0",
   ["config|set"] = "every parameter; those that mean nothing here (child processes, replicas, …) are checked, kept and "
-    .. "shown",
+    .. "shown; a value for security, durability or a limit that would have no effect is refused",
   ["config|rewrite"] = "puts what CONFIG SET has changed into the file of `--config`; the rest of it stays",
   ["command|docs"] = "without `history`; of arguments, what redis-cli shows, all of the type `string`",
   copy = "of a collection, row by row within the command: more than a second for each million elements",

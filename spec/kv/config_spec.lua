@@ -11,6 +11,20 @@ local OWN = {
   ["proc-title-template"] = true, hz = true, ["repl-backlog-size"] = true,
 }
 
+-- Redis acts on these and the node does not, so it refuses most values.
+local RESTRICTED = {
+  ["acl-pubsub-default"] = "allchannels", ["aof-load-truncated"] = "no", ["bind-source-addr"] = "127.0.0.1",
+  ["client-query-buffer-limit"] = "2mb", ["cluster-link-sendbuf-limit"] = "1mb", ["min-replicas-to-write"] = "1",
+  ["min-slaves-to-write"] = "1", ["cluster-replica-no-failover"] = "yes", ["cluster-slave-no-failover"] = "yes",
+  ["proto-max-bulk-len"] = "1mb", ["replica-priority"] = "0", ["slave-priority"] = "0",
+  ["replica-serve-stale-data"] = "no", ["slave-serve-stale-data"] = "no", ["tls-auth-clients"] = "no",
+  ["tls-ca-cert-dir"] = "x", ["tls-ca-cert-file"] = "x", ["tls-cert-file"] = "x", ["tls-ciphers"] = "x",
+  ["tls-ciphersuites"] = "x", ["tls-client-cert-file"] = "x", ["tls-client-key-file"] = "x",
+  ["tls-client-key-file-pass"] = "x", ["tls-cluster"] = "yes", ["tls-dh-params-file"] = "x", ["tls-key-file"] = "x",
+  ["tls-key-file-pass"] = "x", ["tls-port"] = "1", ["tls-protocols"] = "TLSv1.3", ["tls-replication"] = "yes",
+  ["tls-session-cache-timeout"] = "1", ["tls-session-caching"] = "no",
+}
+
 -- What Redis's tests, and people's tools, give.
 local VALUES = {
   "yes", "NO", "maybe", "0", "1", "10", "64mb", "99999999999", "", "allkeys-lru", "900 1",
@@ -53,7 +67,9 @@ describe("CONFIG", function()
     local differences = {}
     local function compare(...)
       local expected, got = real:raw { "CONFIG", ... }, node:raw { "CONFIG", ... }
-      if expected ~= got then
+      if RESTRICTED[select(2, ...)] and got:find "not supported: " then
+        return false
+      elseif expected ~= got then
         local line = ("CONFIG %s: %s; Redis: %s"):format(table.concat({ ... }, " "), got, expected):gsub("\r\n", " ")
         differences[#differences + 1] = line
       end
@@ -67,6 +83,35 @@ describe("CONFIG", function()
       end
     end
     assert.same({}, differences)
+  end)
+
+  it("refuses a setting for security, durability or a limit that would have no effect, and takes its default", function()
+    local client = lunode.kv():client()
+    local before = values(client)
+    for name, value in pairs(RESTRICTED) do
+      assert.matches("not supported: %S", client:call("CONFIG", "SET", "timeout", "9", name, value).err, name)
+      assert.same({ ok = "OK" }, client:call("CONFIG", "SET", name, before[name]), name)
+    end
+    assert.same(before, values(client))
+    local code, _, err = lunode.run { "kv", "--min-replicas-to-write", "1" }
+    assert.equal(2, code)
+    assert.matches("min%-replicas%-to%-write: not supported: a standalone node has no replicas", err)
+  end)
+
+  it("limits ACL LOG and the table of tracked keys", function()
+    local node_of_limits = lunode.kv()
+    local client = node_of_limits:client()
+    client:call("CONFIG", "SET", "acllog-max-len", "2", "tracking-table-max-keys", "3")
+    local listener = node_of_limits:client()
+    local id = listener:call("CLIENT", "ID")
+    listener:call("SUBSCRIBE", "__redis__:invalidate")
+    client:call("CLIENT", "TRACKING", "ON", "REDIRECT", id)
+    for i = 1, 10 do
+      client:call("AUTH", "user" .. i, "x")
+      client:call("GET", "key" .. i)
+    end
+    assert.equal(2, #client:call("ACL", "LOG"))
+    assert.equal("message", listener:call("PING")[1]) -- the invalidation comes before the reply
   end)
 
   it("moves the borders between the encodings that OBJECT tells of", function()

@@ -72,6 +72,8 @@ port 7000
 daemonize yes
 loglevel notice
 dir %s
+databases 16
+appendonly no
 appendfsync everysec
 slowlog-max-len 7
 notify-keyspace-events ""
@@ -112,6 +114,8 @@ user ann on >pw ~a* +@all
     for text, fault in pairs {
       ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not for this node: give %-%-id",
       ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens at one address",
+      ["port 1\ntls-protocols TLSv1.3\n"] = "redis.conf:2: tls_protocols: not supported: .*MinProtocol",
+      ["port 1\ndatabases 2\n"] = "redis.conf:2: databases 2 is not supported",
       ['port 1\nrequirepass "x\n'] = "redis.conf:2: a quote is open",
       ["port 1\nslowlog-max-le 1\n"] = "redis.conf:2: unknown key slowlog_max_le",
       ["port 1\nuser ann +nope\n"] = "redis.conf:2: Error in applying operation '%+nope'",

@@ -17,7 +17,8 @@ M.MOST = 128
 ---Adds one in front.
 ---@param log lunode.acl.log_entry[]
 ---@param new lunode.acl.log_entry
-function M.add(log, new)
+---@param limit? integer  entries to keep (default M.MOST)
+function M.add(log, new, limit)
   for i = 1, math.min(#log, LOOK_AT) do
     local old = log[i]
     if old.reason == new.reason and old.context == new.context and old.object == new.object
@@ -29,7 +30,9 @@ function M.add(log, new)
     end
   end
   table.insert(log, 1, new)
-  log[M.MOST + 1] = nil
+  while #log > (limit or M.MOST) do
+    log[#log] = nil
+  end
 end
 
 return M

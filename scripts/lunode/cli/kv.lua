@@ -95,9 +95,10 @@ do
     if one.set and not taken[name] and not rewrite.OPTIONS[name] then
       PARAMETERS[#PARAMETERS + 1] = name
       M.options[#M.options + 1] = {
-        name = name, value = "VALUE", help = "", hidden = true, accepts = "what CONFIG SET takes",
+        name = name, value = "VALUE", help = "", hidden = true, accepts = "what CONFIG SET takes", explains = true,
         parse = function(text)
-          return not one.fault(text) and text or nil
+          local fault = one.fault(text)
+          return not fault and text or nil, fault
         end,
       }
     end
@@ -122,7 +123,8 @@ while the node ran into the file.
   maxclients = 100
   log_level = "warn"
 
-A redis.conf will do, too, with its users: what has no meaning here is passed over.
+A redis.conf will do, too, with its users: what has no meaning here is ignored, but a setting for security,
+durability or a limit that would have no effect is refused.
 
 examples:
   lunode kv

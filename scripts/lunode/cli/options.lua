@@ -14,6 +14,7 @@ local M = {}
 ---@field default string?  as the user would write it
 ---@field accepts string  what a value has to be: "one of debug, info, warn, error"
 ---@field parse fun(text: string): any  nil when the text is not acceptable
+---@field explains? boolean  `parse` returns the reason after nil
 ---@field only_first? boolean  not in the config file: it says where that is
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
@@ -142,8 +143,10 @@ local function by_name(list)
 end
 
 local function parse_value(option, text, where)
-  local value = option.parse(text)
-  if value == nil then
+  local value, reason = option.parse(text)
+  if value == nil and option.explains then
+    refuse(M.EXIT_USAGE, "%s: %s", where, reason) -- without the value, which may be a password
+  elseif value == nil then
     refuse(M.EXIT_USAGE, "%s: %q is not acceptable; give %s", where, text, option.accepts)
   end
   return value

@@ -217,7 +217,7 @@ function methods:note(session, reason, context, object, username)
     log.add(self.log, {
       count = 1, reason = reason, context = context, object = object, username = username, at = now,
       client = require("lunode.kv.commands.client").describe(session, now):gsub("\n$", ""),
-    })
+    }, self.node.settings.acllog_length)
   end
 end
 

@@ -51,7 +51,7 @@ local function refuse(name, why)
 end
 
 -- All are checked before the first is set.
-local function check_all(args)
+local function check_all(node, args)
   if #args % 2 ~= 0 then
     error(errors.SYNTAX, 0)
   end
@@ -69,7 +69,7 @@ local function check_all(args)
     seen[parameter] = true
   end
   for i = 1, #args, 2 do
-    local why = parameters[args[i]:lower()].fault(args[i + 1])
+    local why = parameters[args[i]:lower()].fault(args[i + 1], node)
     if why then
       refuse(args[i], why)
     end
@@ -82,12 +82,12 @@ command.command("CONFIG|SET", {
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
   summary = "Set configuration parameters to the given values",
   run = function(ctx, args)
-    check_all(args)
+    check_all(ctx.node, args)
     for i = 1, #args, 2 do
       local name = args[i]:lower()
       parameters[name].set(ctx.node, args[i + 1])
       ctx.node.changed = ctx.node.changed or {}
-      ctx.node.changed[name] = true
+      ctx.node.changed[name] = not parameters[name].is_option or nil
     end
     return resp.OK
   end,

@@ -1,6 +1,7 @@
 -- The parameters of Redis 7.0 that mean nothing to this node: it has no child processes, no eviction, no replicas of
 -- Redis's kind. CONFIG SET checks them as Redis does and keeps them, CONFIG GET shows them, for tools that set a server
--- up before they use it. What the node acts on is in parameters.lua.
+-- up before they use it. A value that promises security, durability or a limit which the node would not provide is
+-- refused. What the node acts on is in parameters.lua.
 local kinds = require "lunode.kv.node.parameter_kinds"
 local logger = require "lunode.logger"
 local numbers = require "lunode.kv.numbers"
@@ -23,7 +24,6 @@ local YES, NO = {
 
 -- {the least, the most, at first}
 local INTEGERS = {
-  ["acllog-max-len"] = { 0, LONG, 128 },
   ["active-defrag-cycle-max"] = { 1, 99, 25 },
   ["active-defrag-cycle-min"] = { 1, 99, 1 },
   ["active-defrag-max-scan-fields"] = { 1, LONG, 1000 },
@@ -31,7 +31,7 @@ local INTEGERS = {
   ["active-defrag-threshold-upper"] = { 0, 1000, 100 },
   ["active-expire-effort"] = { 1, 10, 1 },
   ["auto-aof-rewrite-percentage"] = { 0, INT, 100 },
-  ["busy-reply-threshold"] = { 0, LONG, 5000 },
+  ["busy-reply-threshold"] = { 0, LONG, 5000 }, -- kv.path.lasting reads it
   ["cluster-announce-bus-port"] = { 0, 65535, 0 },
   ["cluster-announce-port"] = { 0, 65535, 0 },
   ["cluster-announce-tls-port"] = { 0, 65535, 0 },
@@ -57,7 +57,6 @@ local INTEGERS = {
   ["stream-node-max-entries"] = { 0, LONG, 100 },
   ["tls-session-cache-size"] = { 0, INT, 20480 },
   ["tls-session-cache-timeout"] = { 0, INT, 300 },
-  ["tracking-table-max-keys"] = { 0, LONG, 1000000 },
 }
 
 -- {the least, at first}
@@ -98,7 +97,7 @@ local TEXTS = {
 
 -- CONFIG SET refuses these, as Redis does.
 local FIXED = {
-  aclfile = "", ["always-show-logo"] = "no", aof_rewrite_cpulist = "", appenddirname = "appendonlydir",
+  ["always-show-logo"] = "no", aof_rewrite_cpulist = "", appenddirname = "appendonlydir",
   appendfilename = "appendonly.aof", bgsave_cpulist = "", bio_cpulist = "", ["cluster-config-file"] = "nodes.conf",
   ["cluster-port"] = "0", daemonize = "no", ["disable-thp"] = "yes",
   ["enable-debug-command"] = "no", ["enable-module-command"] = "no", ["enable-protected-configs"] = "no",
@@ -220,6 +219,82 @@ add("oom-score-adj-values", kinds.text, "0 200 800", function(text)
     end
   end
 end)
+
+-- ---- values that would have no effect
+
+local CIPHERS = "set it in OpenSSL's configuration file (OPENSSL_CONF)"
+local ENCRYPTED_KEY = "encrypted keys are not supported; remove the passphrase with `openssl pkey`"
+local ONE_CERTIFICATE = "a member presents the certificate of --tls-cert-file to other members"
+local TICKETS = "sessions are always resumed with tickets, for the lifetime that OpenSSL gives them"
+local DEMOTE = "every voter can become the leader; use `lunode cluster demote`"
+
+-- These accept only their default. The text says why, or what to do instead.
+local DEFAULT_ONLY = {
+  ["acl-pubsub-default"] = "new users have no channels; give them the rule allchannels",
+  ["aof-load-truncated"] = "a node always discards an incomplete entry at the end of its log",
+  ["bind-source-addr"] = "the system chooses the source address",
+  ["client-query-buffer-limit"] = "use maxmemory-clients to limit what clients have sent",
+  ["cluster-link-sendbuf-limit"] = "the send buffer between members has a fixed limit",
+  ["cluster-replica-no-failover"] = DEMOTE,
+  ["min-replicas-to-write"] = "a standalone node has no replicas, and a cluster always waits for a majority",
+  ["proto-max-bulk-len"] = "the limit is fixed",
+  ["replica-serve-stale-data"] = "a member serves stale data to clients that ask for it; deny them READONLY by ACL",
+  ["tls-ca-cert-dir"] = "put the authorities into one file, --tls-ca-cert-file",
+  ["tls-ciphers"] = CIPHERS,
+  ["tls-ciphersuites"] = CIPHERS,
+  ["tls-client-cert-file"] = ONE_CERTIFICATE,
+  ["tls-client-key-file"] = ONE_CERTIFICATE,
+  ["tls-client-key-file-pass"] = ENCRYPTED_KEY,
+  ["tls-dh-params-file"] = "key exchange uses elliptic curves",
+  ["tls-key-file-pass"] = ENCRYPTED_KEY,
+  ["tls-replication"] = "use --tls-cluster yes to encrypt replication",
+  ["tls-session-cache-timeout"] = TICKETS,
+  ["tls-session-caching"] = TICKETS,
+}
+
+-- `refusal_of` gets the value as CONFIG GET would show it.
+local function restrict(name, refusal_of)
+  local parameter = parameters[name]
+  local malformed = parameter.fault
+  function parameter.fault(text, node)
+    local probe, fault = { settings = {} }, malformed(text)
+    if fault then
+      return fault
+    end
+    parameter.set(probe, text)
+    local refusal = refusal_of(parameter.get(probe), node)
+    return refusal and "not supported: " .. refusal or nil
+  end
+end
+
+for name, reason in pairs(DEFAULT_ONLY) do
+  local default = parameters[name].get { settings = {} }
+  restrict(name, function(value)
+    return value ~= default and reason
+  end)
+end
+
+restrict("replica-priority", function(value)
+  return value == "0" and DEMOTE
+end)
+
+restrict("tls-protocols", function(value)
+  local words = words_of(value:lower())
+  table.sort(words)
+  return words[1] and table.concat(words, " ") ~= "tlsv1.2 tlsv1.3"
+    and "a node speaks TLS 1.2 and 1.3; raise MinProtocol in OpenSSL's configuration file (OPENSSL_CONF)"
+end)
+
+-- These show options of the node (kv.node.servers). In Redis, setting a file's name again reloads the file.
+for _, name in ipairs { "tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients", "tls-port",
+  "tls-cluster" } do
+  local is_file, is_reloaded = name:find "file$", name ~= "tls-port" and name ~= "tls-cluster"
+  parameters[name].is_option = true
+  restrict(name, function(value, node)
+    return (value ~= parameters[name].get(node or { settings = {} }) or is_file and value ~= "")
+      and ("change --%s or the config file, and %s"):format(name, is_reloaded and "send SIGHUP" or "restart the node")
+  end)
+end
 
 for alias, name in pairs(ALIASES) do
   parameters[alias] = parameters[name]

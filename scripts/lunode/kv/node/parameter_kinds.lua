@@ -3,7 +3,7 @@
 -- A parameter is a table of
 --
 --   get(node) → its text
---   fault(text) → what is wrong with a new one, as Redis words it; nil: it will do
+--   fault(text, node?) → what is wrong with a new one, as Redis words it; nil: it will do
 --   set(node, text)            without set it is fixed at the start, and has a `refusal`
 --
 -- A kind takes `get(node) → value` and `set(node, value)`. Where both are missing the value is kept in node.settings.
@@ -11,7 +11,8 @@ local numbers = require "lunode.kv.numbers"
 
 ---@class lunode.kv.parameter
 ---@field get fun(node: lunode.kv.node): string
----@field fault fun(text: string): string?
+---@field fault fun(text: string, node: lunode.kv.node?): string?
+---@field is_option? boolean  it shows a command-line option, and CONFIG SET accepts only the current value
 ---@field set? fun(node: lunode.kv.node, text: string)
 ---@field refusal? string  why it cannot be set
 

@@ -157,6 +157,7 @@ local POLICIES = {
 }
 
 M.parameters = {
+  ["acllog-max-len"] = integer(0, MOST, setting "acllog_length"),
   appendfsync = one_of({ "everysec", "always", "no" }, function(node)
     return node.replica.sync
   end, function(node, word)
@@ -183,6 +184,7 @@ M.parameters = {
       session.conn:set { keepalive = M.keepalive(n) }
     end
   end),
+  ["tracking-table-max-keys"] = integer(0, MOST, setting "tracked_keys"),
   timeout = integer(0, 2147483647, function(node)
     return node.settings.timeout
   end, function(node, n)
@@ -195,6 +197,9 @@ M.parameters = {
     node.settings.loglevel, logger.level = word, LEVELS[word]
   end),
 
+  aclfile = fixed(function(node)
+    return node.aclfile and node.aclfile.path or ""
+  end),
   bind = fixed(function(node)
     return node.host
   end),
@@ -247,6 +252,8 @@ function M.defaults()
   return {
     slower_than = 10000, -- microseconds
     slowlog_length = 128,
+    acllog_length = 128,
+    tracked_keys = 1000000, -- past that, all are forgotten, and all clients are told so; 0: no limit
     latency_threshold = 0, -- milliseconds; 0: no monitoring
     latency_tracking = true,
     keepalive = 300, -- seconds

@@ -1,5 +1,6 @@
 -- Redis's own configuration file, as `lunode kv --config` takes it: its lines become options of `lunode kv`. What has
 -- no meaning here is passed over, as CONFIG SET does it. `user` lines are users that are there from the start.
+local keys = require "lunode.kv.keys"
 local parameters = require "lunode.kv.node.parameters"
 local rewrite = require "lunode.kv.node.rewrite"
 local sorted = require "lunode.sorted"
@@ -108,6 +109,10 @@ end
 
 local KEYS = { dir = "data" }
 
+-- CONFIG SET keeps these, but `lunode kv` has no option of their name: there is always a log, and the election timeout
+-- is of another order of magnitude.
+local WITHOUT_OPTION = { appendonly = true, ["cluster-node-timeout"] = true }
+
 ---@param text string
 ---@param path string
 ---@return lunode.cli.config_entry[]? entries
@@ -124,7 +129,10 @@ function M.entries(text, path)
   for _, name in ipairs(sorted.keys(seen)) do
     local one, known = seen[name], parameters.parameters[name]
     local key = KEYS[name] or rewrite.OPTIONS[name] or name:gsub("-", "_")
-    if not known or known.set or KEYS[name] or name == "aclfile" then
+    if name == "databases" and one.value ~= tostring(keys.DATABASES) then
+      return nil, ("%s: databases %s is not supported: a standalone node has %d, and a member has 1; remove the line")
+        :format(one.where, one.value, keys.DATABASES)
+    elseif not known or known.set and not WITHOUT_OPTION[name] or KEYS[name] or name == "aclfile" then
       entries[#entries + 1] = { key = key, value = name == "loglevel" and rewrite.LEVELS[one.value] or one.value,
         where = one.where }
     end

@@ -129,7 +129,9 @@ function M.open(node, tls, redirecting)
   if err then
     self:close()
     return nil, err, code, reason
-  elseif tls then
+  end
+  node.settings["tls-cluster"] = node.cluster ~= nil and node.cluster.options.tls ~= nil
+  if tls then
     show_settings(node, tls, select(2, (self.encrypted or first):sock()))
   end
   return self.list[2] and self or first

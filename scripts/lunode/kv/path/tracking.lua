@@ -15,7 +15,6 @@ require "lunode.kv.commands.client" -- the container
 
 local M = {}
 
-local MOST_KEYS = 1000000 -- as Redis's tracking-table-max-keys: past that, all are forgotten, and everybody is told so
 local MOST_OWED = 10000 -- messages that a session gets later: past that, it is told that all have changed
 local CHANNEL = "__redis__:invalidate"
 
@@ -88,7 +87,8 @@ local function remember(self, session, entry, args)
     end
     readers[session] = true
   end
-  if self.keys > MOST_KEYS then
+  local limit = self.node.settings.tracked_keys
+  if limit > 0 and self.keys > limit then
     self:touch_all()
   end
 end
