@@ -85,7 +85,7 @@ describe("CONFIG", function()
     assert.same({}, differences)
   end)
 
-  it("refuses a setting for security, durability or a limit that would have no effect, and takes its default", function()
+  it("refuses a security, durability or limit setting that would have no effect, and takes its default", function()
     local client = lunode.kv():client()
     local before = values(client)
     for name, value in pairs(RESTRICTED) do

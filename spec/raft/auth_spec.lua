@@ -48,6 +48,18 @@ describe("the handshake", function()
     assert.same({ "known", "known" }, verdicts)
   end)
 
+  it("accepts the alternate secret, and tries it after a peer with only one secret has refused the primary", function()
+    local secrets = require("lunode.raft.secrets").new()
+    secrets:set("the new secret of the cluster", SECRET)
+    local both = credentials("n1", { secret = "none", secrets = secrets })
+    assert.same({ "known", "known" }, (select(2, meet(credentials "n2", both))))
+    assert.equal("refuse", select(2, meet(credentials("n2", { secret = "neither of the two secrets" }), both))[2])
+    local _, verdicts, values = meet(both, credentials "n2")
+    assert.equal("refuse", verdicts[2])
+    auth.connect(both, "n2"):step { "refused", values[2] }
+    assert.same({ "known", "known" }, (select(2, meet(both, credentials "n2"))))
+  end)
+
   it("never says the secret, nor the same proof twice", function()
     local seen = {}
     for _ = 1, 50 do

@@ -1,5 +1,5 @@
--- The options of `lunode kv` that make it a member of a cluster, and what they mean together. Opens no file but that of
--- the secret.
+-- The options of `lunode kv` that make it a member of a cluster, and what they mean together. Opens no file but those
+-- of the secrets.
 
 local auth = require "lunode.raft.auth"
 local configs = require "lunode.raft.config"
@@ -88,6 +88,13 @@ M.options = {
     parse = options.nonempty,
   },
   {
+    name = "cluster-alternate-secret-file",
+    value = "FILE",
+    help = "file with a second secret that is accepted during a rotation; SIGHUP reads both again",
+    accepts = "the name of a file",
+    parse = options.nonempty,
+  },
+  {
     name = "cluster-secret",
     value = "TEXT",
     help = "the secret itself; `ps` shows it here, so rather use the variable or the file",
@@ -156,6 +163,30 @@ local function secret_of(settings, tls)
       .. "(--tls-cluster yes)", settings.cluster_listen)
   end
   return ok
+end
+
+-- An empty file means that no rotation is in progress, so the option can stay.
+local function alternate_of(settings)
+  local path = settings.cluster_alternate_secret_file
+  local secret = path and read_secret(path)
+  if not secret or secret == "" then
+    return nil
+  end
+  local _, err = auth.secret(secret)
+  if err then
+    refuse(options.EXIT_USAGE, "%s: %s", path, err)
+  elseif not settings.cluster.secret then
+    refuse(options.EXIT_USAGE, "--cluster-alternate-secret-file needs a first secret: --cluster-secret-file FILE")
+  end
+  return secret
+end
+
+---The second secret of a member. REQUIRES: `settings.cluster` is what `read` has returned.
+---@param settings table
+---@return string? secret
+---@return string? message, integer? code
+function M.alternate_secret(settings)
+  return options.caught(alternate_of, settings)
 end
 
 local function sorted_ids(init)

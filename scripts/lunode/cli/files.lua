@@ -111,6 +111,19 @@ function M.quote(text)
   return "'" .. text:gsub("'", "'\\''") .. "'"
 end
 
+---The first of some paths that exists and is not a regular file. To open a pipe or a terminal can block for ever.
+---@param paths table<integer, string>  may have gaps
+---@return string? path
+function M.first_special(paths)
+  local words = {}
+  for _, index in ipairs(require("lunode.sorted").keys(paths)) do
+    words[#words + 1] = M.quote(paths[index])
+  end
+  local found = words[1] and M.shell(('for f in %s; do if [ -e "$f" ] && [ ! -f "$f" ] && [ ! "$f" -ef /dev/null ]; '
+    .. 'then printf %%s "$f"; break; fi; done'):format(table.concat(words, " ")))
+  return found ~= "" and found or nil
+end
+
 ---What a command of the shell prints, without the last newline; nil and what it says where it fails.
 ---@param line string
 ---@return string? output, string? err

@@ -302,25 +302,38 @@ local function parameter(name)
     local one = parameters.parameters[name]
     local text = type(value) == "boolean" and (value and "yes" or "no") or tostring(value or "")
     local fault = one.fault(text)
-    if fault then
-      return value == nil and "it is not set any more, which takes a restart" or fault
+    if value == nil and (fault or name == "client-output-buffer-limit") then -- for which "" changes nothing
+      return "it is not set any more, which takes a restart"
+    elseif fault then
+      return fault
     end
     local ok, err = pcall(one.set, node, text)
     return not ok and tostring(err):gsub("^%-ERR CONFIG SET failed %- ", "") or nil
   end
 end
 
+local function replace_users(node, path, text)
+  local file = { path = path, read = function()
+    return text
+  end }
+  local words, err = require("lunode.acl.file").configured(file, require "lunode.kv.acl_check", node.requirepass)
+  if words then
+    node.acl:replace(words)
+  end
+  return err
+end
+
 local CHANGES = {
   sync = parameter "appendfsync", maxclients = parameter "maxclients", protected = parameter "protected-mode",
   maxmemory_clients = parameter "maxmemory-clients", requirepass = parameter "requirepass",
-  users = function(node, _, settings)
-    local words, err = require("lunode.acl.file").load(users_of(settings) or { read = function()
-      return ""
-    end }, require "lunode.kv.acl_check")
-    if not words then
-      return err
+  users = function(node, text, settings)
+    if node.aclfile then
+      return "the users come from --aclfile: give one of them"
     end
-    node.acl:replace(words)
+    return replace_users(node, settings.config, text or "")
+  end,
+  aclfile_text = function(node, text, settings)
+    return replace_users(node, settings.aclfile, text)
   end,
   redirect = function(node, how)
     node.redirects = how == "moved"

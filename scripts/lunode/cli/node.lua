@@ -2,6 +2,7 @@
 -- health and metrics over HTTP, and signals. SIGHUP has it read its configuration again: what can change while it runs
 -- does, and the log names the rest. `lunode kv` (cli/kv.lua) and services (cli/service.lua) are kinds of nodes.
 
+local certificates = require "lunode.cli.certificates"
 local following = require "lunode.node.following"
 local http = require "lunode.cli.http"
 local log = require "lunode.cli.log"
@@ -10,6 +11,7 @@ local loop = require "lunode.loop"
 local node_options = require "lunode.cli.node_options"
 local options = require "lunode.cli.options"
 local readiness = require "lunode.node.readiness"
+local reconfigure = require "lunode.cli.reconfigure"
 local supervisor = require "lunode.supervisor"
 
 local M = {}
@@ -36,8 +38,8 @@ local M = {}
 ---@field collect fun(node: table, writer: lunode.metrics.writer)
 ---@field view fun(node: table): lunode.page.view  of the page about it
 ---@field changes table<string, fun(node: table, value: any, settings: table): string?>  by config key: what can change
----  while it runs; what one returns is why it has not
----@field set_tls fun(node: table, tls: table)  other certificates for clients; raises where they cannot be taken
+---  while it runs; what one returns is why it has not. `aclfile_text` gets the new text of --aclfile
+---@field set_tls fun(node: table, tls: table?)  other certificates for clients; raises where they cannot be taken
 ---@field renew? fun(node: table, settings: table): string?  reads again what may have changed in other files
 
 ---@param text string
@@ -100,6 +102,7 @@ local function open_console(kind, node, settings)
   end
   require("lunode.repl.secrets").hide(function(text)
     return text == node.requirepass or node.cluster ~= nil and text == node.cluster.options.secret
+      or text == settings.alternate_secret
   end)
   local objects, given = kind.console(node, settings)
   -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
@@ -156,81 +159,9 @@ end
 
 -- ---------------------------------------------------------------- signals
 
-local function by_renewal() end -- what is in the file is read again in any case
-
-local CHANGES = {
-  requirepass_file = by_renewal, tls_cert_file = by_renewal, tls_key_file = by_renewal,
-  tls_ca_cert_file = by_renewal, tls_auth_clients = by_renewal,
-  log_level = function(_, level)
-    logger.level = level
-  end,
-  log_format = function(_, format)
-    log.open(format or "text")
-  end,
-}
-
-local function is_same(one, other)
-  if type(one) ~= "table" or type(other) ~= "table" then
-    return one == other
-  end
-  for key, value in next, one do
-    if not is_same(value, other[key]) then
-      return false
-    end
-  end
-  for key in next, other do
-    if one[key] == nil then
-      return false
-    end
-  end
-  return true
-end
-
-local function renew_certificate(whose, tls, renew)
-  local ok, err = pcall(tls and renew or by_renewal)
-  if not ok then
-    logger.error("SIGHUP: the certificate for %s stays as it is: %s", whose, err)
-  end
-end
-
--- What has not changed stays as it was set meanwhile, as by CONFIG SET.
-local function read_again(kind, node, words, settings)
-  local read, message = node_options.read(kind.options, words)
-  if not read then
-    return logger.error("SIGHUP: the configuration stays as it was: %s", message)
-  end
-  for _, option in ipairs(kind.options) do
-    local key = option.setting or options.config_key(option.name)
-    if not is_same(settings[key], read[key]) then
-      local change = CHANGES[key] or kind.changes[key]
-      local err = change and change(node, read[key], read) or not change and "that takes a restart"
-      if err then
-        logger.warn("SIGHUP: %s has changed; %s", key, err)
-      else
-        settings[key] = read[key]
-        logger.info("SIGHUP: %s has changed", key)
-      end
-    end
-  end
-  local err = kind.renew and kind.renew(node, read)
-  if err then
-    logger.error("SIGHUP: %s", err)
-  end
-  renew_certificate("members", settings.cluster and settings.cluster.tls and read.cluster.tls, function()
-    node.cluster.transport:set_tls(read.cluster.tls)
-  end)
-  renew_certificate("clients", settings.tls and read.tls, function()
-    kind.set_tls(node, read.tls)
-  end)
-  renew_certificate("--http", settings.http_tls and read.http_tls, function()
-    node.page_server:set_tls(read.http_tls)
-  end)
-  logger.info "SIGHUP: the configuration was read again"
-end
-
 -- Ends a node in good order at the first signal that says so; at a second SIGINT, at once. SIGHUP is one of them where
 -- there is no file to read again, and no service manager: then its terminal has gone.
-local function on_signals(kind, node, words, settings)
+local function on_signals(node, settings, reloader)
   local ending = false
   local function finish(name)
     if ending and name == "INT" then
@@ -242,19 +173,34 @@ local function on_signals(kind, node, words, settings)
       node:stop()
     end
   end
+  local function reload()
+    if not ending then
+      notify(("RELOADING=1\nMONOTONIC_USEC=%d"):format(loop.clock() * 1000000 // 1))
+      reloader:run()
+      notify "READY=1"
+    end
+  end
   local signals = { loop.signal("TERM", finish), loop.signal("INT", finish) }
   local is_unit = notify "READY=1" ~= false
-  if is_unit or settings.config or settings.requirepass_file or settings.tls or settings.http_tls
-    or settings.cluster and settings.cluster.tls or settings.topology and settings.topology.file then
-    signals[3] = loop.signal("HUP", function()
-      notify(("RELOADING=1\nMONOTONIC_USEC=%d"):format(loop.clock() * 1000000 // 1))
-      read_again(kind, node, words, settings)
-      notify "READY=1"
+  local on_hangup = (is_unit or reconfigure.has_files(settings)) and reload or not ignores_hangup() and finish or nil
+  return signals, on_hangup
+end
+
+-- Closes the watch with the node, so that its timer does not keep the loop alive.
+local function watch_certificates(kind, node, settings)
+  local watched, close = certificates.watch(kind, node, settings), node.close
+  if watched and settings.http then
+    require("lunode.metrics").collect(function(writer)
+      watched:collect(writer)
     end)
-  elseif not ignores_hangup() then
-    signals[3] = loop.signal("HUP", finish)
   end
-  return signals
+  if watched then
+    function node:close()
+      watched:close()
+      return close(self)
+    end
+  end
+  return watched
 end
 
 -- ---------------------------------------------------------------- its life
@@ -276,7 +222,11 @@ function M.main(kind, words)
   logger.level = settings.log_level
   loop.on_error(logger.traceback)
   warn_of_misspelt(kind.options)
-  local node
+  local node, signals, on_hangup
+  -- A reload during a long start must not end the process. The signal is delivered once the loop runs.
+  local hangup = reconfigure.has_files(settings) and loop.signal("HUP", function(name)
+    return on_hangup and on_hangup(name)
+  end)
   node, message, code = kind.start(settings)
   if not node then
     M.complain(message)
@@ -286,7 +236,12 @@ function M.main(kind, words)
     loop.run()
     return options.EXIT_FAILURE
   end
-  local signals = on_signals(kind, node, words, settings)
+  if settings.cluster then
+    reconfigure.set_secrets(node.cluster, settings)
+  end
+  local reloader = reconfigure.new(kind, node, words, settings, watch_certificates(kind, node, settings))
+  signals, on_hangup = on_signals(node, settings, reloader)
+  signals[3] = hangup or on_hangup and loop.signal("HUP", on_hangup) or nil
   print(kind.greeting(node, settings))
   io.stdout:flush()
   loop.run()

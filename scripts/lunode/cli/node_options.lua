@@ -55,7 +55,7 @@ local FIRST = {
   {
     name = "aclfile",
     value = "FILE",
-    help = "users and what they may do, as Redis keeps them in such a file; ACL LOAD reads it again",
+    help = "users and what they may do, as Redis keeps them in such a file; ACL LOAD and SIGHUP read it again",
     accepts = "the name of a file",
     parse = options.nonempty,
   },
@@ -134,18 +134,26 @@ local function read_password(path)
 end
 
 ---Reads the settings of a node, with all that they name in files: `cluster`, `tls` and `requirepass` are as the node
----takes them, `http_tls` is for --http.
+---takes them, `http_tls` is for --http, and `alternate_secret` for the members.
 ---@param list lunode.cli.option[]
 ---@param words string[]  the command line after the verb
+---@param check? fun(settings: table): string?  may refuse the settings before any file that they name is read
 ---@return table|"help"|nil settings  by config key
 ---@return string? message  one line: what is wrong, and what to do
 ---@return integer? code    the exit code for that
-function M.read(list, words)
+function M.read(list, words, check)
   local settings, message, code = options.read(list, words, os.getenv)
   if type(settings) ~= "table" then
     return settings, message, code
   end
+  message = check and check(settings)
+  if message then
+    return nil, message, options.EXIT_FAILURE
+  end
   settings.cluster, message, code = cluster_options.read(settings)
+  if settings.cluster then
+    settings.alternate_secret, message, code = cluster_options.alternate_secret(settings)
+  end
   if not message then
     settings.tls, settings.http_tls, message = tls_options.read(settings)
     code = options.EXIT_USAGE

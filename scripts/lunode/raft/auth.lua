@@ -33,6 +33,7 @@ local MAX_TEXT = 300 -- bytes of a field
 ---@field disk string
 ---@field address string   where others reach it
 ---@field secret? string
+---@field secrets? lunode.raft.secrets  instead of `secret`, if there may be two
 ---@field newest integer   version of the protocol
 ---@field oldest integer
 ---@field format integer   of the payloads of entries, the newest that it knows
@@ -50,6 +51,7 @@ local MAX_TEXT = 300 -- bytes of a field
 ---@field step fun(self: lunode.raft.handshake, frame: any): string, any  "say", frame; "known", acquaintance;
 ---  "refuse", reason; "refused", their reason
 ---@field claimed? string  the id that the other side says to have, proved or not
+---@field tries_alternate? boolean  the primary secret was refused, and the next attempt uses the alternate one
 
 local function nonce()
   return ("<i8i8"):pack(loop.random(math.mininteger, math.maxinteger), loop.random(math.mininteger, math.maxinteger))
@@ -61,6 +63,11 @@ end
 
 local function is_version(value)
   return math.type(value) == "integer" and value >= 1 and value < 1 << 31
+end
+
+-- The credentials for one handshake, which uses one secret.
+local function with_secret(known, secret)
+  return setmetatable({ secret = secret }, { __index = known })
 end
 
 -- What the one called `who` shows that he knows the secret with. Without a secret there is nothing to show.
@@ -104,11 +111,14 @@ local initiator_metatable = { __index = initiator, __name = "lunode.raft.auth.in
 ---Begins, on a connection to a member.
 ---@param known lunode.raft.credentials
 ---@param to string  its id; "": whoever is there
+---@param peer? string  by which `known.secrets` remembers the other side (default: `to`)
 ---@return lunode.raft.handshake
 ---@return any[] frame  to say first
-function M.connect(known, to)
+function M.connect(known, to, peer)
+  peer = peer or to
+  known = known.secrets and with_secret(known, known.secrets:for_peer(peer)) or known
   local self = setmetatable({
-    known = known, to = to, challenge = nil,
+    known = known, to = to, peer = peer, challenge = nil, tries_alternate = false,
     hello = {
       "hello", M.MAGIC, known.newest, known.oldest, known.cluster, known.group, known.id, to, known.disk, known.address,
       nonce(), known.secret ~= nil, known.format,
@@ -139,7 +149,11 @@ end
 function initiator:step(frame)
   local kind = type(frame) == "table" and frame[1]
   if kind == "refused" then
-    return "refused", tostring(frame[2])
+    local reason, known = tostring(frame[2]), self.known
+    if known.secrets and reason:find(WRONG_SECRET, 1, true) then
+      self.tries_alternate = known.secrets:was_refused(self.peer, known.secret)
+    end
+    return "refused", reason
   elseif kind == "challenge" and not self.challenge then
     local fault = challenge_fault(self, frame)
     if fault then
@@ -165,6 +179,7 @@ local responder_metatable = { __index = responder, __name = "lunode.raft.auth.re
 ---@param known lunode.raft.credentials
 ---@return lunode.raft.handshake
 function M.accept(known)
+  known = known.secrets and with_secret(known, known.secrets.primary) or known
   return setmetatable({ known = known, claimed = nil, hello = nil, challenge = nil }, responder_metatable)
 end
 
@@ -212,7 +227,10 @@ function responder:step(frame)
     }
     return "say", self.challenge
   end
-  local h = self.hello
+  local h, alternate = self.hello, self.known.secrets and self.known.secrets.alternate
+  if alternate and is_proof({ secret = alternate }, frame[2], "connects", h, self.challenge) then
+    self.known = with_secret(self.known, alternate) -- the welcome must use the secret that the other side knows
+  end
   if frame[1] == "refused" then
     return "refused", tostring(frame[2])
   elseif frame[1] ~= "proof" or not is_proof(self.known, frame[2], "connects", h, self.challenge) then

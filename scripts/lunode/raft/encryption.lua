@@ -17,6 +17,33 @@ local HANDSHAKE, ALERT = 0x16, 0x15
 ---@field ca string    path of the authorities whose certificates members have
 ---@field plain? boolean  members without TLS are taken, too: while a cluster changes over
 
+-- By options: the files as they were validated. Reading them for each connection would cut a member off while they are
+-- half replaced, or after a reload has refused them.
+local loaded = setmetatable({}, { __mode = "k" })
+
+---Reads the files for outgoing connections, once. Raises if they cannot be used.
+---@param tls lunode.raft.tls_options?
+---@return userdata?
+function M.load(tls)
+  if tls and not loaded[tls] then
+    loaded[tls] = tcp_client.load_tls { cert = tls.cert, key = tls.key, ca = tls.ca }
+  end
+  return loaded[tls]
+end
+
+---Switches to other files. Changes `old` in place, because links to other shards and a joining member share it.
+---@param old lunode.raft.tls_options?
+---@param new lunode.raft.tls_options?
+---@return lunode.raft.tls_options? current
+function M.renew(old, new)
+  if not (old and new) then
+    return new
+  end
+  loaded[old] = tcp_client.load_tls { cert = new.cert, key = new.key, ca = new.ca }
+  old.cert, old.key, old.ca, old.plain = new.cert, new.key, new.ca, new.plain
+  return old
+end
+
 ---What tcp_server takes as `tls`.
 ---@param tls lunode.raft.tls_options?
 ---@return table|false
@@ -33,8 +60,10 @@ end
 ---@return lunode.conn?
 ---@return string? err
 function M.connect(tls, without, host, port, options)
-  options.tls = tls and not without and { cert = tls.cert, key = tls.key, ca = tls.ca, server_name = "" } or false
-  local ok, conn = pcall(tcp_client.connect, host, port, options)
+  local ok, conn = pcall(function()
+    options.tls = tls and not without and { loaded = M.load(tls), server_name = "" } or false
+    return tcp_client.connect(host, port, options)
+  end)
   if not ok then
     return nil, tostring(conn)
   end

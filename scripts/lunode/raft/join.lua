@@ -145,7 +145,7 @@ function methods:ask()
         self.at = self.address
         return tell(self, "cannot ask the member at %s: %s", self.asked, err)
       end
-      local handshake, hello = auth.connect(self.driver.transport:credentials(), "")
+      local handshake, hello = auth.connect(self.driver.transport:credentials(), "", self.asked)
       conn.data = { handshake = handshake, known = false }
       conn:write(msgpack.encode(hello))
     end,

@@ -19,6 +19,7 @@ local loop = require "lunode.loop"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
+local secrets = require "lunode.raft.secrets"
 local sorted = require "lunode.sorted"
 local tcp_server = require "lunode.tcp_server"
 
@@ -71,6 +72,7 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 
 ---@class lunode.raft.transport
 ---@field peers table<string, lunode.raft.peer>
+---@field secrets lunode.raft.secrets
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.transport" }
 
@@ -96,7 +98,7 @@ function methods:credentials()
   local options = self.options
   return {
     cluster = options.cluster, group = options.group(), id = options.id, disk = options.disk, address = options.address,
-    secret = options.secret, newest = options.newest or M.NEWEST, oldest = M.OLDEST,
+    secrets = self.secrets, newest = options.newest or M.NEWEST, oldest = M.OLDEST,
     format = options.format,
   }
 end
@@ -151,6 +153,8 @@ local function on_answer(self, peer, conn, frame)
     conn.data.known = true
     conn:set { max_message = self.options.max_message } -- answers carry rows and clients' replies
     on_known(self, peer, conn, value)
+  elseif conn.data.handshake.tries_alternate then
+    conn:close()
   elseif verdict == "refused" then
     give_up(self, peer, conn, "refuses", "%s, at %s, refuses this member: %s", peer.id, peer.address, value:sub(1, 500))
   else
@@ -432,6 +436,7 @@ end
 
 local function listen(self)
   local host, port = options_of.address(self.options.listen, "raft")
+  encryption.load(self.options.tls)
   return tcp_server.listen(host, port, {
     tls = encryption.listening(self.options.tls),
     max_connections = MAX_CONNECTIONS,
@@ -491,6 +496,7 @@ end
 function M.open(options)
   local self = setmetatable({
     options = options,
+    secrets = secrets.new(options.secret),
     peers = {},
     incoming = {}, -- id → the newest connection from there
     connections = {}, -- all from others, as keys
@@ -530,7 +536,7 @@ end
 ---@param tls lunode.raft.tls_options
 function methods:set_tls(tls)
   self.server:set_tls(encryption.listening(tls))
-  self.options.tls = tls
+  self.options.tls = encryption.renew(self.options.tls, tls)
 end
 
 function methods:close()

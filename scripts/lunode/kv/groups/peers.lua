@@ -38,7 +38,8 @@ local function credentials(node)
   local groups = node.groups
   return {
     cluster = groups.map.name or "", group = "", id = groups.name .. "/" .. node.cluster.id, disk = "", address = "",
-    secret = node.cluster.options.secret, newest = transport.NEWEST, oldest = transport.OLDEST, format = FORMAT,
+    secret = node.cluster.options.secret, secrets = node.cluster.transport.secrets, newest = transport.NEWEST,
+    oldest = transport.OLDEST, format = FORMAT,
   }
 end
 
@@ -62,7 +63,7 @@ end
 
 local function say_hello(self)
   local hello
-  self.stage, self.handshake, hello = "handshake", auth.connect(credentials(self.node), "")
+  self.stage, self.handshake, hello = "handshake", auth.connect(credentials(self.node), "", self.address)
   return resp.command("CLUSTER", "LINK", msgpack.encode(hello))
 end
 
@@ -81,6 +82,9 @@ end
 function methods:step(reply)
   local value = resp.decode(reply)
   if type(value) == "table" and value.err then
+    if self.handshake then
+      self.handshake:step { "refused", value.err } -- the next link may use the alternate secret
+    end
     logger.warn("groups: the node at %s does not take what clients send here: %s", self.address, value.err:sub(1, 500))
   elseif self.stage == "password" then
     return say_hello(self)

@@ -139,11 +139,14 @@ end
 
 ---Reads the certificates again, for clients that connect from now on. Raises where they cannot be taken.
 ---@param node lunode.kv.node
----@param tls lunode.kv.tls_options
+---@param tls lunode.kv.tls_options?  nil: only members use TLS
 function M.set_tls(node, tls)
   local server = node.server
   local first = server.encrypted or server.list and server.list[1] or server
-  first:set_tls(tls_options(tls))
+  if tls then
+    first:set_tls(tls_options(tls))
+    show_settings(node, tls, select(2, first:sock()))
+  end
   if server.redirecting then
     server.redirecting:set_tls(redirecting_tls(node, tls))
   end

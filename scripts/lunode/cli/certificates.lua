@@ -1,0 +1,140 @@
+-- The certificate of a running node: validates new files before any listener switches to them, and reports expiry in
+-- the log and as a metric. All listeners of a node present the same certificate.
+local files = require "lunode.cli.files"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local tcp_client = require "lunode.tcp_client"
+local tls_options = require "lunode.cli.tls_options"
+
+local M = {}
+
+local DAY = 86400 -- seconds
+local WARN_BEFORE, CHECK_INTERVAL = 14 * DAY, 3600
+
+---The settings that `reload` applies.
+M.KEYS = { "tls_cert_file", "tls_key_file", "tls_ca_cert_file", "tls_auth_clients" }
+
+---@class lunode.cli.certificates
+---@field private kind lunode.cli.kind
+---@field private node table
+---@field private settings table  in effect
+---@field private current lunode.tls_certificate?  nil if the files cannot be read a second time
+---@field private warned number  when the log last warned of the expiry
+---@field private timer lunode.timer?
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.cli.certificates" }
+
+local function date(time)
+  return os.date("!%Y-%m-%dT%H:%M:%SZ", time)
+end
+
+local function inspect(settings)
+  local cert, key, ca = settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file
+  local ok, loaded, certificate = pcall(tcp_client.load_tls, { cert = cert, key = key, ca = ca, verify = ca ~= nil })
+  if not ok then
+    return nil, tostring(loaded)
+  end
+  return certificate
+end
+
+local function validity_error(path, certificate)
+  if loop.time() > certificate.not_after then
+    return ("the certificate in %s expired at %s"):format(path, date(certificate.not_after))
+  elseif loop.time() < certificate.not_before then
+    return ("the certificate in %s is not valid before %s"):format(path, date(certificate.not_before))
+  end
+end
+
+local function report(self)
+  local path, current = self.settings.tls_cert_file, self.current
+  local err = current and validity_error(path, current)
+  if err then
+    logger.error("%s, so peers reject it; replace it and send SIGHUP", err)
+  elseif current and current.not_after - loop.time() < WARN_BEFORE and loop.now() >= self.warned + DAY then
+    self.warned = loop.now()
+    logger.warn("the certificate in %s expires at %s; replace it and send SIGHUP", path, date(current.not_after))
+  end
+end
+
+---@param kind lunode.cli.kind
+---@param node table
+---@param settings table
+---@return lunode.cli.certificates?  nil if the node does not use TLS
+function M.watch(kind, node, settings)
+  if not (settings.tls or settings.http_tls or settings.cluster and settings.cluster.tls) then
+    return nil
+  end
+  local self = setmetatable({ kind = kind, node = node, settings = settings, warned = -math.huge }, metatable)
+  if not files.first_special { settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file } then
+    self.current = inspect(settings)
+  end
+  report(self)
+  self.timer = loop.timer(CHECK_INTERVAL, function()
+    report(self)
+  end, CHECK_INTERVAL)
+  return self
+end
+
+local function validate(self, wanted, is_member)
+  local certificate, err = inspect(wanted)
+  if not certificate then
+    return nil, err
+  end
+  err = validity_error(wanted.tls_cert_file, certificate)
+  if not err and is_member and certificate.untrusted and self.current and not self.current.untrusted then
+    err = ("the authorities in %s do not accept the certificate in %s (%s), so other members would reject it"):format(
+      wanted.tls_ca_cert_file, wanted.tls_cert_file, certificate.untrusted)
+  end
+  return not err and certificate or nil, err
+end
+
+---Switches all listeners to the files that the settings name now, or none of them.
+---@param read table  the new settings
+---@return string? err  why the old certificate stays
+function methods:reload(read)
+  local node, wanted = self.node, {}
+  for key, value in next, self.settings do -- which listeners use TLS cannot change
+    wanted[key] = value
+  end
+  for _, key in ipairs(M.KEYS) do
+    wanted[key] = read[key]
+  end
+  local clients, http, of_clients = tls_options.read(wanted)
+  local members, of_members = tls_options.of_members(wanted)
+  if of_clients or of_members then
+    return of_clients or of_members
+  end
+  local certificate, err = validate(self, wanted, members ~= nil)
+  if not certificate then
+    return err
+  end
+  if members then
+    node.cluster.transport:set_tls(members)
+  end
+  if clients or node.server and node.server.redirecting then -- a shard's second port has the members' certificate
+    self.kind.set_tls(node, clients)
+  end
+  if http then
+    node.page_server:set_tls(http)
+  end
+  for _, key in ipairs(M.KEYS) do
+    self.settings[key] = read[key]
+  end
+  self.current, self.warned = certificate, -math.huge
+  logger.info("SIGHUP: the certificate in %s is in use until %s", wanted.tls_cert_file, date(certificate.not_after))
+  report(self)
+end
+
+---@param writer lunode.metrics.writer
+function methods:collect(writer)
+  if self.current then
+    writer:put("lunode_tls_certificate_expiry_time_seconds", "gauge",
+      "When the certificate in use expires, since the Unix epoch", self.current.not_after)
+  end
+end
+
+function methods:close()
+  self.timer:close()
+end
+
+return M

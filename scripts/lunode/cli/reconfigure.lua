@@ -1,0 +1,209 @@
+-- What SIGHUP does to a running node: reads its settings and files again, applies what can change, and names the rest
+-- in the log. No error in a file ends the node, and no file is opened that could block it.
+local certificates = require "lunode.cli.certificates"
+local files = require "lunode.cli.files"
+local log = require "lunode.cli.log"
+local logger = require "lunode.logger"
+local node_options = require "lunode.cli.node_options"
+local options = require "lunode.cli.options"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local RESTART = "that takes a restart"
+local FILE_KEYS = {
+  "config", "requirepass_file", "aclfile", "cluster_secret_file", "cluster_alternate_secret_file", "tls_cert_file",
+  "tls_key_file", "tls_ca_cert_file",
+}
+
+-- These settings only say where a value comes from. A later step applies the value.
+local INDIRECT = {
+  requirepass_file = true, cluster_secret = true, cluster_secret_file = true, cluster_alternate_secret_file = true,
+}
+
+local CHANGES = {
+  log_level = function(_, level)
+    logger.level = level
+  end,
+  log_format = function(_, format)
+    log.open(format or "text")
+  end,
+}
+
+---@class lunode.cli.reconfigure
+---@field private kind lunode.cli.kind
+---@field private node table
+---@field private words string[]  the command line
+---@field private settings table  in effect
+---@field private certificates lunode.cli.certificates?
+---@field private aclfile_text string?  as it was last applied
+---@field private skipped string[]  the settings that the current reload did not apply
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.cli.reconfigure" }
+
+local function paths_of(settings)
+  local paths = { type(settings.topology) == "table" and settings.topology.file or nil }
+  for _, key in ipairs(FILE_KEYS) do
+    paths[#paths + 1] = settings[key]
+  end
+  return paths
+end
+
+---Whether the settings name any file. Only then does SIGHUP mean a reload.
+---@param settings table
+---@return boolean
+function M.has_files(settings)
+  return paths_of(settings)[1] ~= nil or settings.load ~= nil
+end
+
+local function blocking_file(paths)
+  local path = files.first_special(paths)
+  return path and path .. " is not a regular file, and reading it could block the node"
+end
+
+---@param kind lunode.cli.kind
+---@param node table
+---@param words string[]
+---@param settings table
+---@param watched lunode.cli.certificates?
+---@return lunode.cli.reconfigure
+function M.new(kind, node, words, settings, watched)
+  local path = settings.aclfile
+  return setmetatable({
+    kind = kind, node = node, words = words, settings = settings, certificates = watched, skipped = {},
+    aclfile_text = path and not blocking_file { path } and text_file.read(path) or nil,
+  }, metatable)
+end
+
+local function is_same(one, other)
+  if type(one) ~= "table" or type(other) ~= "table" then
+    return one == other
+  end
+  for key, value in next, one do
+    if not is_same(value, other[key]) then
+      return false
+    end
+  end
+  for key in next, other do
+    if one[key] == nil then
+      return false
+    end
+  end
+  return true
+end
+
+-- Runs a step that returns or raises the reason why it has changed nothing. Returns whether it has succeeded.
+local function attempt(self, name, message, step, ...)
+  local _, err = pcall(step, ...)
+  if err then
+    self.skipped[#self.skipped + 1] = name
+    logger.warn("SIGHUP: %s; %s", message, tostring(err))
+  end
+  return not err
+end
+
+local function needs_restart()
+  return RESTART
+end
+
+local function change(self, name, step, ...)
+  local ok = attempt(self, name, name .. " has changed", step or needs_restart, ...)
+  if ok then
+    logger.info("SIGHUP: %s has changed", name)
+  end
+  return ok
+end
+
+-- A setting that is unchanged in the files keeps the value that it was given meanwhile, as by CONFIG SET.
+local function apply_options(self, read)
+  local settings, of_certificates = self.settings, {}
+  for _, key in ipairs(self.certificates and certificates.KEYS or {}) do
+    of_certificates[key] = true
+  end
+  for _, option in ipairs(self.kind.options) do
+    local key = option.setting or options.config_key(option.name)
+    if not (INDIRECT[key] or of_certificates[key] or is_same(settings[key], read[key]))
+      and change(self, key, CHANGES[key] or self.kind.changes[key], self.node, read[key], read) then
+      settings[key] = read[key]
+    end
+  end
+end
+
+local function apply_aclfile(self, read)
+  local path = self.settings.aclfile
+  if not path or read.aclfile ~= path then
+    return
+  end
+  local text, err = text_file.read(path)
+  if not text then
+    attempt(self, "aclfile", "the users stay as they are", error, err, 0)
+  elseif text ~= self.aclfile_text and change(self, "aclfile", self.kind.changes.aclfile_text, self.node, text, read)
+  then
+    self.aclfile_text = text
+  end
+end
+
+---Gives a member the secrets of its settings.
+---@param driver lunode.raft.driver
+---@param settings table
+function M.set_secrets(driver, settings)
+  driver.options.secret = settings.cluster.secret
+  driver.transport.secrets:set(settings.cluster.secret, settings.alternate_secret)
+end
+
+local function apply_secrets(self, read)
+  local settings = self.settings
+  local old, new = settings.cluster and settings.cluster.secret, read.cluster and read.cluster.secret
+  if old == new and settings.alternate_secret == read.alternate_secret then
+    return
+  end
+  if change(self, "the cluster secret", old and new and M.set_secrets, self.node.cluster, read) then
+    settings.cluster.secret, settings.alternate_secret = new, read.alternate_secret
+  end
+end
+
+local function reload(self)
+  local err = blocking_file { self.settings.config }
+  local read
+  if not err then
+    read, err = node_options.read(self.kind.options, self.words, function(given)
+      return blocking_file(paths_of(given))
+    end)
+  end
+  if not read then
+    return logger.error("SIGHUP: the configuration stays as it was: %s", err)
+  end
+  self.skipped = {}
+  apply_options(self, read)
+  apply_aclfile(self, read)
+  apply_secrets(self, read)
+  if self.settings.load then
+    logger.info "SIGHUP: the scripts of --load are not read again; that takes a restart"
+  end
+  if self.kind.renew then
+    err = select(2, pcall(self.kind.renew, self.node, read))
+    if err then
+      self.skipped[#self.skipped + 1] = "the script or the shard map"
+      logger.error("SIGHUP: %s", tostring(err))
+    end
+  end
+  if self.certificates then
+    attempt(self, "the certificate", "the certificate stays as it is", self.certificates.reload, self.certificates,
+      read)
+  end
+  if self.skipped[1] then
+    logger.warn("SIGHUP: the configuration was read again; not applied: %s", table.concat(self.skipped, ", "))
+  else
+    logger.info "SIGHUP: the configuration was read again"
+  end
+end
+
+---Reloads the configuration.
+function methods:run()
+  local ok, err = pcall(reload, self)
+  if not ok then
+    logger.error("SIGHUP: the reload has failed: %s", tostring(err))
+  end
+end
+
+return M
