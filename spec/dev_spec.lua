@@ -1,5 +1,6 @@
 -- ./dev where something is missing: with programs of our own on its PATH, so that nothing gets installed.
 
+local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
@@ -29,7 +30,7 @@ describe("./dev", function()
     local code, out, err = dev "help"
     assert.same({ 0, "" }, { code, err })
     for _, verb in ipairs {
-      "run", "build", "package", "test", "bench", "soak", "fuzz", "coverage", "lint", "fmt", "docs", "help",
+      "run", "build", "package", "test", "bench", "soak", "fuzz", "coverage", "lint", "types", "fmt", "docs", "help",
     } do
       assert.is_truthy(out:find("\n  " .. verb .. " ", 1, true), verb)
     end
@@ -101,5 +102,79 @@ describe("./dev", function()
     program("clang-format", 'echo formatted "$1"')
     local code, out, err = dev "fmt"
     assert.same({ 0, "formatted -i\n", "" }, { code, out, err })
+  end)
+end)
+
+-- ./dev in a small tree of its own, without git history. The build and the test programs are scripts there.
+describe("./dev in a small project", function()
+  local LUALS = "build/luals/bin/lua-language-server"
+  local tree
+
+  local function write(path, text)
+    os.execute("mkdir -p " .. tmp.quote((tree .. "/" .. path):match "^(.*)/"))
+    return tmp.write(tree .. "/" .. path, text)
+  end
+
+  local function program(path, script)
+    os.execute("chmod 755 " .. tmp.quote(write(path, "#!/bin/sh\n" .. script .. "\n")))
+  end
+
+  local function dev(ci, ...)
+    local command = { tree .. "/dev", ... }
+    command.env = { PATH = tree .. "/bin:/usr/bin:/bin", LUNODE_NO_INSTALL = "1", CI = ci }
+    return process.run(command)
+  end
+
+  before_each(function()
+    tree = tmp.dir()
+    os.execute("cp dev .luarc.json " .. tmp.quote(tree))
+    program("bin/cmake", "mkdir -p build/debug/types/lunode")
+    write(".ci/untyped", "scripts/old.lua\n")
+    write("scripts/old.lua", "---@param n integer\nlocal function f(n) end\nf('old')\nreturn { f = f }\n")
+  end)
+
+  it("type-checks new source files against the old ones, and neither old files nor specs", function()
+    if not tmp.read(LUALS) then
+      return pending "lua-language-server is not in build/luals (./dev test installs it with micromamba)"
+    end
+    write(LUALS, "")
+    os.execute(('ln -sf "$PWD/%s" %s'):format(LUALS, tmp.quote(tree .. "/" .. LUALS)))
+    write("spec/x_spec.lua", 'require("old").f("spec")\n')
+    write("scripts/new.lua", 'require("old").f(1)\n')
+    local code, out = dev("true", "types")
+    assert.equal(0, code, out)
+    write("scripts/new.lua", 'require("old").f("new")\n')
+    code, out = dev("true", "types")
+    assert.equal(1, code)
+    assert.matches("^scripts/new.lua:1:%d+ .*param%-type%-mismatch", out)
+  end)
+
+  it("requires the type checker in CI, and names it as skipped elsewhere", function()
+    if os.execute "PATH=/usr/bin:/bin command -v lua-language-server >/dev/null" then
+      return pending "lua-language-server is installed system-wide"
+    end
+    assert.matches("lua%-language%-server %S+ is missing.*\ntypes .* FAILED\n$", (select(2, dev("true", "types"))))
+    assert.matches("^types .* skipped: lua%-language%-server %S+ is missing", (select(2, dev(false, "types"))))
+  end)
+
+  it("does not take a type checker that crashes for one that finds nothing", function()
+    program("bin/lua-language-server", "echo 'stack traceback:'; echo 'Diagnosis completed, no problems found'")
+    assert.equal(1, (dev("true", "types")))
+  end)
+
+  it("names skipped C tests and specs, and counts them in its last line", function()
+    program("bin/ctest", [[
+      mkdir -p build/debug/Testing/Temporary
+      printf '%s\n' '1/2 Testing: core/x' 'ok 1 - a' 'not ok 2 # SKIP b' 'Test Passed.' \
+        '2/2 Testing: core/x2' 'ok 1 # SKIP c' 'Test Passed.' >build/debug/Testing/Temporary/LastTest.log]])
+    program("build/debug/bin/lunode", ('exec %s "$@"'):format(tmp.quote(lunode.bin)))
+    write("build/debug/build.ninja", "")
+    write("build/debug/CMakeCache.txt", ("CMAKE_HOME_DIRECTORY:INTERNAL=%s\n"):format(tree))
+    write("spec/x_spec.lua", 'it("d", function() end) it("e", function() pending "why" end)')
+    local code, out, err = dev(false, "test", "x")
+    assert.equal(0, code, out .. err)
+    assert.equal("skipped core/x: b\nskipped core/x2: c\n", err)
+    assert.matches("\nskipped spec/x_spec.lua: e: ", out)
+    assert.matches("\n2 passed, 0 failed, 3 skipped\n$", out)
   end)
 end)
