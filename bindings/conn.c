@@ -153,6 +153,7 @@ struct ln_conn *ln_conn_new(lua_State *L, int callbacks) {
 
 static void apply_options(struct ln_stream *s, const struct ln_conn_options *o) {
     ln_stream_set_limits(s, &o->limits);
+    ln_stream_set_shared_cap(s, o->shared_cap);
     (void)ln_stream_set_timeouts(s, &o->timeouts);
     if (o->sets_nodelay)
         (void)ln_stream_set_nodelay(s, o->nodelay);
@@ -290,6 +291,7 @@ static int conn_set(lua_State *L) {
     if (!c->stream)
         return 0;
     struct ln_conn_options o = {.limits = *ln_stream_limits(c->stream),
+                                .shared_cap = ln_stream_shared_cap(c->stream),
                                 .timeouts = *ln_stream_timeouts(c->stream),
                                 .keepalive = *ln_stream_keepalive(c->stream),
                                 .settings = c->settings};

@@ -26,7 +26,7 @@ static const char *const callback_names[] = {
 #define SETTINGS                                                                                   \
     "authenticated", "cap", "high", "idle_timeout", "keepalive", "low", "max_args", "max_bulk",    \
         "max_line", "max_message", "max_values", "nodelay", "protocol", "read_timeout",            \
-        "short_messages", "user_timeout", "write_timeout"
+        "shared_cap", "short_messages", "user_timeout", "write_timeout"
 #define OPTIONS                                                                                    \
     SETTINGS, "ahead", "decoder", "names", "on_bad_message", "on_close", "on_connect", "on_end",   \
         "on_error", "on_long_message", "on_message", "on_read", "on_short_message", "on_writable", \
@@ -97,6 +97,8 @@ static bool take_setting(lua_State *L, const char *key, struct ln_conn_options *
         o->limits.high = (size_t)ln_check_count(L, key, 1, max_size);
     else if (strcmp(key, "cap") == 0)
         o->limits.cap = (size_t)ln_check_count(L, key, 1, max_size);
+    else if (strcmp(key, "shared_cap") == 0)
+        o->shared_cap = (size_t)ln_check_count(L, key, 0, max_size);
     else if (strcmp(key, "nodelay") == 0)
         o->nodelay = ln_check_boolean(L, key), o->sets_nodelay = true;
     else

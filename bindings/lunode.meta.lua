@@ -154,6 +154,7 @@ function conn:resume() end
 ---@field low? integer   bytes: below it `on_writable` fires (default 64 KiB)
 ---@field high? integer  bytes: above it `write` returns false (default 1 MiB)
 ---@field cap? integer   bytes: past it `write` fails and the connection closes (default 64 MiB)
+---@field shared_cap? integer  bytes: while the connections of its server together have more unsent, a write to one that has at least their average fails with "ENOMEM" and closes it (default 0: no limit)
 ---@field nodelay? boolean  (default true)
 ---@field idle_timeout? number|false   seconds without a byte in either direction; then on_close hears "idle timeout …", "ETIMEDOUT" (default: none)
 ---@field read_timeout? number|false   seconds without a byte received, while reading is not paused (default: none)

@@ -18,7 +18,12 @@ void ln_want_large_pages(void *block, size_t len) {
 void ln_release_pages(void *start, size_t len) {
     int error = errno;
     size_t page = (size_t)sysconf(_SC_PAGESIZE), skip = (page - (uintptr_t)start % page) % page;
-    if (len >= LEAST_RELEASED && len >= skip + page)
-        (void)madvise((char *)start + skip, (len - skip) / page * page, MADV_DONTNEED);
+    if (len >= LEAST_RELEASED && len >= skip + page) {
+        char *first = (char *)start + skip;
+        size_t whole = (len - skip) / page * page;
+        if (len >= PAGE) /* else one byte written there later would bring back a large page */
+            (void)madvise(first, whole, MADV_NOHUGEPAGE);
+        (void)madvise(first, whole, MADV_DONTNEED);
+    }
     errno = error;
 }

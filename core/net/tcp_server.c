@@ -24,7 +24,6 @@ struct ln_tcp_server {
     bool closed;
     struct ln_unix_file file; /* of a Unix socket */
     struct ln_tcp_server_options options;
-    size_t connections;
     struct ln_stream_totals totals;
     struct ln_gate gate;
     struct ln_timer pause; /* while descriptors are short */
@@ -33,7 +32,7 @@ struct ln_tcp_server {
 };
 
 size_t ln_tcp_server_connections(const struct ln_tcp_server *server) {
-    return server->connections;
+    return server->totals.streams;
 }
 
 size_t ln_tcp_server_queued(const struct ln_tcp_server *server) {
@@ -72,7 +71,7 @@ static void on_closing(struct ln_job *job) {
 
 /* Frees a closed server once its last connection, which counts on it, has gone. */
 static void finish_close(struct ln_tcp_server *server) {
-    if (server->closed && server->connections == 0)
+    if (server->closed && server->totals.streams == 0)
         ln_loop_closing(server->loop, &server->close_job, on_closing);
 }
 
@@ -95,7 +94,7 @@ void ln_tcp_server_discard(struct ln_tcp_server *server) {
 
 static bool has_room(const struct ln_tcp_server *server) {
     size_t max = server->options.max_connections;
-    return max == 0 || server->connections < max;
+    return max == 0 || server->totals.streams < max;
 }
 
 static void on_pause_over(struct ln_timer *timer);
@@ -112,7 +111,7 @@ static void take_up(struct ln_tcp_server *server) {
 static void on_released(struct ln_stream *s, void *maker) {
     struct ln_tcp_server *server = maker;
     (void)s;
-    server->connections--;
+    server->totals.streams--;
     take_up(server);
     finish_close(server);
 }
@@ -171,7 +170,7 @@ static int welcome(struct ln_tcp_server *server, int fd) {
     s->announced = true;
     s->released = on_released;
     s->maker = server;
-    server->connections++;
+    server->totals.streams++;
     if (!s->tls)
         server->options.on_accept(server, s, server->options.arg);
     return LN_OK;

@@ -14,6 +14,13 @@ enum {
 
 static void on_hangup(struct ln_stream *s, uint32_t events);
 
+static void count_unsent(struct ln_stream *s) {
+    size_t unsent = ln_buffer_len(&s->out);
+    if (s->totals)
+        s->totals->unsent += unsent - s->unsent;
+    s->unsent = unsent;
+}
+
 /* Both queues count, and only what they held when this was last called: per event, not per write.
  */
 void ln_stream_count_queued(struct ln_stream *s) {
@@ -21,6 +28,7 @@ void ln_stream_count_queued(struct ln_stream *s) {
     if (s->totals)
         s->totals->queued += queued - s->counted;
     s->counted = queued;
+    count_unsent(s);
 }
 
 /* ---- interest in events: reading unless paused or ended, writing while the kernel's buffer is
@@ -167,13 +175,27 @@ struct ln_buffer *ln_stream_out(struct ln_stream *s) {
     return writable_status(s) == LN_OK ? &s->out : NULL;
 }
 
+/* The total is that before this write, so a single large reply always gets through. */
+static bool exceeds_share(const struct ln_stream *s, size_t queued) {
+    const struct ln_stream_totals *all = s->totals;
+    return all && s->shared_cap > 0 && all->unsent > s->shared_cap &&
+           queued >= all->unsent / all->streams;
+}
+
 int ln_stream_wrote(struct ln_stream *s) {
     size_t queued = ln_buffer_len(&s->out);
     if (queued > s->limits.cap) {
         ln_stream_abort(s, -ENOBUFS);
         return -ENOBUFS;
     }
-    if (!s->out.tight && has_backlog(s))
+    if (exceeds_share(s, queued)) {
+        ln_buffer_free(&s->out); /* now: the other streams go on writing until the closing phase */
+        ln_stream_count_queued(s);
+        ln_stream_abort(s, -ENOMEM);
+        return -ENOMEM;
+    }
+    count_unsent(s);
+    if (has_backlog(s) && !ln_buffer_is_tight(&s->out))
         ln_buffer_tighten(&s->out);
     if (s->want_write) /* no flush will count it */
         ln_stream_count_queued(s);

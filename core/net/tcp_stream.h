@@ -127,6 +127,11 @@ bool ln_stream_paused(const struct ln_stream *s);
 void ln_stream_set_limits(struct ln_stream *s, const struct ln_stream_limits *limits);
 const struct ln_stream_limits *ln_stream_limits(const struct ln_stream *s);
 
+/* While all streams of its server together have more unsent bytes than this, a write closes a
+ * stream that has at least their average, with -ENOMEM. 0, the default: no limit. */
+void ln_stream_set_shared_cap(struct ln_stream *s, size_t bytes);
+size_t ln_stream_shared_cap(const struct ln_stream *s);
+
 /* TCP_NODELAY, on unless set otherwise. While connecting, it is remembered. LN_OK, -EINVAL, … */
 int ln_stream_set_nodelay(struct ln_stream *s, bool on);
 

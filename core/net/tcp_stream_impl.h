@@ -16,6 +16,8 @@
 /* Of all connections of a server, in bytes. */
 struct ln_stream_totals {
     size_t queued;
+    size_t unsent;  /* output only, and counted at each write: for shared_cap */
+    size_t streams; /* how many there are */
     uint64_t read, written;
 };
 
@@ -28,6 +30,8 @@ struct ln_stream {
     void *arg;
     struct ln_buffer out, in;
     struct ln_stream_limits limits;
+    size_t shared_cap;
+    size_t unsent; /* its part of totals->unsent */
     uint64_t bytes_read, bytes_written;
     struct ln_timer
         timer; /* connecting: the timeout; open: the next to be due; closing: the linger */

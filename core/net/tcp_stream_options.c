@@ -30,6 +30,14 @@ const struct ln_stream_limits *ln_stream_limits(const struct ln_stream *s) {
     return &s->limits;
 }
 
+void ln_stream_set_shared_cap(struct ln_stream *s, size_t bytes) {
+    s->shared_cap = bytes;
+}
+
+size_t ln_stream_shared_cap(const struct ln_stream *s) {
+    return s->shared_cap;
+}
+
 static int set_option(int fd, int level, int option, int value) {
     return setsockopt(fd, level, option, &value, sizeof value) == 0 ? LN_OK : -errno;
 }

@@ -84,6 +84,12 @@ describe("lunode restore --to", function()
     refused("covers nothing after 2026-12-25T12:00:55.000Z", at(56))
   end)
 
+  it("reads the watermark format that was released", function()
+    local dir = add_copy(out, { at = 0, index = 5, 10 })
+    tmp.write(dir .. "/log/WATERMARK", assert(tmp.read "spec/formats/watermark-1/WATERMARK"))
+    assert.equal(6, (restore(at(30))))
+  end)
+
   it("refuses the time at which a partitioned member was copied", function()
     add_copy(out, { at = 50, index = 9, watermark = 20 })
     refused("covers nothing after 2026-12-25T12:00:20.000Z", at(50))

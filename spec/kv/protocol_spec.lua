@@ -393,6 +393,34 @@ describe("a client", function()
     end, 10, "a line in the log")
   end)
 
+  it("among many that never read cannot take the node far past maxmemory-clients", function()
+    local node = lunode.kv { "--maxmemory-clients", "64mb", env = LEAN }
+    local witness, readers = node:client(), {}
+    local function peak()
+      return tonumber(tmp.read(("/proc/%d/status"):format(node.process.pid)):match "VmHWM:%s*(%d+)") << 10
+    end
+    witness:call("SET", "huge", ("x"):rep(4 * MIB))
+    witness:call("SET", "large", ("x"):rep(10000))
+    for i = 1, 80 do
+      readers[i] = stream(node)
+      readers[i].conn:pause()
+    end
+    local before = peak()
+    for _ = 1, 60 do -- queues that grow slowly
+      for i = 1, 20 do
+        readers[i].conn:write(resp.command("GET", "large"):rep(20))
+      end
+      assert.same({ ok = "PONG" }, witness:call("PING"))
+    end
+    for i = 21, 80 do -- and 240 MiB at once
+      readers[i].conn:write(resp.command("GET", "huge"):rep(2))
+    end
+    wait.till(function()
+      return tonumber(witness:call("INFO", "stats"):match "evicted_clients:(%d+)") >= 40
+    end, 60, "clients to be closed")
+    assert.is_true(peak() - before < 128 * MIB, ("it grew by %d MiB"):format((peak() - before) // MIB))
+  end)
+
   it("that never reads is closed at its own limit, too", function()
     local node = lunode.kv()
     local witness = node:client()

@@ -179,7 +179,7 @@ local function write(c, data)
     return status.failure(why)
   end
   local room = stream:write(data)
-  if room == "ENOBUFS" then
+  if type(room) == "string" then
     return status.failure(room)
   end
   return room

@@ -11,7 +11,7 @@ local MAX_SIZE = 1 << 40
 local NAMES = getmetatable(resp.names())
 
 ---@class lunode.sim.conn_options
----@field limits {low: integer, high: integer, cap: integer}
+---@field limits {low: integer, high: integer, cap: integer, shared_cap: integer?}
 ---@field timeouts {idle: number, read: number, write: number}
 ---@field keepalive {idle: integer, interval: integer, count: integer, user_timeout: number}
 ---@field sets_keepalive boolean
@@ -112,6 +112,9 @@ for _, key in ipairs { "low", "high", "cap" } do
   any[key] = function(o, value)
     return put(o.limits, key, count(key, value, 1, MAX_SIZE))
   end
+end
+function any.shared_cap(o, value)
+  return put(o.limits, "shared_cap", count("shared_cap", value, 0, MAX_SIZE))
 end
 for _, key in ipairs { "idle", "read", "write" } do
   local name = key .. "_timeout"

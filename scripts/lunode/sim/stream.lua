@@ -19,7 +19,7 @@ local MAX_KEPT = 1 << 30
 ---@field state "connecting"|"open"|"closing"
 ---@field socket lunode.sim.socket|false
 ---@field owner any
----@field limits {low: integer, high: integer, cap: integer}
+---@field limits {low: integer, high: integer, cap: integer, shared_cap: integer?}
 ---@field timeouts {idle: number, read: number, write: number}  seconds; 0: none
 ---@field keepalive {idle: integer, interval: integer, count: integer, user_timeout: number}
 ---@field released fun()|false  whoever made it is told when it is gone
@@ -42,6 +42,7 @@ function M.new(process, owner)
     fresh = "", -- what was read and the owner has not been offered
     kept = 0, -- bytes that it has not consumed: all but what was just read
     limits = false,
+    unsent = 0, -- its part of the server's
     timeouts = false,
     keepalive = false,
     bytes_read = 0,
@@ -96,7 +97,15 @@ local function stop_timer(self)
   end
 end
 
+local function count_unsent(self, bytes)
+  if self.server then
+    self.server.unsent = self.server.unsent + bytes - self.unsent
+  end
+  self.unsent = bytes
+end
+
 local function count_queued(self, bytes)
+  count_unsent(self, math.min(bytes, self.out.size))
   if bytes == self.counted then
     return
   elseif self.server then
@@ -401,7 +410,7 @@ end
 
 ---Queues bytes, of which `refusal` has said that they are welcome.
 ---@param data string
----@return boolean|string room  false above the high watermark; or "ENOBUFS": nothing was queued, and the stream closes
+---@return boolean|string room  false above the high watermark; or a code: nothing was queued, and the stream closes
 function methods:write(data)
   local out, limits = self.out, self.limits
   local size = out.size + #data
@@ -409,9 +418,17 @@ function methods:write(data)
     self:abort "ENOBUFS"
     return "ENOBUFS"
   end
+  local server, shared_cap = self.server, limits.shared_cap or 0
+  if server and shared_cap > 0 and server.unsent > shared_cap and size >= server.unsent // server.count then
+    count_queued(self, self.kept)
+    count_unsent(self, 0)
+    self:abort "ENOMEM"
+    return "ENOMEM"
+  end
   if #data > 0 then
     out:append(data)
   end
+  count_unsent(self, size)
   if self.want_write then
     count_queued(self, size + self.kept)
   elseif not self.flush_queued and self.state == "open" then

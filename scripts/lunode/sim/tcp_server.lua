@@ -136,6 +136,7 @@ local function listen(process, host, port, options)
     gate = gates.new(),
     count = 0, -- connections
     queued = 0, -- bytes, by all of them
+    unsent = 0, -- their output only, counted at each write
     received = 0,
     sent = 0,
     pause = false, -- a timer

@@ -123,6 +123,7 @@ command.command("CLIENT|NO-EVICT", {
       return errors.SYNTAX
     end
     ctx.session.no_evict = word == "on" or nil
+    ctx.node.channels:set_limit(ctx.session)
     return resp.OK
   end,
 })

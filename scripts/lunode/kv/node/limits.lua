@@ -2,6 +2,8 @@
 --
 -- A client may send a whole pipeline before it reads, so replies queue up: of one client to client-output-buffer-limit
 -- (the hard limit is its connection's cap; kv.node.channels keeps them), of all together to maxmemory-clients.
+-- That is checked after each loop iteration, which closes the largest clients. One iteration can queue far more, as
+-- when many clients ask for a large value at once; the connections' shared_cap bounds that.
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
@@ -17,6 +19,8 @@ local OWN_FILES = 64
 local own_files = OWN_FILES -- the process's
 
 M.SPARE_FILES = 32 -- of these, clients that are refused leave so many: they need one for a moment, to be told
+
+local LEAST_HEADROOM = 8 << 20 -- bytes between maxmemory-clients and shared_cap; at least a sixteenth
 
 local LOOK_INTERVAL = 1 -- seconds between looks at the soft limit
 
@@ -71,9 +75,26 @@ function M.maxclients(wanted, engine)
   return math.min(most, wanted)
 end
 
+---The shared_cap of a client's connection.
+---@param session lunode.kv.session
+---@return integer bytes  0: none
+function M.shared_cap(session)
+  local limit = math.min(session.node.settings.client_memory, 1 << 39)
+  if limit == 0 or session.no_evict then
+    return 0
+  end
+  return limit + math.max(limit // 16, LEAST_HEADROOM)
+end
+
 ---To be called at the end of each turn of the loop.
 ---@param node lunode.kv.node
 function M.end_turn(node)
+  if node.channels.client_memory ~= node.settings.client_memory then
+    node.channels.client_memory = node.settings.client_memory
+    for _, session in ipairs(node:list_sessions()) do
+      node.channels:set_limit(session)
+    end
+  end
   local taken, most, soft = node.server:queued(), node.settings.client_memory, node.channels.limits.normal.soft
   if taken > most and taken > LEAST and most > 0 then
     evict(node, taken, math.max(most, LEAST))
@@ -91,7 +112,11 @@ end
 ---@param code? lunode.code
 function M.tell_closed(session, code)
   local stats = session.conn:stats()
-  if code == "ENOBUFS" and stats.queued >= stats.kept then
+  if code == "ENOMEM" then -- shared_cap
+    logger.warn("closed client %d: the replies queued for all clients were more than maxmemory-clients %d", session.id,
+      session.node.settings.client_memory)
+    session.node.stats.evicted = session.node.stats.evicted + 1
+  elseif code == "ENOBUFS" and stats.queued >= stats.kept then
     logger.warn("closed client %d: it does not read what it is sent, and %d bytes are queued; see "
       .. "client-output-buffer-limit", session.id, stats.queued)
   end

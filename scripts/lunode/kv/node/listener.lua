@@ -47,9 +47,7 @@ function M.callbacks(node, redirects)
       if node.settings.keepalive ~= KEEPALIVE then
         conn:set { keepalive = parameters.keepalive(node.settings.keepalive) }
       end
-      if node.channels.limits.normal.hard > 0 then
-        node.channels:set_limit(all[conn])
-      end
+      node.channels:set_limit(all[conn])
     end,
     names = command.names,
     ahead = node.db.rows,

@@ -18,6 +18,7 @@ local texts = {
   ENETUNREACH = "Network is unreachable",
   ENOBUFS = "No buffer space available",
   ENOENT = "No such file or directory",
+  ENOMEM = "Cannot allocate memory",
   ENOTCONN = "Transport endpoint is not connected",
   ENOTFOUND = "name not found",
   EOPNOTSUPP = "Operation not supported",
