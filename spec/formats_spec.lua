@@ -84,7 +84,7 @@ for archive in data.sh("ls spec/formats/*/*.tar.gz"):gmatch "[^\n]+" do
 
     it("holds what the released node answered, and can be written on", function()
       local dir, expected = unpack_archive(archive)
-      local node = start(dir, kind == "member")
+      local node = start(dir, kind:find "member$")
       assert_contents(expected, node)
       local changed = write_on(node)
       node:kill9()

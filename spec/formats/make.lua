@@ -114,6 +114,23 @@ describe("the kept data directories", function()
     assert.equal("flushall flushdb move swapdb", missing(node))
   end)
 
+  -- The spec opens these without the file that adds the command.
+  it("are made with recordings of a custom command", function()
+    local file = tmp.write(tmp.dir() .. "/stamp.lua", [[
+      require("lunode.kv").command("STAMP", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+        run = function(ctx, key)
+          ctx.db:set(key .. ":last", tostring {})
+          return ctx:call("RPUSH", key, math.random(1 << 40))
+        end })
+    ]])
+    local address = "127.0.0.1:" .. ports.free()
+    commands.recorded = "STAMP stamps\nMULTI\nSTAMP stamps\nEXEC\n"
+      .. "EVAL return(redis.call(KEYS[1],KEYS[2])) 2 STAMP stamps\n"
+    make("recorded", { "--load", file }, "recorded")
+    make("recorded-member",
+      { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "recorded")
+  end)
+
   it("are made as a backup", function()
     local node, copy = lunode.kv {}, tmp.dir() .. "/copy"
     run(node, commands.stored)

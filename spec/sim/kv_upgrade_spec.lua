@@ -8,7 +8,7 @@ local YET = "does not know 'double' yet: it is of another version, or lacks a sc
 -- In a node, before it starts: adds a command to those whose turn has come.
 local function prepare(state)
   local function add()
-    require("lunode.kv").command("DOUBLE", {
+    require(state.is_built_in and "lunode.kv.command" or "lunode.kv").command("DOUBLE", {
       arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
       run = function(ctx, key)
         local value = (ctx.db:get(key) or "1"):rep(2)
@@ -117,7 +117,7 @@ describe("a command that not all members know", function()
     function(world)
       local cluster = kit.cluster(world, 3, { prepare = prepare })
       for _, name in ipairs(cluster.names) do
-        cluster.states[name].knows = true
+        cluster.states[name].knows, cluster.states[name].is_built_in = true, true
         world:kill(name)
         world:restart(name)
       end

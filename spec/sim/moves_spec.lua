@@ -216,7 +216,7 @@ describe("slots that move to another group", function()
 
   sim_it("take elements along that RENAME once left in another slot", { seeds = 1 }, function(world)
     local function rename_as_before()
-      local kv, resp = require "lunode.kv", require "lunode.resp"
+      local kv, resp = require "lunode.kv.command", require "lunode.resp"
       kv.command("RENAME_APART", { arity = 3, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key, new)
         local db, row, value = ctx.db, ctx.db:find(key)
         db.groups = nil -- as on a node that is in no group

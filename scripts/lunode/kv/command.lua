@@ -182,15 +182,16 @@ local function bind(name, entry, options)
   end
 end
 
----Adds a command. Misuse raises.
----@param name string  in any case; "CONTAINER|NAME" for a subcommand
+---Adds a command with an entry that the caller makes. Misuse raises.
+---@param name string
 ---@param options lunode.kv.command_options
-function M.command(name, options)
+---@param make fun(container: table?, replaced: table?): lunode.kv.entry
+function M.add(name, options, make)
   check(name, options)
   local home, container, own_name = home_of(name, options)
   check_flags(name, options.flags or {})
   check_keys(name, options.keys)
-  local entry = entries.new(name, options, container)
+  local entry = make(container, home[own_name:upper()])
   entry.called = entry.name
   if container then
     container.direct = false
@@ -203,7 +204,17 @@ function M.command(name, options)
   if home ~= by_name then
     return
   end
-  bind(own_name, entry, options)
+  bind(own_name, entry, entry.options)
+end
+
+---Adds a built-in command. Its handler runs on each member and in each replay, so it must be deterministic; kv.command
+---adds those that need not be. Misuse raises.
+---@param name string  in any case; "CONTAINER|NAME" for a subcommand
+---@param options lunode.kv.command_options
+function M.command(name, options)
+  return M.add(name, options, function(container)
+    return entries.new(name, options, container)
+  end)
 end
 
 -- Those that have another name now, or none, by the names that they had: the log goes on to call them so.
@@ -256,10 +267,55 @@ function M.has_renamed()
   return next(renamed) ~= nil
 end
 
+---The entry that this process has for a command's original name, whatever it is called now.
+---@param name string
+---@return table? entry
+function M.find_registered(name)
+  return renamed[name:upper()] or M.find(name)
+end
+
+---The entry itself, unless it is a custom command: then the built-in command that it replaces, if any.
+---@param entry table?
+---@return table?
+function M.built_in(entry)
+  if entry and entry.custom and not entry.custom.is_declared then
+    return entry.custom.replaced
+  end
+  return entry
+end
+
+local pinned = nil
+
+---Sets the custom commands that `find_logged` and `subcommand` find in place of those of this process.
+---@param commands table<string, lunode.kv.entry>?  by name in upper case; nil: those of this process
+---@return table<string, lunode.kv.entry>? before
+function M.pin(commands)
+  local before = pinned
+  pinned = commands
+  return before
+end
+
+---Whether a pinned command has the name of a built-in command.
+---@return boolean
+function M.is_built_in_hidden()
+  if not pinned then
+    return false
+  end
+  for name in pairs(pinned) do
+    if M.built_in(M.find_registered(name)) then
+      return true
+    end
+  end
+  return false
+end
+
 ---The entry of a command as the log calls it: by its own name, whatever it is called now.
 ---@param name string
 ---@return table? entry
 function M.find_logged(name)
+  if pinned then
+    return pinned[name:upper()] or M.built_in(M.find_registered(name))
+  end
   return renamed[name:upper()] or M.find(name)
 end
 
@@ -290,7 +346,11 @@ end
 ---@return table? entry
 function M.subcommand(container, name)
   local home = container.subcommands
-  return home[name] or #name <= LONGEST_NAME and home[name:upper()] or nil
+  local entry = home[name] or #name <= LONGEST_NAME and home[name:upper()] or nil
+  if pinned then
+    return M.built_in(entry)
+  end
+  return entry
 end
 
 ---A command as code gives it: its name, and its arguments as text. Misuse raises at the caller's caller.
@@ -312,13 +372,13 @@ end
 ---The entry that runs a command, a subcommand's where it has one; or why there is none.
 ---@param name string
 ---@param args string[]
----@param find fun(name: string): table?  `find`, or `find_logged`
+---@param find fun(name: string): table?  `find`, `find_logged` or `find_registered`
 ---@return table? entry
 ---@return lunode.resp.raw? refusal
 function M.entry_for(name, args, find)
   local entry = find(name)
   if entry and not entry.direct and args[1] then
-    entry = M.subcommand(entry, args[1])
+    entry = find == M.find_registered and entry.subcommands[args[1]:upper()] or M.subcommand(entry, args[1])
   end
   if not entry then
     return nil, errors.quoting("ERR unknown command '%s'", name)

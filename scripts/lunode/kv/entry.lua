@@ -16,6 +16,7 @@ local M = {}
 ---   the decoder gives them, strings or views
 ---@field write boolean
 ---@field reads boolean
+---@field blocks boolean
 ---@field touches "nothing"|"keys"|"all"  what it may change: nothing that could be watched, the keys that its arguments
 ---   name, or any key
 ---@field returns_errors boolean  its errors may be returned; else they are all raised
@@ -35,10 +36,13 @@ local M = {}
 ---@field subcommands table<string, lunode.kv.entry>
 ---@field scripted boolean?  scripts may call it, and nothing more is to be asked (kv.commands.script_runner)
 ---@field cost? function    what it costs a script beside that (kv.commands.script_costs)
+---@field custom? {run: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  set for a custom command: its
+---   handler and the built-in command that it replaces; or that the entry was made from the log (kv.custom)
 ---@field options table     as given
 
 -- Arguments that a handler without `variadic` can be given: Lua's stack ends at a million.
 local MOST_PARAMETERS = 100000
+M.MAX_PARAMETERS = MOST_PARAMETERS
 
 local unpack = table.unpack
 

@@ -22,6 +22,9 @@ local M = {
 ---What a script raises that goes on in slices: see kv.path.lasting. Its command is undone, and has no reply yet.
 M.LASTS = setmetatable({}, { __name = "lunode.kv.lasts" })
 
+---Raised by a custom command whose recording is not known yet: see kv.cluster.recordings. Its unit is undone.
+M.NEEDS_RECORDING = setmetatable({}, { __name = "lunode.kv.needs_recording" })
+
 ---An error that quotes what a client sent: each argument up to its first NUL, as C prints it; no line breaks
 ---around the whole.
 ---@param format string
@@ -70,10 +73,12 @@ end
 ---@param err any
 ---@return any reply, boolean faulty
 function M.answer_for(entry, err)
-  if getmetatable(err) == RAW then
+  if type(err) == "userdata" and getmetatable(err) == RAW then
     return err, false
   end
-  logger.traceback(("command %s: %s"):format(entry and entry.name or "?", tostring(err)))
+  local shown, text = pcall(tostring, err)
+  logger.traceback(("command %s: %s"):format(entry and entry.name or "?",
+    shown and text or "an error value that cannot be shown"))
   return INTERNAL_ERROR, true
 end
 

@@ -9,6 +9,7 @@ local channels = require "lunode.kv.node.channels"
 local cluster = require "lunode.kv.cluster"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.path.context"
+local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local gate = require "lunode.kv.node.gate"
 local limits = require "lunode.kv.node.limits"
@@ -77,7 +78,7 @@ require "lunode.kv.commands.functions"
 
 local M = {}
 
-M.command = command.command
+M.command = custom.command
 
 local EXPIRE_INTERVAL = 0.1
 local EXPIRE_RETRY = 60
@@ -103,6 +104,11 @@ local REMEDIES = {
 ---@field maxclients integer
 ---@field watches lunode.kv.watches
 ---@field channels lunode.kv.channels
+---@field executor lunode.kv.executor
+---@field writes table  lunode.kv.writes, or on a member lunode.kv.replicated
+---@field scripts lunode.kv.script_runner?
+---@field lasting lunode.kv.lasting?
+---@field groups lunode.kv.groups?
 ---@field notify_classes table<string, boolean>
 ---@field monitors lunode.kv.monitors
 ---@field timing lunode.kv.timing

@@ -9,7 +9,8 @@ local task = require "lunode.task"
 
 local M = {}
 
-local SNAPSHOT_RETRIES = 100 -- turns of the loop
+local SNAPSHOT_RETRIES = 5000
+local RETRY_AFTER = 0.001 -- seconds
 local STALE_RETRIES = 3 -- where a full disk took the snapshot
 local PROGRESS = 0.2 -- seconds
 
@@ -33,7 +34,7 @@ function methods:is_busy()
   return self.starting or self.job ~= nil
 end
 
--- Between two turns the store stands at the end of an entry; where a timer has begun one, a turn later.
+-- Between two turns the store stands at the end of an entry, unless a timer has begun one or an entry is paused.
 local function take_snapshot(self, retries, fn)
   loop.defer(function()
     if self.closed then
@@ -41,7 +42,11 @@ local function take_snapshot(self, retries, fn)
     end
     local snapshot, err, code = self.store():snapshot()
     if not snapshot and code == "EINVAL" and retries > 0 then
-      return take_snapshot(self, retries - 1, fn)
+      loop.timer(RETRY_AFTER, function(timer)
+        timer:close()
+        take_snapshot(self, retries - 1, fn)
+      end)
+      return
     end
     fn(snapshot, err, code)
   end)

@@ -6,7 +6,7 @@ local M = setmetatable({}, { __index = script })
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.script_state" }
 
-for _, name in ipairs { "load", "unload", "spend", "memory", "close", "go_on" } do
+for _, name in ipairs { "load", "unload", "spend", "calls", "memory", "close", "go_on" } do
   methods[name] = function(self, ...)
     return self.state[name](self.state, ...)
   end

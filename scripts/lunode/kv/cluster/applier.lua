@@ -1,12 +1,21 @@
--- Applies the log of a member in a coroutine of its own, as a script in it may last (kv.path.lasting): then that
--- pauses, the loop turns, and the entry goes on where it was. Nothing behind it is applied before. Knows no commands.
+-- Applies the log of a member in a coroutine of its own, as a script in it may last (kv.path.lasting), or a custom
+-- command may wait for its recording (kv.cluster.recordings): then that pauses, the loop turns, and the entry goes on
+-- where it was. Nothing behind it is applied before. Knows no commands.
+local command = require "lunode.kv.command"
+local lastings = require "lunode.kv.path.lasting"
 local loop = require "lunode.loop"
 local verdicts = require "lunode.kv.cluster.verdicts"
 
 local M = {}
 
+-- Snapshots and slot migration can start only between entries. If every entry waits, they would never get the chance,
+-- so after such an entry the applier rests for REST seconds if it has not been idle for REST_EVERY seconds.
+local REST, REST_EVERY = 0.005, 0.1
+
 ---@class lunode.kv.applier
 ---@field index integer       of the entry that is applied
+---@field term integer        of that entry
+---@field waiting_since number?  while that entry waits for a recording
 ---@field requests lunode.kv.request[]?  of this member's clients, whose commands it has
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.applier" }
@@ -17,7 +26,9 @@ local metatable = { __index = methods, __name = "lunode.kv.applier" }
 ---@return lunode.kv.applier
 function M.new(node, driver, apply)
   return setmetatable({
-    node = node, driver = driver, run = apply, thread = nil, index = 0, requests = nil,
+    node = node, driver = driver, run = apply, thread = nil, index = 0, term = 0, requests = nil,
+    waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
+    pinned = nil, -- while it pauses: see command.pin
     goes_on = false, -- in the next turn
   }, metatable)
 end
@@ -43,28 +54,79 @@ local function go_on_soon(self)
   end
 end
 
+local function rests(self)
+  local now, has_waited = loop.now(), self.has_waited
+  self.has_waited = false
+  if self.was_idle then
+    self.rested = now
+  elseif has_waited and now >= self.rested + REST_EVERY then
+    self.rested, self.is_resting = now, true
+    loop.timer(REST, function(timer)
+      timer:close()
+      self.is_resting = false
+      go_on_soon(self)
+    end)
+  end
+  return self.is_resting
+end
+
 ---Applies a committed entry, or goes on with it.
 ---@param entry lunode.entry
----@return boolean done  false: a script in it lasts, and it is to be asked again
+---@return boolean done  false: it pauses, and is to be asked again
 function methods:apply(entry)
   local lasting, ok, done = self.node.lasting
-  if lasting then
+  if not (lasting or self.waiting_since) and rests(self) then
+    return false
+  end
+  command.pin(self.pinned)
+  if self.waiting_since then
+    ok, done = coroutine.resume(self.thread)
+  elseif lasting then
     lasting.killed = lasting.verdict:update()
     ok, done = lasting:resume(self.thread)
   else
-    self.thread, self.index = self.thread or new_thread(self), entry.index
+    self.thread, self.index, self.term = self.thread or new_thread(self), entry.index, entry.term
     ok, done = coroutine.resume(self.thread, entry)
   end
-  lasting = self.node.lasting
+  lasting, self.pinned = self.node.lasting, command.pin(nil)
   if not ok then
     error(type(done) == "string" and debug.traceback(self.thread, done) or done, 0)
+  elseif self.waiting_since then
+    self.node.end_turn()
+    if lasting and lasting.held[1] and lasting:is_late() then
+      lasting:refuse_held()
+    end
   elseif lasting then
     self.node.end_turn()
     if not lasting.verdict.ended or lasting.verdict:update() or lasting.verdict.given then
       go_on_soon(self)
     end
   end
+  self.was_idle = done and entry.index == self.driver.core.commit
   return done or false
+end
+
+---Pauses the entry between two commands until a condition holds, which is checked whenever the driver has news. Other
+---clients are served meanwhile, unless a transaction is half applied.
+---@param is_done fun(): boolean
+function methods:wait_until(is_done)
+  local node = self.node
+  local ctx, db, executor = node.ctx, node.db, node.executor
+  local now, seed, session, database, in_transaction = ctx.now, ctx.seed, ctx.session, db.number, ctx.in_transaction
+  local recording, part, applying = executor.recording, executor.part, executor.applying
+  local hold = in_transaction and lastings.hold(node)
+  self.waiting_since = loop.now()
+  while not is_done() do
+    ctx.seed, ctx.session, ctx.in_transaction, executor.recording = nil, nil, false, false
+    coroutine.yield()
+    executor:select(database)
+    ctx.now, db.now, ctx.seed, ctx.session, ctx.in_transaction = now, now, seed, session, in_transaction
+    executor.recording, executor.part, executor.applying = recording, part, applying
+  end
+  self.waiting_since, self.has_waited = nil, true
+  if hold then
+    hold:finish()
+  end
 end
 
 ---A script lasts, in the entry that is applied.
@@ -78,7 +140,7 @@ end
 ---@param what any[]
 function methods:was_told(_, what)
   local lasting = self.node.lasting
-  if lasting and lasting.verdict.id == what[2] then
+  if lasting and lasting.verdict and lasting.verdict.id == what[2] then
     lasting.verdict:ask_to_kill()
   end
 end
@@ -87,16 +149,20 @@ end
 ---came with it: their clients lose their connections.
 function methods:abandon()
   local node = self.node
-  if not node.lasting then
+  if not (node.lasting or self.waiting_since) then
     return
   end
-  for _, request in ipairs(self.requests or {}) do
+  node.writes:release_waiting()
+  for _, request in ipairs(not self.waiting_since and self.requests or {}) do
     if request.session and request.session.conn then
       request.session.conn:abort()
     end
   end
   self.thread, node.scripts, node.executor.ordinal, node.db.writing = nil, nil, nil, false
-  node.lasting:finish()
+  self.waiting_since, self.pinned, node.executor.recording, node.executor.part = nil, nil, false, 0
+  if node.lasting then
+    node.lasting:finish()
+  end
 end
 
 return M

@@ -25,8 +25,9 @@ M.NAME = NAME
 -- Of the entries' commands: which there are, and what they do. Raised by a version that adds one that writes, or
 -- changes what one does. From 2 on, commands run at their proposer's clock, also where that goes back: before, one that
 -- was ahead once kept keys from expiring for as long as it was ahead. From 3 on, small collections are one row, and
--- long lists lie in chunks: all members can take over such keys.
-local FORMAT = 3
+-- long lists lie in chunks: all members can take over such keys. From 4 on, custom commands are recorded, and no
+-- reply that a script sees depends on the member.
+local FORMAT = 4
 local ANNOUNCE_AGAIN = 1.0 -- seconds
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
 

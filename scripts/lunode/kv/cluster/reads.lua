@@ -93,7 +93,7 @@ function methods:ask(again)
   self.asked = upto
   self.driver:read(function(ok)
     self.fails = not ok
-    if ok then
+    if ok and not self.node.lasting then -- else the store has writes that must not be seen yet
       self:run(upto)
       self.node.end_turn()
     else

@@ -25,6 +25,7 @@
 local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
+local declarations = require "lunode.kv.custom.declarations"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local frees = require "lunode.kv.path.freeing"
@@ -33,6 +34,8 @@ local loop = require "lunode.loop"
 local proposals = require "lunode.kv.cluster.proposals"
 local reach = require "lunode.kv.cluster.reach"
 local reads = require "lunode.kv.cluster.reads"
+local recording = require "lunode.kv.custom.recording"
+local recordings = require "lunode.kv.cluster.recordings"
 local replicated_watches = require "lunode.kv.cluster.watches"
 local resp = require "lunode.resp"
 local standings = require "lunode.kv.cluster.standing"
@@ -43,6 +46,8 @@ local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES
 
 local M = {}
 
+local RECORDED = 4 -- the first format of entries in which custom commands are recorded
+local GATHER = 0.05 -- seconds for which a proposal with a custom command waits for earlier ones
 local FULL = 256 << 10 -- bytes of a proposal, at which another one begins
 local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single command
 local MOST_BYTES = 64 << 20 -- of proposals that are not done: past it, clients send no more before they have replies
@@ -79,6 +84,8 @@ function M.new(node, driver, patience)
     standing = standings.new(node, driver),
     watching = nil,
     applier = nil,
+    applying = nil, -- the proposal of this member whose entry is being applied
+    recordings = recordings.new(node, driver),
   }, metatable)
   writes.prepare(node, self.batch, function()
     return 0, DOWN -- never asked: nothing is recorded here
@@ -109,7 +116,7 @@ function methods.delete_expired() end
 local function new_proposal(self)
   return {
     requests = {}, payload = nil, arrived = 0, deadline = loop.now() + self.patience, number = nil, term = nil,
-    behind = nil, done = false, frees = true, refusal = nil,
+    behind = nil, done = false, frees = true, refusal = nil, gathers_until = nil,
   }
 end
 
@@ -185,6 +192,9 @@ local function take_write(self, request)
     return refuse_later(self, request, BEHIND)
   end
   local name, args = request.entry.log_name, request.args
+  if declarations.any() and recording.may_be_needed(request.entry) and self.driver:format() >= RECORDED then
+    name, args = recording.NAME, recording.wrap(request.entry, args, "")
+  end
   local bytes = self.batch:add_list(name, args)
   if bytes > FULL and self.filling then -- it is one too many
     self.batch:undo()
@@ -199,6 +209,7 @@ local function take_write(self, request)
   self.filling = proposal
   proposal.requests[#proposal.requests + 1] = request
   proposal.frees = proposal.frees and frees(request.entry, request.args)
+  proposal.gathers_until = proposal.gathers_until or request.entry.custom and loop.now() + GATHER
   local session = request.session
   if session then
     session.proposal = proposal
@@ -295,6 +306,7 @@ end
 ---@return integer
 function methods:count_waiting()
   return self.proposals:count() + self.reads:count() + (self.filling and 1 or 0)
+    + (self.applying and self.applier.waiting_since and 1 or 0)
 end
 
 -- ---------------------------------------------------------------- proposals end
@@ -313,6 +325,7 @@ end
 ---@param proposal lunode.kv.proposal
 ---@param reply any
 function methods:give_up(proposal, reply)
+  self:release_waiting() -- replies keep the order of the commands
   self.reads:fail(proposal.arrived)
   for _, request in ipairs(proposal.requests) do
     if request.entry.write or request.entry.reads then
@@ -322,6 +335,35 @@ function methods:give_up(proposal, reply)
   end
   proposal.done = true
   run_behind(self, proposal, proposal.is_answered and DOWN) -- what was acknowledged is not here yet
+end
+
+---If this member's entry waits for a recording, answers its remaining commands now. The entry is still applied later,
+---without their clients.
+function methods:release_waiting()
+  local proposal = self.applier.waiting_since and self.applying
+  if not proposal then
+    return
+  end
+  self.applying = nil
+  local remaining, written = {}, 0
+  for _, request in ipairs(proposal.requests) do
+    local is_write = request.entry.write
+    if written > self.node.executor.ordinal or is_write and written == self.node.executor.ordinal then
+      local copy = { session = request.session, on_done = request.on_done }
+      refuse(copy, is_write and proposals.UNKNOWN or DOWN)
+      remaining[#remaining + 1] = copy
+      request.session, request.on_done = nil, nil
+      if not is_write then
+        refuse(request, DOWN)
+      end
+    end
+    written = written + (is_write and 1 or 0)
+  end
+  for _, request in ipairs(remaining) do
+    committed.answer(self.node, request)
+  end
+  proposal.done = true
+  run_behind(self, proposal, DOWN)
 end
 
 -- Whether the leader's replies are those that clients would get here. A transaction's have to be made for a session.
@@ -342,7 +384,7 @@ end
 function methods:was_answered(_, what)
   local number, replies = what[2], what[3]
   local proposal = self.proposals:next_to_answer(number)
-  if not proposal or self.reads:has(proposal.arrived) or type(replies) ~= "table"
+  if not proposal or self.applying or self.reads:has(proposal.arrived) or type(replies) ~= "table"
     or not may_take_replies(proposal, replies) then
     return -- they wait as if nothing had been said
   end
@@ -362,11 +404,13 @@ function apply(self, entry)
   end
   local proposal = origin == self.origin and self.proposals:take(number) or nil
   self.applier.requests = proposal and proposal.requests
+  self.applying, self.node.executor.is_legacy = proposal, entry.format < RECORDED
   entry.at = entry.at + TAG_BYTES
   if proposal then
     self.reads:run(proposal.arrived)
   end
   committed.apply(self.node, entry, proposal and proposal.requests or entry.context)
+  self.applying = nil
   if proposal then
     proposal.done = true
     run_behind(self, proposal)
@@ -387,8 +431,12 @@ end
 function methods:tick()
   self.standing:look()
   self.proposals:pass_on()
-  if self.node.lasting then
+  if self.node.lasting or self.applier.waiting_since then
     self.driver:go_on()
+  end
+  if self.applier.waiting_since and loop.now() > self.applier.waiting_since + self.patience then
+    self:release_waiting()
+    self.node.end_turn()
   end
   if self:count_waiting() > 0 then
     self.proposals.pausing = false
@@ -404,8 +452,13 @@ function methods:tick()
 end
 
 -- A proposal costs each member the same, however many commands it has. So few wait behind many that are on their way,
--- until those are done or there are half as many; with few clients none ever waits.
+-- until those are done or there are half as many; with few clients none ever waits. An entry with custom commands
+-- delays all later ones by a round trip, so a member sends such entries one at a time.
 local function is_worth_sending(self)
+  local gathers_until = self.filling.gathers_until
+  if gathers_until and (self.applying or self.proposals:count() > 0) and loop.now() < gathers_until then
+    return false
+  end
   return #self.filling.requests * 2 >= self.proposals:commands()
 end
 
@@ -430,6 +483,7 @@ end
 
 ---A snapshot took the place of the state.
 function methods:was_replaced()
+  self.applying = nil
   self.watching:read()
   self.proposals:was_replaced()
   self.node.end_turn()

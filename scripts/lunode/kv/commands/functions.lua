@@ -233,6 +233,7 @@ add_subcommand("STATS", {
   summary = "Return information about the function currently running (name, description, duration)",
   run = function(ctx)
     local running = ctx.node.lasting
+    running = running and not running.is_hold and running or nil
     if running and running.kind == "SCRIPT" then
       return running.busy
     end

@@ -32,9 +32,11 @@ encodings[keys.STREAM] = function()
   return "stream"
 end
 
--- What CONFIG SET has made of a limit.
+local DEFAULTS = { settings = parameters.defaults() } -- stands for a node that was never configured
+
+-- What CONFIG SET has made of a limit. Members can be configured differently, so a logged command gets the default.
 local function limit(ctx, name)
-  return parameters.number(ctx.node, name)
+  return parameters.number(ctx:is_logged() and DEFAULTS or ctx.node, name)
 end
 
 -- Whether `check` holds for all strings in the rows of a collection that has few.

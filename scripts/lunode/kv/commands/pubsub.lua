@@ -5,6 +5,7 @@
 -- it. A node that was away gets no old messages: what it replays meets no subscribers. Of many groups all get it.
 local channels = require "lunode.kv.node.channels"
 local command = require "lunode.kv.command"
+local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local glob = require "lunode.glob"
 local help = require "lunode.kv.commands.help"
@@ -108,14 +109,22 @@ local function publisher(name, deliver, keys)
       return nil, replicated, args
     end
   end
+  local function send(ctx, channel, message)
+    if ctx.node.groups and not keys then -- a transaction or a script runs in one of them
+      ctx.node.groups.router:publish(channel, message)
+    end
+    return run(ctx, channel, message)
+  end
   return arrive, function(ctx, channel, message)
     if ctx.node.cluster and not ctx.in_transaction and ctx.session then
       ctx.node.writes:submit(ctx.session, replicated, { channel, message })
       return LATER
-    elseif ctx.node.groups and not keys then -- a transaction or a script runs in one of them
-      ctx.node.groups.router:publish(channel, message)
+    elseif ctx.db.writing then
+      return custom.publish(ctx, function()
+        return send(ctx, channel, message)
+      end)
     end
-    return run(ctx, channel, message)
+    return send(ctx, channel, message)
   end
 end
 

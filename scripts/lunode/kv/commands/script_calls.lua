@@ -28,6 +28,7 @@ local OTHERS = { ping = true, echo = true, select = true, publish = true, spubli
 ---@field replies table<integer, any>?  of the script that runs: the number of a command → its reply, where it is not to
 ---   run again: it has failed, or published
 ---@field begins_again boolean  the script has to
+---@field needs_recording boolean  the script was stopped at a custom command: see errors.NEEDS_RECORDING
 ---@field touched any[][]  commands that have changed something somebody may watch: {entry, args, database} each
 ---@field begin fun(reads: boolean, more: boolean)  a script runs from now on: it may only read; there is more to ask
 ---   about each command. When it has ended, begin(false, false)
@@ -41,8 +42,8 @@ local function may_call(entry)
   for _, flag in ipairs(entry.options.flags or {}) do
     may = may and flag ~= "noscript"
   end
-  entry.cost = script_costs.of(entry.name)
-  entry.scripted = may and not (entry.cost or entry.may_replicate) -- without further questions
+  entry.cost = not entry.custom and script_costs.of(entry.name) or nil
+  entry.scripted = may and not (entry.cost or entry.may_replicate or entry.custom) -- without further questions
   return may
 end
 
@@ -57,14 +58,14 @@ end
 ---@return lunode.kv.script_calls
 function M.new(node)
   local ctx, db, executor = node.ctx, node.db, node.executor
-  local self = { state = nil, replies = nil, begins_again = false, touched = {} }
+  local self = { state = nil, replies = nil, begins_again = false, needs_recording = false, touched = {} }
   local resp3 = sessions.without_connection(node, { protocol = 3 })
   local only_reads, asks = false, false
   local caller = nil -- the command that runs, and how much had changed before it, if it writes:
   local changes, opened = 0, 0
 
   function self.begin(reads, more)
-    only_reads, asks, caller = reads, more, nil
+    only_reads, asks, caller, ctx.script_call = reads, more, nil, 0
   end
 
   local function keep_reply(value)
@@ -104,7 +105,8 @@ function M.new(node)
     elseif entry.cost then
       self.state:spend(entry.cost(db, entry, list(a, b, c)))
     end
-    if not entry.write then
+    ctx.script_call = (entry.custom or entry.may_replicate) and self.state:calls() or 0
+    if not (entry.write or entry.custom and db.writing) then
       return run_reader(entry, handler, a, b, c)
     end
     caller, changes, opened = entry, db.changes, db.collections.opened_count
@@ -134,6 +136,10 @@ function M.new(node)
     if entry and not entry.direct then
       entry = command.subcommand(entry, args[1] or "")
     end
+    local recording = (not entry or entry.custom) and db.writing and executor:require_recording()
+    if recording and not recording.is_declared then -- members may have different custom commands
+      entry = command.built_in(entry)
+    end
     if not entry or not entry.run then
       return UNKNOWN
     elseif #args < entry.min or #args > entry.max then
@@ -144,8 +150,12 @@ function M.new(node)
   end
 
   function self.failed(err)
-    local entry = caller and caller.write and caller or nil
+    local entry = caller and (caller.write or caller.custom) and caller or nil
     caller = nil
+    if err == errors.NEEDS_RECORDING then
+      self.needs_recording = true
+      return nil
+    end
     local value = errors.answer_for(entry, err)
     if entry then
       executor:count_error(entry, errors.code(value) or "ERR")

@@ -117,7 +117,10 @@ local function run_again(self, one, words, keys, protocol, seed, drawn, session,
   local whole = in_slices or M.FIRST_STEPS >= M.STEPS
   local steps = whole and M.STEPS or M.FIRST_STEPS
   repeat
-    if calls.begins_again then
+    if calls.needs_recording then
+      calls.needs_recording = false
+      error(errors.NEEDS_RECORDING, 0)
+    elseif calls.begins_again then
       steps = left
     elseif why == "crowded" then
       one = self.cache:compile_again(one)
@@ -145,7 +148,7 @@ end
 ---Whether its commands may come in their short forms, which tell of no events, and have the names that clients use.
 ---@return boolean
 function methods:may_be_plain()
-  return not (self.ctx.notifies or self.renamed)
+  return not (self.ctx.notifies or self.renamed or command.is_built_in_hidden())
 end
 
 -- What a script draws its lots from. Nobody has to come to the same where it only reads.
@@ -234,6 +237,7 @@ function methods:run(one, words, keys, read_only, brief)
   self.database = db.number
   local seed, protocol = seed_of(self, writing), session and session.protocol or 2
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)
+  slices = slices and not slices.is_hold and slices
   local ok, reply, failed, left = true, nil, nil, nil
   ctx.session = nil
   if slices then

@@ -160,6 +160,7 @@ command.command("LOLWUT", {
       end
       lines[row] = (table.concat(cells):gsub(" +$", ""))
     end
-    return resp.verbatim(("%s\nRedis ver. 7.0.15, as lunode %s has it\n"):format(table.concat(lines, "\n"), version))
+    local name = ctx:is_logged() and "lunode" or "lunode " .. version -- members can have different versions
+    return resp.verbatim(("%s\nRedis ver. 7.0.15, as %s has it\n"):format(table.concat(lines, "\n"), name))
   end,
 })

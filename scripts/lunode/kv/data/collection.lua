@@ -499,6 +499,12 @@ function methods:grow_old()
   self.older, self.kept, self.kept_count = self.kept, {}, 0
 end
 
+---Forgets all that is held in memory, without writing it.
+function methods:reset()
+  self.kept, self.kept_count, self.older, self.remembered, self.remembered_bytes = {}, 0, {}, {}, 0
+  self.dirty, self.dirty_count, self.opened_count, self.young, self.grown = {}, 0, 0, {}, -1
+end
+
 ---All keys are gone.
 function methods:drop()
   for _, c in next, self.kept do -- in any order

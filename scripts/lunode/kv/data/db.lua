@@ -814,6 +814,25 @@ function methods:rollback()
   self.writing = false
 end
 
+---Calls a function as a command that writes, then undoes it and forgets all that it left in memory.
+---REQUIRES: nothing was written since `save_counts`.
+---@param fn fun()
+function methods:try(fn)
+  local hits, misses, expired, changes, number = self.hits, self.misses, self.expired, self.changes, self.number
+  self:begin()
+  fn()
+  self:select(number)
+  self:rollback()
+  for _, own in ipairs(self.list) do
+    own.collections:reset()
+    for _, box in pairs(own.packed) do -- in any order
+      box:forget()
+    end
+  end
+  self.due, self.changed = {}, false
+  self.hits, self.misses, self.expired, self.changes = hits, misses, expired, changes
+end
+
 local function save_own(self)
   self.collections:save()
   if self.keys ~= self.stored_keys or self.expires ~= self.stored_expires then

@@ -1,20 +1,97 @@
 -- The log of a key-value node, for who keeps a copy of it (lunode.node.following). Entries of a cluster become those of
--- a node by itself.
+-- a node by itself: each includes the outcomes that the cluster logged after it, so that it can be replayed alone.
+local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
 local effects = require "lunode.raft.effects"
+local handler = require "lunode.kv.custom.handler"
+local msgpack = require "lunode.msgpack"
 local proposals = require "lunode.kv.cluster.proposals"
+local recording = require "lunode.kv.custom.recording"
+local recordings = require "lunode.kv.cluster.recordings"
 local replica = require "lunode.replica"
 
 local M = {}
 
+local SCRIPT_END = "\0script_end" -- see kv.cluster.verdicts; as a command it does nothing
+
+-- The indexes of the entries that hold recordings or verdicts, by the index of the entry that they are about.
+---@param driver lunode.raft.driver
+---@return fun(index: integer): integer[]?  must be asked for applied entries only
+local function outcome_finder(driver)
+  local found, from, to = {}, math.huge, 0 -- complete for entries from `from` on, as far as the log up to `to`
+  return function(index)
+    if index < from or index > to then
+      found, to = {}, index
+    end
+    for entry in driver:committed(to + 1) do
+      local name, id = recordings.first_command(entry)
+      local about = (name == recordings.NAME or name == SCRIPT_END) and math.tointeger(id:match "^%d+")
+      if about and about >= index then
+        found[about] = found[about] or {}
+        table.insert(found[about], entry.index)
+      end
+    end
+    local list = found[index]
+    found[index], from, to = nil, index + 1, driver.core.commit
+    return list
+  end
+end
+
+-- As the members did, takes the first outcome for each unit and ignores later ones.
+---@param driver lunode.raft.driver
+---@param indexes integer[]
+---@return table<integer, any[][]> units, table<integer, string> verdicts  by ordinal
+local function read_outcomes(driver, indexes)
+  local units, verdicts, is_recorded = {}, {}, {}
+  for _, index in ipairs(indexes) do
+    local name, id, content = recordings.first_command(assert(driver:committed(index)()))
+    if name == SCRIPT_END then
+      local ordinal = math.tointeger(id:match "%d+$")
+      verdicts[ordinal] = verdicts[ordinal] or content
+    elseif content ~= "" and not is_recorded[id] then
+      is_recorded[id] = true
+      for _, one in ipairs(handler.decode(content)) do
+        units[one[1]] = units[one[1]] or {}
+        table.insert(units[one[1]], one[2])
+      end
+    end
+  end
+  return units, verdicts
+end
+
+local function with_outcomes(commands, units, verdicts)
+  local result, position, ordinal = batch.new(), 1, 0
+  local function add(next_position, name, first, ...)
+    if next_position then
+      local args = type(first) == "table" and first or { first, ... }
+      if verdicts[ordinal] == "killed" then
+        name, args = SCRIPT_END, {}
+      elseif units[ordinal] then
+        args = name == recording.NAME and args or table.move(args, 1, #args, 4, { "", "", name })
+        name, args[2] = recording.NAME, msgpack.encode(units[ordinal])
+      end
+      result:add_list(name, args)
+    end
+    return next_position
+  end
+  while position do
+    position, ordinal = add(batch.next(commands, position)), ordinal + 1
+  end
+  return result:take()
+end
+
 -- One that is no command, or came too late, only marks a place.
-local function translate(entry, time)
+local function translate(driver, find_outcomes, entry, time)
+  local outcomes = find_outcomes(entry.index)
   local seed, commands = 0, ""
   if entry.type == core.COMMAND then
     local clock, its_seed = string.unpack(effects.HEAD, entry.payload)
     local _, _, term, first = string.unpack(proposals.TAG, entry.payload, effects.HEAD:packsize() + 1)
     time, seed = math.max(time, clock), its_seed
     commands = term == entry.term and entry.payload:sub(first) or ""
+  end
+  if outcomes then
+    commands = with_outcomes(commands, read_outcomes(driver, outcomes))
   end
   return { index = entry.index, type = replica.DATA, payload = string.pack(replica.HEAD, time, seed) .. commands }, time
 end
@@ -26,6 +103,7 @@ function M.new(node)
     node.followed = span
   end
   if node.cluster then
+    local find_outcomes = outcome_finder(node.cluster)
     return {
       log = function()
         return node.cluster.storage.log
@@ -33,7 +111,10 @@ function M.new(node)
       last = function()
         return node.cluster.applied
       end,
-      driver = node.cluster, translate = translate, tell = tell,
+      translate = function(entry, time)
+        return translate(node.cluster, find_outcomes, entry, time)
+      end,
+      driver = node.cluster, tell = tell,
     }
   end
   return {

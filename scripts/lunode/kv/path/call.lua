@@ -15,6 +15,7 @@ local NEEDS_CONNECTION = resp.error("ERR this command is about a connection, and
 local OF_CONNECTIONS = { connection = true, transactions = true } -- groups
 
 local PROTOCOL = 3
+local HOLD_POLL = 0.001 -- seconds
 
 local function find(name, args)
   local entry, refusal = command.entry_for(name, args, command.find)
@@ -88,6 +89,9 @@ function M.call_as(node, user, name, ...)
   local entry, refusal = find(name, args)
   if entry and user then
     entry, args, refusal = under(node, user, entry, args)
+  end
+  while node.lasting and node.lasting.is_hold and not node.lasting:is_late() and not node.closing do
+    task.sleep(HOLD_POLL)
   end
   local bytes
   if refusal then

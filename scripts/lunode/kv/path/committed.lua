@@ -8,9 +8,11 @@
 --
 -- the reads run before, between and behind the commands of the entry.
 local batch = require "lunode.batch"
+local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local lasting = require "lunode.kv.path.lasting"
 local log_commands = require "lunode.kv.path.log_commands"
+local recordings = require "lunode.kv.custom.recording"
 
 local M = {}
 
@@ -34,10 +36,12 @@ local function run(node, request, entry, args, database)
   if bytes == errors.LASTS then
     bytes, faulty = lasting.run(node, session, entry, args)
   end
+  session = request and request.session -- it may have been answered while the entry waited
   if request and request.on_done then
     request.on_done(bytes)
   end
-  if session and not (failed and node.groups and node.groups.router:follows(session, entry, args, bytes)) then
+  if session and not (failed and node.groups
+    and node.groups.router:follows(session, entry.custom and request.entry or entry, args, bytes)) then
     session:answer(bytes)
     if session.postponed and session:is_answered() then
       node.blocking:release(session)
@@ -69,9 +73,24 @@ local function answer_reads(node, requests, at)
   return at
 end
 
+-- Runs a command that may reach custom commands. Their handlers do not run here: the recording says what they did.
+local function run_recorded(node, request, name, args, database, declarations, units, rest)
+  local _ <close> = custom.pin(declarations)
+  local entry, recording = log_commands.find(name, args[1]), recordings.new("replay", declarations ~= "")
+  log_commands.verify(entry, args)
+  recording:decode(units)
+  recording.rest = rest
+  if node.cluster then
+    node.writes.recordings:load(recording)
+  end
+  node.executor.recording = recording
+  run(node, request, entry, args, database)
+  node.executor:set { recording = false }
+end
+
 -- The next command of the entry, as batch.next gives it: (where the one behind it begins, the place of the request
 -- behind it).
-local function step(node, requests, at, position, name, first, ...)
+local function step(node, requests, at, bytes, position, name, first, ...)
   if not position then
     if name then
       error("an entry of the log holds no commands: " .. name, 0)
@@ -80,12 +99,22 @@ local function step(node, requests, at, position, name, first, ...)
   end
   at = answer_reads(node, requests, at)
   local request = requests[at]
-  local args = request and request.args or type(first) == "table" and first or { first, ... }
   local database
   database, name = log_commands.database_of(name)
+  if name == recordings.NAME then
+    local all = type(first) == "table" and first or { first, ... }
+    run_recorded(node, request, all[3], request and request.args or table.move(all, 4, #all, 1, {}), database, all[1],
+      all[2], { bytes = bytes, position = position })
+    return position, at + 1
+  end
+  local args = request and request.args or type(first) == "table" and first or { first, ... }
   local entry = log_commands.find(name, args[1])
-  log_commands.verify(entry, args)
-  run(node, request, entry, args, database)
+  if node.cluster and recordings.may_be_needed(entry) and not node.executor.is_legacy then
+    run_recorded(node, request, name, args, database, "", "", { bytes = bytes, position = position })
+  else
+    log_commands.verify(entry, args)
+    run(node, request, entry, args, database)
+  end
   return position, at + 1
 end
 
@@ -116,7 +145,7 @@ function M.apply(node, entry, requests)
   executor:set { records = false }
   executor.ordinal = 0
   repeat
-    position, at = step(node, requests, at, batch.next(bytes, position))
+    position, at = step(node, requests, at, bytes, batch.next(bytes, position))
     executor.ordinal = executor.ordinal + 1
   until not position
   db:save_counts()

@@ -19,6 +19,7 @@ local ERROR, STATUS = ("-+"):byte(1, 2) -- how such replies begin
 ---@field in_transaction boolean  EXEC runs it
 ---@field keeps boolean  its reply is kept: it may be no view
 ---@field run_known false|fun(words: any, functions: boolean): any  see kv.commands.script_runner
+---@field script_call integer  the number of the script's call that is about to run, for kv.custom; otherwise 0
 ---@field events string[]?  private: of the command that runs, an event, its key, its database, …
 ---@field seed integer? private: of the command that writes and runs; nil: it has not been asked for
 local methods = {}
@@ -30,7 +31,7 @@ local ctx_mt = { __name = "lunode.kv.ctx", __index = methods }
 function M.new(node, db)
   return setmetatable({
     node = node, db = db, session = nil, now = nil, seed = nil, notifies = false, events = nil, word = nil,
-    in_transaction = false, keeps = false, run_known = false,
+    in_transaction = false, keeps = false, run_known = false, script_call = 0,
   }, ctx_mt)
 end
 
@@ -69,13 +70,10 @@ function methods:random(low, high)
   return low + value % range
 end
 
-local function run_and_decode(self, entry, args)
-  local value
-  if entry.write and not self.db.writing then
-    value = entry.run(self, args) -- a command that reads may call it, as long as it changes nothing
-  else
-    value = self.node.executor:run(entry, entry.run, args)
-  end
+---A handler's reply as ctx:call returns it. Raises an error reply.
+---@param value any
+---@return any
+function M.decode(value)
   local bytes = resp.encode(value)
   local kind = bytes:byte()
   if kind == ERROR then
@@ -85,6 +83,28 @@ local function run_and_decode(self, entry, args)
   end
   value = resp.decode(bytes)
   return value ~= resp.null and value or nil
+end
+
+local function run_and_decode(self, entry, args)
+  if entry.write and not self.db.writing then
+    return M.decode(entry.run(self, args)) -- a command that reads may call it, as long as it changes nothing
+  end
+  return M.decode(self.node.executor:run(entry, entry.run, args))
+end
+
+---The entry that ctx:call runs. Raises if there is none, or if it cannot be a part of another command.
+---@param name string
+---@param args string[]
+---@param find fun(name: string): table?
+---@return lunode.kv.entry
+function M.callable(name, args, find)
+  local entry, refusal = command.entry_for(name, args, find)
+  if not entry then
+    error(refusal, 0)
+  elseif not entry.may_replicate and (not (entry.write or entry.reads) or entry.blocks or entry.arrive) then
+    error(("call: %s is no command that only reads or writes keys, or publishes"):format(entry.name), 3)
+  end
+  return entry
 end
 
 ---Runs another command as a part of this one: what both have written is kept, or undone. For commands that read or
@@ -97,12 +117,7 @@ end
 function methods:call(name, ...)
   local args
   name, args = command.words(name, ...)
-  local entry, refusal = command.entry_for(name, args, command.find_logged)
-  if not entry then
-    error(refusal, 0)
-  elseif not entry.may_replicate and (not (entry.write or entry.reads) or entry.blocks or entry.arrive) then
-    error(("call: %s is no command that only reads or writes keys, or publishes"):format(entry.name), 2)
-  end
+  local entry = M.callable(name, args, command.find_logged)
   local session = self.session
   self.session = nil
   local ok, result = xpcall(run_and_decode, errors.with_traceback, self, entry, args)
@@ -111,6 +126,12 @@ function methods:call(name, ...)
     error(result, 0)
   end
   return result
+end
+
+---Whether the command runs on each member and in each replay, so that its reply must not depend on this member.
+---@return boolean
+function methods:is_logged()
+  return self.db.writing and not self.node.executor.is_legacy
 end
 
 ---Of the replies of whoever sent the command.

@@ -26,6 +26,7 @@
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
+local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
 local clock, words, xpcall = loop.time, resp.words, xpcall
@@ -36,6 +37,10 @@ local M = {}
 ---@class lunode.kv.executor
 ---@field change fun(entry: lunode.kv.entry, handler: function, a: any, b: any, c: any): any  `run` of a command that
 ---   writes, without what can be skipped
+---@field ctx lunode.kv.ctx
+---@field db lunode.kv.db
+---@field batch lunode.batch_builder  the commands of this turn
+---@field reserve fun(bytes: integer): integer, any
 ---@field records boolean   a command that runs becomes a part of this turn's entry. Not in a transaction, which is one
 ---   command itself, nor while committed entries are applied
 ---@field recorded boolean  the one that ran last is in the entry
@@ -46,6 +51,10 @@ local M = {}
 ---@field seed integer      of the entry whose commands run
 ---@field ordinal integer?  the command's place in the entry that is applied
 ---@field applying lunode.kv.entry?  … and which one it is
+---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
+---@field recording lunode.kv.recording|false  of the logged command that runs
+---@field part integer      the position of the running command in its transaction; 0 outside transactions
+---@field transaction_bytes integer  what that transaction needs in the log, without its recording
 local methods = {}
 local executor_mt = { __name = "lunode.kv.executor", __index = methods }
 
@@ -63,8 +72,14 @@ local list = M.list
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
 local function settle(self, entry, value, a, b, c)
-  local name = log_commands.name_in(self.db.number, entry.log_name)
-  local bytes = self.records and self.batch:add(name, a, b, c) or 0
+  local bytes = 0
+  if self.records and self.recording then
+    bytes = self.batch:add_list(log_commands.name_in(self.db.number, recordings.NAME),
+      recordings.wrap(entry, list(a, b, c), self.recording:encode()))
+    self:set { recording = false }
+  elseif self.records then
+    bytes = self.batch:add(log_commands.name_in(self.db.number, entry.log_name), a, b, c)
+  end
   self.recorded, self.db.writing, self.ctx.seed = self.records, false, nil -- not before: what raises is undone
   if bytes > self.room then
     value = self:make_room(bytes, value)
@@ -93,6 +108,9 @@ local function changer(self)
     if not db.changed then
       db:finish()
       ctx.seed, self.recorded = nil, false
+      if self.recording and self.records then
+        self:set { recording = false }
+      end
       if entry.returns_errors or handler == entry.run then
         self:look_for_error(entry, value)
       end
@@ -120,18 +138,28 @@ function M.new(node, batch, reserve)
     node = node, ctx = node.ctx, db = node.db, batch = batch, reserve = reserve,
     records = true, recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
+    is_legacy = false, recording = false, part = 0, transaction_bytes = 0,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self.change = changer(self)
   return self
 end
 
----@param options {records: boolean?, watched: boolean?}
+---@param options {records: boolean?, watched: boolean?, recording: lunode.kv.recording|false|nil}
 function methods:set(options)
   for name, value in pairs(options) do
     self[name] = value
   end
-  self.does_more = self.watched or not self.records or self.db.number > 0
+  self.does_more = self.watched or not self.records or self.db.number > 0 or self.recording ~= false
+end
+
+---The recording of the command that writes and runs. A standalone node starts one, and logs it with the command.
+---@return lunode.kv.recording|false  false: the command is in the log already, without one
+function methods:require_recording()
+  if not (self.recording or self.ordinal) then
+    self:set { recording = recordings.new("live", true) }
+  end
+  return self.recording
 end
 
 ---The commands that follow are about another database.
@@ -219,6 +247,20 @@ local function perform_and_encode(self, entry, args, protocol)
   return resp.encode(self:perform(entry, args), protocol)
 end
 
+-- Undoes the unit that needs a recording, and gets that. All members save what they hold in memory first, so that the
+-- leader's trial starts from rows alone and leaves no trace.
+local function obtain_recording(self, entry, args, seed)
+  local recording, part = self.recording, self.part
+  self:undo()
+  entry.left, self.started, self.ctx.seed = entry.left + 1, nil, seed -- it is counted when it runs again
+  self.db:save_counts()
+  recording.has_waited = true
+  if not recording.pending[part] then
+    self.node.writes.recordings:await(recording, entry, args)
+  end
+  recording.units[part] = assert(recording.pending[part])
+end
+
 ---As `perform`, and answers for what it raises.
 ---@param entry lunode.kv.entry
 ---@param args string[]
@@ -227,9 +269,13 @@ end
 ---@return boolean failed
 ---@return boolean faulty  by a fault of the handler's
 function methods:execute(entry, args, protocol)
+  local seed = self.ctx.seed
   local ok, result = xpcall(perform_and_encode, with_traceback, self, entry, args, protocol)
   if ok then
     return result, false, false
+  elseif result == errors.NEEDS_RECORDING then
+    obtain_recording(self, entry, args, seed)
+    return self:execute(entry, args, protocol)
   elseif result == errors.LASTS then
     self:undo()
     return result, true, false
@@ -258,6 +304,9 @@ end
 function methods:fail(entry, err)
   if entry and entry.write then
     self:undo()
+  end
+  if self.recording and self.records and (not self.node.lasting or entry and entry.lasts) then
+    self:set { recording = false }
   end
   if entry and self.started then
     self.node.timing:took(entry, clock() - self.started, list, self.a, self.b, self.c)

@@ -19,6 +19,7 @@ local M = {}
 local RETRY = 0.002 -- seconds, where the log is not ready for an entry
 
 local NOT_BUSY = resp.error("NOTBUSY No scripts in execution right now.")
+local WAITING = resp.error("BUSY A transaction is waiting for the leader of the cluster.")
 local BUSY = "BUSY Redis is busy running a script. You can only call %s KILL or SHUTDOWN NOSAVE."
 
 ---@class lunode.kv.lasting
@@ -35,6 +36,7 @@ local BUSY = "BUSY Redis is busy running a script. You can only call %s KILL or 
 ---@field database integer  that it has selected
 ---@field session lunode.kv.session?  as ctx has it
 ---@field killed boolean
+---@field is_hold boolean?  see `hold`
 ---@field verdict lunode.kv.verdict?  in a cluster
 ---@field held lunode.kv.session[]  who waits for it to end
 local methods = {}
@@ -48,12 +50,13 @@ local metatable = { __name = "lunode.kv.lasting", __index = methods }
 function M.is_possible(ctx, session)
   local node = ctx.node
   local executor = node.executor
-  if node.lasting or ctx.in_transaction then
+  if node.lasting or ctx.in_transaction or executor.recording and executor.recording.has_waited then
     return false
   elseif node.cluster then
     return executor.ordinal ~= nil and executor.applying.write and executor.applying.lasts ~= nil
   end
   return session ~= nil and session.conn ~= nil and session.command.lasts ~= nil and executor.records
+    and node.writes.state ~= "waiting"
 end
 
 -- Everybody has to ask from now on whether there is one, or no more.
@@ -75,6 +78,16 @@ local function new(node, session, entry, args)
   update_sessions(node)
   node.interrupt()
   return self
+end
+
+---Holds back the commands of other clients while a half-applied transaction waits for a recording. No script runs.
+---@param node lunode.kv.node
+---@return lunode.kv.lasting
+function M.hold(node)
+  node.lasting = setmetatable({ node = node, is_hold = true, busy = WAITING, began = loop.now(), held = {} }, metatable)
+  update_sessions(node)
+  node.interrupt()
+  return node.lasting
 end
 
 ---Others may go on.
@@ -249,7 +262,7 @@ end
 ---@return any reply
 function M.kill(node, kind)
   local self = node.lasting
-  if not self then
+  if not self or self.is_hold then
     return NOT_BUSY
   elseif self.kind ~= kind then
     return self.busy

@@ -14,6 +14,7 @@ local entries = require "lunode.kv.entry"
 local frees = require "lunode.kv.path.freeing"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
+local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
 local NESTED = resp.error("ERR MULTI calls can not be nested")
@@ -62,6 +63,9 @@ local function run_each(ctx, args, seed)
     local count, name = math.tointeger(args[at]), args[at + 1]
     local own = table.move(args, at + 2, at + count, 1, {})
     local entry = entry_of(name, own)
+    if entry.custom and seed then
+      node.executor:require_recording() -- a replay must know whether the command wrote
+    end
     if session then
       session.command = entry
       entry = entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
@@ -70,7 +74,7 @@ local function run_each(ctx, args, seed)
       if session and session.conn and node.monitors.count > 0 then
         node.monitors:show(session, entry, name, own)
       end
-      db.writing, ctx.seed = false, seed and seed + at
+      db.writing, ctx.seed, node.executor.part = false, seed and seed + at, at
       local bytes, _, at_fault = node.executor:execute(entry, own, session and session.protocol)
       replies[#replies + 1] = bytes
       changed, faulty = changed or db.changed, faulty or at_fault
@@ -89,11 +93,11 @@ local function run(ctx, args)
   local outer, database = session and session.command, db.number
   db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
   executor:set { records = false }
-  ctx.in_transaction = true
+  ctx.in_transaction, executor.transaction_bytes = true, args.bytes or 0
   local ok, replies, changed, faulty = pcall(run_each, ctx, args, writing and executor:command_seed())
   executor:select(database) -- the log has the transaction under the one in which it began
   executor:set { records = records }
-  ctx.in_transaction = false
+  ctx.in_transaction, executor.part = false, 0
   db.on_expired = on_expired
   db.writing, db.changed = writing, changed
   if not ok then
@@ -180,6 +184,7 @@ function M.queue(session, entry, name, args)
   multi.reads = multi.reads or entry.reads
   multi.frees = multi.frees and (frees(entry, args) or not (entry.write or entry.may_replicate))
   multi.replicates = multi.replicates or entry.write or entry.may_replicate
+  words.nests = words.nests or recordings.may_be_needed(entry)
   words.selects = words.selects or entry.name == "select" -- so what follows EXEC has to wait for it
   multi.bytes = multi.bytes + bytes_of(args) + #name + 2 * WORD_BYTES
   if multi.bytes > MOST_BYTES then

@@ -11,6 +11,7 @@
 -- With sync "always" replies leave behind the sync (lunode.replica), whatever the state.
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
+local custom = require "lunode.kv.custom"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local executor = require "lunode.kv.path.executor"
@@ -63,6 +64,8 @@ function M.new(node, replica)
     newest = nil, -- the requests of the newest entry that is not yet applied
     stalled = nil, -- requests that are not even proposed, as there is no room; in order
     draining = false, -- the first of them waits for nothing but what is under way
+    waits_for_turn_end = false, -- the first of them must run before it is logged
+    is_turn_ending = false,
   }, writes_mt)
   M.prepare(node, self.batch, function(bytes)
     if self.refusal then
@@ -90,6 +93,14 @@ local function begin_entry(self)
   self.refusal = not ok and errors.misconf(err) or nil
   node.executor.room, node.executor.seed = ok and RESERVE - TO_FREE or 0, seed
   node.ctx.now, node.db.now = time, time
+end
+
+-- What has run in this turn becomes an entry; what follows is another one, with a time and a seed of its own.
+local function record(self)
+  local node = self.node
+  node.db:save_counts()
+  self.replica:record(self.batch, self.time, node.executor.seed)
+  node.executor.room, self.state, self.is_open = 0, "new", false
 end
 
 ---Whether commands that write run in this turn, or are refused; else they have to wait.
@@ -181,8 +192,36 @@ local function pass_guard(self, request)
   return true
 end
 
+-- A command with a recording cannot be logged before it has run. It waits, with all that follows, for the end of a
+-- turn in which no entry is in flight, and then becomes an entry by itself.
+local function run_first(self, request)
+  if self.newest or not self.is_turn_ending then
+    self.stalled, self.waits_for_turn_end = { request }, true
+    return
+  end
+  self.node:read_clock()
+  begin_entry(self)
+  if self.stalled then
+    self.stalled[1] = request
+    return
+  end
+  local refusal = self:refusal_of(request.entry, request.args, request.session)
+  if refusal then
+    refuse(request, refusal)
+  end
+  self.state = "waiting" -- so that a script does not continue in slices
+  committed.answer(self.node, request)
+  if self.batch:commands() > 0 then
+    record(self)
+  end
+  self.state, self.refusal = "waiting", nil
+end
+
 -- Into this turn's entry; or among the stalled, where there is no room.
 function methods:propose(request)
+  if request.entry.write and custom.must_run_first(self.node, request.entry, request.args) then
+    return run_first(self, request)
+  end
   if request.entry.guard and not pass_guard(self, request) then
     return
   end
@@ -263,14 +302,6 @@ function methods:apply(entry)
   end
 end
 
--- What has run in this turn becomes an entry; what follows is another one, with a time and a seed of its own.
-local function record(self)
-  local node = self.node
-  node.db:save_counts()
-  self.replica:record(self.batch, self.time, node.executor.seed)
-  node.executor.room, self.state, self.is_open = 0, "new", false
-end
-
 ---What has run in this turn so far becomes an entry by itself.
 function methods:end_entry()
   if self.state ~= "waiting" and self.batch:commands() > 0 then
@@ -289,15 +320,25 @@ function methods:set_sync(sync)
   end
 end
 
----At the end of each turn of the loop: its commands become an entry.
----@param now integer  milliseconds since the epoch
-function methods:end_turn(now)
+local function close_entry(self, now)
   if self.requests then
     local requests = self.requests
     self.requests = nil
     self.replica:propose(self.batch:take(), now, requests)
   elseif self.batch:commands() > 0 then
     record(self)
+  end
+end
+
+---At the end of each turn of the loop: its commands become an entry.
+---@param now integer  milliseconds since the epoch
+function methods:end_turn(now)
+  close_entry(self, now)
+  while self.waits_for_turn_end and not self.newest do
+    self.waits_for_turn_end, self.is_turn_ending = false, true
+    self:resume()
+    self.is_turn_ending = false
+    close_entry(self, now)
   end
   self.node.executor.room, self.refusal = 0, nil
   self.is_open = false

@@ -1,0 +1,246 @@
+-- Agrees on the recordings of custom commands (kv.custom) in a cluster.
+--
+-- When a committed command reaches a custom handler, each member undoes that unit and stops applying. The leader runs
+-- the unit in a trial, undoes that too, and proposes what the handlers did. Members look ahead in the committed log for
+-- the first such entry, and then run the unit with it. No member keeps a write that is not derived from the log.
+--
+--   "\0recording" "INDEX ORDINAL PART" units     units = MessagePack array of {ordinal, unit}; "": an attempt
+--
+-- A round trip for each command would be slow, so a trial continues with the following commands of the entry.
+--
+-- A handler can still end or hang its process (os.exit, a loop in C). So that it cannot do so on each leader in turn,
+-- a leader of a later term logs an attempt before its trial, and the leader after that fails the command.
+local batch = require "lunode.batch"
+local custom = require "lunode.kv.custom"
+local errors = require "lunode.kv.errors"
+local handler = require "lunode.kv.custom.handler"
+local log_commands = require "lunode.kv.path.log_commands"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local proposals = require "lunode.kv.cluster.proposals"
+local recordings = require "lunode.kv.custom.recording"
+
+local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES
+
+local M = {}
+
+M.NAME = "\0recording"
+local ATTEMPT = ""
+local CHAIN_BYTES = 2 << 20 -- a trial takes no further command after this many recorded bytes,
+local CHAIN_SECONDS = 0.02 -- or after this time
+
+log_commands.add("recording", function() end, { variadic = true, touches = false })
+
+---@class lunode.kv.recordings
+---@field private node lunode.kv.node
+---@field private driver table  lunode.raft.driver, with the methods of raft.effects
+---@field private looked integer  the last index that was searched; recordings are logged in the order of their commands
+---@field private index integer  the entry that `ahead` belongs to
+---@field private ahead table<integer, any[]>  recorded units of its later commands, by ordinal
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.recordings" }
+
+---@param node lunode.kv.node
+---@param driver lunode.raft.driver
+---@return lunode.kv.recordings
+function M.new(node, driver)
+  return setmetatable({ node = node, driver = driver, looked = 0, index = 0, ahead = {} }, metatable)
+end
+
+---The first command of a committed entry, with two arguments.
+---@param entry {bytes: string, at: integer, term: integer}
+---@return string? name, any id, any content
+function M.first_command(entry)
+  local _, _, term = TAG:unpack(entry.bytes, entry.at)
+  if term == entry.term then
+    local _, name, id, content = batch.next(entry.bytes, entry.at + TAG_BYTES)
+    return name, id, content
+  end
+end
+
+-- ---- trials
+
+-- Runs one unit without ending it. Returns whether the next command would see the same data after the real run.
+---@param executor lunode.kv.executor
+---@param recording lunode.kv.recording
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return boolean
+local function try(executor, recording, entry, args)
+  local db = executor.db
+  local version = db.version
+  executor.recording, db.changed = recording, false
+  local ok = xpcall(function()
+    if executor.groups then
+      executor.groups:check(entry, args)
+    end
+    entry.run(executor.ctx, args)
+  end, errors.with_traceback)
+  if db.changed then
+    return ok
+  end
+  -- The real run takes back a version that was not used, and a partial write of a call that raised.
+  return db.version == version and (ok or entry.custom ~= nil and not recording.call_failed)
+end
+
+---@param position integer?
+---@return integer? position, string? name, string[]? args
+local function with_list(position, name, first, ...)
+  return position, name, type(first) == "table" and first or { first, ... }
+end
+
+-- Tries one of the commands that follow. Only commands that a handler could call itself can share its rollback mark.
+---@param executor lunode.kv.executor
+---@param name string
+---@param args string[]
+---@return boolean continues, lunode.kv.recording? recording
+local function try_next(executor, name, args)
+  local is_wrapped = name == recordings.NAME
+  local _ <close> = custom.pin(is_wrapped and args[1] or "")
+  if is_wrapped then
+    name, args = args[3], table.move(args, 4, #args, 1, {})
+  end
+  local found, entry = pcall(log_commands.find, name, args[1])
+  if not found or not (entry.custom and is_wrapped or entry.called and entry.touches == "keys" and not entry.blocks
+    and not recordings.may_be_needed(entry)) then
+    return false, nil
+  end
+  local recording = recordings.new("trial", true)
+  recording.is_chained = true
+  executor.ordinal, executor.ctx.seed, executor.ctx.session = executor.ordinal + 1, nil, nil
+  local continues = try(executor, recording, entry, args) and not recording.is_void
+  return continues, entry.custom and not recording.is_void and recording or nil
+end
+
+---@param executor lunode.kv.executor
+---@param rest {bytes: string, position: integer}
+---@param units any[][]
+---@param bytes integer  recorded so far
+local function try_rest(executor, rest, units, bytes)
+  local deadline, position = loop.time() + CHAIN_SECONDS, rest.position
+  while bytes < CHAIN_BYTES and loop.time() < deadline and rest.bytes:find(recordings.NAME, position, true) do
+    local next_position, name, args = with_list(batch.next(rest.bytes, position))
+    if not (next_position and name and args) then
+      return
+    end
+    local continues, recording = try_next(executor, name, args)
+    if recording then
+      units[#units + 1], bytes = { executor.ordinal, recording:unit(0, false) }, bytes + recording.bytes
+    end
+    if not continues then
+      return
+    end
+    position = next_position
+  end
+end
+
+---@param executor lunode.kv.executor
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return string units
+local function trial(executor, entry, args)
+  local ctx, ordinal = executor.ctx, executor.ordinal
+  local real = executor.recording --[[@as lunode.kv.recording]]
+  local seed, session, units = ctx.seed, ctx.session, {}
+  executor.db:try(function()
+    local recording = recordings.new("trial", real.is_declared)
+    recording.has_waited = true
+    local continues = try(executor, recording, entry, args)
+    units[1] = { ordinal, recording:unit(executor.part, true) }
+    if continues and entry.custom and not ctx.in_transaction then
+      try_rest(executor, real.rest, units, recording.bytes)
+    end
+  end)
+  executor.recording, executor.ordinal, ctx.seed, ctx.session, ctx.events = real, ordinal, seed, session, nil
+  return msgpack.encode(units)
+end
+
+-- ---- agreement
+
+---@class lunode.kv.recordings.wait
+---@field id string
+---@field term integer  the term of the command's entry
+---@field attempted integer?  the term of the first committed attempt
+---@field units string?  the result of this member's trial
+---@field proposed string?  term and kind of this member's proposal in flight
+
+---@private
+---@param wait lunode.kv.recordings.wait
+---@return string? units
+function methods:look_ahead(wait)
+  for entry in self.driver:committed(self.looked + 1) do
+    self.looked = entry.index
+    local name, id, units = M.first_command(entry)
+    if name == M.NAME and id == wait.id then
+      if units ~= ATTEMPT then
+        return units
+      end
+      wait.attempted = wait.attempted or entry.term
+    end
+  end
+end
+
+---@private
+---@param wait lunode.kv.recordings.wait
+---@param entry lunode.kv.entry
+---@param args string[]
+function methods:lead(wait, entry, args)
+  local executor, term = self.node.executor, self.driver.core.term
+  local content = wait.units or ATTEMPT
+  if not wait.units and (term == wait.term or term == wait.attempted) then
+    content = trial(executor, entry, args)
+    wait.units = content
+  elseif not wait.units and wait.attempted then
+    content = msgpack.encode { { executor.ordinal, { executor.part, true } } }
+  end
+  local proposal = ("%d %s"):format(term, content == ATTEMPT)
+  if wait.proposed ~= proposal then
+    wait.proposed = proposal
+    local commands = batch.new()
+    commands:add_list(M.NAME, { wait.id, content })
+    self.driver:propose(commands:take(), function(_, err)
+      if err and wait.proposed == proposal then
+        wait.proposed = nil
+      end
+    end, nil, TAG:pack(0, 0, term))
+  end
+end
+
+---Waits until the recording of the current unit is committed. REQUIRES: the applier's coroutine; the unit is undone.
+---@param recording lunode.kv.recording
+---@param entry lunode.kv.entry
+---@param args string[]
+function methods:await(recording, entry, args)
+  local executor, applier = self.node.executor, self.node.writes.applier
+  local wait = { id = ("%d %d %d"):format(applier.index, executor.ordinal, executor.part), term = applier.term }
+  self.looked = math.max(self.looked, applier.index)
+  local units = self:look_ahead(wait)
+  if not units then
+    applier:wait_until(function()
+      units = self:look_ahead(wait)
+      if not units and self.driver.core.role == "leader" then
+        self:lead(wait, entry, args)
+      end
+      return units ~= nil
+    end)
+  end
+  self.index, self.ahead = applier.index, {}
+  for i, one in ipairs(handler.decode(units --[[@as string]])) do
+    if i == 1 then
+      recording:load(one[2])
+    else
+      self.ahead[one[1]] = one[2]
+    end
+  end
+end
+
+---Adds the unit that an earlier trial recorded for the current command, if there is one.
+---@param recording lunode.kv.recording
+function methods:load(recording)
+  local unit = self.index == self.node.writes.applier.index and self.ahead[self.node.executor.ordinal]
+  if unit then
+    recording:load(unit)
+  end
+end
+
+return M

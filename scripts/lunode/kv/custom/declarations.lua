@@ -1,0 +1,119 @@
+-- The declarations of custom commands as data: name, arity, flags and keys, without the handler. They are logged with a
+-- command, so that each member and each replay admits the same calls, whichever files it has loaded.
+local command = require "lunode.kv.command"
+local entries = require "lunode.kv.entry"
+local msgpack = require "lunode.msgpack"
+
+local M = {}
+
+local FIELDS = {
+  "arity", "flags", "effect", "keys", "access", "numkeys", "keyword", "behind", "group", "acl", "may_replicate",
+  "touches",
+}
+local MAX_CACHED = 256
+
+local declared = {} ---@type table<string, string>  encoded, by name
+local all = nil ---@type string?
+local cache, cached = {}, 0
+
+---Raises if the options cannot be encoded.
+---@param name string
+---@param options table
+---@return string
+function M.encode(name, options)
+  local list = { name:lower(), options.run ~= nil }
+  for i, field in ipairs(FIELDS) do
+    list[2 + i] = options[field] == nil and msgpack.null or options[field]
+  end
+  return msgpack.encode(list)
+end
+
+---@param name string
+---@param declaration string  from `encode`
+function M.add(name, declaration)
+  declared[name:lower()], all = declaration, nil
+end
+
+---Whether this process has custom commands.
+---@return boolean
+function M.any()
+  return next(declared) ~= nil
+end
+
+---The declarations that a logged command needs.
+---@param entry lunode.kv.entry
+---@return string
+function M.of(entry)
+  if entry.custom and entry.name == entry.log_name then
+    return msgpack.encode { declared[entry.name] }
+  elseif not all then
+    local names, list = {}, {}
+    for name in pairs(declared) do
+      names[#names + 1] = name
+    end
+    table.sort(names) -- a container comes before its subcommands
+    for i, name in ipairs(names) do
+      list[i] = declared[name]
+    end
+    all = msgpack.encode(list)
+  end
+  return all
+end
+
+-- A copy of a built-in container, to which declared subcommands can be added.
+---@param name string
+---@return table
+local function copy_container(name)
+  local original = command.built_in(command.find_registered(name)) or entries.new(name, { arity = -2 })
+  local copy, subcommands = {}, {}
+  for field, value in pairs(original) do
+    copy[field] = value
+  end
+  for spelling, entry in pairs(original.subcommands) do
+    subcommands[spelling] = command.built_in(entry)
+  end
+  copy.subcommands = subcommands
+  return copy
+end
+
+---@param bytes string
+---@param make fun(name: string, options: table, container: table?): lunode.kv.entry
+---@return table<string, lunode.kv.entry>
+local function build(bytes, make)
+  local by_name = {}
+  for _, declaration in ipairs(assert(msgpack.decode(bytes))) do
+    local list = assert(msgpack.decode(declaration))
+    local name, options = list[1], { has_handler = list[2] }
+    for i, field in ipairs(FIELDS) do
+      if list[2 + i] ~= msgpack.null then
+        options[field] = list[2 + i]
+      end
+    end
+    local container_name, own_name = name:upper():match "^(.-)|(.+)$"
+    if container_name then
+      local container = by_name[container_name] or copy_container(container_name)
+      by_name[container_name], container.direct = container, false
+      local entry = make(name, options, container)
+      container.subcommands[own_name], container.subcommands[own_name:lower()] = entry, entry
+    else
+      by_name[name:upper()] = make(name, options, nil)
+    end
+  end
+  return by_name
+end
+
+---The commands that logged declarations describe, for command.pin.
+---@param bytes string  from `of`
+---@param make fun(name: string, options: table, container: table?): lunode.kv.entry
+---@return table<string, lunode.kv.entry>  by name in upper case
+function M.entries(bytes, make)
+  if not cache[bytes] then
+    if cached == MAX_CACHED then
+      cache, cached = {}, 0
+    end
+    cache[bytes], cached = build(bytes, make), cached + 1
+  end
+  return cache[bytes]
+end
+
+return M

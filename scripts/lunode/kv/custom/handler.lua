@@ -1,0 +1,289 @@
+-- Runs the handler of a custom command within limits, and records its calls of `ctx` and `ctx.db`. Replaying these
+-- calls on the same data has the same effect as the handler had, because they reach built-in code only.
+local command = require "lunode.kv.command"
+local context = require "lunode.kv.path.context"
+local limit = require "lunode.limit"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local reply = require "lunode.kv.custom.reply"
+local resp = require "lunode.resp"
+
+local M = {}
+
+M.INSTRUCTIONS = 100000000
+local MEMORY = 1 << 30 -- bytes of all strings that a handler creates
+local SECONDS = 5 -- for built-in commands, whose instructions are not counted
+local CALL_BYTES = 32 -- counted for each recorded call, in addition to its arguments
+local MESSAGE_BYTES = 8192 -- of an error with its traceback
+
+-- The methods of ctx.db whose arguments can be recorded.
+local RECORDED = {}
+for name in ([[
+  add counts delete delete_row exists expiry find flush get has has_expired make_way miss move payload_start position
+  put remove set set_expiry slots text
+]]):gmatch "%S+" do
+  RECORDED[name] = true
+end
+
+local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
+local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
+
+---@class lunode.kv.custom.outcome
+---@field kind "returned"|"raised"|"failed"|"exceeded"
+---@field value any  the flattened reply; the message if the handler failed or exceeded a limit
+---@field calls string[]
+---@field call_failed boolean  a built-in call raised, possibly after a partial write
+
+---@class lunode.kv.custom.run
+---@field ctx lunode.kv.ctx
+---@field facade table  the ctx that the handler gets
+---@field calls string[]?  nil if the command is not logged
+---@field max_bytes integer
+---@field bytes integer
+---@field deadline number
+---@field exceeded string?
+---@field call_failed boolean
+---@field on_script? fun()
+---@field ended boolean
+
+---Decodes MessagePack of any size.
+---@param bytes string
+---@return any[]
+function M.decode(bytes)
+  return assert(msgpack.decode(bytes, 1, NO_LIMITS))
+end
+
+-- ---- built-in calls
+
+---@param ctx lunode.kv.ctx
+---@param name string  a method of ctx or of ctx.db
+local function dispatch(ctx, name, ...)
+  local target = RECORDED[name] and ctx.db or ctx
+  return target[name](target, ...)
+end
+
+---@param run lunode.kv.custom.run
+---@param bytes string?  the call, encoded
+local function record_and_dispatch(run, bytes, ...)
+  if run.calls then
+    run.calls[#run.calls + 1] = bytes
+  end
+  return dispatch(run.ctx, ...)
+end
+
+local function serve(...)
+  return serve(coroutine.yield(pcall(record_and_dispatch, ...)))
+end
+
+-- Built-in code runs in this coroutine. It has no instruction hook, which could interrupt that code at any point.
+local worker = coroutine.create(serve)
+
+---@param run lunode.kv.custom.run
+---@param resumed boolean
+---@param ok boolean|string
+local function conclude(run, resumed, ok, ...)
+  if not resumed then
+    run.exceeded = tostring(ok) -- no stack or no memory
+    error(ok, 0)
+  elseif not ok then
+    run.call_failed = true
+    error((...), 0)
+  end
+  return ...
+end
+
+---@param run lunode.kv.custom.run
+---@param bytes integer
+local function exceed_size(run, bytes)
+  run.exceeded = ("its calls and its reply take more than %d MiB"):format(math.ceil(bytes / (1 << 20)))
+end
+
+---@param run lunode.kv.custom.run
+local function check_usable(run)
+  if run.ended then
+    error("ctx is valid only until its command returns", 4)
+  elseif loop.time() > run.deadline then
+    run.exceeded = ("it takes more than %d seconds"):format(SECONDS)
+  end
+  if run.exceeded then
+    error(run.exceeded, 0)
+  end
+end
+
+---@param run lunode.kv.custom.run
+---@param name string
+local function perform(run, name, ...)
+  local bytes
+  if run.calls then
+    local call = table.pack(name, ...)
+    for i = 2, call.n do
+      if not SCALAR[type(call[i])] then
+        error(("%s: argument %d is a %s; give strings and numbers"):format(name, i - 1, type(call[i])), 2)
+      end
+    end
+    bytes = msgpack.encode(msgpack.array(call))
+    run.bytes = run.bytes + #bytes + CALL_BYTES
+    if run.bytes > run.max_bytes then
+      exceed_size(run, run.max_bytes)
+    end
+  end
+  check_usable(run)
+  return conclude(run, coroutine.resume(worker, run, bytes, name, ...))
+end
+
+---Repeats the calls of a handler. A call that raised then raises again, and the handler has dealt with it.
+---@param ctx lunode.kv.ctx
+---@param calls string[]
+function M.replay(ctx, calls)
+  for _, bytes in ipairs(calls) do
+    local call = M.decode(bytes)
+    local count = #call
+    for i = 2, count do
+      if call[i] == msgpack.null then
+        call[i] = nil
+      end
+    end
+    pcall(dispatch, ctx, table.unpack(call, 1, count))
+  end
+end
+
+-- ---- what the handler sees
+
+local RUN = {} -- the key under which the facades keep their run
+
+local ctx_methods = {}
+
+function ctx_methods:call(...)
+  local run = self[RUN]
+  local name, args = command.words(...)
+  local entry = context.callable(name, args, command.find_registered)
+  if entry.custom then
+    check_usable(run)
+    if run.ctx.node.groups then
+      run.ctx.node.groups:check(entry, args)
+    end
+    return context.decode(entry.custom.run(self, args))
+  elseif entry.lasts and run.on_script then
+    run.on_script()
+  end
+  return perform(run, "call", name, table.unpack(args))
+end
+
+function ctx_methods:random(low, high)
+  if not (math.type(low) and math.type(high) and math.tointeger(low) and math.tointeger(high) and low <= high) then
+    error("random: give two integers, the lower one first", 2)
+  end
+  return perform(self[RUN], "random", low, high)
+end
+
+function ctx_methods:notify(class, event, key)
+  if type(class) ~= "string" or type(event) ~= "string" or type(key) ~= "string" then
+    error("notify: the class, the event and the key must be strings", 2)
+  end
+  return perform(self[RUN], "notify", class, event, key)
+end
+
+function ctx_methods:protocol()
+  return self[RUN].ctx:protocol()
+end
+
+local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
+  return ctx_methods[name] or self[RUN].ctx[name]
+end }
+
+local db_methods = {}
+for name in pairs(RECORDED) do
+  db_methods[name] = function(self, ...)
+    return perform(self[RUN], name, ...)
+  end
+end
+
+local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
+  if db_methods[name] then
+    return db_methods[name]
+  end
+  local run = self[RUN]
+  local db = run.ctx.db
+  local value = db[name]
+  if SCALAR[type(value)] then
+    return value
+  elseif run.calls or run.ended then
+    error(("ctx.db.%s cannot be used in a command that is logged; use ctx:call"):format(name), 2)
+  end
+  return type(value) == "function" and function(_, ...)
+    return value(db, ...)
+  end or value
+end }
+
+-- ---- running
+
+---@param run lunode.kv.custom.run
+---@param handler function
+---@param args string[]
+---@return any[]?
+local function run_and_flatten(run, handler, args)
+  return reply.flatten(handler(run.facade, args), run.max_bytes - run.bytes)
+end
+
+-- An error value can have a __tostring that raises or never returns.
+---@param err any
+---@param traceback string?
+---@return string
+local function describe(err, traceback)
+  local ok, text = limit.call(M.INSTRUCTIONS, MEMORY, tostring, err)
+  text = ok and text or ("an error value of type %s that cannot be shown"):format(type(err))
+  return ("%s\n%s"):format(text:sub(1, MESSAGE_BYTES // 2), (traceback or ""):sub(1, MESSAGE_BYTES // 2))
+end
+
+---@param run lunode.kv.custom.run
+---@param handler function
+---@param args string[]
+---@return string kind, any value
+local function run_limited(run, handler, args)
+  local called, ok, value, traceback, over = pcall(limit.call, M.INSTRUCTIONS, MEMORY, run_and_flatten, run, handler,
+    args)
+  run.ended = true
+  local raised = called and not ok and reply.is_raw(value) and resp.encode(value)
+  if called and ok and not value or raised and #raised > run.max_bytes - run.bytes then
+    exceed_size(run, run.max_bytes)
+  end
+  if run.exceeded then
+    return "exceeded", run.exceeded
+  elseif over == "instructions" then
+    return "exceeded", ("it takes more than %d million instructions"):format(math.ceil(M.INSTRUCTIONS / 1000000))
+  elseif over or not called then
+    return "exceeded", ("it allocates more than %d MiB"):format(MEMORY >> 20)
+  elseif ok then
+    return "returned", value
+  elseif raised then
+    return "raised", { "raw", raised }
+  end
+  return "failed", describe(value, traceback)
+end
+
+---@class lunode.kv.custom.run_options
+---@field logged boolean  record the calls
+---@field max_bytes integer  limit for the calls and the reply together
+---@field on_script? fun()  called before the handler runs a script; may raise
+
+---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
+---@param ctx lunode.kv.ctx
+---@param handler fun(ctx: lunode.kv.ctx, args: string[]): any
+---@param args string[]
+---@param options lunode.kv.custom.run_options
+---@return lunode.kv.custom.outcome
+function M.run(ctx, handler, args, options)
+  if coroutine.status(worker) == "dead" then
+    worker = coroutine.create(serve)
+  end
+  local run = {
+    ctx = ctx, facade = {}, calls = options.logged and {} or nil, max_bytes = options.max_bytes, bytes = 0,
+    deadline = loop.time() + SECONDS, exceeded = nil, call_failed = false, on_script = options.on_script, ended = false,
+  }
+  run.facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
+  -- The handler gets a copy, because the original arguments go into the log after it has run.
+  local kind, value = run_limited(run, handler, table.move(args, 1, #args, 1, {}))
+  return { kind = kind, value = value, calls = kind ~= "exceeded" and run.calls or {}, call_failed = run.call_failed }
+end
+
+return M

@@ -1,0 +1,286 @@
+-- Custom commands: those that users add with kv.command. Their handlers are ordinary Lua and need not be deterministic,
+-- so a handler runs once, on one node, and the log carries what it did (kv.custom.recording). Other members, a replay
+-- and a restore repeat that, and run no handler.
+--
+-- A standalone node logs the recording with the command. In a cluster the command is committed first, and the leader
+-- then logs the recording (kv.cluster.recordings).
+local command = require "lunode.kv.command"
+local declarations = require "lunode.kv.custom.declarations"
+local entries = require "lunode.kv.entry"
+local errors = require "lunode.kv.errors"
+local handler = require "lunode.kv.custom.handler"
+local log_commands = require "lunode.kv.path.log_commands"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local recordings = require "lunode.kv.custom.recording"
+local reply = require "lunode.kv.custom.reply"
+local resp = require "lunode.resp"
+
+local M = {}
+
+local MAX_BYTES = 512 << 20 -- of a reply, or of a recording on a standalone node
+local MAX_CLUSTER_BYTES = 12 << 20 -- of a recording in a cluster, where an entry has at most 16 MiB
+local SLACK = 32 << 10 -- bytes of the log, for the declarations and for steps that record a refusal
+local SCRIPT_STEPS = 30000000 -- charged to a calling script for each second that a handler takes
+
+local NOT_RECORDED = resp.error("ERR the command was not executed: the leader has no handler for it, two leaders were "
+  .. "lost while running it, or its script has exceeded the size limit of a recording")
+local TOO_LATE = resp.error("ERR in a cluster, a script must make its first call of a custom command within its first "
+  .. "10 million steps")
+
+local BUILT_IN_ONLY = {} -- for command.pin
+
+-- While a handler runs or its calls are replayed: "publishing" or "muted".
+local active = nil ---@type string?
+
+local failure_metatable = { __name = "lunode.kv.custom.failure", __tostring = function(self)
+  return self.message
+end }
+
+---@param ctx lunode.kv.ctx
+---@return integer  the number of the script's call that runs this command; 0 outside scripts
+local function take_call(ctx)
+  local call = ctx.script_call
+  ctx.script_call = 0
+  return call
+end
+
+local pinned_outside = nil ---@type table?
+local HANDLER_GUARD = setmetatable({}, { __close = function()
+  active = nil
+  command.pin(pinned_outside)
+end })
+
+-- Scripts that a handler runs can call built-in commands only, so handlers never nest through them.
+---@param publishes boolean
+---@param fn function
+---@return any
+local function as_handler(publishes, fn, ...)
+  assert(not active, "a handler runs inside another")
+  pinned_outside = command.pin(BUILT_IN_ONLY)
+  local _ <close> = HANDLER_GUARD
+  active = publishes and "publishing" or "muted"
+  return (fn(...))
+end
+
+---@param ctx lunode.kv.ctx
+---@param recording lunode.kv.recording?
+---@return integer bytes  that the next step may take
+local function room_for_step(ctx, recording)
+  return recording and (ctx.node.cluster and MAX_CLUSTER_BYTES or MAX_BYTES) - recording.bytes or MAX_BYTES
+end
+
+-- A step is {kind, value, cost, calls}; see lunode.kv.custom.outcome.
+---@param ctx lunode.kv.ctx
+---@param name string
+---@param args string[]
+---@param recording lunode.kv.recording?
+---@param publishes boolean
+---@return any[] step
+local function run_handler(ctx, name, args, recording, publishes)
+  local container, own = name:match "^(.-)|(.+)$"
+  local entry = command.find_registered(container or name)
+  entry = entry and own and entry.subcommands[own] or entry
+  if not (entry and entry.custom and entry.custom.run and entry.name == name) then
+    return { "raised", { "raw", resp.encode(NOT_RECORDED) }, 0, {} }
+  elseif not entry.options.variadic and #args > entries.MAX_PARAMETERS then
+    return { "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS), 0, {} }
+  end
+  local began = loop.time()
+  local outcome = as_handler(publishes, handler.run, ctx, function(facade, own_args)
+    if entry.options.getkeys and ctx.node.groups then -- a function, which the logged declaration lacks
+      ctx.node.groups:check(entry, own_args)
+    end
+    return entry.custom.run(facade, own_args)
+  end, args, {
+    logged = recording ~= nil, max_bytes = room_for_step(ctx, recording),
+    on_script = recording and recording.is_chained and function()
+      recording.is_void = true -- a script needs a rollback mark of its own
+      error("the command is run again on its own", 0)
+    end or nil,
+  })
+  if recording then
+    recording.call_failed = recording.call_failed or outcome.call_failed
+  end
+  return { outcome.kind, outcome.value, math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS)), outcome.calls }
+end
+
+-- A transaction cannot be undone as a whole, so the log must have room before each of its commands is kept.
+---@param executor lunode.kv.executor
+---@param bytes integer
+---@return any refusal
+local function reserve(executor, bytes)
+  local refusal
+  bytes = bytes + executor.batch:bytes() + executor.transaction_bytes + SLACK
+  if executor.ctx.in_transaction and bytes > executor.room then
+    executor.room, refusal = executor.reserve(bytes)
+  end
+  return refusal
+end
+
+---@param ctx lunode.kv.ctx
+---@param name string
+---@param args string[]
+---@param recording lunode.kv.recording
+---@param call integer
+---@return any[] step
+local function record(ctx, name, args, recording, call)
+  local executor = ctx.node.executor
+  local step = run_handler(ctx, name, args, recording, recording:may_publish(executor.part, call))
+  local bytes = msgpack.encode(step)
+  local refusal = recording.mode == "live" and reserve(executor, recording.bytes + #bytes)
+  if refusal then
+    step = { "refused", { "raw", resp.encode(refusal) }, 0, {} }
+    bytes = msgpack.encode(step)
+  end
+  recording:add(executor.part, call, bytes)
+  return step
+end
+
+---@param ctx lunode.kv.ctx
+---@param name string
+---@param args string[]
+---@param recording lunode.kv.recording
+---@param call integer
+---@return any[] step
+local function replay_or_record(ctx, name, args, recording, call)
+  local part = ctx.node.executor.part
+  local bytes = recording:find(part, call)
+  if bytes then
+    local step = handler.decode(bytes)
+    as_handler(recording:may_publish(part, call), handler.replay, ctx, step[4])
+    return step
+  elseif recording.mode ~= "replay" and room_for_step(ctx, recording) > 0 then
+    return record(ctx, name, args, recording, call)
+  elseif recording.mode ~= "replay" or recording.units[part] then
+    error(NOT_RECORDED, 0)
+  end
+  -- In slices a script can be killed, and each member would learn that at another point.
+  local may_wait = recording.pending[part] or ctx.node.cluster and not ctx.node.lasting
+  error(may_wait and errors.NEEDS_RECORDING or TOO_LATE, 0)
+end
+
+-- Returns or raises what the handler did.
+---@param ctx lunode.kv.ctx
+---@param step any[]
+---@param call integer
+---@return any reply
+local function conclude(ctx, step, call)
+  local kind, value = step[1], step[2]
+  if call > 0 then
+    ctx.node.scripts.calls.state:spend(step[3])
+  end
+  if kind == "returned" then
+    return reply.restore(value)
+  elseif kind == "failed" then
+    error(setmetatable({ message = value }, failure_metatable), 0)
+  elseif kind ~= "raised" and ctx.db.writing then
+    ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
+  end
+  error(kind == "exceeded" and resp.error("ERR the command was ended and undone: " .. value) or reply.restore(value), 0)
+end
+
+---@param name string  in lower case
+---@param legacy? function  the handler, for entries that earlier versions logged without a recording
+---@return fun(ctx: lunode.kv.ctx, args: string[]): any
+local function runner(name, legacy)
+  return function(ctx, args)
+    local call = take_call(ctx)
+    if not ctx.db.writing then
+      return conclude(ctx, run_handler(ctx, name, args, nil, true), call)
+    end
+    local recording = ctx.node.executor:require_recording()
+    if not recording then
+      return assert(legacy)(ctx, args)
+    end
+    return conclude(ctx, replay_or_record(ctx, name, args, recording, call), call)
+  end
+end
+
+---Adds a custom command. Misuse raises.
+---@param name string  in any case; "CONTAINER|NAME" for a subcommand
+---@param options lunode.kv.command_options
+function M.command(name, options)
+  return command.add(name, options, function(container, replaced)
+    local own = {}
+    for field, value in pairs(options) do
+      own[field] = value
+    end
+    own.views, own.short, own.list, own.long = nil, nil, nil, nil -- these forms would bypass the recording
+    local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
+    entry.custom = { run = entry.run, replaced = command.built_in(replaced) }
+    entry.run, entry.short = entry.run and runner(entry.name, entry.run), nil
+    declarations.add(name, declaration)
+    return entry
+  end)
+end
+
+-- ---- the log
+
+---@param name string
+---@param options table
+---@param container table?
+---@return lunode.kv.entry
+local function declared_entry(name, options, container)
+  local entry = entries.new(name, options, container)
+  entry.called, entry.custom = name, { is_declared = true }
+  entry.run = options.has_handler and runner(name, nil) or nil
+  return entry
+end
+
+---Looks commands up by logged declarations until the returned value is closed.
+---@param bytes string
+---@return table guard  for a to-be-closed variable
+function M.pin(bytes)
+  local before = command.pin(bytes ~= "" and declarations.entries(bytes, declared_entry) or nil)
+  return setmetatable({}, { __close = function()
+    command.pin(before)
+  end })
+end
+
+-- kv.path.committed unwraps this command before it runs.
+log_commands.add("recorded", function() end, { variadic = true, touches = false, verify = function(args)
+  local _ <close> = M.pin(args[1])
+  local own = table.move(args, 4, #args, 1, {})
+  log_commands.verify(log_commands.find(args[3], own[1]), own)
+end })
+
+---Publishes for a script or a handler within a logged command. The number of subscribers differs between members and
+---replays, so it is recorded where that is possible and 0 elsewhere.
+---@param ctx lunode.kv.ctx
+---@param send fun(): integer
+---@return integer subscribers
+function M.publish(ctx, send)
+  local executor, call = ctx.node.executor, take_call(ctx)
+  local recording, part = executor.recording, executor.part
+  if executor.is_legacy then
+    return send()
+  elseif active then
+    local count = active == "publishing" and send() or 0
+    return call == 0 and not executor.ordinal and count or 0
+  elseif not executor.ordinal then
+    local count = send()
+    if count > 0 then
+      assert(executor:require_recording()):add(part, call, tostring(count))
+    end
+    return count
+  elseif not recording or recording:may_publish(part, call) then
+    send()
+  end
+  return recording and math.tointeger(recording:find(part, call)) or 0
+end
+
+---Whether a command that writes must run before it is logged, on a standalone node.
+---@param node lunode.kv.node
+---@param entry lunode.kv.entry
+---@param args table  the arguments; those of EXEC have the flag `nests`
+---@return boolean
+function M.must_run_first(node, entry, args)
+  if not recordings.may_be_needed(entry) or entry.name == "exec" and not args.nests then
+    return false
+  end
+  local channels = node.channels
+  return declarations.any() or channels.pattern_count > 0 or (next(channels.channels) or next(channels.shards)) ~= nil
+end
+
+return M

@@ -1,0 +1,100 @@
+-- Copies the reply of a custom command into a flat list that MessagePack can encode, and back. The copy is checked and
+-- bounded, so encoding the reply for a client cannot fail later, and it does not depend on the client's protocol.
+--
+--   list = (tag payload)...    in prefix order; the payload of a collection is the number of its elements
+local resp = require "lunode.resp"
+
+local M = {}
+
+local MAX_DEPTH = 32 -- as in resp.encode
+local VALUE_BYTES = 16 -- counted for each value, in addition to its text
+
+local RAW, VERBATIM = getmetatable(resp.OK), getmetatable(resp.verbatim "")
+local TAGS = {
+  [getmetatable(resp.map {})] = "map", [getmetatable(resp.set {})] = "set", [getmetatable(resp.push {})] = "push",
+}
+
+---Whether a value was made by resp.error, resp.status or resp.raw.
+---@param value any
+---@return boolean
+function M.is_raw(value)
+  return type(value) == "userdata" and getmetatable(value) == RAW
+end
+
+---@param value any
+---@return string tag, any payload, any[]? elements
+local function classify(value)
+  local kind = type(value)
+  if kind == "string" or kind == "number" or kind == "boolean" then
+    return "", value
+  elseif value == nil or value == resp.null then
+    return "null", 0
+  elseif value == resp.null_array then
+    return "null_array", 0
+  elseif kind ~= "table" then
+    return "raw", resp.encode(value) -- raises for functions and the like
+  end
+  local metatable = getmetatable(value)
+  local tag = TAGS[metatable]
+  if not tag and metatable ~= VERBATIM then
+    return "list", rawlen(value), value
+  end
+  local content = rawget(value, 1)
+  if not tag then
+    return "verbatim", content .. ""
+  end
+  assert(type(content) == "table", "cannot encode a tagged value without its list")
+  assert(tag ~= "map" or rawlen(content) % 2 == 0, "cannot encode a map: its last key has no value")
+  return tag, rawlen(content), content
+end
+
+---Raises if the value is not a reply.
+---@param value any
+---@param max_bytes integer
+---@return any[]? list  nil if the reply is larger than max_bytes
+function M.flatten(value, max_bytes)
+  local list, count, bytes = {}, 0, 0
+  local function add(one, depth)
+    local tag, payload, elements = classify(one)
+    assert(tag ~= "verbatim" or type(payload) == "string", "cannot encode a verbatim string without text")
+    assert(type(one) ~= "table" or depth < MAX_DEPTH, "cannot encode a table nested this deeply, or inside of itself")
+    list[count + 1], list[count + 2], count = tag, payload, count + 2
+    bytes = bytes + VALUE_BYTES + (type(payload) == "string" and #payload or 0)
+    for i = 1, elements and payload or 0 do
+      if bytes > max_bytes then
+        return
+      end
+      add(rawget(elements --[[@as table]], i), depth + 1)
+    end
+  end
+  add(value, 0)
+  return bytes <= max_bytes and list or nil
+end
+
+---@param list any[]
+---@param at integer
+---@return any value, integer next
+local function restore(list, at)
+  local tag, payload = list[at], list[at + 1]
+  at = at + 2
+  if tag == "" then
+    return payload, at
+  elseif tag == "null" or tag == "null_array" then
+    return resp[tag], at
+  elseif tag == "raw" or tag == "verbatim" then
+    return resp[tag](payload), at
+  end
+  local elements = {}
+  for i = 1, payload do
+    elements[i], at = restore(list, at)
+  end
+  return tag == "list" and elements or resp[tag](elements), at
+end
+
+---@param list any[]  from `flatten`
+---@return any value
+function M.restore(list)
+  return (restore(list, 1))
+end
+
+return M

@@ -1,0 +1,241 @@
+-- Custom commands on a standalone node: the log carries what a handler did, so a replay does not depend on its code.
+local command = require "lunode.kv.command"
+local commands = require "spec.support.commands"
+local fake_node = require "spec.kv.fake_node"
+local handler = require "lunode.kv.custom.handler"
+local kv = require "lunode.kv"
+local logger = require "lunode.logger"
+local resp = require "lunode.resp"
+
+local function define(name, run, options)
+  options = options or {}
+  kv.command(name, {
+    arity = options.arity or -1, flags = options.flags or { "write" }, variadic = options.variadic, replace = true,
+    run = run,
+  })
+end
+
+local function rows(node)
+  local list = {}
+  for key, value in node.db.store:scan("", nil) do
+    list[#list + 1] = ("%q = %q"):format(key, value)
+  end
+  return list
+end
+
+local function assert_replays(node)
+  local replayed = node:replay()
+  assert.same(rows(node), rows(replayed))
+  replayed:close()
+end
+
+local function never()
+  error "a replay has run a handler"
+end
+
+for _, sync in ipairs { "no", "always" } do
+  describe(("a custom command (%s)"):format(sync == "no" and "run at once" or "while the log is behind"), function()
+    local node, client, logged, sink, instructions
+
+    -- Sends commands, and returns the last reply.
+    local function call(...)
+      local sender, reply = client, nil
+      for _, words in ipairs { ... } do
+        sender:send(table.unpack(words))
+        node:finish_turn()
+        node:commit()
+        reply = sender:reply()
+      end
+      client = sender.conn.paused and node:client() or sender -- a failure closes the connection
+      return reply
+    end
+
+    before_each(function()
+      node = fake_node.new { sync = sync }
+      client, logged, sink, instructions = node:client(), {}, logger.sink, handler.INSTRUCTIONS
+      handler.INSTRUCTIONS = 1000000
+      logger.sink = function(_, text)
+        logged[#logged + 1] = text
+      end
+    end)
+
+    after_each(function()
+      logger.sink, handler.INSTRUCTIONS = sink, instructions
+      node:close()
+    end)
+
+    it("is replayed without its handler: alone, in MULTI, EVAL and ONCE, and in another database", function()
+      local count = 0
+      define("C.COUNT", function(ctx, key)
+        count = count + 1
+        ctx:call("RPUSH", key, count, ctx:random(1, 1000), ctx:call("C.READ"))
+        ctx.db:set(key .. ":last", tostring(count), ctx.now + 5000)
+        return count
+      end)
+      define("C.READ", function()
+        return tostring {}
+      end, { flags = { "readonly" } })
+      local script = "return redis.call('SET', 's', redis.call('C.COUNT', 'k') .. redis.call('C.READ'))"
+      assert.equal(1, call { "C.COUNT", "k" })
+      assert.equal(2, call({ "MULTI" }, { "C.COUNT", "k" }, { "C.READ" }, { "EVAL", script, "0" }, { "EXEC" })[1])
+      assert.equal("OK", call { "EVAL", script, "0" })
+      assert.equal(5, call({ "ONCE", "id", "C.COUNT", "k" }, { "ONCE", "id", "C.COUNT", "k" }))
+      assert.equal(6, call({ "SELECT", "3" }, { "C.COUNT", "k" }))
+      define("C.COUNT", never, { arity = 9, flags = { "readonly" } })
+      define("C.READ", never)
+      assert_replays(node)
+      assert.same({}, logged)
+    end)
+
+    it("does not change the past of a script that did not find it", function()
+      local name = "C.LATER" .. sync
+      define("C.OTHER", never)
+      call { "EVAL", ("return redis.call('SET', 's', type(redis.pcall('%s')))"):format(name), "0" }
+      define(name, function()
+        return 1
+      end)
+      assert.equal("table", call { "GET", "s" })
+      assert_replays(node)
+    end)
+
+    it("runs once in a script that is restarted, and publishes once", function()
+      local count, listener = 0, node:client()
+      listener("SUBSCRIBE", "news")
+      define("C.TELL", function(ctx)
+        count = count + 1
+        ctx.db:set("told", tostring(ctx:call("PUBLISH", "news", count)))
+      end)
+      define("C.HALF", function(ctx)
+        ctx.db:set("half", "done")
+        error(resp.error "NO half", 0)
+      end)
+      call { "EVAL", "redis.call('C.TELL') redis.pcall('C.HALF') redis.call('C.TELL')", "0" }
+      assert.same({ "1", resp.null }, call { "MGET", "told", "half" })
+      assert.same({ "1", "2" }, { listener:reply()[3], listener:reply()[3], listener:reply() })
+      assert_replays(node)
+    end)
+
+    local loop_forever = function()
+      while true do end -- luacheck: ignore 542
+    end
+    local INTERNAL = "^ERR internal error"
+    for name, case in pairs {
+      ["an error whose __tostring raises"] = { INTERNAL, function()
+        error(setmetatable({}, { __tostring = error }))
+      end },
+      ["an error whose __tostring never returns"] = { INTERNAL, function()
+        error(setmetatable({}, { __tostring = loop_forever }))
+      end },
+      ["a forged error reply"] = { INTERNAL, function()
+        error(setmetatable({}, getmetatable(resp.OK)))
+      end },
+      ["a reply that contains itself"] = { INTERNAL, function()
+        local list = {}
+        list[1] = list
+        return list
+      end },
+      ["a reply of a billion elements"] = { "^ERR the command was ended and undone", function()
+        local list = { 1 }
+        for _ = 1, 30 do
+          list = { list, list }
+        end
+        return list
+      end },
+      ["an endless loop that catches errors"] = { "more than 1 million instructions", function()
+        while true do
+          pcall(loop_forever)
+        end
+      end },
+      ["endless writes"] = { "more than 1 million instructions", function(ctx)
+        for i = 1, math.huge do
+          pcall(ctx.call, ctx, "SADD", "many", i)
+        end
+      end },
+      ["a huge string"] = { "allocates more than 1024 MiB", function()
+        return ("x"):rep((1 << 30) + 1)
+      end },
+      ["a yield"] = { INTERNAL, coroutine.yield },
+      ["an empty range for ctx:random"] = { INTERNAL, function(ctx)
+        ctx:random(2, 1)
+      end },
+      ["a write past the recording"] = { INTERNAL, function(ctx)
+        ctx.db.store:put("row", "value")
+      end },
+    } do
+      it("fails alone, and is undone: " .. name, function()
+        define("C.BAD", function(ctx)
+          ctx.db:set("half", "done")
+          return case[2](ctx)
+        end)
+        assert.matches(case[1], call({ "C.BAD" }).err)
+        assert.matches(case[1], call({ "MULTI" }, { "INCR", "n" }, { "C.BAD" }, { "EXEC" })[2].err)
+        assert.matches(case[1], call({ "EVAL", "redis.call('INCR', 'n') return redis.pcall('C.BAD')", "0" }).err)
+        assert.same({ "2", 1 }, { call { "GET", "n" }, call { "DBSIZE" } })
+        assert_replays(node)
+      end)
+    end
+
+    it("refuses more arguments than a function can take", function()
+      define("C.MANY", never)
+      local args = {}
+      for i = 1, 100001 do
+        args[i] = "a"
+      end
+      assert.matches("more than 100000 arguments", call({ "C.MANY", args }).err)
+    end)
+
+    it("cannot use its ctx after it has returned", function()
+      local kept
+      define("C.KEEP", function(ctx)
+        kept = ctx
+      end)
+      define("C.USE", function()
+        kept.db:set("late", "1")
+      end)
+      assert.matches(INTERNAL, call({ "C.KEEP" }, { "C.USE" }).err)
+      assert.matches("ctx is valid only until its command returns", logged[1])
+    end)
+
+    it("replies in the client's protocol", function()
+      define("C.KINDS", function(ctx)
+        ctx.db:set("k", "v")
+        return { resp.map { "a", 1.5 }, resp.set { true }, resp.null, resp.verbatim "text", resp.OK, {} }
+      end)
+      call { "HELLO", "3" }
+      client:send "C.KINDS"
+      node:finish_turn()
+      assert.equal("*6\r\n%1\r\n$1\r\na\r\n,1.5\r\n~1\r\n#t\r\n_\r\n=8\r\ntxt:text\r\n+OK\r\n*0\r\n",
+        client.conn.output)
+    end)
+
+    it("leaves the same rows in a replay, whichever commands it calls", function()
+      handler.INSTRUCTIONS = instructions
+      local seed = 0
+      define("C.ANY", function(ctx)
+        seed = seed + 1
+        for _, step in ipairs(commands.sequence(seed)) do
+          for _, words in ipairs(step) do
+            pcall(ctx.call, ctx, table.unpack(words))
+          end
+        end
+      end)
+      for _ = 1, 10 do
+        assert.equal(resp.null, call { "C.ANY" })
+      end
+      assert.is_true(#node.replica.entries >= 10)
+      assert_replays(node)
+    end)
+
+    it("still runs its handler for an entry that an earlier version logged", function()
+      local function old(ctx, key)
+        ctx.db.store:put("\xFFold", key)
+        return ctx:call("INCR", key)
+      end
+      command.command("C.OLD", { arity = 2, flags = { "write" }, replace = true, run = old })
+      call({ "C.OLD", "k" }, { "MULTI" }, { "C.OLD", "k" }, { "EXEC" })
+      assert.equal(3, call { "EVAL", "return redis.call('C.OLD', 'k')", "0" })
+      define("C.OLD", old, { arity = 2 })
+      assert_replays(node)
+    end)
+  end)
+end
