@@ -1,6 +1,7 @@
 -- The options that every node has, whatever it does: `lunode kv` and services add their own.
 
 local cluster_options = require "lunode.cli.cluster_options"
+local files = require "lunode.cli.files"
 local log = require "lunode.cli.log"
 local options = require "lunode.cli.options"
 local text_file = require "lunode.text_file"
@@ -167,6 +168,31 @@ function M.read(list, words, check)
   return settings
 end
 
+-- The file has password hashes: it keeps its mode, a link to it stays a link, and the new text is on disk first.
+local function replace_file(path, text)
+  local target = files.shell("readlink -f -- " .. files.quote(path))
+  if not target then
+    return nil, path .. ": its directory does not exist"
+  end
+  local new = target .. ".new"
+  local old_word, new_word = files.quote(target), files.quote(new)
+  local file
+  local ok, err = files.shell(("rm -f %s && umask 077 && : >%s"):format(new_word, new_word))
+  if ok then
+    file, err = io.open(new, "wb")
+  end
+  if not file then
+    return nil, err
+  end
+  ok, err = file:write(text)
+  local closed, close_err = file:close()
+  if not (ok and closed) then
+    return nil, err or close_err
+  end
+  return files.shell(('o=%s n=%s; { [ ! -e "$o" ] || chmod "$(stat -c %%a "$o")" "$n"; } && sync "$n" && mv "$n" "$o"')
+    :format(old_word, new_word))
+end
+
 ---What a node does with its --aclfile.
 ---@param path string?
 ---@return lunode.acl.file?
@@ -177,14 +203,7 @@ function M.aclfile(path)
       return text_file.read(path)
     end,
     write = function(text)
-      local new = path .. ".new"
-      local file, err = io.open(new, "wb")
-      local ok = file and file:write(text)
-      ok = file and file:close() and ok
-      if ok then
-        ok, err = os.rename(new, path)
-      end
-      return ok, err
+      return replace_file(path, text)
     end,
   }
 end
