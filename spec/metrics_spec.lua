@@ -228,6 +228,23 @@ describe("--http", function()
     assert.not_matches("traceback", err)
   end)
 
+  it("is ready only once a sharded node has its map", function()
+    local function start(topology, redirect)
+      local address, member = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
+      lunode.kv { "--id", "n1", "--cluster-listen", member, "--cluster-init", "n1=" .. member, "--http", address,
+        "--topology", topology, "--group", "g1", "--redirect-port", tostring(redirect), patient = false }
+      return address
+    end
+    local redirect = ports.free()
+    local file = tmp.write(tmp.dir() .. "/groups.json", ([=[{ "name": "shop", "slots": [[0, 16383, "g1"]],
+      "groups": { "g1": { "number": 0, "nodes": { "n1": "127.0.0.1:%d" } } } }]=]):format(redirect))
+    local with_map = start(file, redirect)
+    local without = start(("http://127.0.0.1:%d/shop"):format(ports.free()), ports.free())
+    wait.till(function()
+      return get(with_map, "/readyz") == "ok\n" and get(without, "/readyz"):find "no shard map"
+    end, 30, "one node to be ready, and the other to say why it is not")
+  end)
+
   it("says of a member whether it can work", function()
     local address, member = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
     local founders = ("n1=%s,n2=127.0.0.1:%d"):format(member, ports.free()) -- the second one is not there

@@ -142,7 +142,8 @@ end
 local function open_http(kind, node, settings)
   local view = kind.view(node)
   local ready = readiness.new(node.cluster or node.driver, function()
-    return view.about().problem
+    local lacks_map = node.groups and node.groups.map.version == 0
+    return lacks_map and "this node has no shard map yet; check that it reaches etcd" or view.about().problem
   end)
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)

@@ -112,6 +112,9 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field applied_format integer  the newest one of an entry that was applied
 ---@field closed boolean
 ---@field failed string?
+---@field divergence string?  why its data differs from that of the other members
+---@field is_full fun(self): boolean  whether its disk soon takes no more entries
+---@field is_behind fun(self): boolean  whether it lags far behind the leader
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.driver" }
 
