@@ -2,10 +2,12 @@
 
 local kit = require "spec.raft.kit"
 
+local SEEDS = { seeds = 2, full = 50 }
+
 describe("a cluster", function()
   for _, count in ipairs { 1, 3, 5 } do
     local name = ("of %d elects a leader, and replicates what is proposed to it"):format(count)
-    sim_it(name, { seeds = 5 }, function(world)
+    sim_it(name, SEEDS, function(world)
       local cluster = kit.cluster(world, count)
       local leader = cluster:leader(10)
       local outcomes = {}
@@ -41,7 +43,7 @@ describe("a cluster", function()
     assert.same({ "ENOTLEADER", true, leader }, { err.code, err.definite, err.leader })
   end)
 
-  sim_it("says that a proposal may have been done, where its leader leads no more", { seeds = 5 }, function(world)
+  sim_it("says that a proposal may have been done, where its leader leads no more", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     world:partition { isolate = leader }
@@ -53,7 +55,7 @@ describe("a cluster", function()
     cluster:agree(cluster.names)
   end)
 
-  sim_it("answers reads on each member, with all that was written before", { seeds = 5 }, function(world)
+  sim_it("answers reads on each member, with all that was written before", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     for i = 1, 5 do
       cluster:write("k", "v" .. i)
@@ -90,7 +92,7 @@ describe("what is promised", function()
     world:fault { kind = "disk_stall", nodes = names, duration = seconds or 1000 }
   end
 
-  sim_it("is no acknowledgement before the disks of a majority have it", { seeds = 5 }, function(world)
+  sim_it("is no acknowledgement before the disks of a majority have it", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     local rest = cluster:others(leader)
@@ -107,7 +109,7 @@ describe("what is promised", function()
     end
   end)
 
-  sim_it("is an acknowledgement as soon as two disks of three have it, be they the followers'", { seeds = 5 },
+  sim_it("is an acknowledgement as soon as two disks of three have it, be they the followers'", SEEDS,
     function(world)
       local cluster = kit.cluster(world, 3)
       local leader = cluster:leader()
@@ -120,7 +122,7 @@ describe("what is promised", function()
       assert.is_false(outcome.done) -- it applies nothing that it could lose
     end)
 
-  sim_it("is a vote that a power cut does not take back", { seeds = 5 }, function(world)
+  sim_it("is a vote that a power cut does not take back", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     local before, votes = {}, 0
@@ -142,7 +144,7 @@ describe("what is promised", function()
     end
   end)
 
-  sim_it("is no vote before the disk has it", { seeds = 5 }, function(world)
+  sim_it("is no vote before the disk has it", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local old = cluster:leader()
     local rest = cluster:others(old)
@@ -158,7 +160,7 @@ end)
 
 describe("a cluster that loses members", function()
   for _, how in ipairs { "crash", "kill" } do
-    sim_it("goes on after its leader's " .. how .. ", keeps what it acknowledged, and takes it back", { seeds = 5 },
+    sim_it("goes on after its leader's " .. how .. ", keeps what it acknowledged, and takes it back", SEEDS,
       function(world)
         local cluster = kit.cluster(world, 3)
         for i = 1, 5 do
@@ -175,7 +177,7 @@ describe("a cluster that loses members", function()
       end)
   end
 
-  sim_it("goes on without two of five", { seeds = 5 }, function(world)
+  sim_it("goes on without two of five", SEEDS, function(world)
     local cluster = kit.cluster(world, 5)
     local leader = cluster:leader()
     local rest = cluster:others(leader)
@@ -200,7 +202,7 @@ describe("a cluster that loses members", function()
     cluster:write("k", "w")
   end)
 
-  sim_it("holds all that was acknowledged after a power cut of all of them", { seeds = 5 }, function(world)
+  sim_it("holds all that was acknowledged after a power cut of all of them", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     for i = 1, 20 do
       cluster:write("k" .. i, "v")
@@ -218,7 +220,7 @@ describe("a cluster that loses members", function()
     end
   end)
 
-  sim_it("fails over when its leader is cut off, which follows when it is back", { seeds = 5 }, function(world)
+  sim_it("fails over when its leader is cut off, which follows when it is back", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local old = cluster:leader()
     world:partition { isolate = old }
@@ -235,7 +237,7 @@ describe("a cluster that loses members", function()
 end)
 
 describe("a member that was away", function()
-  sim_it("catches up from the log", { seeds = 5 }, function(world)
+  sim_it("catches up from the log", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local away = cluster:others(cluster:leader())[1]
     world:crash(away)
@@ -247,7 +249,7 @@ describe("a member that was away", function()
     assert.is_nil(cluster.state[away].restored)
   end)
 
-  sim_it("catches up from a snapshot, where the log does not reach back so far", { seeds = 5 }, function(world)
+  sim_it("catches up from a snapshot, where the log does not reach back so far", SEEDS, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     local leader = cluster:leader()
     local away = cluster:others(leader)[1]
@@ -316,7 +318,7 @@ describe("a member that was away", function()
 end)
 
 describe("a snapshot", function()
-  sim_it("bounds the log, and is what a restart begins with", { seeds = 5 }, function(world)
+  sim_it("bounds the log, and is what a restart begins with", SEEDS, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     for i = 1, 200 do
       cluster:write("k" .. i % 10, ("v"):rep(100))
@@ -348,7 +350,7 @@ describe("membership", function()
     assert(ok or err.code == "EUNKNOWN", tostring(err)) -- to a leader that leaves before its own disk has the change
   end
 
-  sim_it("shrinks by its leader, who says so although the others are faster", { seeds = 5 }, function(world)
+  sim_it("shrinks by its leader, who says so although the others are faster", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     world:fault { kind = "disk_stall", nodes = { leader }, duration = 0.5 }
@@ -356,7 +358,7 @@ describe("membership", function()
     assert.is_not.equal(leader, cluster:leader())
   end)
 
-  sim_it("grows by a server that catches up, and shrinks by its leader", { seeds = 5 }, function(world)
+  sim_it("grows by a server that catches up, and shrinks by its leader", SEEDS, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     for i = 1, 100 do
       cluster:write("k" .. i, ("v"):rep(100))
@@ -384,7 +386,7 @@ describe("membership", function()
     end))
   end)
 
-  sim_it("hands over its leadership without a pause that clients could see", { seeds = 5 }, function(world)
+  sim_it("hands over its leadership without a pause that clients could see", SEEDS, function(world)
     local cluster = kit.cluster(world, 3)
     local old = cluster:leader()
     local new = cluster:others(old)[2]

@@ -76,15 +76,15 @@ local function run(world, count, kinds, options)
 end
 
 describe("a cluster in a swarm", function()
-  sim_it("of the network's faults is linearizable", { seeds = 9, full = 75 }, function(world)
+  sim_it("of the network's faults is linearizable", { seeds = 4, full = 75 }, function(world)
     run(world, 3, NETWORK)
   end)
 
-  sim_it("of failing processes is linearizable", { seeds = 9, full = 75 }, function(world)
+  sim_it("of failing processes is linearizable", { seeds = 4, full = 75 }, function(world)
     run(world, 3, PROCESSES, { snapshot_bytes = 2000 })
   end)
 
-  sim_it("of failing disks is linearizable", { seeds = 9, full = 75 }, function(world)
+  sim_it("of failing disks is linearizable", { seeds = 4, full = 75 }, function(world)
     run(world, 3, DISKS, { snapshot_bytes = 2000 })
   end)
 

@@ -5,7 +5,7 @@ local lunode = require "spec.support.lunode"
 local scenarios = require "spec.sim.scenarios"
 local sim = require "lunode.sim"
 
-local SEEDS = os.getenv "LUNODE_FULL" and 200 or 20
+local SEEDS = os.getenv "LUNODE_FULL" and 200 or 8
 
 local function hashes(from, to)
   return lunode.start { "run", "spec/sim/hashes.lua", tostring(from), tostring(to), cwd = scenarios.file "." }

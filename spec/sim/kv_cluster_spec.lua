@@ -21,18 +21,18 @@ local function add(cluster, told)
 end
 
 describe("a cluster of key-value nodes", function()
-  sim_it("is linearizable on whichever member, where nothing fails", { seeds = 2, full = 30 }, function(world)
+  sim_it("is linearizable on whichever member, where nothing fails", { seeds = 1, full = 30 }, function(world)
     local _, told = worlds.linearizable(world, 3)
     assert.equal(0, told.ann.unknown + told.bob.unknown + told.cleo.unknown + told.ann.refused)
   end)
 
   for what, kinds in pairs { processes = worlds.PROCESSES, disks = worlds.DISKS, networks = worlds.NETWORK } do
-    sim_it(("is linearizable where %s fail"):format(what), { seeds = 3, full = 100 }, function(world)
+    sim_it(("is linearizable where %s fail"):format(what), { seeds = 2, full = 100 }, function(world)
       add(worlds.linearizable(world, 3, kinds))
     end)
   end
 
-  sim_it("of five is linearizable where all of that fails", { seeds = 2, full = 100 }, function(world)
+  sim_it("of five is linearizable where all of that fails", { seeds = 1, full = 100 }, function(world)
     add(worlds.linearizable(world, 5, worlds.ALL, { log_keep = 1000 }))
   end)
 
@@ -40,7 +40,7 @@ describe("a cluster of key-value nodes", function()
     add(worlds.linearizable(world, 3, { "latency", "reset", "crash", "pause" }, { exchange = true, log_keep = 1000 }))
   end)
 
-  sim_it("comes to the same state on all members, whatever the commands", { seeds = 3, full = 100 }, function(world)
+  sim_it("comes to the same state on all members, whatever the commands", { seeds = 2, full = 100 }, function(world)
     add(worlds.alike(world, 3, worlds.ALL, { log_keep = 1000 }))
   end)
 

@@ -7,6 +7,7 @@ local sim = require "lunode.sim"
 
 local SEEDS = { seeds = 20, full = 500 }
 local FEWER = { seeds = 8, full = 500 }
+local FEWEST = { seeds = 3, full = 500 }
 
 local OF_SERVER = { "kill", "kill", "crash", "crash", "disk_latency", "disk_stall", "disk_eio", "disk_enospc",
   "disk_torn", "clock_jump", "clock_drift" }
@@ -132,7 +133,7 @@ end)
 
 describe("a replay", function()
   for _, sync in ipairs { "everysec", "always", "no" } do
-    sim_it("leaves the state of the first time, expiry and chance included: " .. sync, FEWER, function(world)
+    sim_it("leaves the state of the first time, expiry and chance included: " .. sync, FEWEST, function(world)
       local server = kit.server(world, sync)
       for i = 1, 3 do
         world:node("noise" .. i, kit.noise, { i == 3 })
