@@ -120,6 +120,7 @@ set(CORE_SOURCES
     core/net/tcp_stream_timeouts.c
     core/net/tcp_stream_tls.c
     core/net/tls.c
+    core/net/udp.c
     core/net/unix_file.c
     core/status.c
     core/store/engine.c
@@ -184,6 +185,7 @@ set(CORE_TESTS
     net/tcp_server
     net/tcp_stream
     net/tls
+    net/udp
     net/unix_file
     status
     store/engine
@@ -241,6 +243,7 @@ set(FAULT_TESTS
     overlay_pack
     ranks
     store_faults
+    udp
     worker_faults)
 set(FAULT_CALLS
     malloc calloc realloc reallocarray free asprintf leveldb_get
@@ -323,6 +326,7 @@ set(BINDING_SOURCES
     bindings/tcp_client.c
     bindings/tcp_server.c
     bindings/tls_option.c
+    bindings/udp.c
     bindings/view.c
     bindings/watchdog.c)
 
@@ -554,6 +558,7 @@ set(CORE_HEADERS
     core/net/tcp_client.h
     core/net/tcp_server.h
     core/net/tcp_stream.h
+    core/net/udp.h
     core/net/unix_file.h
     core/loop/worker.h)
 

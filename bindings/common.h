@@ -86,6 +86,7 @@ int luaopen_lunode_stream(lua_State *L);
 int luaopen_lunode_supervisor(lua_State *L);
 int luaopen_lunode_tcp_client(lua_State *L);
 int luaopen_lunode_tcp_server(lua_State *L);
+int luaopen_lunode_udp(lua_State *L);
 int luaopen_lunode_watchdog(lua_State *L);
 
 #endif

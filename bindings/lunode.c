@@ -44,6 +44,7 @@ static const luaL_Reg modules[] = {
     {"lunode.supervisor", luaopen_lunode_supervisor},
     {"lunode.tcp_client", luaopen_lunode_tcp_client},
     {"lunode.tcp_server", luaopen_lunode_tcp_server},
+    {"lunode.udp", luaopen_lunode_udp},
     {"lunode.watchdog", luaopen_lunode_watchdog},
     {NULL, NULL},
 };

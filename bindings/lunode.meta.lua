@@ -339,6 +339,46 @@ function server:hold(mark) end
 ---@param mark integer
 function server:release(mark) end
 
+-- ---------------------------------------------------------------- lunode.udp
+
+---@class lunode.udp
+local udp = {}
+
+---@class lunode.udp_options
+---@field on_message? fun(socket: lunode.udp_socket, data: string, host: string, port: integer)  called for each datagram with its source address. An error goes to `loop.on_error`, and the socket stays open
+
+---Opens a UDP socket, which keeps the loop running until it is closed. The socket uses only the address family of `host`.
+---@param host string  numeric IPv4 or IPv6, or "localhost" (its IPv4 address); other names fail with "ENOTFOUND"
+---@param port integer  0 lets the kernel choose
+---@param options lunode.udp_options
+---@return lunode.udp_socket? socket
+---@return string? err, lunode.code? code
+function udp.bind(host, port, options) end
+
+---@class lunode.udp_socket
+local udp_socket = {}
+
+---Passes one datagram to the kernel now. Success does not imply delivery. After a failure nothing was sent, and the
+---socket remains usable.
+---@param data string  at most 65,507 bytes; may be empty
+---@param host string  numeric, or "localhost"
+---@param port integer
+---@return true? sent
+---@return string? err, lunode.code? code  "EAGAIN": the send buffer is full; "EMSGSIZE", "ENOTFOUND", "EAFNOSUPPORT", "ENOTCONN", …
+function udp_socket:send(data, host, port) end
+
+---Returns the local address.
+---@return string? host, integer|string port_or_message, lunode.code? code
+function udp_socket:sock() end
+
+---Returns counts of datagrams since `bind`, also after `close`. `dropped` counts those that the kernel discarded on
+---arrival, usually because the receive buffer was full; it is nil if the kernel does not report it (before Linux 4.12).
+---@return {sent: integer, send_errors: integer, received: integer, dropped: integer?}
+function udp_socket:stats() end
+
+---Releases the port now and discards unread datagrams. No callback follows. Idempotent.
+function udp_socket:close() end
+
 -- ---------------------------------------------------------------- lunode.decoder
 
 ---The decoders of connections without a socket: pure functions of bytes, for scripts that get their bytes elsewhere, and for
@@ -2578,5 +2618,6 @@ return {
   supervisor = supervisor,
   tcp_client = tcp_client,
   tcp_server = tcp_server,
+  udp = udp,
   watchdog = watchdog,
 }

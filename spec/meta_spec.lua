@@ -88,6 +88,7 @@ describe("lunode.meta.lua", function()
     "supervisor",
     "tcp_client",
     "tcp_server",
+    "udp",
     "watchdog",
   }
   local types = {
@@ -99,6 +100,7 @@ describe("lunode.meta.lua", function()
     signal = "lunode.signal",
     conn = "lunode.conn",
     server = "lunode.server",
+    udp_socket = "lunode.udp_socket",
     handle = "lunode.store_handle",
     snapshot = "lunode.snapshot",
     tracker = "lunode.tracker",

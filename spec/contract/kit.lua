@@ -5,7 +5,7 @@
 --
 -- A world is the modules that touch the network, whoever made them, and what a spec needs to know beside:
 --
---   loop, tcp_client, tcp_server, log, store   the modules
+--   loop, tcp_client, tcp_server, udp, log, store   the modules
 --   directory()                    a new, empty one
 --   certificate(name)              path of a key and a certificate of its own for 127.0.0.1
 --   volume                         the part of large amounts that is worth the time, from 0 to 1
@@ -51,6 +51,7 @@ local function real_world(volume)
     loop = require "lunode.loop",
     tcp_client = require "lunode.tcp_client",
     tcp_server = require "lunode.tcp_server",
+    udp = require "lunode.udp",
     log = require "lunode.log",
     store = require "lunode.store",
     directory = tmp.dir,
@@ -83,6 +84,7 @@ local function simulated_world(volume)
     loop = node:require "lunode.loop",
     tcp_client = node:require "lunode.tcp_client",
     tcp_server = node:require "lunode.tcp_server",
+    udp = node:require "lunode.udp",
     log = node:require "lunode.log",
     store = node:require "lunode.store",
     volume = volume,

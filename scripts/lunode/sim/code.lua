@@ -63,7 +63,7 @@ M.PURE = PURE
 
 local REAL_TYPES = {
   "lunode.timer", "lunode.hook", "lunode.signal", "lunode.conn", "lunode.server", "lunode.store_handle",
-  "lunode.log_handle",
+  "lunode.log_handle", "lunode.udp_socket",
 }
 
 local function mark(doors, name, module)

@@ -1,5 +1,6 @@
 -- The simulated network: a host for each node, the links between them, names, and what goes wrong. The nodes' modules
--- lunode.tcp_client and lunode.tcp_server stand on it. What a link, a host and a socket do is in lunode.sim.net.*.
+-- lunode.tcp_client, lunode.tcp_server and lunode.udp stand on it. What a link, a host and a socket do is in
+-- lunode.sim.net.*.
 
 local faults = require "lunode.sim.net.faults"
 local hosts = require "lunode.sim.net.host"
@@ -7,6 +8,7 @@ local links = require "lunode.sim.net.link"
 local processes = require "lunode.sim.process"
 local tcp_client = require "lunode.sim.tcp_client"
 local tcp_server = require "lunode.sim.tcp_server"
+local udp = require "lunode.sim.udp"
 
 local M = {}
 
@@ -23,6 +25,7 @@ local LOOKUP_TIME = 0.001
 ---@field lookup_time number  seconds
 ---@field messages integer    segments so far
 ---@field connections integer so far
+---@field udp_waiters fun()[]|false  called when the first UDP socket is bound; false after that
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.net" }
 
@@ -45,6 +48,7 @@ function M.new(world)
     lookup_time = LOOKUP_TIME,
     messages = 0,
     connections = 0,
+    udp_waiters = {},
     choice = world:stream "net.choice",
     faults = faults.kinds,
     active = {}, -- faults that last
@@ -84,7 +88,30 @@ function methods:doors(node)
       return module.new(process)
     end
   end
-  return { ["lunode.tcp_client"] = door(tcp_client), ["lunode.tcp_server"] = door(tcp_server) }
+  return {
+    ["lunode.tcp_client"] = door(tcp_client),
+    ["lunode.tcp_server"] = door(tcp_server),
+    ["lunode.udp"] = door(udp),
+  }
+end
+
+---Calls `fn` when a node first binds a UDP socket, or now if one has.
+---@param fn fun()
+function methods:when_udp(fn)
+  if self.udp_waiters then
+    table.insert(self.udp_waiters, fn)
+  else
+    fn()
+  end
+end
+
+---Records that a node has bound a UDP socket.
+function methods:note_udp()
+  local waiters = self.udp_waiters or {}
+  self.udp_waiters = false
+  for _, fn in ipairs(waiters) do
+    fn()
+  end
 end
 
 ---The host of a node, given by itself, its name or its address.

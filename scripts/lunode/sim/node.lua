@@ -323,7 +323,7 @@ end
 
 local KINDS = {
   { "lunode.timer", "timer" }, { "lunode.conn", "connection" }, { "lunode.server", "server" },
-  { "lunode.hook", "hook" }, { "lunode.signal", "signal handler" },
+  { "lunode.udp_socket", "UDP socket" }, { "lunode.hook", "hook" }, { "lunode.signal", "signal handler" },
 }
 
 -- Where the callback of a handle was written, if that can be told.

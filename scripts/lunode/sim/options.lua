@@ -384,6 +384,40 @@ function M.check_mark(name, mark, level)
   return integer
 end
 
+---Checks a host and a port, which are the arguments at `position` and after it.
+---@param name string
+---@param position integer
+---@param host any
+---@param port any
+---@param following any  the next argument
+---@param level integer
+---@return string host, integer port
+function M.check_address(name, position, host, port, following, level)
+  level = level + 1
+  if type(host) == "number" then
+    host = tostring(host)
+  elseif type(host) ~= "string" then
+    M.misuse(position, name, "string expected, got " .. type_of(host, port ~= nil or following ~= nil), level)
+  end
+  if host:find("\0", 1, true) then
+    M.misuse(position, name, "host contains a zero byte", level)
+  end
+  if port == nil and host:sub(1, 5) == "unix:" then
+    port = 0
+  end
+  local number = (type(port) == "number" or type(port) == "string") and tonumber(port)
+  if not number then
+    M.misuse(position + 1, name, "number expected, got " .. type_of(port, following ~= nil), level)
+  end
+  local integer = math.tointeger(number)
+  if not integer then
+    M.misuse(position + 1, name, "number has no integer representation", level)
+  elseif integer < 0 or integer > 65535 then
+    M.misuse(position + 1, name, "port must be from 0 to 65535", level)
+  end
+  return host, integer
+end
+
 ---Host, port and options of `connect` and `listen`.
 ---@param name string
 ---@param host any
@@ -393,31 +427,11 @@ end
 ---@return string host, integer port
 function M.check_arguments(name, host, port, options, level)
   level = level + 1
-  if type(host) == "number" then
-    host = tostring(host)
-  elseif type(host) ~= "string" then
-    M.misuse(1, name, "string expected, got " .. type_of(host, port ~= nil or options ~= nil), level)
-  end
-  if host:find("\0", 1, true) then
-    M.misuse(1, name, "host contains a zero byte", level)
-  end
-  if port == nil and host:sub(1, 5) == "unix:" then
-    port = 0
-  end
-  local number = (type(port) == "number" or type(port) == "string") and tonumber(port)
-  if not number then
-    M.misuse(2, name, "number expected, got " .. type_of(port, options ~= nil), level)
-  end
-  local integer = math.tointeger(number)
-  if not integer then
-    M.misuse(2, name, "number has no integer representation", level)
-  elseif integer < 0 or integer > 65535 then
-    M.misuse(2, name, "port must be from 0 to 65535", level)
-  end
+  host, port = M.check_address(name, 1, host, port, options, level)
   if type(options) ~= "table" then
     M.misuse(3, name, "table expected, got " .. type_of(options, false), level)
   end
-  return host, integer
+  return host, port
 end
 
 return M

@@ -116,6 +116,19 @@ kind("accept_failures", 1, 1, function(rng, nodes)
   return { nodes = hit }, ("%s accepts no connections: out of descriptors"):format(names(hit))
 end)
 
+-- Not in `order`: one more kind there would change the schedule of every seed, also in worlds without UDP.
+kinds.udp = {
+  weight = 3,
+  needs = 2,
+  draw = function(rng, nodes)
+    local hit = rng:chance(0.5) and one(rng, nodes) or nodes
+    local loss, duplicate, reorder = rng:between(0.01, 0.6, 2), rng:between(0, 0.5), rng:between(0, 0.5)
+    local text = "datagrams of %s: %.0f %% lost, %.0f %% duplicated, %.0f %% reordered"
+    return { nodes = hit, loss = loss, duplicate = duplicate, reorder = reorder },
+      text:format(names(hit), loss * 100, duplicate * 100, reorder * 100)
+  end,
+}
+
 -- ---------------------------------------------------------------- the disk's
 
 kind("disk_latency", 1, 1, function(rng, nodes)
@@ -182,7 +195,8 @@ local function choose(world, wanted, count)
   for _, name in ipairs(wanted or order) do
     local known = kinds[name]
     if not known then
-      error(("world:swarm: there is no fault '%s'; there are %s"):format(tostring(name), table.concat(order, ", ")), 4)
+      local all = table.concat(order, ", ") .. ", udp"
+      error(("world:swarm: there is no fault '%s'; there are %s"):format(tostring(name), all), 4)
     elseif count < known.needs and wanted then
       error(("world:swarm: '%s' needs %d nodes, and there are %d"):format(name, known.needs, count), 4)
     elseif count >= known.needs and (wanted or world:has_fault(name)) then
@@ -239,11 +253,37 @@ local function set_of(list)
   return set
 end
 
+local function draw_all(rng, count, list, nodes, from, to)
+  local drawn = {}
+  for i = 1, math.max(1, math.floor(count + 0.5)) do
+    drawn[i] = draw(rng, list, nodes, from, to)
+    drawn[i].drawn = i
+  end
+  table.sort(drawn, function(a, b)
+    return a.at < b.at or a.at == b.at and a.drawn < b.drawn
+  end)
+  return drawn
+end
+
+-- Adds the faults that are not yet past to the world's schedule, and starts those that `keep` allows.
+local function enlist(world, drawn)
+  local schedule, keep = world.schedule, world.options.keep and set_of(world.options.keep)
+  for _, entry in ipairs(drawn) do
+    if entry.at >= world.now then
+      entry.id, entry.drawn = #schedule + 1, nil
+      schedule[entry.id] = entry
+      if not keep or keep[entry.id] then
+        world:at(entry.at, start, world, entry)
+      end
+    end
+  end
+end
+
 ---@class lunode.sim.swarm_options
 ---@field duration? number   virtual seconds from now on (default 30)
 ---@field quiet? number      of these, so many at the end are without faults (default a quarter)
 ---@field intensity? number  faults in ten seconds (default 2)
----@field kinds? string[]    only these (default: all)
+---@field kinds? string[]    only these (default: all; "udp" faults are added once a node binds a UDP socket)
 ---@field nodes? (lunode.sim.node|string)[]  only these are hit (default: all that there are now)
 
 ---@class lunode.sim.planned
@@ -269,21 +309,15 @@ function M.plan(world, options)
   if to < from then
     error("world:swarm: quiet must not be longer than duration", 3)
   end
-  local rng, drawn = world:stream "swarm", {}
-  for i = 1, math.max(1, math.floor((options.intensity or 2) * duration / 10 + 0.5)) do
-    drawn[i] = draw(rng, list, nodes, from, to)
-    drawn[i].drawn = i
-  end
-  table.sort(drawn, function(a, b)
-    return a.at < b.at or a.at == b.at and a.drawn < b.drawn
-  end)
-  local schedule, keep = world.schedule, world.options.keep and set_of(world.options.keep)
-  for _, entry in ipairs(drawn) do
-    entry.id, entry.drawn = #schedule + 1, nil
-    schedule[entry.id] = entry
-    if not keep or keep[entry.id] then
-      world:at(entry.at, start, world, entry)
-    end
+  local count = (options.intensity or 2) * duration / 10
+  local drawn = draw_all(world:stream "swarm", count, list, nodes, from, to)
+  enlist(world, drawn)
+  if not options.kinds and #nodes >= kinds.udp.needs and world:has_fault "udp" then
+    -- Nodes usually start after this call, so it is not yet known whether they use UDP.
+    local extra = draw_all(world:stream "swarm.udp", count / 3, { "udp" }, nodes, from, to)
+    world.net:when_udp(function()
+      enlist(world, extra)
+    end)
   end
   return drawn
 end

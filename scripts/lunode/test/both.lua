@@ -28,6 +28,7 @@ local M = {}
 ---@field loop lunode.loop
 ---@field tcp_client lunode.tcp_client
 ---@field tcp_server lunode.tcp_server
+---@field udp lunode.udp
 ---@field store lunode.store
 ---@field log lunode.log
 ---@field task lunode.task
@@ -46,7 +47,7 @@ local M = {}
 ---@field sim lunode.sim.world?  the simulated world itself
 
 -- Fields that are modules; all others are fields and methods of the world's own.
-local MODULES = { loop = true, tcp_client = true, tcp_server = true, store = true, log = true, task = true }
+local MODULES = { loop = true, tcp_client = true, tcp_server = true, udp = true, store = true, log = true, task = true }
 
 local function field(current, key)
   if MODULES[key] then

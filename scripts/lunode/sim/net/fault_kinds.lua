@@ -196,6 +196,19 @@ end
 
 kinds.bandwidth = overriding("bandwidth", needs_bandwidth)
 
+kinds.udp = overriding("udp", function(fault)
+  for _, name in ipairs { "loss", "duplicate", "reorder" } do
+    local probability = fault.udp[name]
+    if type(probability) ~= "number" or not (probability >= 0 and probability <= 1) then
+      return ("%s to be a probability from 0 to 1"):format(name)
+    end
+  end
+  if fault.udp.loss + fault.udp.duplicate + fault.udp.reorder == 0 then
+    return "a probability above 0 for loss, duplicate or reorder"
+  end
+  return needs_nodes(fault)
+end)
+
 -- ---------------------------------------------------------------- connections
 
 local function has(list, host)

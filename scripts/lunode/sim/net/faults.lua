@@ -76,6 +76,7 @@ local function new_fault(net, options, level)
     period = options.period,
     latency = options.latency,
     bandwidth = options.bandwidth,
+    udp = { loss = options.loss or 0, duplicate = options.duplicate or 0, reorder = options.reorder or 0 },
     duration = options.duration,
     links = {},
   }
@@ -87,7 +88,8 @@ local function new_fault(net, options, level)
   return fault
 end
 
-local OPTIONS = fields.set "kind nodes groups bridge from to period latency bandwidth duration text id"
+local OPTIONS = fields.set("kind nodes groups bridge from to period latency bandwidth loss duplicate reorder "
+  .. "duration text id")
 
 local function begin(net, options, level)
   local kind = kinds[options.kind]
@@ -116,14 +118,18 @@ end
 ---@field period? number      seconds
 ---@field latency? lunode.sim.latency
 ---@field bandwidth? number   bytes a second
+---@field loss? number        probability that a datagram is lost
+---@field duplicate? number   probability that a datagram arrives twice
+---@field reorder? number     probability that a datagram is delayed by up to 0.25 s
 ---@field duration? number    seconds, after which it ends by itself
 ---@field text? string        for the trace
 ---@field id? integer
 
 ---A fault of the network. Kinds and their options: "split" (groups), "bridge" (groups, beside those that reach all),
 ---"flapping" (groups, period), "isolate" (nodes), "one_way" (from, to), "latency" (nodes, latency), "bandwidth" (nodes,
----bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" (nodes); at once and over: "reset", "half_open"
----(nodes). Two nodes mean what is between them; one means all it has with others.
+---bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" (nodes), "udp" (nodes, loss, duplicate, reorder);
+---at once and over: "reset", "half_open" (nodes). Two nodes mean what is between them; one means all it has with
+---others.
 ---@param options lunode.sim.net_fault_options
 ---@return lunode.sim.fault  with `stop`
 function methods:fault(options)

@@ -1,6 +1,7 @@
 -- A machine of the simulated network: its addresses, ports, listeners and sockets. It belongs to a node and outlives
 -- the node's processes; what they leave it closes or resets, as a kernel does. Knows no callbacks of scripts.
 
+local datagrams = require "lunode.sim.net.datagram"
 local handshake = require "lunode.sim.net.handshake"
 local listeners = require "lunode.sim.net.listener"
 local poll = require "lunode.sim.net.poll"
@@ -17,6 +18,8 @@ local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
 ---@field address string
 ---@field down boolean   without power: nothing is answered
 ---@field accept_failures integer  how many faults keep its processes from accepting
+---@field udp_ports table<integer, lunode.sim.datagram_socket[]>
+---@field udp_binds integer  ephemeral UDP ports tried so far
 ---@field private listeners table<integer, lunode.sim.listener[]>  by port
 ---@field private paths table<string, lunode.sim.listener|false>  Unix sockets; false: a file that nobody listens on
 local methods = {}
@@ -37,6 +40,8 @@ function M.new(net, name, own_address)
     socket_count = 0,
     listeners = {},
     paths = {},
+    udp_ports = {},
+    udp_binds = 0,
     next_port = FIRST_EPHEMERAL,
     read_rate = false, -- a fault: bytes a second
     read_tokens = 0,
@@ -294,6 +299,7 @@ end
 
 ---Its process is no more: every descriptor is closed.
 function methods:process_died()
+  datagrams.close_all(self)
   for _, listener in ipairs(list_listeners(self)) do
     listener:close(true)
   end
@@ -307,6 +313,7 @@ end
 ---No power: all is forgotten, and nobody is told.
 function methods:crash()
   self.down = true
+  datagrams.close_all(self)
   for _, listener in ipairs(list_listeners(self)) do
     listener:crash()
   end

@@ -13,6 +13,7 @@ local M = {}
 ---@field to lunode.sim.host
 ---@field latency lunode.sim.latency
 ---@field bandwidth number|false   bytes a second
+---@field udp {loss: number, duplicate: number, reorder: number}|false  probabilities, set by a fault
 ---@field cuts integer             how many faults cut it; 0: it carries
 ---@field bytes integer           that were sent so far
 ---@field free_at number           when what was sent before has left, under a bandwidth
@@ -58,12 +59,13 @@ function M.new(from, to, latency, bandwidth, rng)
     to = to,
     latency = latency,
     bandwidth = bandwidth,
+    udp = false,
     cuts = 0,
     bytes = 0,
     free_at = 0,
     rng = rng,
-    base = { latency = latency, bandwidth = bandwidth },
-    overrides = { latency = {}, bandwidth = {} }, -- by faults, the last one counts: { owner, value }
+    base = { latency = latency, bandwidth = bandwidth, udp = false },
+    overrides = { latency = {}, bandwidth = {}, udp = {} }, -- by faults, the last one counts: { owner, value }
   }, metatable)
 end
 
@@ -88,7 +90,7 @@ function methods:set(field, value)
 end
 
 ---A fault says how it is, until it says nil.
----@param field "latency"|"bandwidth"
+---@param field "latency"|"bandwidth"|"udp"
 ---@param owner table
 ---@param value any
 function methods:override(field, owner, value)

@@ -1,0 +1,170 @@
+/* lunode.udp: datagram sockets. Types in lunode.meta.lua. */
+#include "udp.h"
+
+#include "conn.h"
+
+#include <errno.h>
+
+#define SOCKET_TYPE "lunode.udp_socket"
+
+struct udp_box {
+    struct ln_udp *udp; /* NULL once closed */
+    lua_State *main;
+    int ref;                   /* pins the box while the socket is open */
+    struct ln_udp_stats stats; /* the latest reading, which outlives the socket */
+    int stats_status;
+    uint64_t unaddressed; /* failed sends that did not reach the core */
+};
+
+/* User value of a box. */
+enum { ON_MESSAGE = 1 };
+
+struct datagram {
+    const struct udp_box *box;
+    const char *data;
+    size_t len;
+    const struct ln_addr *from;
+};
+
+static int call_message(lua_State *L) {
+    const struct datagram *d = lua_touserdata(L, 1);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, d->box->ref);
+    if (lua_getiuservalue(L, 2, ON_MESSAGE) == LUA_TNIL)
+        return 0;
+    lua_pushvalue(L, 2);
+    lua_pushlstring(L, d->data, d->len);
+    lua_call(L, 2 + ln_push_addr(L, LN_OK, d->from), 0);
+    return 0;
+}
+
+/* An error is reported, but the socket stays open: all peers share it, and one bad datagram must
+ * not disconnect the others. */
+static void on_message(struct ln_udp *udp, const char *data, size_t len, const struct ln_addr *from,
+                       void *arg) {
+    struct datagram d = {.box = arg, .data = data, .len = len, .from = from};
+    (void)udp;
+    (void)ln_protect(d.box->main, call_message, &d, 0);
+}
+
+static const char *reason(int status) {
+    switch (status) {
+    case LN_ENOTFOUND:
+        return "UDP does not resolve names; use a numeric address or localhost";
+    case -EAFNOSUPPORT:
+        return "a UDP socket uses either IPv4 or IPv6, as chosen by the address that it binds";
+    case -EMSGSIZE:
+        return "a datagram holds at most 65507 bytes";
+    case -EAGAIN:
+        return "the send buffer is full; send less, or raise net.core.wmem_default";
+    case -ENOTCONN:
+        return "the socket is closed";
+    default:
+        return ln_status_text(status);
+    }
+}
+
+static int push_failure(lua_State *L, int status, const char *action, const char *host, int port) {
+    struct ln_detail detail;
+    ln_detail_set(&detail, status, "cannot %s %s port %d: %s", action, host, port, reason(status));
+    return ln_push_failure(L, status, &detail);
+}
+
+/* Returns the number of addresses, at least one, or a status. */
+static int parse(const char *host, uint16_t port, struct ln_addr addrs[LN_ADDR_MAX]) {
+    int count = ln_addr_is_unix(host) ? 0 : ln_addr_parse(host, port, addrs);
+    return count > 0 ? count : LN_ENOTFOUND;
+}
+
+static int udp_bind(lua_State *L) {
+    static const char *const names[] = {"on_message", NULL};
+    const char *host = ln_check_host(L, 1);
+    uint16_t port = ln_check_port(L, 2, host);
+    luaL_checktype(L, 3, LUA_TTABLE);
+    ln_check_names(L, 3, names);
+    if (lua_getfield(L, 3, "on_message") != LUA_TNIL && !lua_isfunction(L, -1))
+        return luaL_error(L, "option 'on_message' must be a function");
+
+    struct udp_box *box = lua_newuserdatauv(L, sizeof *box, ON_MESSAGE);
+    *box = (struct udp_box){.main = ln_lua_main(L), .ref = LUA_NOREF};
+    luaL_setmetatable(L, SOCKET_TYPE);
+    lua_insert(L, -2);
+    lua_setiuservalue(L, -2, ON_MESSAGE);
+    box->ref = ln_pin(L, -1);
+
+    struct ln_addr addrs[LN_ADDR_MAX];
+    int rc = parse(host, port, addrs);
+    if (rc > 0)
+        rc = ln_udp_bind(ln_lua_loop(L), &addrs[0], on_message, box, &box->udp);
+    if (rc != LN_OK) {
+        ln_unpin(L, &box->ref);
+        return push_failure(L, rc, "bind", host, port);
+    }
+    return 1;
+}
+
+static struct udp_box *check_socket(lua_State *L) {
+    return luaL_checkudata(L, 1, SOCKET_TYPE);
+}
+
+static int socket_send(lua_State *L) {
+    struct udp_box *box = check_socket(L);
+    size_t len = 0;
+    luaL_checktype(L, 2, LUA_TSTRING);
+    const char *data = lua_tolstring(L, 2, &len);
+    const char *host = ln_check_host(L, 3);
+    uint16_t port = ln_check_port(L, 4, host);
+    struct ln_addr addrs[LN_ADDR_MAX];
+    int rc = box->udp ? parse(host, port, addrs) : -ENOTCONN;
+    if (rc > 0)
+        rc = ln_udp_send(box->udp, addrs, (size_t)rc, data, len);
+    else
+        box->unaddressed++;
+    if (rc != LN_OK)
+        return push_failure(L, rc, "send to", host, port);
+    lua_pushboolean(L, true);
+    return 1;
+}
+
+static int socket_sock(lua_State *L) {
+    struct udp_box *box = check_socket(L);
+    struct ln_addr addr;
+    return ln_push_addr(L, box->udp ? ln_udp_sock(box->udp, &addr) : -ENOTCONN, &addr);
+}
+
+static int socket_stats(lua_State *L) {
+    struct udp_box *box = check_socket(L);
+    if (box->udp)
+        box->stats_status = ln_udp_stats(box->udp, &box->stats);
+    lua_createtable(L, 0, 4);
+    ln_set_count(L, "sent", box->stats.sent);
+    ln_set_count(L, "send_errors", box->stats.send_errors + box->unaddressed);
+    ln_set_count(L, "received", box->stats.received);
+    if (box->stats_status == LN_OK)
+        ln_set_count(L, "dropped", box->stats.dropped);
+    return 1;
+}
+
+static int socket_close(lua_State *L) {
+    struct udp_box *box = check_socket(L);
+    if (box->udp) {
+        box->stats_status = ln_udp_stats(box->udp, &box->stats);
+        ln_udp_close(box->udp);
+        box->udp = NULL;
+        ln_unpin(L, &box->ref);
+    }
+    return 0;
+}
+
+static const luaL_Reg socket_methods[] = {{"close", socket_close},
+                                          {"send", socket_send},
+                                          {"sock", socket_sock},
+                                          {"stats", socket_stats},
+                                          {NULL, NULL}};
+static const luaL_Reg functions[] = {{"bind", udp_bind}, {NULL, NULL}};
+
+int luaopen_lunode_udp(lua_State *L) {
+    ln_lua_loop(L);
+    ln_new_type(L, SOCKET_TYPE, socket_methods, socket_close);
+    luaL_newlib(L, functions);
+    return 1;
+}

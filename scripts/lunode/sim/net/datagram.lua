@@ -1,0 +1,213 @@
+-- The kernel's side of a simulated UDP socket: its port, its receive buffer, and the path of its datagrams over the
+-- links. Calls no script; that is lunode.sim.udp's job.
+
+local address = require "lunode.sim.net.address"
+local poll = require "lunode.sim.net.poll"
+
+local M = {}
+
+local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
+local BUFFER = 212992 -- Linux's default size of the send and receive buffers
+local HEADER = 28 -- bytes on the wire in addition to the payload
+local MAX_DELAY = 0.25 -- seconds that a fault adds to a reordered datagram
+
+---@class lunode.sim.datagram
+---@field id integer  identifies the message in the trace
+---@field data string
+---@field from_host string
+---@field from_port integer
+---@field to_host string
+---@field to_port integer
+
+---@class lunode.sim.datagram_socket
+---@field host lunode.sim.host
+---@field local_host string
+---@field local_port integer
+---@field queue lunode.sim.datagram[]  the receive buffer
+---@field charged integer  bytes of the receive buffer in use
+---@field dropped integer
+---@field closed boolean
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.sim.datagram_socket" }
+
+---@param host string
+local function is_wildcard(host)
+  return host == "0.0.0.0" or host == "::"
+end
+
+---Returns the socket that receives datagrams for an address; for a wildcard address, any socket that conflicts with it.
+---@param host lunode.sim.host
+---@param ip string
+---@param port integer
+---@return lunode.sim.datagram_socket?
+local function find(host, ip, port)
+  for _, socket in ipairs(host.udp_ports[port] or {}) do
+    local own = socket.local_host
+    if address.is_ipv6(own) == address.is_ipv6(ip) and (own == ip or is_wildcard(own) or is_wildcard(ip)) then
+      return socket
+    end
+  end
+end
+
+---Ports are handed out in rotation, so that a late reply does not reach the next socket.
+---@param host lunode.sim.host
+---@return integer?
+local function ephemeral_port(host)
+  local count = LAST_EPHEMERAL - FIRST_EPHEMERAL + 1
+  for _ = 1, count do
+    local port = FIRST_EPHEMERAL + host.udp_binds % count
+    host.udp_binds = host.udp_binds + 1
+    if not host.udp_ports[port] then
+      return port
+    end
+  end
+end
+
+---@param host lunode.sim.host
+---@param ip string  numeric
+---@param wanted integer  port; 0 chooses a free one
+---@return lunode.sim.datagram_socket? socket
+---@return string? status
+function M.bind(host, ip, wanted)
+  if not host:owns(ip) then
+    return nil, "EADDRNOTAVAIL"
+  end
+  local port = wanted ~= 0 and wanted or ephemeral_port(host)
+  if not port or find(host, ip, port) then
+    return nil, "EADDRINUSE"
+  end
+  local self = setmetatable(
+    { host = host, local_host = ip, local_port = port, queue = {}, charged = 0, dropped = 0, closed = false },
+    metatable
+  )
+  poll.init(self)
+  host.udp_ports[port] = host.udp_ports[port] or {}
+  table.insert(host.udp_ports[port], self)
+  return self
+end
+
+-- ---------------------------------------------------------------- receiving
+
+---Linux charges the buffer for the allocation, which is rounded up, and for its bookkeeping.
+---@param data string
+local function charge(data)
+  return #data + math.min(#data, 8192) + 832
+end
+
+---@param link lunode.sim.link
+---@param kind "send"|"deliver"|"lost"
+---@param datagram lunode.sim.datagram
+---@param note? string
+local function record(link, kind, datagram, note)
+  local world, from, to = link.from.net.world, link.from.name, link.to.name
+  world:record {
+    t = world.now, kind = kind, node = kind == "deliver" and to or from, id = datagram.id, from = from, to = to,
+    bytes = #datagram.data, data = datagram.data, text = note and "udp: " .. note or "udp",
+  }
+end
+
+---@param link lunode.sim.link
+---@param datagram lunode.sim.datagram
+local function arrive(link, datagram)
+  local socket = find(link.to, datagram.to_host, datagram.to_port)
+  if not link:carries() then
+    record(link, "lost", datagram, "unreachable")
+  elseif not socket then
+    record(link, "lost", datagram, "no socket on the port")
+  elseif socket.charged + charge(datagram.data) > BUFFER then
+    socket.dropped = socket.dropped + 1
+    record(link, "lost", datagram, "receive buffer full")
+  else
+    socket.charged = socket.charged + charge(datagram.data)
+    table.insert(socket.queue, datagram)
+    record(link, "deliver", datagram)
+    poll.notify(socket)
+  end
+end
+
+---@return boolean readable, boolean writable, boolean trouble
+function methods:events()
+  return self.queue[1] ~= nil, false, false
+end
+
+---@return lunode.sim.datagram?
+function methods:receive()
+  local datagram = table.remove(self.queue, 1)
+  self.charged = self.charged - (datagram and charge(datagram.data) or 0)
+  return datagram
+end
+
+-- ---------------------------------------------------------------- sending
+
+---Each datagram draws its own latency, so even a healthy link with variable latency reorders.
+---@param link lunode.sim.link
+---@param datagram lunode.sim.datagram
+---@param now number
+local function launch(link, datagram, now)
+  local world, fault = link.from.net.world, link.udp
+  local rng = world:stream(("net.udp %s %s"):format(link.from.name, link.to.name))
+  record(link, "send", datagram)
+  if link.cuts > 0 then
+    return record(link, "lost", datagram, "unreachable")
+  elseif fault and rng:chance(fault.loss) then
+    return record(link, "lost", datagram, "packet loss")
+  end
+  for _ = 1, fault and rng:chance(fault.duplicate) and 2 or 1 do
+    local delay = fault and rng:chance(fault.reorder) and rng:between(0, MAX_DELAY) or 0
+    world:at(link:arrival(now, #datagram.data + HEADER) + delay, arrive, link, datagram)
+  end
+end
+
+---@param data string
+---@param ip string  numeric, in the socket's address family
+---@param port integer
+---@param now number  the sender's time, which includes its waits for the disk in this loop iteration
+---@return string? status  nil if the datagram was sent
+function methods:send(data, ip, port, now)
+  local host, source = self.host, self.local_host
+  local net, loopback = host.net, address.is_ipv6(source) and "::1" or "127.0.0.1"
+  if is_wildcard(ip) then
+    ip = is_wildcard(source) and loopback or source
+  end
+  local target, status = net:route(host, ip)
+  if not target then
+    return status
+  elseif is_wildcard(source) then
+    source = (target ~= host or ip == host.address) and host.address or loopback
+  end
+  if port == 0 or (target ~= host and source ~= host.address) then -- a loopback address cannot leave its host
+    return "EINVAL"
+  end
+  local link = net:link(host, target)
+  if link.bandwidth and (link.free_at - now) * link.bandwidth > BUFFER then
+    return "EAGAIN"
+  end
+  net.messages = net.messages + 1
+  launch(link, {
+    id = net.messages, data = data, from_host = source, from_port = self.local_port, to_host = ip, to_port = port,
+  }, now)
+end
+
+-- ---------------------------------------------------------------- closing
+
+function methods:close()
+  self.closed, self.queue = true, {}
+  poll.unwatch(self)
+  local ports, remaining = self.host.udp_ports, {}
+  for _, socket in ipairs(ports[self.local_port]) do
+    remaining[#remaining + 1] = socket ~= self and socket or nil
+  end
+  ports[self.local_port] = remaining[1] and remaining or nil
+end
+
+---Closes the sockets of a host whose process has ended.
+---@param host lunode.sim.host
+function M.close_all(host)
+  for _, sockets in pairs(host.udp_ports) do -- in any order: closing sends nothing
+    for _, socket in ipairs(sockets) do
+      socket:close()
+    end
+  end
+end
+
+return M
