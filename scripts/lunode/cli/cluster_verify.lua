@@ -43,6 +43,7 @@ local function verify(access, nodes, deadline)
   local reply, node, status = begin(access, nodes, deadline)
   local err = node
   while reply do
+    ---@cast status -nil
     local report = reports.read(reply, node.is_service)
     if report.state == "done" then
       report.cluster, report.quorum, report.node = status.group, status.quorum, node.address
@@ -87,10 +88,11 @@ end
 function M.verify(access, given)
   local groups, unknown = find_groups(access, given.node)
   if not groups then
-    return files.complain(unknown)
+    return files.complain(assert(unknown))
   end
   local deadline, results, is_clean = loop.now() + given.timeout, {}, true
   for _, group in ipairs(groups) do
+    ---@type table?, string?
     local report, err = nil, "it has no known address"
     if group.nodes[1] then
       report, err = verify(access, group.nodes, deadline)
@@ -209,7 +211,7 @@ function M.rebuild(access, given, id)
   end
   report, err = verify(access, given.node, deadline)
   local rebuilt, original = report and find(report.members, id), report and find(report.members, source)
-  if not (rebuilt and original) or rebuilt.reason ~= "" or original.reason ~= "" then
+  if not report or not (rebuilt and original) or rebuilt.reason ~= "" or original.reason ~= "" then
     return files.complain(("%s was rebuilt, but could not be compared with %s: %s"):format(id, source,
       rebuilt and original and rebuilt.reason .. original.reason or err or "the members have changed"))
   elseif rebuilt.fingerprint ~= original.fingerprint then

@@ -163,7 +163,7 @@ local function apply_secrets(self, read)
 end
 
 local function reload(self)
-  local err = blocking_file { self.settings.config }
+  local err = blocking_file { self.settings.config } ---@type string?
   local read
   if not err then
     read, err = node_options.read(self.kind.options, self.words, function(given)

@@ -84,7 +84,7 @@ end
 ---@param to string
 ---@param index integer  the last entry that the member has applied
 function M.send(driver, to, index)
-  local core = driver.core
+  local core = assert(driver.core)
   local peer = core.role == "leader" and core.peers[to]
   if peer and driver.applied >= index and not driver.applies_on and not driver.snapshots.transfers[to] then
     driver.state.copies:require_index(index)

@@ -21,7 +21,7 @@ local cache, cached = {}, 0
 ---@param options table
 ---@return string
 function M.encode(name, options)
-  local list = { name:lower(), options.run ~= nil }
+  local list = { name:lower(), options.run ~= nil } ---@type any[]
   for i, field in ipairs(FIELDS) do
     list[2 + i] = options[field] == nil and msgpack.null or options[field]
   end

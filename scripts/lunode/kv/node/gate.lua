@@ -131,7 +131,10 @@ function methods:watch(session, password)
   if is_waiting or may_be_stale(self) or session.ticket then
     local ticket = session.ticket
     if not ticket then
-      ticket = { session = session, deadline = nil, has_paused = false, refuses_until = -math.huge }
+      ticket = {
+        session = session, is_waiting = true, is_confirmed = false, deadline = nil, has_paused = false,
+        refuses_until = -math.huge,
+      }
       session.ticket, self.tickets[#self.tickets + 1] = ticket, ticket
     end
     ticket.is_waiting, ticket.password, ticket.is_confirmed = is_waiting, password, not may_be_stale(self)
@@ -163,7 +166,7 @@ end
 ---@param entry lunode.kv.entry
 ---@return lunode.resp.raw|table|nil  a refusal, M.HOLD, or nil if the command may proceed
 function methods:refusal(session, entry)
-  local ticket, node = session.ticket, self.node
+  local ticket, node = assert(session.ticket), self.node
   if session.is_node or may_run(self, ticket, entry) then
     ticket.deadline = nil
     return nil
