@@ -610,6 +610,13 @@ function msgpack.ext(type, data) end
 ---@return string
 function msgpack.encode(value) end
 
+---As `encode`, but gives up as soon as the value takes more than `max` bytes.
+---@param max integer
+---@param value any
+---@return string? bytes
+---@return string? err, lunode.code? code  "EMSGSIZE"
+function msgpack.encode_within(max, value) end
+
 ---Encodes the value straight into the connection's queue; else as `conn:write(msgpack.encode(value))`.
 ---@param conn lunode.conn
 ---@param value any
@@ -2496,6 +2503,53 @@ local limit = {}
 ---@return any ...  what fn returned; or its error, the traceback, and "instructions" or "bytes" where it has passed that limit
 function limit.call(instructions, bytes, fn, ...) end
 
+-- ---------------------------------------------------------------- lunode.runner
+
+---Runs Lua code in time slices, and calls functions under limits. A long call is suspended wherever it is, even in a
+---comparator or a pattern match, so that the loop keeps running.
+---@class lunode.runner
+local runner = {}
+
+---Creates a runner. A slice ends after 10 ms by the clock, or 2 million instructions.
+---@param body fun()  runs from its start at each `resume` that continues no suspended call; it must not yield
+---@param clock fun(): number  seconds, as loop.clock
+---@return lunode.runner_object
+function runner.new(body, clock) end
+
+---Replaces find, match, gmatch, gsub and rep in a string library, and move in a table library, with functions whose
+---steps count towards the limit of a call. Outside of such calls they are Lua's own.
+---@param string_library table
+---@param table_library? table
+function runner.guard(string_library, table_library) end
+
+---A body with its own C stack.
+---@class lunode.runner_object
+local runner_object = {}
+
+---Runs the body for one slice. Raises what the body raises, and is closed then.
+---@return boolean returned  false: a call is suspended
+function runner_object:resume() end
+
+---Sets the limits of the calls that follow.
+---@param instructions integer  four steps of a guarded function count as one
+---@param bytes integer  by which the memory of Lua may grow, after a garbage collection
+---@param seconds number  of processor time, checked at the end of each slice
+function runner_object:limit(instructions, bytes, seconds) end
+
+---Calls fn(…) under the limits; it cannot wait. Only the body may do that.
+---@param fn function
+---@param ... any
+---@return boolean ok
+---@return any ...  what fn returned; or its error, the traceback of a string, and "instructions", "bytes" or "seconds" if it has exceeded that limit
+function runner_object:call(fn, ...) end
+
+---Whether the slice is over, so that the body should return.
+---@return boolean
+function runner_object:is_due() end
+
+---Frees the stack. A suspended call is dropped without being unwound.
+function runner_object:close() end
+
 -- ---------------------------------------------------------------- lunode.edit
 
 ---The terminal, for prompts: lines edited with libedit while the loop goes on. In the binary only, and loaded by the first `require`.
@@ -2610,6 +2664,7 @@ return {
   nearby = nearby,
   ranks = ranks,
   resp = resp,
+  runner = runner,
   score = score,
   stream = stream,
   script = script,

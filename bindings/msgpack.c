@@ -33,18 +33,26 @@ static void empty_scratch(struct ln_buffer *b) {
         ln_buffer_trim(b);
 }
 
-static void push_encoded(lua_State *L, int index) {
+static bool push_encoded(lua_State *L, int index, lua_Integer max) {
     struct ln_buffer *b = &get_state(L)->scratch;
     empty_scratch(b); /* what an error left there */
-    ln_msgpack_encode(L, get_state(L)->types, b, index);
-    lua_pushlstring(L, ln_buffer_data(b), ln_buffer_len(b));
+    bool fits = ln_msgpack_encode_within(L, get_state(L)->types, b, index, (size_t)max);
+    if (fits)
+        lua_pushlstring(L, ln_buffer_data(b), ln_buffer_len(b));
     empty_scratch(b);
+    return fits;
 }
 
 static int msgpack_encode(lua_State *L) {
     luaL_checkany(L, 1);
-    push_encoded(L, 1);
-    return 1;
+    return push_encoded(L, 1, LUA_MAXINTEGER);
+}
+
+static int msgpack_encode_within(lua_State *L) {
+    lua_Integer max = luaL_checkinteger(L, 1);
+    luaL_argcheck(L, max > 0, 1, "a number of bytes from 1 expected");
+    luaL_checkany(L, 2);
+    return push_encoded(L, 2, max) ? 1 : ln_push_failure(L, -EMSGSIZE, NULL);
 }
 
 /* conn:write(msgpack.encode(value)), for connections that are none of ours. */
@@ -53,8 +61,7 @@ static int write_by_method(lua_State *L, lua_Integer max) {
     lua_settop(L, 2);
     lua_getfield(L, 1, "write");
     lua_pushvalue(L, 1);
-    push_encoded(L, 2);
-    if (lua_rawlen(L, -1) > (lua_Unsigned)max)
+    if (!push_encoded(L, 2, max))
         return ln_push_failure(L, -EMSGSIZE, NULL);
     lua_call(L, 2, LUA_MULTRET);
     return lua_gettop(L) - 2;
@@ -72,10 +79,7 @@ static int msgpack_write(lua_State *L) {
     struct ln_buffer *out = ln_stream_out(conn->stream);
     if (!out) /* the stream knows why */
         return ln_conn_push_written(L, ln_stream_write(conn->stream, "", 0));
-    size_t before = ln_buffer_len(out);
-    ln_msgpack_encode(L, get_state(L)->types, out, 2);
-    if (ln_buffer_len(out) - before > (lua_Unsigned)max) {
-        ln_buffer_truncate(out, before);
+    if (!ln_msgpack_encode_within(L, get_state(L)->types, out, 2, (size_t)max)) {
         ln_buffer_trim(out);
         return ln_push_failure(L, -EMSGSIZE, NULL);
     }
@@ -228,10 +232,15 @@ static int msgpack_decode(lua_State *L) {
 
 /* ---- the module */
 
-static const luaL_Reg msgpack_functions[] = {{"encode", msgpack_encode}, {"decode", msgpack_decode},
-                                             {"write", msgpack_write},   {"array", msgpack_array},
-                                             {"map", msgpack_map},       {"bin", msgpack_bin},
-                                             {"ext", msgpack_ext},       {NULL, NULL}};
+static const luaL_Reg msgpack_functions[] = {{"encode", msgpack_encode},
+                                             {"decode", msgpack_decode},
+                                             {"encode_within", msgpack_encode_within},
+                                             {"write", msgpack_write},
+                                             {"array", msgpack_array},
+                                             {"map", msgpack_map},
+                                             {"bin", msgpack_bin},
+                                             {"ext", msgpack_ext},
+                                             {NULL, NULL}};
 
 static const luaL_Reg null_meta[] = {{"__tostring", null_tostring}, {NULL, NULL}};
 static const luaL_Reg bin_meta[] = {

@@ -19,7 +19,7 @@ struct encoder {
     lua_State *L;
     const struct ln_msgpack_types *types;
     struct ln_buffer *out;
-    size_t start;
+    size_t start, max;
     int n;               /* where the string "n" is: to push it anew could collect garbage */
     const char *problem; /* why -EINVAL */
     const char *what;    /* the type it is about, or NULL */
@@ -182,8 +182,9 @@ static int encode_string(struct encoder *e, int index) {
 /* Appends the value at index, which is absolute. May leave values on the stack. */
 static int encode_value(struct encoder *e, int index, int depth) {
     lua_State *L = e->L;
-    if (ln_buffer_len(e->out) - e->start > MOST_ENCODED)
-        return refuse(e, "cannot encode a value of more than 1 GiB", NULL);
+    if (ln_buffer_len(e->out) - e->start > e->max)
+        return e->max < MOST_ENCODED ? -EMSGSIZE
+                                     : refuse(e, "cannot encode a value of more than 1 GiB", NULL);
     switch (lua_type(L, index)) {
     case LUA_TSTRING:
         return encode_string(e, index);
@@ -206,7 +207,13 @@ static int encode_value(struct encoder *e, int index, int depth) {
 
 void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struct ln_buffer *out,
                        int index) {
-    struct encoder e = {.L = L, .types = types, .out = out};
+    (void)ln_msgpack_encode_within(L, types, out, index, SIZE_MAX);
+}
+
+bool ln_msgpack_encode_within(lua_State *L, const struct ln_msgpack_types *types,
+                              struct ln_buffer *out, int index, size_t max) {
+    struct encoder e = {
+        .L = L, .types = types, .out = out, .max = max < MOST_ENCODED ? max : MOST_ENCODED};
     index = lua_absindex(L, index);
     int top = lua_gettop(L);
     int rc = -ENOMEM;
@@ -216,12 +223,14 @@ void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struc
     if (lua_checkstack(L, 6 * (LN_MSGPACK_MAX_DEPTH + 2)))
         rc = encode_value(&e, index, 0);
     lua_settop(L, top);
-    if (rc == LN_OK)
-        return;
+    if (rc == LN_OK && ln_buffer_len(out) - e.start <= max)
+        return true;
     ln_buffer_truncate(out, e.start);
+    if (rc == LN_OK || rc == -EMSGSIZE)
+        return false;
     if (rc == -EINVAL)
         luaL_error(L, "%s%s", e.problem, e.what ? e.what : "");
-    luaL_error(L, "%s", ln_status_text(rc));
+    return luaL_error(L, "%s", ln_status_text(rc));
 }
 
 /* ---- decoding */

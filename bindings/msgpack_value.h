@@ -43,6 +43,11 @@ size_t ln_msgpack_count_pairs(lua_State *L, int table, bool *is_array);
 void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struct ln_buffer *out,
                        int index);
 
+/* The same, but returns false, with out as it was, as soon as the value takes more than max bytes.
+ */
+bool ln_msgpack_encode_within(lua_State *L, const struct ln_msgpack_types *types,
+                              struct ln_buffer *out, int index, size_t max);
+
 /* Pushes the value in the bytes, which ln_msgpack_scan has found complete. keep_bin: bin as the
  * userdata that encodes as such, else as strings. False, with nothing pushed and *error told, where
  * Lua cannot have it. */
