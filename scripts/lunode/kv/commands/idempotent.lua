@@ -11,6 +11,7 @@
 -- it is the same. After KEPT it is deleted, by a command in the log. An error changes nothing, so it is not remembered:
 -- the command may be tried again. In one of many groups an id has 0x00 slot:u16be in front, and moves with that slot.
 local command = require "lunode.kv.command"
+local dedup = require "lunode.node.dedup"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.path.getkeys"
 local hash = require "lunode.hash"
@@ -25,9 +26,9 @@ local KEPT = 15 * 60 * 1000 -- milliseconds
 local LOOK = 10 -- seconds
 local PER_TURN = 500 -- ids that are deleted at once
 local LONGEST_ID = 128
-local ROW, AGE_ROW, AGE_END = "\xFFonce/", "\xFFonce-age/", "\xFFonce-age0"
-local FORMAT = ">i8i8s4s4"
-local TIME = ">i8"
+local ROW = "\xFFonce/"
+local REPLIES = ">s4s4"
+local records = dedup.new(ROW, "\xFFonce-age/")
 local IN_SLOT = ">xI2"
 
 local BAD_ID = resp.error(("ERR an id has 1 to %d bytes"):format(LONGEST_ID))
@@ -67,8 +68,7 @@ end
 local function remember(ctx, id, sum, value)
   local reply2, reply3 = resp.encode(value, 2), resp.encode(value, 3)
   if reply2:byte() ~= 45 then -- "-": an error
-    ctx.db:put_own(ROW .. id, FORMAT:pack(ctx.now, sum, reply2, reply3 ~= reply2 and reply3 or ""))
-    ctx.db:put_own(AGE_ROW .. TIME:pack(ctx.now) .. id, "")
+    records:remember(ctx.db.put_own, ctx.db, id, ctx.now, sum, REPLIES:pack(reply2, reply3 ~= reply2 and reply3 or ""))
   end
 end
 
@@ -83,19 +83,16 @@ local function once(ctx, args, find)
   end
   args[2] = own_name -- for the log
   local sum = hash.of(0, entry.name, table.unpack(own, 1, math.min(#own, 200)))
-  local known, err = ctx.db.store:get(ROW .. id) -- in a group: without a key, or from before it became one
-  local at = not known and not err and ctx.node.groups and ctx.node.groups.number and key_slots.of(entry, own)
+  local known = records:find(ctx.db.store, id, sum) -- in a group: without a key, or from before it became one
+  local at = known == nil and ctx.node.groups and ctx.node.groups.number and key_slots.of(entry, own)
   if at then
     id = IN_SLOT:pack(at) .. id
-    known, err = ctx.db.store:get(ROW .. id)
+    known = records:find(ctx.db.store, id, sum)
   end
-  if err then
-    error("the store failed: " .. err, 0)
+  if known == false then
+    return OTHER_COMMAND
   elseif known then
-    local _, command_sum, reply2, reply3 = FORMAT:unpack(known)
-    if command_sum ~= sum then
-      return OTHER_COMMAND
-    end
+    local reply2, reply3 = REPLIES:unpack(known)
     return resp.raw(ctx.session and ctx.session.protocol == 3 and reply3 ~= "" and reply3 or reply2)
   end
   local value = perform(ctx, entry, own)
@@ -163,20 +160,20 @@ end
 ---@param row string
 ---@param value string
 function M.has_come(db, row, value)
-  db:put_own(AGE_ROW .. TIME:pack((TIME:unpack(value))) .. row:sub(#ROW + 1), "")
+  records:adopt(db.put_own, db, row, value)
 end
 
 -- ---------------------------------------------------------------- what is too old
 
 log_commands.add("once_forget", function(ctx, before)
   local count = 0
-  for row in ctx.db.store:scan(AGE_ROW, AGE_ROW .. TIME:pack(math.tointeger(before))) do
+  for index_row, row in records:older(ctx.db.store, math.tointeger(before)) do
     if count == PER_TURN then
       return
     end
     count = count + 1
+    ctx.db:put_own(index_row, nil)
     ctx.db:put_own(row, nil)
-    ctx.db:put_own(ROW .. row:sub(#AGE_ROW + 9), nil)
   end
 end)
 
@@ -187,9 +184,8 @@ function M.start(node)
     if node.lasting then
       return
     end
-    local row = node.db.store:scan(AGE_ROW, AGE_END)()
     local before = (node.ctx.now or node:read_clock()) - KEPT
-    if row and TIME:unpack(row, #AGE_ROW + 1) < before then
+    if records:older(node.db.store, before)() then
       node.writes:internal("once_forget", tostring(before))
     end
   end, LOOK)
