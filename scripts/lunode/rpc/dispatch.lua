@@ -74,7 +74,8 @@ end
 
 -- For prompts, which complete them.
 requests["$/methods"] = function(self, id)
-  local names = {}
+  local more = (getmetatable(self.methods) or {}).__names -- of methods that __index provides
+  local names = more and { table.unpack(more(self)) } or {}
   for name in next, self.methods do -- sorted: the order does not show
     names[#names + 1] = type(name) == "string" and name or nil
   end

@@ -5,6 +5,8 @@
 -- its context takes. The deadline and the cancellation of a request are interrupts of its task, which unwind the
 -- handler.
 --
+-- A direct handler has no task, context or deadline: it is called at once, and answers later with `complete`.
+--
 -- A gate counts what the connections of a server (or a peer) run together: {active, limit, waiting (list), stats}.
 
 local errors = require "lunode.rpc.errors"
@@ -23,6 +25,8 @@ local M = {}
 local MOST_IDLE = 256
 
 local idle, idle_count = {}, 0
+
+local DIRECT = {}
 
 ---What a handler gets first.
 ---@class lunode.rpc.context
@@ -144,6 +148,31 @@ local function finish(ctx, task, ok, result, message, code)
   end
 end
 
+-- ---------------------------------------------------------------- direct handlers
+
+---A method for servers that answer many calls, and never wait in one.
+---@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`
+---@return table method
+function M.direct(fn)
+  return { [DIRECT] = fn }
+end
+
+---Ends a request of a direct handler; exactly once.
+---@param conn lunode.rpc.connection
+---@param id integer?
+---@param err lunode.rpc.error?
+---@param result any
+function M.complete(conn, id, err, result)
+  local gate = conn.gate
+  conn.active, gate.active = conn.active - 1, gate.active - 1
+  if id and not conn.closed then
+    answer(conn, id, err and errors.to_wire(err, conn.lunode), result)
+  end
+  if conn.queue.first or gate.waiting.first then
+    pump(conn)
+  end
+end
+
 -- ---------------------------------------------------------------- tasks that run handlers
 
 local function work(worker)
@@ -196,11 +225,20 @@ local function cancel_one(ctx, why)
   interrupt(ctx, why, "ECANCELED")
 end
 
-local function start(conn, id, handler, params, deadline, stream)
-  local gate = conn.gate
+local function start(conn, id, name, handler, params, deadline, stream)
+  local gate, count = conn.gate, #params
   conn.active = conn.active + 1
   gate.active = gate.active + 1
   gate.stats.calls = gate.stats.calls + 1
+  for i = 1, count do
+    if params[i] == null then -- is how nil arrives
+      params[i] = nil
+    end
+  end
+  if not deadline then
+    params.n = count
+    return handler[DIRECT](conn, id, name, params)
+  end
   local worker, running = take_idle(), current()
   local fresh = not worker
   if fresh then
@@ -220,12 +258,6 @@ local function start(conn, id, handler, params, deadline, stream)
     worker = worker,
   }, metatable)
   worker.ctx, worker.handler = ctx, handler
-  local count = #params
-  for i = 1, count do
-    if params[i] == null then -- is how nil arrives
-      params[i] = nil
-    end
-  end
   worker.count = count
   worker.params = params
   worker.scope.deadline = deadline
@@ -276,7 +308,7 @@ local function start_next(conn)
     conn.crowded = false
     conn:apply_pause()
   end
-  start(conn, item.id, item.handler, item.params, item.deadline, item.stream)
+  start(conn, item.id, item.name, item.handler, item.params, item.deadline, item.stream)
 end
 
 -- Starts what has waited, one connection after the other.
@@ -356,18 +388,23 @@ function M.admit(conn, id, name, params, stream)
   elseif id and conn.running.entries[id] then
     return conn:refuse(id, "EINVAL", "the msgid is in use")
   end
-  if conn.nested and id then
-    nested.note_request(conn, id)
+  local deadline = false
+  if type(handler) ~= "table" or not handler[DIRECT] then
+    deadline = deadline_of(conn, id, stream)
+    if conn.nested and id then
+      nested.note_request(conn, id)
+    end
+  elseif stream then
+    return conn:refuse(id, "EINVAL", name .. " takes no stream")
   end
-  local deadline = deadline_of(conn, id, stream)
   if not conn.queue.first and conn.gate.active < conn.gate.limit and has_room(conn) then
     if stream then
       conn.incoming[id] = stream
     end
-    return start(conn, id, handler, params, deadline, stream)
+    return start(conn, id, name, handler, params, deadline, stream)
   end
   enqueue(conn, {
-    id = id, handler = handler, params = params, deadline = deadline, stream = stream,
+    id = id, name = name, handler = handler, params = params, deadline = deadline, stream = stream,
     list = false, next = false, prev = false,
   })
 end

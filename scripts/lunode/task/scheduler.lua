@@ -287,9 +287,19 @@ local function raise_unyieldable()
     .. "table.sort, a __tostring, the handler of an xpcall, a module that require loads; wait before or after it", 0)
 end
 
+local forbidden = nil
+
+---Has every wait raise, until this is called with nil.
+---@param where string?  completes the error, after the name of the function that waits
+function M.forbid_waiting(where)
+  forbidden = where
+end
+
 local function check_runner(what)
   local task = M.current()
-  if not task or not task.thread then
+  if forbidden then
+    error(what .. " " .. forbidden, 4)
+  elseif not task or not task.thread then
     error(what .. " outside of a task: call it inside of task.spawn(function() … end)", 4)
   end
   if running() ~= task.thread then
