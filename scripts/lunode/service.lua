@@ -12,8 +12,8 @@ local M = {}
 ---@field name string       members of services with other names are refused
 ---@field version? integer  of the rows, 1 … 255 (default 1): where it is raised, `migrate` runs
 ---@field migrate? fun(ctx: lunode.service.context, from: integer)  makes of the rows of version `from` what this one
----  expects: once, on every member at the same entry, before anything else of this version runs
----@field write? table<string, fun(ctx: lunode.service.context, ...): any>  run through the log, on every member alike.
+---  expects: once, on the leader, before anything else of this version runs
+---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  run on the leader, which logs their writes.
 ---  What one returns is its result; where it raises, or returns nil and a message, nothing of what it wrote is kept,
 ---  and its caller gets the error
 ---@field read? table<string, fun(ctx: lunode.service.context, ...): any>   run on the member that is asked
@@ -220,11 +220,12 @@ end
 ---@param file string  the script
 ---@param members? integer|string[]|table<string, integer>  how many, n1, n2, …, or their names (default 3); or how many
 ---  each of many groups has, as in { g1 = 3, g2 = 3 }: g1-1, g1-2, …
+---@param options? { limits: lunode.service.limits?, idempotency_window: number? }  as for `service.start`
 ---@return string[] addresses  for `service.connect`, in a node of the same world
 ---@return table<string, string> files  each member's text of the script: what is put there, it reads when it starts
 ---@return lunode.service.simulated_groups? groups  has slots moved: groups:order("add-group", "g1")
-function M.simulate(world, file, members)
-  return require("lunode.service.simulated").start(world, file, members)
+function M.simulate(world, file, members, options)
+  return require("lunode.service.simulated").start(world, file, members, options)
 end
 
 return M

@@ -87,11 +87,10 @@ describe("a service", function()
     assert.truthy(err.message:find("the seconds are a number above 0, got -1", 1, true))
   end)
 
-  it("keeps its operations from what would differ between members", function()
-    for what, text in pairs { time = "ctx.now is the time", chance = "ctx:random", global = "would not be kept" } do
-      local _, err = counter:cheat(what)
-      assert.truthy(err.message:find(text, 1, true), err.message)
-    end
+  it("gives its operations clocks and random numbers, ordered pairs, and no new globals", function()
+    assert.is_true(math.abs(counter:cheat "time" - loop.time()) < 60)
+    assert.equal("float", math.type(counter:cheat "chance"))
+    assert.matches("would not be kept", select(2, counter:cheat "global").message)
     assert.same({ 1, 3, "a", "b", "z" }, counter:cheat "order")
   end)
 
@@ -107,7 +106,7 @@ describe("a service", function()
     assert.is_nil(counter:read "x")
   end)
 
-  it("gives time, chance and ids that a replay would give again", function()
+  it("gives time, random numbers and increasing ids", function()
     local first, second = counter:draw(), counter:draw()
     assert.is_true(math.abs(first[1] - loop.time()) < 60)
     assert.is_true(first[2] < first[3] and first[3] < second[2])

@@ -1,6 +1,7 @@
 -- Checks the rows of a service's store: that each can be read, and is what services write. Reads a store, and prints
 -- nothing.
 
+local executors = require "lunode.service.executor"
 local keys = require "lunode.kv.keys"
 local machines = require "lunode.service.machine"
 local readable = require "lunode.cli.readable"
@@ -9,7 +10,7 @@ local readable_service = require "lunode.cli.readable_service"
 local M = {}
 
 local MOST = 100 -- damages that are told one by one
-local TIMES = 1000 -- as much as an operation may the service's own check do
+local TIMES = 200 -- as much as an operation may the service's own check do
 
 ---Whether a store holds the state of a service.
 ---@param store lunode.store_handle
@@ -37,12 +38,12 @@ end
 local function own_check(store)
   local machine = machines.new {}
   local ok, err = pcall(machine.attach, machine, store)
-  if not ok then
-    return { tostring(err) }
+  if not ok or machine.code_failure then
+    return { tostring(machine.code_failure or err) }
   elseif not machine.code.definition.check then
     return {}
   end
-  local list, failure = machine:observe(machine.code.definition.check, store:applied(), TIMES)
+  local list, failure = executors.observe(machine, nil, machine.code.definition.check, TIMES)
   return failure and { "the check of the service has failed: " .. failure.message } or type(list) == "table" and list
     or {}
 end

@@ -1,6 +1,7 @@
--- Rows of a service and entries of its log as lines for people: as service/machine.lua, rows.lua and done.lua write
--- them. Reads no files.
+-- Rows of a service and entries of its log as lines for people: as service/machine.lua, rows.lua and requests.lua
+-- write them, and the modules in service/legacy. Reads no files.
 
+local dedup = require "lunode.node.dedup"
 local inspect = require "lunode.repl.inspect"
 local msgpack = require "lunode.msgpack"
 
@@ -19,6 +20,17 @@ local function code(packed)
   return ("code of %s, %d bytes"):format(parts[1], #packed)
 end
 
+local function write_set(head, rows)
+  local list = {}
+  for i = 1, #rows, 2 do
+    local key = rows[i]
+    list[#list + 1] = rows[i + 1] and M.row(key, rows[i + 1])
+      or (key:sub(1, 1) == "d" and "delete row %s" or "delete %s"):format(inspect.inspect((key:gsub("^d", ""))))
+  end
+  return ("write set%s: %s"):format(head[3] > 0 and (" after %d parts"):format(head[3]) or "",
+    list[1] and table.concat(list, "; ") or "no rows")
+end
+
 ---@param payload string
 ---@return string? text  nil: it is no service's
 function M.entry(payload)
@@ -31,6 +43,10 @@ function M.entry(payload)
     return ("timer %s, run %d"):format(what[2], what[3])
   elseif what[1] == "groups" then
     return ("groups: %s"):format(what[2])
+  elseif what[1] == "writes" then
+    return write_set(what, msgpack.decode(payload, at, LARGE))
+  elseif what[1] == "part" then
+    return ("part %d of a write set, %d bytes"):format(what[2], #payload - at + 1)
   elseif what[1] == "call" then
     return ("%s %s"):format(what[2], value(payload, at))
   end
@@ -74,6 +90,18 @@ function kinds.f(_, bytes)
   return "requests are forgotten up to entry " .. bytes
 end
 
+function kinds.g(_, bytes)
+  return ("requests from before %.3f may be forgotten"):format((">i8"):unpack(bytes) / 1000)
+end
+
+function kinds.o(mark)
+  return ("a request is forgotten at %.3f"):format((">i8"):unpack(mark) / 1000)
+end
+
+function kinds.p(number, bytes)
+  return ("part %d of an incomplete write set, %d bytes"):format((">I4"):unpack(number), #bytes)
+end
+
 function kinds.r(index, bytes)
   return ("request of entry %d: %s"):format((">I8"):unpack(index), bytes:byte(17) == 0xC1 and "failed, "
     .. value(bytes, 18) or value(bytes, 17))
@@ -85,6 +113,10 @@ local function keyed_row(row, bytes)
   if kind == "d" then
     local key, at = (">s2"):unpack(row, 4)
     return ("slot %d key %q %s"):format(slot, key, kinds.d(row:sub(at), bytes))
+  elseif kind == "q" then
+    local expiry, result = dedup.unpack(bytes)
+    return ("%srequest until %.3f: %s"):format(slot < 0x4000 and ("slot %d "):format(slot) or "", expiry / 1000,
+      result:byte() == 0xC1 and "failed, " .. value(result, 2) or value(result, 1))
   elseif kind == "r" then
     return ("slot %d request: %s"):format(slot, bytes:byte(9) == 0xC1 and "failed, " .. value(bytes, 10)
       or value(bytes, 9))
@@ -99,7 +131,7 @@ end
 ---@param bytes string
 ---@return string? text
 function M.row(row, bytes)
-  if row < "\x40" then
+  if row < "\x41" then
     return keyed_row(row, bytes)
   end
   local kind = kinds[row:sub(1, 1)]

@@ -10,7 +10,8 @@ usage: lunode reload [--spec FILE] DATA|unix:PATH
 
 Asks a running member of a service (`lunode run FILE`), through its console, to take the new code: all members read
 their scripts again and check them, and all switch at the same moment. Data, connections and timers stay. Where one of
-the scripts is wrong, or is another than the rest, all go on with the old code, and the message says which.
+the scripts is wrong, or is another than the rest, all go on with the old code, and the message says which. The
+command waits for as long as a migration takes.
 
 options:
   --spec FILE  run this spec first (`lunode test FILE`), and ask nobody where it fails
@@ -21,15 +22,18 @@ examples:
   lunode reload --spec jobs_spec.lua /var/lib/jobs
 
 exit codes:
-  0    the new code runs, on all members
+  0    the new code runs; members that are down get it when they return
   1    the old one runs: the message says why
   2    wrong usage
+  3    the outcome is not known, or the members switch later: the message says why
   130  interrupted]]
 
 local SECONDS = 10
+local EXIT_UNKNOWN = 3
 
 local function ask(path, on_interrupt)
-  local peer <close> = require("lunode.rpc").peer("unix:" .. path, { timeout = SECONDS + 5 })
+  local peer <close> = require("lunode.rpc").peer("unix:" .. path,
+    { timeout = 3 * SECONDS, heartbeat_timeout = 3 * SECONDS })
   on_interrupt(function()
     peer:close()
   end)
@@ -37,9 +41,13 @@ local function ask(path, on_interrupt)
   if not ok then
     return nil, err
   end
-  local result, failure = peer:call("reload", { SECONDS })
+  local result, failure
+  repeat
+    result, failure = peer:call("reload", { SECONDS })
+  until not (failure and failure.code == "EINPROGRESS")
   if failure then
-    return nil, failure.code == "ENOMETHOD" and "what has this console is no service" or failure.message
+    return nil, failure.code == "ENOMETHOD" and "what has this console is no service" or failure.message,
+      not failure.definite
   end
   return result
 end
@@ -78,11 +86,15 @@ function M.main(words)
     return files.complain(("the old code stays: %s fails"):format(spec))
   end
   return interruptible.run(function(on_interrupt)
-    local result, err = ask(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
-    if not result then
+    local result, err, is_unknown = ask(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
+    if is_unknown then
+      return files.complain(("the new code is not confirmed, and may still take over: %s"):format(err), EXIT_UNKNOWN)
+    elseif not result then
       return files.complain(("the old code stays: %s"):format(err))
     end
-    print(("%s version %s runs on all members"):format(result.name, result.version))
+    local absent = table.concat(result.absent or {}, ", ")
+    print(("%s version %s runs on all members%s"):format(result.name, result.version,
+      absent ~= "" and (" but %s, which cannot be reached"):format(absent) or ""))
     return 0
   end)
 end

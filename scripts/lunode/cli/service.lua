@@ -3,6 +3,7 @@
 
 local access = require "lunode.service.access"
 local cluster_options = require "lunode.cli.cluster_options"
+local contexts = require "lunode.service.context"
 local figures = require "lunode.service.figures"
 local followed = require "lunode.service.followed"
 local http = require "lunode.cli.http"
@@ -16,6 +17,18 @@ local topology_options = require "lunode.cli.topology_options"
 local M = {}
 
 local FOR_REDIS_CLUSTER = { announce = true, redirect = true, ["redirect-port"] = true } -- for clients of that
+
+local UNITS = { [""] = 1, s = 1, m = 60, h = 3600, d = 86400 }
+local SIZES = { [""] = 1, kb = 1 << 10, mb = 1 << 20, gb = 1 << 30 }
+
+-- A parser of a number with one of these units.
+local function quantity(units, low, high)
+  return function(text)
+    local number, unit = text:lower():match "^([%d.]+)%s*(%a*)$"
+    local value = tonumber(number) and units[unit] and tonumber(number) * units[unit]
+    return value and value >= low and value <= high and (units == SIZES and math.floor(value) or value) or nil
+  end
+end
 
 local OWN = {
   {
@@ -39,6 +52,34 @@ local OWN = {
     accepts = "yes or no",
     parse = options.yes_no,
     flag = true,
+  },
+  {
+    name = "operation-instructions",
+    value = "N",
+    help = "maximum number of Lua instructions of one operation (default 50000000)",
+    accepts = "an integer from 10000",
+    parse = options.integer(10000, 1 << 50),
+  },
+  {
+    name = "operation-memory",
+    value = "SIZE",
+    help = "maximum memory of one operation, its writes included (default 512mb)",
+    accepts = "a size from 1mb, as in 512mb or 2gb",
+    parse = quantity(SIZES, 1 << 20, 1 << 50),
+  },
+  {
+    name = "operation-seconds",
+    value = "SECONDS",
+    help = "maximum processor time of one operation (default 10)",
+    accepts = "seconds from 0.1 to 86400",
+    parse = quantity(UNITS, 0.1, 86400),
+  },
+  {
+    name = "idempotency-window",
+    value = "DURATION",
+    help = "time for which an idempotency key is remembered (default 24h)",
+    accepts = "a duration from 1s to 365d, as in 90s, 15m, 24h or 7d",
+    parse = quantity(UNITS, 1, 365 * 86400),
   },
 }
 
@@ -129,7 +170,7 @@ local function console(member)
       end
       return outcome.value
     end,
-    store = member.machine.read.store, -- with which one can look only: what writes has to go through the log
+    store = contexts.viewer(member.machine), -- with which one can look only: what writes has to go through the log
     figures = function()
       return figures.of_member(member)
     end,
@@ -138,9 +179,6 @@ local function console(member)
     end,
   }, {
     name = ("%s %s"):format(name, member:address()),
-    prepare = function()
-      member.machine.read.store.now = member.machine:now() / 1000 -- what has ended is not there
-    end,
     followed = followed.new(member),
     methods = {
       reload = function(_, seconds)
@@ -148,7 +186,7 @@ local function console(member)
         if err then
           error(err, 0)
         end
-        return { name = code.definition.name, version = code.definition.version }
+        return { name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent() }
       end,
     },
   }
@@ -178,6 +216,9 @@ end
 
 local CHANGES = {
   requirepass = members.methods.set_password,
+  aclfile_text = function(member)
+    return member.gate:reconfigure()
+  end,
   watch = function(member, is_wanted)
     member:watch(is_wanted)
   end,
@@ -214,7 +255,11 @@ function M.main(read_code, definition, file, words)
         dir = settings.data, listen = text_of(settings.listen), redis_listen = text_of(settings.redis_listen),
         http_listen = text_of(settings.http_listen), id = settings.id, cluster = settings.cluster,
         engine = settings.engine, requirepass = settings.requirepass, tls = settings.tls,
-        aclfile = node_options.aclfile(settings.aclfile),
+        aclfile = node_options.aclfile(settings.aclfile), idempotency_window = settings.idempotency_window,
+        limits = {
+          instructions = settings.operation_instructions, memory = settings.operation_memory,
+          seconds = settings.operation_seconds,
+        },
       })
       if member and settings.watch then
         member:watch(true)

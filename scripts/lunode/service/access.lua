@@ -4,6 +4,7 @@ local check = require "lunode.acl.check"
 local errors = require "lunode.rpc.errors"
 local log = require "lunode.acl.log"
 local loop = require "lunode.loop"
+local transaction = require "lunode.service.transaction"
 local users = require "lunode.service.users"
 
 local M = {}
@@ -13,6 +14,7 @@ local M = {}
 ---@field user? string      (default "default")
 ---@field password? string  nil: it has said nothing
 ---@field known? lunode.acl.user  whose password was right; after each change that is another table
+---@field is_checked? boolean  another member has checked the password
 
 ---Somebody at the member's own console, which only its user can open.
 ---@type lunode.service.caller
@@ -25,6 +27,20 @@ M.CONSOLE = { from = "console" }
 function M.as(member, name)
   local user = member.machine.users:find(name) or error("there is no user " .. tostring(name), 0)
   return { from = "console", user = name, known = user }
+end
+
+---A caller whose password another member has checked.
+---@param name string
+---@return lunode.service.caller
+function M.as_checked(name)
+  return { from = "another member", user = name, is_checked = true }
+end
+
+---@param caller lunode.service.caller
+---@return string name  of its user
+function M.name_of(caller)
+  local name = caller.user
+  return name and name ~= "" and name or "default"
 end
 
 ---@param member lunode.service.member
@@ -45,9 +61,9 @@ end
 ---@return lunode.acl.user?
 ---@return lunode.rpc.error? err
 function M.user_of(member, caller)
-  local name = (caller.user or "") ~= "" and caller.user or "default"
+  local name = M.name_of(caller)
   local user = member.machine.users:find(name)
-  if user and caller.known == user then
+  if user and (caller.known == user or caller.is_checked and user.enabled) then
     return user
   elseif not caller.password and not (user and user.enabled and user.nopass) then
     return nil, errors.definite("ENOAUTH", "this service wants a password")
@@ -59,7 +75,7 @@ function M.user_of(member, caller)
   return user
 end
 
----Why a caller may not call an operation; nil: it may.
+---Why a caller may not call an operation; nil: it may. REQUIRES: the users are known (gate.lua).
 ---@param member lunode.service.member
 ---@param caller lunode.service.caller
 ---@param operation? string  nil: it only looks around
@@ -68,8 +84,10 @@ end
 function M.refusal(member, caller, operation, args)
   if caller == M.CONSOLE then
     return nil
-  elseif member.awaits_users then
-    return errors.definite("ENOLEADER", "the members have not agreed on the users yet")
+  elseif operation == transaction.NAME then
+    return select(2, M.user_of(member, caller)) or transaction.each(args or {}, function(name, own)
+      return M.refusal(member, caller, name, own)
+    end)
   end
   local user, err = M.user_of(member, caller)
   if not user or not operation then

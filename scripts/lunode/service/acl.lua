@@ -4,17 +4,14 @@
 local access = require "lunode.service.access"
 local errors = require "lunode.rpc.errors"
 local files = require "lunode.acl.file"
-local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local rules = require "lunode.acl.rules"
 local suggest = require "lunode.options.suggest"
-local task = require "lunode.task"
 local users = require "lunode.service.users"
 
 local M = {}
 
 local LOGGED = 10
-local AGAIN = 1 -- seconds
 
 local function fail(format, ...)
   error(errors.definite("EINVAL", format:format(...)), 0)
@@ -70,7 +67,7 @@ local function file_of(member)
 end
 
 function verbs.LOAD(member, request)
-  local words, fault = files.load(file_of(member), users.VOCABULARY)
+  local words, fault = files.load(file_of(member), users.VOCABULARY, member.requirepass)
   return change(member, request, { "replace", table.unpack(words or fail("%s", fault)) })
 end
 
@@ -166,24 +163,14 @@ function M.is_for_anybody(args)
   return ANYBODY[verb_of(args)] or false
 end
 
-local function take(member, words)
-  local before = {}
-  for _, user in ipairs(member.machine.users:list()) do
-    if member.machine.users:has(user.name) then
-      before[#before + 1], before[#before + 2] = user.name, rules.describe(user)
-    end
-  end
-  if table.concat(before, "\n") == table.concat(words, "\n") then
-    return true
-  end
-  local outcome, err = member:change_users({ n = #words + 1, "replace", table.unpack(words) }, {
-    caller = access.CONSOLE,
-  })
-  err = outcome and outcome.err or err
-  if err then
-    logger.warn("the users of %s are not taken yet: %s", member.aclfile.path, err.message)
-  end
-  return not err
+local READING = { CAT = true, DRYRUN = true, GETUSER = true, LIST = true, USERS = true, WHOAMI = true }
+
+---Whether it changes nothing.
+---@param args any[]
+---@return boolean
+function M.only_reads(args)
+  local verb = verb_of(args)
+  return READING[verb] or verb == "LOG" and tostring(args[2]):upper() ~= "RESET"
 end
 
 ---What other groups are to do, too: who may do what is the same in all. Passwords are hashed.
@@ -195,24 +182,6 @@ function M.for_all_groups(args)
     return { verb, args[2], table.unpack(rules.for_log { table.unpack(args, 3) }) }
   end
   return verb == "DELUSER" and args or nil
-end
-
----Has the users of the member's file take the place of those that are there, as soon as the members find together.
----Until then it knows nobody.
----@param member lunode.service.member
----@return string? fault  of the file
-function M.begin(member)
-  local words, fault = files.load(member.aclfile, users.VOCABULARY)
-  if not words then
-    return fault
-  end
-  member.awaits_users = true
-  task.spawn(function()
-    while not member.closed and not take(member, words) do
-      task.sleep(AGAIN)
-    end
-    member.awaits_users = false
-  end)
 end
 
 ---Runs ACL, in a task.

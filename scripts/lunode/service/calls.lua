@@ -1,240 +1,200 @@
--- Calls of this member's clients that write, on their way through the log: to the leader, whoever that is, and again
--- where they were lost. Does not know what they do.
+-- Write calls of this member's clients on their way to the leader, whoever that is, and again if they are lost. They
+-- are executed in the order in which they arrived. Does not know what they do.
 --
--- Every member runs every entry, so the result comes from here; the leader answers only what it refuses. Each call has
--- an id, by which it is done once however often it is sent (done.lua): so an outcome that nobody knows is no reason to
--- give up.
---
---   {"call", number, payload}    {"call", number, code, message, definite}
+-- A call that leaves this member gets an id, so that it is executed once however often it is sent (requests.lua). A
+-- call that the member runs itself needs none: its writer learns from the log what became of it.
 
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
-local sorted = require "lunode.sorted"
-local task = require "lunode.task"
+local msgpack = require "lunode.msgpack"
+local operations = require "lunode.service.operations"
+local requests = require "lunode.service.requests"
 
 local M = {}
 
-local PAUSE = 0.05 -- seconds until it is tried again, unless something changes before
--- What another attempt may get over.
-local PASSING = {
+M.BACKOFF = 0.05 -- seconds until the next attempt, unless something changes before
+local MAX_PACKED = (16 << 20) - 4096 -- bytes of arguments: they have to fit into a message, and into an entry
+local TRANSIENT = {
   EAGAIN = true, ELOST = true, ENOLEADER = true, ENOTLEADER = true, EREFUSED = true, EUNKNOWN = true,
 }
+local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few of the members reach each other")
+
+---A call of an operation. It ends with a result, an error or a refusal.
+---@class lunode.service.call: lunode.service.job
+---@field name string
+---@field args any[]  with `n`
+---@field request lunode.service.request
+---@field reply fun(call: any)
+---@field order integer  counts the calls of this member
+---@field value? any  the result, if it is small and no table
+---@field bytes? string  else the result as MessagePack
+---@field err? lunode.rpc.error  the outcome is a failure, and a retry with the same id gets it again
+---@field mark? integer  the time at which it was executed, if that is recorded
+---@field packed? string  the arguments as MessagePack
+---@field has_run? boolean
+---@field is_uncertain? boolean  an earlier attempt may have been executed
+---@field is_routed? boolean  it has been to the group that serves its key
+---@field moved? table  the group that its client is to ask
+---@field is_internal? boolean  a step of a client's call, which is not counted
+
+---Whether another attempt may get over a refusal.
+---@param call lunode.service.call
+---@param err lunode.rpc.error
+---@param patience number  seconds, from the first refusal
+---@return boolean
+function M.may_retry(call, err, patience)
+  call.deadline = call.deadline or loop.now() + patience
+  return TRANSIENT[err.code] == true and loop.now() < call.deadline
+end
 
 ---@class lunode.service.calls
----@field driver lunode.raft.driver
----@field private patience number  seconds for which a call looks for a leader
+---@field member lunode.service.member
+---@field waiting lunode.service.call[]
+---@field is_unsorted boolean  calls have come back
+---@field resumes_at number
+---@field origin integer  makes this member's ids unique
+---@field number integer
+---@field as_job metatable
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.calls" }
 
----@param patience number
----@param machine lunode.service.machine
+---@param member lunode.service.member
 ---@return lunode.service.calls
-function M.new(patience, machine)
-  return setmetatable({
-    driver = nil, patience = patience, machine = machine,
-    by_id = {}, -- calls under way
-    asked = {}, -- number → call: those that another member has been told
-    number = 0,
-    changed = task.event(), -- who leads, or whom this member reaches
+function M.new(member)
+  local self = setmetatable({
+    member = member, waiting = {}, is_unsorted = false, resumes_at = 0,
+    origin = loop.random(math.mininteger, math.maxinteger), number = 0, as_job = nil,
   }, metatable)
-end
-
--- ---------------------------------------------------------------- one call
-
-local call_methods = {}
-local call_metatable = { __index = call_methods }
-
--- This attempt has come to its end, with an outcome or an error.
-function call_methods:finish(err)
-  self.attempt:resolve(err)
-end
-
-function call_methods:forget_question()
-  if self.number then
-    self.calls.asked[self.number], self.number = nil, nil
-  end
-end
-
-function call_metatable:__close()
-  self:forget_question()
-  if self.calls.by_id[self.id] == self then
-    self.calls.by_id[self.id] = nil
-  end
-end
-
-local function propose(self, payload, fn)
-  local ok, err, code = self.driver:room(#payload)
-  if code == "ENOSPC" and self.machine:frees(payload) then
-    ok, err, code = self.driver:room(#payload, true)
-  end
-  if not ok then
-    return fn(errors.definite(code, err))
-  end
-  self.driver:propose(payload, function(_, failure)
-    if failure then
-      fn(failure)
+  self.as_job = { __index = { run = operations.write, done = function(call)
+    if call.refusal or call.err then
+      return self:settle(call)
     end
-  end, true, self.machine:stamp())
+    member:finish(call)
+  end } }
+  return self
 end
 
-local function send(self, call, payload)
-  call:forget_question() -- what the last attempt was told late is of no interest
-  local core = self.driver.core
-  local leader = core and core.leader
-  if not leader then
-    return call:finish(errors.definite("ENOLEADER", "there is no leader now: too few of the members reach each other"))
-  elseif leader == self.driver.id then
-    return propose(self, payload, function(err)
-      call:finish(err)
-    end)
+---The same request with an id.
+---@param request lunode.service.request
+---@return lunode.service.request
+function methods:identify(request)
+  if request.id then
+    return request
   end
+  local member = self.member
   self.number = self.number + 1
-  call.number, call.to = self.number, leader
-  self.asked[self.number] = call
-  if not self.driver:tell(leader, { "call", self.number, payload }) then
-    call:finish(errors.definite("ENOLEADER", ("%s leads, and cannot be reached from here"):format(leader)))
+  return setmetatable({
+    id = (">i8I8"):pack(self.origin, self.number), since = member.machine:mark(member.driver.applied),
+    has_own_id = true,
+  }, { __index = request })
+end
+
+local function pack(call)
+  if call.packed then
+    return true
+  end
+  local ok, packed = pcall(msgpack.encode_within, MAX_PACKED, msgpack.array(call.args))
+  if ok and packed then
+    call.packed = packed
+    return true
+  end
+  call.refusal = ok and errors.definite("EMSGSIZE", ("the arguments have more than %d bytes"):format(MAX_PACKED))
+    or errors.definite("EINVAL", ("%s: the arguments cannot be sent on: %s"):format(call.name, packed))
+end
+
+---@param call lunode.service.call
+function methods:add(call)
+  local args, waiting = call.args, self.waiting
+  local is_plain = not call.request.id
+  for i = 1, args.n do
+    local kind = type(args[i])
+    is_plain = is_plain and (kind == "string" or kind == "number" or kind == "boolean" or kind == "nil")
+  end
+  if not is_plain and not pack(call) then
+    return self.member:finish(call)
+  end
+  waiting[#waiting + 1] = setmetatable(call, self.as_job)
+  if #waiting == 1 then
+    self.member:wake()
   end
 end
 
--- A refusal that is the first word about a request means that it was not done; else nobody knows.
-local function judge(outcome, attempts)
-  if outcome.err and not outcome.err.definite and attempts == 1 then
-    outcome.err.definite = true
-  end
-  return outcome
+local function requeue(self, call)
+  call.refusal, call.err = nil, nil
+  self.waiting[#self.waiting + 1], self.is_unsorted = call, true
 end
 
----Has an entry committed and run, in a task.
----@param id string
----@param payload string
----@return lunode.service.outcome? outcome
----@return lunode.rpc.error? err
-function methods:commit(id, payload)
-  local call <close> = setmetatable({ calls = self, id = id, number = nil, to = nil, outcome = nil, attempt = nil },
-    call_metatable)
-  self.by_id[id] = call
-  local ends, attempts, uncertain = loop.now() + self.patience, 0, false
-  while true do
-    attempts = attempts + 1
-    call.attempt = task.event()
-    send(self, call, payload)
-    local err = call.attempt:wait()
-    if call.outcome then
-      return judge(call.outcome, attempts)
+---An attempt has ended: the call has an outcome or a refusal.
+---@param call lunode.service.call
+function methods:settle(call)
+  local refusal, err, member = call.refusal, call.err, self.member
+  if refusal then
+    call.is_uncertain = call.is_uncertain or not refusal.definite
+    if not member.closed and (call.request.id or not call.is_uncertain)
+      and M.may_retry(call, refusal, member.patience) then
+      self.resumes_at = loop.now() + M.BACKOFF
+      return requeue(self, call)
     end
-    uncertain = uncertain or not err.definite
-    if not PASSING[err.code] or loop.now() >= ends then
-      return nil, uncertain and errors.indefinite(err.code, err.message) or err
+    call.value, call.bytes, call.err = nil, nil, nil
+    call.refusal = call.is_uncertain and errors.indefinite(refusal.code, refusal.message) or refusal
+  elseif err and err.code == requests.LATE and not err.definite and not call.is_uncertain then
+    if call.request.has_own_id then -- nobody else has known the id, so it was never executed
+      call.request.since = call.mark or member.machine:mark(member.driver.applied)
+      return requeue(self, call)
     end
-    self.changed:wait(PAUSE)
-    if call.outcome then
-      return judge(call.outcome, attempts)
-    end
+    call.err = errors.definite(err.code, err.message) -- of this attempt; the client knows of earlier ones
   end
+  member:finish(call)
 end
 
----Waits until this member has all that was acknowledged before, by any of them.
----@return true? ok
----@return lunode.rpc.error? err
-function methods:catch_up()
-  local ends = loop.now() + self.patience
-  while true do
-    local ok, err = self.driver:read()
-    if ok then
-      return true
-    elseif not PASSING[err.code] or loop.now() >= ends then
-      return nil, err
-    end
-    self.changed:wait(PAUSE)
+local function by_order(a, b)
+  return a.order < b.order
+end
+
+---Hands the calls that wait to the leader.
+function methods:dispatch()
+  local waiting, member = self.waiting, self.member
+  if not waiting[1] or member.writer:is_in_doubt() or loop.now() < self.resumes_at then
+    return
+  elseif self.is_unsorted then
+    table.sort(waiting, by_order)
   end
-end
-
--- ---------------------------------------------------------------- what the driver tells
-
----@param id string
----@return boolean
-function methods:is_ours(id)
-  return self.by_id[id] ~= nil
-end
-
----The entry of a request has been run here.
----@param id string
----@param outcome lunode.service.outcome
-function methods:was_done(id, outcome)
-  local call = self.by_id[id]
-  if call then
-    call.outcome = outcome
-    call:finish()
+  self.waiting, self.is_unsorted = {}, false
+  local driver, has_write_sets = member.driver, member.machine.has_write_sets
+  local leader = driver.core and driver.core.leader
+  if leader == driver.id and has_write_sets then
+    return member.writer:add_all(waiting)
   end
-end
-
----Another member asks the leader.
----@param _ string
----@param what any[]
----@param answer fun(what: any)
-function methods:was_told(_, what, answer)
-  if type(what[3]) == "string" then
-    propose(self, what[3], function(err)
-      answer { "call", what[2], err.code, err.message:sub(1, 1000), err.definite }
-    end)
-  end
-end
-
----The leader has refused one.
----@param _ string
----@param what any[]
-function methods:was_answered(_, what)
-  local call = self.asked[what[2]]
-  if call then
-    call:finish((what[5] and errors.definite or errors.indefinite)(what[3], what[4]))
-  end
-end
-
--- In the order in which they were asked.
-local function lose(self, reason, concerns)
-  local numbers = {}
-  for number, call in pairs(self.asked) do
-    if concerns(call) then
-      numbers[#numbers + 1] = number
+  local sent = {}
+  for _, call in ipairs(waiting) do
+    call.refusal = not leader and NO_LEADER or nil
+    if not leader or not pack(call) then
+      self:settle(call)
+    else
+      call.request = self:identify(call.request)
+      sent[#sent + 1] = call
     end
   end
-  table.sort(numbers)
-  for _, number in ipairs(numbers) do
-    self.asked[number]:finish(errors.indefinite("EUNKNOWN", reason .. ": it may have been done, or may still be"))
+  if sent[1] and has_write_sets then
+    return member.forwarding:send(sent, leader)
+  end
+  for _, call in ipairs(sent) do
+    member.legacy_calls:send(call, leader)
   end
 end
 
-local function tell_change(self)
-  local changed = self.changed
-  self.changed = task.event()
-  changed:resolve()
+---Another member leads, or a connection is back.
+function methods:retry_now()
+  self.resumes_at = 0
 end
 
----@param leader string?
-function methods:leader_changed(leader)
-  if leader then
-    lose(self, "another member leads now", function(call)
-      return call.to ~= leader
-    end)
-  end
-  tell_change(self)
-end
-
----@param id string
----@param up boolean
-function methods:link_changed(id, up)
-  if up then
-    return tell_change(self)
-  end
-  lose(self, ("the connection to %s was lost"):format(id), function(call)
-    return call.to == id
-  end)
-end
-
----A copy of another member's state has taken the place of what was here, and of the entries up to it.
-function methods:was_replaced()
-  for _, id in ipairs(sorted.keys(self.by_id)) do
-    self.by_id[id]:finish(errors.indefinite("EUNKNOWN", "a copy of the state has come: it may have been done"))
+---@param err lunode.rpc.error
+function methods:close(err)
+  local waiting = self.waiting
+  self.waiting = {}
+  for _, call in ipairs(waiting) do
+    call.refusal = err
+    self:settle(call)
   end
 end
 

@@ -11,6 +11,7 @@ local rpc = require "lunode.rpc"
 local sorted = require "lunode.sorted"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
+local users = require "lunode.service.users"
 
 local M = {}
 
@@ -31,6 +32,8 @@ local FINAL = {
 ---@class lunode.service.call_options
 ---@field timeout? number  seconds (default: the client's)
 ---@field stale? boolean   of an operation that reads: what the member that is asked has, though others may have more
+---@field key? string  an idempotency key: calls of this operation by this user with the same key are done once, and
+---  get the same outcome
 
 ---Members of one cluster.
 ---@class lunode.service.target
@@ -133,28 +136,51 @@ function M.of_node(as, tls)
   return self
 end
 
+-- By peer: the connection on which the caller is known, and an event while it is making itself known.
+local sessions = setmetatable({}, { __mode = "k" })
+
+local function authenticate(peer, as, options)
+  if as.introduce then
+    return as.introduce(peer, options)
+  end
+  return select(2, peer:call("service.auth", { as.password or "", as.user }, options))
+end
+
+-- A peer reconnects by itself, and a new connection is the default user's. Concurrent calls share one attempt.
+local function sign_in(peer, as, options)
+  local session = sessions[peer] or {}
+  sessions[peer] = session
+  while not (session.connection and session.connection == peer.connection and not session.connection.closed) do
+    local attempt = session.attempt
+    if not attempt then
+      attempt = task.event()
+      session.attempt = attempt
+      task.spawn(function() -- the caller may be cancelled while others wait
+        local err = authenticate(peer, as, options)
+        session.attempt, session.connection = nil, not err and peer.connection
+        attempt:resolve(err)
+      end)
+    end
+    local err, _, code = attempt:wait(options and options.timeout)
+    if err or code then
+      return errors.definite(err and err.code or code, err and err.message or "the member does not answer")
+    end
+  end
+end
+
 ---Calls a member, which hears the password first where the connection is new to it.
 ---@param peer lunode.rpc.peer
----@param as { user: string?, password: string? }  who asks
+---@param as { user: string?, password: string?, introduce: function? }  who asks
 ---@param method string
 ---@param args any[]?
 ---@param options lunode.rpc.call_options?
 ---@return any result, lunode.rpc.error? err
 function M.ask(peer, as, method, args, options)
-  local answer, err = peer:call(method, args, options)
-  if err and err.code == "ENOAUTH" and as.introduce then
-    err = as.introduce(peer, options)
-    if not err then
-      return peer:call(method, args, options)
-    end
+  local err = (as.user or as.password or as.introduce) and sign_in(peer, as, options)
+  if err then
     return nil, err
-  elseif err and err.code == "ENOAUTH" and as.password then
-    answer, err = peer:call("service.auth", { as.password, as.user }, options)
-    if not err then
-      return peer:call(method, args, options)
-    end
   end
-  return answer, err
+  return peer:call(method, args, options)
 end
 
 -- Asks one member after the other until one answers, or the time is over; or, where others may know better, until none
@@ -208,10 +234,16 @@ end
 ---@return any result
 ---@return lunode.rpc.error? err  of the handler; or why no member could answer
 function methods:call(name, args, options)
-  suggest.check("client:call", options or {}, { "stale", "timeout" }, 2)
+  if options then
+    suggest.check("client:call", options, { "key", "stale", "timeout" }, 2)
+  end
   options = options or {}
+  if options.key ~= nil and (type(options.key) ~= "string" or options.key == "") then
+    error("client:call: key must be a string that is not empty", 2)
+  end
   local outcome, err = M.request(self, name, args or {}, {
-    timeout = options.timeout or self[OWN].timeout, stale = options.stale or false,
+    timeout = options.timeout or self[OWN].timeout, stale = options.stale or false, key = options.key,
+    id = options.key and require("lunode.service.requests").id_of(name, options.key),
   })
   err = err or outcome.err
   if err then
@@ -222,7 +254,7 @@ end
 
 -- The members that have a key, as far as is known.
 local function find(self, name, args)
-  local key = self.keys and keyed.key(self.keys[name], name, args)
+  local key = self.keys and keyed.key_of_call(self.keys, name, args)
   return key and self.owners[keyed.slot(key)] or self.home
 end
 
@@ -230,8 +262,8 @@ end
 ---@param client lunode.service.client
 ---@param name string
 ---@param args any[]
----@param options {timeout: number, stale: boolean?, id: string?, since: integer?, target: table?, alone: boolean?}
----  target: the group that has it, as far as is known; alone: what that one says is enough
+---@param options table  timeout; stale, id, since, key, user, alone as in lunode.service.request; target: the group
+---  that has it, as far as is known; is_uncertain: an earlier attempt may have been executed
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err
 function M.request(client, name, args, options)
@@ -242,7 +274,7 @@ function M.request(client, name, args, options)
   end
   local target = options.target and group_of(self, options.target) or find(self, name, args)
   local home = self.home or target
-  local known, uncertain, moves = options.since, false, 0
+  local known, uncertain, moves = options.since, options.is_uncertain or false, 0
   args = msgpack.array(args)
   while true do
     local answer, err, is_lost = true, nil, false
@@ -252,7 +284,7 @@ function M.request(client, name, args, options)
     if answer then
       known = math.min(known or target.known, target.known) -- wherever it is done, that is later
       answer, err, is_lost = ask(self, target, ends, self.method, function()
-        return { name, args, id, known, options.stale or false, not options.alone }
+        return { name, args, id, known, options.stale or false, not options.alone, options.key, options.user }
       end)
     end
     uncertain = uncertain or is_lost
@@ -269,7 +301,8 @@ function M.request(client, name, args, options)
         moves = moves + 1
         if moves > 1 then
           if loop.now() + PAUSE >= ends then
-            return nil, errors.definite("ENOLEADER", "the groups do not agree on who has that key")
+            return nil, (uncertain and errors.indefinite or errors.definite)("ENOLEADER",
+              "the groups do not agree on who has that key")
           end
           task.sleep(PAUSE)
         end
@@ -277,7 +310,8 @@ function M.request(client, name, args, options)
         target.at = moved.at or target.at
         target.is_stale, self.owners[moved.slot] = true, target
       elseif not (err and err.code == LATE and err.definite and not uncertain) then
-        if err and err.code == LATE then
+        -- Only the error of an operation in one group is the recorded outcome of all attempts.
+        if err and (err.code == LATE or uncertain and (name == users.CHANGE or self.keys and not self.keys[name])) then
           err = errors.indefinite(err.code, err.message)
         end
         return { index = answer[1], value = answer[2], err = err }

@@ -1,5 +1,5 @@
 -- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
--- log, and each entry is run by the code of its time, on every member and at every replay.
+-- log, and all members switch to it at the same entry.
 
 local globals = require "lunode.service.globals"
 local hash = require "lunode.hash"
@@ -17,7 +17,15 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field id integer     the same for the same text
 ---@field definition lunode.service
 
--- Runs the texts. `find` gives those that are not among them yet.
+---Finds the text of a script that a service requires; nil: it is none of the service's own. The simulator replaces it.
+---@param name string
+---@return string?
+function M.find(name)
+  return require("lunode.text_file").find(name)
+end
+
+-- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
+-- this member's files then.
 local function run(file, text, scripts, find)
   local loaded, own, texts = {}, nil, {}
   for _, script in ipairs(scripts) do
@@ -44,24 +52,21 @@ local function run(file, text, scripts, find)
   local chunk, err = compile(text, file)
   local result = (chunk or error(err, 0))()
   globals.close(own)
+  find = find or M.find
   return result
 end
 
 local last -- what was loaded last: the log often brings what the file had, and no script runs twice for that
 
 local function make(file, text, scripts, find)
-  local ok, result, passed
-  if find then -- new code: one that does not end must not get into the log
-    local _
-    ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find)
-  else
-    ok, result = pcall(run, file, text, scripts)
-  end
+  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find)
   if passed then
     return nil, ("%s does not end: it was ended as it ran, before it returned a service"):format(file)
   elseif not ok then
+    local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
+    result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
     -- `return service.define …` is a tail call, which has no line of its own.
-    return nil, (tostring(result):gsub("^%S*lunode/service/code%.lua:%d+", file))
+    return nil, (result:gsub("^%S*lunode/service/code%.lua:%d+", file))
   elseif not require("lunode.service").is_service(result) then
     return nil, ("%s returns no service: end it with `return service.define { … }`"):format(file)
   end

@@ -1,48 +1,60 @@
--- What a handler gets first: the rows, and the only time, chance and ids that it has. For a handler that writes they
--- follow from its entry in the log, so that every member, and every replay, comes to the same state.
+-- What a handler gets first: its rows, the service's time, and ids. A ctx is valid until its operation returns.
 
 local keyed = require "lunode.service.keyed"
-
+local loop = require "lunode.loop"
 local rows = require "lunode.service.rows"
+
+local setmetatable = setmetatable
 
 local M = {}
 
-local ID = "%011x%012x%04x%05x"
+local NONE = { ctx = false, store = false }
+local op = NONE ---@type lunode.service.operation
 
 ---@class lunode.service.context
 ---@field store lunode.service.store
 ---@field now number       seconds since the epoch: the time of the whole service, which never goes back
----@field private machine lunode.service.machine?  nil: the service is not spread
----@field private spreads boolean  the rows have no keys yet: it is to give them some
----@field private index integer
----@field private seed integer
----@field private ids integer
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.service.context" }
+local metatable = { __index = methods, __name = "lunode.service.context", __metatable = false }
 
----@param store lunode.service.store
+-- `now` is looked up on demand: a call that has seen the time must log it, so that no later leader goes below it.
+setmetatable(methods, { __index = function(_, name)
+  if name == "now" then
+    op.has_seen_time = true
+    return op.ctx and op.now or error("ctx.now: " .. rows.FINISHED, 2)
+  end
+end })
+
+---The state of the handlers that one executor runs, one after the other.
+---@param machine lunode.service.machine
+---@return lunode.service.operation
+function M.new(machine)
+  return {
+    ctx = false, store = false, rows = machine.store, is_writable = false, prefix = nil, now = 0.0,
+    has_seen_time = false, failure = nil, machine = machine, ids = 0, is_resharding = false,
+  }
+end
+
+---Makes the methods of ctx work on this state; without one, every ctx is invalid.
+---@param operation? lunode.service.operation
+function M.enter(operation)
+  op = operation or NONE
+  rows.enter(op)
+end
+
+---A new ctx; the one before is invalid from now on.
 ---@return lunode.service.context
-function M.new(store)
-  return setmetatable({
-    store = store, machine = nil, spreads = false, now = 0.0, index = 0, seed = 0, ids = 0,
-  }, metatable)
+function M.begin()
+  local store = setmetatable({}, rows.metatable)
+  local ctx = setmetatable({ store = store }, metatable)
+  op.ctx, op.store = ctx, store
+  return ctx
 end
 
----@param milliseconds integer
----@param seed integer
----@param index integer
-function methods:begin(milliseconds, seed, index)
-  self.now, self.seed, self.index, self.ids, self.spreads = milliseconds / 1000, seed, index, 0, false
-  self.store.now = self.now
-end
-
--- SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
-local function draw(self)
-  self.seed = self.seed + 0x9E3779B97F4A7C15
-  local z = self.seed
-  z = (z ~ (z >> 30)) * 0xBF58476D1CE4E5B9
-  z = (z ~ (z >> 27)) * 0x94D049BB133111EB
-  return (z ~ (z >> 31)) & math.maxinteger
+local function check(self, what)
+  if self ~= op.ctx then
+    error(type(self) == "table" and what .. ": " .. rows.FINISHED or ("call it with a colon: %s(…)"):format(what), 3)
+  end
 end
 
 ---A uniformly distributed integer from low to high.
@@ -50,44 +62,42 @@ end
 ---@param high integer
 ---@return integer
 function methods:random(low, high)
-  local range = math.type(low) == "integer" and math.type(high) == "integer" and high - low + 1 or 0
-  if range <= 0 then
+  check(self, "ctx:random")
+  if math.type(low) ~= "integer" or math.type(high) ~= "integer" or high < low then
     error(("ctx:random: two integers are needed, the lower one first, got %s and %s"):format(low, high), 2)
   end
-  local most = range * (math.maxinteger // range) -- what is above would favour some
-  local value
-  repeat
-    value = draw(self)
-  until value < most
-  return low + value % range
+  return loop.random(low, high)
 end
 
----A new id, that nothing else in this service has or will have: sixteen hexadecimal digits; 32 in one that is spread.
----Later ones are greater, so rows under them are in the order of their making.
+---A new id: sixteen hexadecimal digits, or 32 in a sharded service. In a write operation it is greater than every id
+---before it, so rows under such ids are in the order of their creation. A read operation's ids are not reserved.
 ---@return string
 function methods:id()
-  self.ids = self.ids + 1
-  if self.machine then -- where a key has moved to, entries have other numbers, but the time goes on
-    return ID:format(math.floor(self.now * 1000 + 0.5), self.index, self.ids, self.machine:number())
+  check(self, "ctx:id")
+  op.ids = op.ids + 1
+  if op.machine.is_spread then -- another shard has another count, but its time is later than that of a slot it takes
+    return ("%011x%016x%05x"):format(math.floor(op.now * 1000 + 0.5), op.ids, op.machine:number())
   end
-  return ("%012x%04x"):format(self.index, self.ids)
+  return ("%016x"):format(op.ids)
 end
 
 ---The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As
 ---long as it is at one, `ctx.store` has the rows of that.
 ---@return fun(): string?
 function methods:keys()
-  if not self.machine then
+  check(self, "ctx:keys")
+  if not op.machine.is_spread then
     error("ctx:keys: a service has keys where its definition says `spread = true`", 2)
   end
-  local store, from, past = self.store, "\0", "\x40"
+  local from, past = "\0", "\x40"
   return function()
+    check(self, "ctx:keys")
     local key, prefix
     repeat
-      key, prefix = keyed.next_key(self.machine.store, from, past)
-      from = prefix and keyed.behind(prefix)
-    until not key or self.machine:has(key)
-    store.prefix = prefix
+      key, prefix = keyed.next_key(op.rows, from, past)
+      from = prefix and keyed.behind(prefix) or past
+    until not key or op.machine:has(key)
+    op.prefix = prefix
     return key
   end
 end
@@ -96,14 +106,44 @@ end
 ---@param key string|number
 ---@return lunode.service.store
 function methods:at(key)
-  if not self.spreads then
+  check(self, "ctx:at")
+  if not op.is_resharding then
     error("ctx:at is for `migrate`, where the service was not spread before", 2)
   end
   local text, err = keyed.key({ 1 }, "ctx:at", { key })
   if not text then
     error(err.message, 2)
   end
-  return rows.beside(self.store, keyed.prefix(text))
+  return setmetatable({ ctx = self, key = text }, rows.metatable)
+end
+
+---A read-only `ctx.store` that stays valid, for the console.
+---@param machine lunode.service.machine
+---@return lunode.service.store
+function M.viewer(machine)
+  local own = M.new(machine)
+  M.enter(own)
+  local store = M.begin().store
+  M.enter()
+  local function leave(ok, first, ...)
+    M.enter()
+    return not ok and error(first, 0) or first, ...
+  end
+  local function inside(fn, ...)
+    own.rows, own.now, own.prefix = machine.store, machine:now() / 1000, machine:prefix(nil)
+    M.enter(own)
+    return leave(pcall(fn, ...))
+  end
+  local viewer = {}
+  for name, method in pairs(rows.metatable.__index) do -- from a table to a table
+    viewer[name] = function(_, ...)
+      local result = inside(method, store, ...)
+      return type(result) == "function" and function()
+        return inside(result)
+      end or result
+    end
+  end
+  return setmetatable({}, { __index = viewer, __name = "lunode.service.store" })
 end
 
 return M

@@ -1,5 +1,6 @@
 -- The figures of a member of a service, and those that the service itself tells of its rows.
 
+local executors = require "lunode.service.executor"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local suggest = require "lunode.options.suggest"
@@ -25,7 +26,7 @@ function M.of_service(member)
   if not fn or not member.machine.code then
     return own
   end
-  local given, err = member.machine:observe(fn, member.driver.applied)
+  local given, err = executors.observe(member.machine, member.limits, fn)
   if type(given) ~= "table" then
     logger.warn("the figures of the service cannot be told: %s", err and err.message or "it gives no table")
     return own

@@ -48,13 +48,11 @@ function M.begins(log)
   for _, payload in log:entries(log:first(), math.min(log:last(), log:first() + FIRST)) do
     if #payload > COMMAND then
       local ok, what = pcall(msgpack.decode, payload, COMMAND + 1)
-      return ok and type(what) == "table" and what[1] == "code"
+      return ok and type(what) == "table" and (what[1] == "code" or what[1] == "writes" or what[1] == "part")
     end
   end
   return false
 end
-
-local function ignore() end
 
 ---Runs what a copy's log has behind its rows, so that these have it.
 ---@param rows lunode.store_handle
@@ -62,13 +60,7 @@ local function ignore() end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function M.replay(rows, log)
-  local machine = machines.new {
-    is_copy = true,
-    is_ours = function()
-      return false
-    end,
-    on_done = ignore, on_timer = ignore, on_code = ignore,
-  }
+  local machine = machines.new { is_copy = true }
   machine:attach(rows)
   while rows:applied() < log:last() do
     local entries, err, code = log:read(rows:applied() + 1, log:last(), AT_ONCE)

@@ -1,22 +1,47 @@
--- The globals of a service's code: Lua's own, without what would make one member's rows differ from another's. `pairs`
--- goes in the order of the keys here, and what reads clocks, chance and files says what to use instead.
+-- The globals of a service's code: Lua's own, without what would block or end the member. `pairs` goes in the order of
+-- the keys, and new globals are refused, as they would look like state that is kept. This is no sandbox.
+--
+-- While an entry of format 1 runs, clocks and random numbers raise, too: every member runs such an entry.
+
+local runners = require "lunode.runner"
 
 local M = {}
 
+local is_deterministic = false
+
+-- The messages of format 1 are part of the replicated state, as the errors of its calls are recorded.
+local DETERMINISTIC = "%s would not be the same on all members, nor when the log is run again: %s"
 local REMEDIES = {
   os = "ctx.now is the time", io = "print and lunode.logger write to the log",
-  random = "ctx:random(low, high) is the chance",
+  math = "ctx:random(low, high) is the chance",
 }
+local UNAVAILABLE = {
+  os = "%s is not available in a service: it would block or end the member",
+  io = "%s is not available in a service: keep data in ctx.store; print and lunode.logger write to the log",
+  math = "%s is not available in a service: it would affect the whole member",
+}
+local ALLOWED = { clock = true, date = true, difftime = true, getenv = true, time = true, random = true }
 
-local function forbid(name, remedy)
-  return function()
-    error(("%s would not be the same on all members, nor when the log is run again: %s"):format(name, remedy), 2)
+---@param is_wanted boolean
+function M.set_deterministic(is_wanted)
+  is_deterministic = is_wanted
+end
+
+local function guarded(library, name)
+  local full = ("%s.%s"):format(library, tostring(name))
+  return function(...)
+    if is_deterministic then
+      error(DETERMINISTIC:format(library == "math" and "math.random" or full, REMEDIES[library]), 2)
+    elseif library == "io" or not ALLOWED[name] then
+      error(UNAVAILABLE[library]:format(full), 2)
+    end
+    return _ENV[library][name](...)
   end
 end
 
-local function forbidden_library(name)
-  return setmetatable({}, { __index = function(_, key)
-    return forbid(("%s.%s"):format(name, tostring(key)), REMEDIES[name])
+local function guarded_library(library)
+  return setmetatable({}, { __index = function(_, name)
+    return guarded(library, name)
   end })
 end
 
@@ -56,20 +81,26 @@ local function ordered_pairs(object)
   end, object, nil
 end
 
+local function copy(library)
+  local new = {}
+  for name, value in next, library do
+    new[name] = value
+  end
+  return new
+end
+
 ---@param require_one fun(name: string): any
 ---@return table
 function M.new(require_one)
-  local own_math = {}
-  for name, value in next, math do
-    own_math[name] = value
+  runners.guard(string, table)
+  runners.guard(getmetatable("").__index) -- in a simulated node that is another table
+  local globals = copy(_ENV)
+  globals._G, globals.pairs, globals.math = globals, ordered_pairs, copy(math)
+  globals.os, globals.io = guarded_library "os", guarded_library "io"
+  globals.math.random, globals.math.randomseed = guarded("math", "random"), guarded("math", "randomseed")
+  function globals.require(name)
+    return (name == "os" or name == "io") and globals[name] or require_one(name)
   end
-  own_math.random = forbid("math.random", REMEDIES.random)
-  own_math.randomseed = own_math.random
-  local globals = setmetatable({
-    require = require_one, pairs = ordered_pairs, math = own_math,
-    os = forbidden_library "os", io = forbidden_library "io",
-  }, { __index = _ENV })
-  globals._G = globals
   return globals
 end
 
@@ -77,10 +108,12 @@ end
 ---start.
 ---@param globals table
 function M.close(globals)
-  getmetatable(globals).__newindex = function(_, name)
+  local metatable = getmetatable(globals) or {} -- Penlight sets one
+  metatable.__newindex = function(_, name)
     error(("the global %s would not be kept, nor be the same on all members: write `local`, or ctx.store:put"):format(
       tostring(name)), 2)
   end
+  setmetatable(globals, metatable)
 end
 
 return M

@@ -11,7 +11,7 @@ local machines = require "lunode.service.machine"
 local moving = require "lunode.groups.moves"
 local pieces = require "lunode.groups.pieces"
 local places = require "lunode.groups.place"
-local rows = require "lunode.service.rows"
+local requests = require "lunode.service.requests"
 local rpc = require "lunode.rpc"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
@@ -25,6 +25,7 @@ local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large v
 local PAUSE = 0.01 -- seconds between two looks at who has a slot that is just changing hands
 local NO_SLOTS = "no group has any keys yet: `lunode cluster add-group %s` gives it all of them"
 local NO_USERS = "group %s is new, and has not reached the others yet"
+local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
 local CHECKED = { BEGIN = true, NEXT = true, LEAVE = true } -- where both have to have the same version of the rows
 
 ---@class lunode.service.groups: lunode.groups.place
@@ -97,7 +98,9 @@ function methods:own_address()
 end
 
 function methods:log(name, args, fn)
-  self.member.driver:propose(machines.groups(name, args), fn, true, self.member.machine:stamp())
+  self.member.writer:add { entry = machines.groups(name, args), done = function()
+    fn()
+  end }
 end
 
 function methods:submit(name, ...)
@@ -135,6 +138,9 @@ function methods:take_rows(db, piece)
   local machine, store = self.member.machine, db.store
   local time, at = TIME:unpack(piece)
   machine.time = math.max(machine.time, time + 1)
+  if machine.has_write_sets then -- the other group may have forgotten what is older
+    requests.raise_floor(store, time - requests.RETRY_WINDOW + 1)
+  end
   while at <= #piece do
     local what, key, value, next_at = pieces.OP:unpack(piece, at)
     at = next_at
@@ -142,12 +148,11 @@ function methods:take_rows(db, piece)
       store:delete_range(key, value)
     elseif what == "d" then
       store:delete(key)
-    else
-      store:put(key, what == "m" and store:get(key) .. value or value)
-      local ends = what ~= "m" and key:sub(3, 3) == rows.PREFIX and rows.end_of(value)
-      if ends then
-        rows.mark(machine.written.store, key, ends)
-      end
+    elseif what ~= "m" then
+      store:put(key, value)
+      machine:adopt(key, value)
+    elseif store:get(key) then -- else it has expired while it arrived
+      store:put(key, store:get(key) .. value)
     end
   end
 end
@@ -160,7 +165,8 @@ local function credentials(self)
   local driver = self.member.driver
   return {
     cluster = driver.options.cluster, group = "", id = self.name .. "/" .. driver.id, disk = "", address = "",
-    secret = driver.options.secret, newest = transport.NEWEST, oldest = transport.OLDEST, format = 1,
+    secret = driver.options.secret, secrets = driver.transport.secrets, newest = transport.NEWEST,
+    oldest = transport.OLDEST, format = 1,
   }
 end
 
@@ -173,10 +179,11 @@ local function introduce(self, peer, options)
       return err
     end
   end
-  local handshake, what = auth.connect(credentials(self), "")
+  local handshake, what = auth.connect(credentials(self), "", peer.address)
   while true do
     local frame, err = peer:call("service.link", { what }, options)
     if err then
+      handshake:step { "refused", err.message } -- the next attempt may use the other secret
       return err
     end
     local verdict
@@ -205,13 +212,18 @@ function methods:meet(handshake, frame)
   error(errors.definite("EACCES", tostring(what)), 0)
 end
 
+local function version_of(self)
+  local machine = self.member.machine
+  return self.member:definition().version + (machine.has_write_sets and WITH_WRITE_SETS or 0)
+end
+
 function methods:ask_node(address, words)
   local peer = self.peers[address]
   if not peer then
     peer = rpc.peer(address, { max_backoff = 0.5, tls = self.tls })
     self.peers[address] = peer
   end
-  local version = self.member:definition().version
+  local version = version_of(self)
   local answer, err = clients.ask(peer, self.as, "service.copy", { version, table.unpack(words, 1, words.n) }, {
     timeout = PATIENCE,
   })
@@ -228,14 +240,18 @@ end
 ---@param ... integer
 ---@return any answer  raises an error
 function methods:answer(version, what, group, ...)
-  local own, done = self.member:definition().version, task.event()
+  local own, done = version_of(self), task.event()
   if not self:leads() then
     local leader = self:own_leader()
     error({ code = "ENOTLEADER", message = "another member leads", definite = true,
       leader = leader and self.member.upgrades:client_of(leader) }, 0)
+  elseif CHECKED[what] and version // WITH_WRITE_SETS ~= own // WITH_WRITE_SETS then
+    error(errors.definite("EVERSION", ("slots move between %s and %s once all members of both are upgraded"):format(
+      group, self.name)), 0)
   elseif CHECKED[what] and version ~= own then
     error(errors.definite("EVERSION", ("group %s has version %s of %s, and group %s version %d: slots move once all "
-      .. "have the same"):format(group, version, self.member:definition().name, self.name, own)), 0)
+      .. "have the same"):format(group, version % WITH_WRITE_SETS, self.member:definition().name, self.name,
+      own % WITH_WRITE_SETS)), 0)
   end
   self.moves:answer(what, group, { ... }, function(err, value)
     done:resolve(value, err)
@@ -263,18 +279,24 @@ local function target_of(self, name)
 end
 
 -- Has another group do it.
-local function pass_on(self, target, name, args, request)
+local function pass_on(self, target, name, args, request, is_uncertain)
   return clients.request(self.client, name, args, {
     id = request.id, since = request.since, stale = request.stale, alone = request.alone, target = target,
-    timeout = self.member.calls.patience,
+    key = request.key, user = request.user, timeout = self.member.patience, is_uncertain = is_uncertain,
   })
 end
 
----Waits until there are slots, and this group knows the users of those who have them. In a task.
+---Whether there are slots, and this group knows the users of those who have them.
+---@return boolean
+function methods:has_store()
+  return self.holders[1] ~= nil and not self:is_new()
+end
+
+---Waits until it has the store. In a task.
 ---@return lunode.rpc.error? err
 function methods:wait_for_store()
-  local ends = loop.now() + self.member.calls.patience
-  while self:is_new() or not self.holders[1] do
+  local ends = loop.now() + self.member.patience
+  while not self:has_store() do
     if loop.now() >= ends then
       return errors.definite("ENOLEADER", (self.holders[1] and NO_USERS or NO_SLOTS):format(self.name))
     end
@@ -288,27 +310,32 @@ end
 ---@param args any[]
 ---@param request lunode.service.request  with an id
 ---@param way fun(): lunode.service.outcome?, lunode.rpc.error?  runs it here
+---@param is_uncertain boolean?  an earlier attempt may have been executed
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err
-function methods:run(key, name, args, request, way)
-  local slot, ends = keyed.slot(key), loop.now() + self.member.calls.patience
+function methods:run(key, name, args, request, way, is_uncertain)
+  local slot, ends = keyed.slot(key), loop.now() + self.member.patience
   while true do
     if self.ownership.served[slot] then
       local outcome, err = way()
-      if not (outcome and outcome.err and outcome.err.code == machines.MOVED) then
-        return outcome, err
+      is_uncertain = is_uncertain or err ~= nil and not err.definite
+      if not (err and err.code == keyed.MOVED) then
+        return outcome, err and is_uncertain and errors.indefinite(err.code, err.message) or err
       end
     end
     local group = self:group_of(slot)
     if group and group ~= self.name and self.ownership:state(slot) ~= "arriving" then
       local target = target_of(self, group)
-      if request.follows then
+      if request.follows and is_uncertain then -- a redirect would tell the client that nothing has happened
+        return nil, errors.indefinite("EUNKNOWN", "the key has moved: it may have been done before")
+      elseif request.follows then
         target.slot = slot
         return { index = self.member.machine.time, moved = target }
       end
-      return pass_on(self, target, name, args, request)
+      return pass_on(self, target, name, args, request, is_uncertain)
     elseif loop.now() >= ends then
-      return nil, errors.definite("ENOLEADER", ("no group serves slot %d now, in which %s is"):format(slot, key))
+      return nil, (is_uncertain and errors.indefinite or errors.definite)("ENOLEADER",
+        ("no group serves slot %d now, in which %s is"):format(slot, key))
     end
     task.sleep(PAUSE)
   end
@@ -326,7 +353,8 @@ function methods:run_everywhere(name, args, request, own)
   for _, group in ipairs(names) do
     tasks[group] = group ~= self.name and task.spawn(function()
       return pass_on(self, target_of(self, group), name, args, {
-        id = request.id, since = request.since, stale = request.stale, alone = true,
+        id = request.id, since = request.since, stale = request.stale, key = request.key, user = request.user,
+        alone = true,
       })
     end) or nil
   end

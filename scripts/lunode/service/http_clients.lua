@@ -5,16 +5,18 @@
 --   GET  /OPERATION/ARGUMENT/…      texts; only operations that read. With ?stale, what this member has is enough
 --
 -- The answer is the result as JSON, or {"code", "message", "definite"} with a status from 400 on. A request with a
--- header Idempotency-Key is done once, however often it is sent. Where the service wants a password, it comes with each
--- request: `Authorization: Basic …`, as `curl -u USER:PASSWORD` sends it, or `Bearer PASSWORD`.
+-- header Idempotency-Key is done once for its user (requests.lua). Where the service wants a password, it comes with
+-- each request: `Authorization: Basic …`, as `curl -u USER:PASSWORD` sends it, or `Bearer PASSWORD`.
 
 local access = require "lunode.service.access"
+local acl = require "lunode.service.acl"
 local authorization = require "lunode.http.authorization"
 local errors = require "lunode.rpc.errors"
-local hash = require "lunode.hash"
 local http = require "lunode.http"
 local json = require "lunode.json"
 local suggest = require "lunode.options.suggest"
+local transaction = require "lunode.service.transaction"
+local users = require "lunode.service.users"
 
 local M = {}
 
@@ -26,8 +28,14 @@ local STATUS = {
 
 local CHALLENGE = { ["WWW-Authenticate"] = 'Basic realm="lunode"' }
 
+-- JSON takes only UTF-8, and an error may quote any bytes.
+local function valid_text(text)
+  return utf8.len(text) and text or text:gsub("[\x80-\xff]", "?")
+end
+
 local function refuse(err, status)
-  return { code = err.code, message = err.message, definite = err.definite }, status, status == 401 and CHALLENGE or nil
+  return { code = valid_text(err.code), message = valid_text(err.message), definite = err.definite }, status,
+    status == 401 and CHALLENGE or nil
 end
 
 local function caller_of(request)
@@ -35,10 +43,9 @@ local function caller_of(request)
   return { from = request.peer, user = user, password = password }
 end
 
--- 16 bytes that are the same for the same key, and hardly for any other.
-local function id_of(request, name)
-  local key = request.headers["idempotency-key"]
-  return key and (">i8i8"):pack(hash.of(1, name, key), hash.of(2, name, key))
+local function writes(member, name, args)
+  return member:definition().write[name] ~= nil or name == transaction.NAME
+    or name == users.CHANGE and not acl.only_reads(args)
 end
 
 local function invoke(member, name, args, request)
@@ -56,7 +63,8 @@ local function invoke(member, name, args, request)
   end
   local ok, text = pcall(json.encode, outcome.value)
   if not ok then
-    return refuse(errors.definite("ERESULT", "it was done, and its result has no form in JSON: " .. text), 500)
+    return refuse((writes(member, name, args) and errors.indefinite or errors.definite)("ERESULT",
+      "it was done, and its result has no form in JSON: " .. text), 500)
   end
   return text, 200, { ["Content-Type"] = "application/json" }
 end
@@ -64,11 +72,14 @@ end
 local function routes_of(member)
   local function get(request)
     local name, args = request.params.operation, {}
-    if member:definition().write[name] then
-      return refuse(errors.definite("EINVAL", name .. " writes: it takes POST"), 405)
+    for part in request.path:match "^/*[^/]*(.*)":gmatch "[^/]+" do -- an escaped slash separates nothing
+      args[#args + 1] = http.unescape(part)
     end
-    for part in (request.params.arguments or ""):gmatch "[^/]+" do
-      args[#args + 1] = part
+    local refusal = member.gate:wait()
+    if refusal then
+      return refuse(refusal, 503)
+    elseif writes(member, name, args) then
+      return refuse(errors.definite("EINVAL", name .. " writes: it takes POST"), 405)
     end
     return invoke(member, name, args, {
       stale = request.query.stale ~= nil, caller = caller_of(request),
@@ -76,9 +87,9 @@ local function routes_of(member)
   end
   return {
     ["GET /"] = function(request)
-      local refusal = access.refusal(member, caller_of(request))
+      local refusal = member.gate:wait() or access.refusal(member, caller_of(request))
       if refusal then
-        return refuse(refusal, STATUS[refusal.code])
+        return refuse(refusal, STATUS[refusal.code] or 503)
       end
       local definition = member:definition()
       return {
@@ -98,10 +109,12 @@ local function routes_of(member)
         return refuse(errors.definite("EINVAL", ('the body has to be a list of arguments, as ["mail", 1]%s'):format(
           err and ": " .. err or "")), 400)
       end
-      return invoke(member, request.params.operation, args, {
-        id = id_of(request, request.params.operation), since = member.machine:mark(member.driver.applied),
-        caller = caller_of(request),
-      })
+      local name, key = request.params.operation, request.headers["idempotency-key"]
+      if key == "" then
+        return refuse(errors.definite("EINVAL", "the Idempotency-Key is empty"), 400)
+      end
+      local asked = { caller = caller_of(request) }
+      return invoke(member, name, args, key and member:with_key(asked, name, key) or asked)
     end,
   }
 end

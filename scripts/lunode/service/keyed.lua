@@ -2,12 +2,13 @@
 -- they move between groups (lunode.groups). Keys with the same {tag} are one.
 --
 --   slot:u16be "d" length:u16be key …   what the operations with that key have stored there
---   slot:u16be "f" "o" "r" …            its requests that were done: requests.lua
+--   slot:u16be "q" …                    its requests that were done: requests.lua
 --
 -- Other rows are every member's of the group, as in any service.
 
 local errors = require "lunode.rpc.errors"
 local slots = require "lunode.slot"
+local transaction = require "lunode.service.transaction"
 
 local M = {}
 
@@ -52,6 +53,45 @@ function M.key(positions, name, args)
     found = key
   end
   return found
+end
+
+---The key of a call to a service. The operations of a transaction must all have the same.
+---@param keys table<string, integer[]>  of its definition
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err
+function M.key_of_call(keys, name, args)
+  if name ~= transaction.NAME then
+    return M.key(keys[name], name, args)
+  end
+  local found
+  local err = transaction.each(args, function(operation, own)
+    local key, fault = M.key(keys[operation], operation, own)
+    found = found or key
+    return fault or (not key or key ~= found) and errors.definite("EINVAL", "in a sharded service, all operations of a "
+      .. "transaction need the same key or {tag}; send the others without MULTI") or nil
+  end)
+  return not err and found or nil, err
+end
+
+M.MOVED = "EMOVED"
+
+---The key of a call, if the service is sharded; or why the call cannot run in this group.
+---@param machine lunode.service.machine
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err
+function M.served(machine, name, args)
+  if not machine.is_spread then
+    return nil
+  end
+  local key, err = M.key_of_call(machine.code.definition.keys, name, args)
+  if key and not machine:has(key) then
+    return nil, errors.definite(M.MOVED, ("%s is at another group"):format(key))
+  end
+  return key, err
 end
 
 M.slot = slots.of

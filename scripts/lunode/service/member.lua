@@ -1,26 +1,36 @@
--- A process that serves: a member of the cluster that keeps the service's state, or the only one, and the server that
--- its clients call. What a client calls runs here if it reads, and goes through the log if it writes.
+-- A process that serves: a member of the cluster that keeps the service's state, or the only one, and the servers that
+-- its clients call. Opens, connects and closes its parts; docs/architecture.md shows the path of a call through them.
 
 local access = require "lunode.service.access"
-local acl = require "lunode.service.acl"
 local admin = require "lunode.raft.admin"
 local calls = require "lunode.service.calls"
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.figures"
+local forwarding = require "lunode.service.forwarding"
+local gates = require "lunode.service.gate"
 local keyed = require "lunode.service.keyed"
+local legacy_calls = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
 local places = require "lunode.node.member"
+local pumps = require "lunode.service.pump"
+local reads = require "lunode.service.reads"
+local requests = require "lunode.service.requests"
 local restored = require "lunode.service.restored"
+local routing = require "lunode.service.routing"
 local rpc = require "lunode.rpc"
 local rpc_methods = require "lunode.service.rpc_methods"
 local suggest = require "lunode.options.suggest"
+local sweeper = require "lunode.service.sweeper"
 local task = require "lunode.task"
 local timers = require "lunode.service.timers"
 local upgrades = require "lunode.service.upgrades"
 local users = require "lunode.service.users"
+local versions = require "lunode.service.versions"
+local write_set = require "lunode.service.write_set"
+local writers = require "lunode.service.writer"
 
 local M = {}
 
@@ -41,6 +51,8 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field requirepass? string  the password that clients must give
 ---@field aclfile? lunode.acl.file  users that are there from the start, in place of those before
 ---@field tls? lunode.tls_options  clients speak TLS, over each protocol
+---@field limits? lunode.service.limits  of one operation
+---@field idempotency_window? number  seconds for which an idempotency key is remembered (default 24 hours)
 
 ---A running member of a service.
 ---@class lunode.service.member
@@ -52,11 +64,24 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field refusals lunode.acl.log_entry[]  what users were refused lately
 ---@field upgrades lunode.service.upgrades
 ---@field aclfile lunode.acl.file?
----@field awaits_users boolean  the users of that file are not taken yet
 ---@field copies lunode.node.copies
 ---@field admin lunode.raft.admin
 ---@field groups lunode.service.groups?  where it is one of many
+---@field gate lunode.service.gate
 ---@field calls lunode.service.calls
+---@field reads lunode.service.reads
+---@field forwarding lunode.service.forwarding
+---@field legacy_calls lunode.service.legacy_calls
+---@field writer lunode.service.writer
+---@field executor lunode.service.executor
+---@field limits lunode.service.limits?
+---@field key_window number  seconds
+---@field patience number  seconds for which a call looks for a leader
+---@field order integer  counts the calls
+---@field users_changed_at integer  the last call that was authorized before the users changed
+---@field ending lunode.task.event?  resolved when no call is in progress any more
+---@field closed boolean
+---@field private pump lunode.service.pump
 ---@field private timers lunode.service.timers
 ---@field private servers table[]  one a protocol, the first that of `listen`
 local methods = {}
@@ -71,155 +96,94 @@ function methods:definition()
   return (self.machine.code or self.upgrades.own).definition
 end
 
-local function write_with_id(self, name, args, id, since)
-  local ok, payload = pcall(machines.call, name, id, since, args)
-  if not ok then
-    return nil, errors.definite("EINVAL", ("%s: the arguments cannot be sent on: %s"):format(name, payload))
-  end
-  return self.calls:commit(id, payload)
-end
-
--- One that has no id yet gets one here. It was known to nobody before, so where it comes late it may come again.
-local function write(self, name, args, request)
-  if request.id then
-    return write_with_id(self, name, args, request.id, request.since)
-  end
-  local outcome, err
-  repeat
-    self.number = self.number + 1
-    outcome, err = write_with_id(self, name, args, (">i8I8"):pack(self.origin, self.number), outcome and outcome.index
-      or self.driver.applied)
-  until not (outcome and outcome.err and outcome.err.code == machines.LATE and outcome.err.definite)
-  return outcome, err
-end
-
-local function read(self, name, args, request)
-  if not request.stale then
-    local ok, err = self.calls:catch_up()
-    if not ok then
-      return nil, err
-    end
-  end
-  if self.driver.closed then
-    return nil, errors.definite("ECLOSING", "this member has ended")
-  end
-  return self.machine:look(name, args, self.driver.applied)
-end
-
----Changes users, in a task.
----@param args any[]  as users.words_of_set has them
----@param request lunode.service.request
----@return lunode.service.outcome? outcome
----@return lunode.rpc.error? err
-function methods:change_users(args, request)
-  return write(self, users.CHANGE, args, request)
-end
-
--- Runs what a spread service has been asked at the group that has the key; without one, at each group.
-local function run_spread(self, definition, way, name, args, request)
-  local key, err = keyed.key(definition.keys[name], name, args)
-  if err then
-    return nil, err
-  elseif not request.id then -- wherever it is done, it is one request
-    self.number = self.number + 1
-    request = {
-      id = (">i8I8"):pack(self.origin, self.number), since = self.machine:mark(0), stale = request.stale,
-    }
-  end
-  local function run_here()
-    return way(self, name, args, request)
-  end
-  if key and self.groups then
-    return self.groups:run(key, name, args, request, run_here)
-  elseif key then
-    return run_here()
-  end
-  local outcome
-  outcome, err = run_here()
-  if err or outcome.err or request.alone then
-    return outcome, err
-  elseif self.groups then
-    return self.groups:run_everywhere(name, args, request, outcome)
-  end
-  return { index = outcome.index, value = { outcome.value } }
-end
-
-local function unknown(self, name)
-  local definition, lacking = self:definition(), self.upgrades:lacking(name)
-  if lacking then
-    return errors.definite("ENOMETHOD", ("%s has no operation %s yet: %s must have the new %s first"):format(
-      definition.name, name, lacking, self.upgrades.own.file))
-  end
-  return errors.definite("ENOMETHOD", ("%s has no operation %s%s"):format(definition.name, name,
-    suggest.hint(name, definition.operations)))
-end
-
-local function run_whole(self, _, way, name, args, request)
-  return way(self, name, args, request)
-end
-
-local function run(self, name, args, request)
-  if not self.machine.code and self.begun:wait(self.calls.patience) == nil and not self.machine.code then
-    return nil, errors.definite("ENOLEADER", "the members have not found together yet")
-  elseif name == users.CHANGE then
-    local value, err = acl.run(self, args, request)
-    local wanted = not err and self.groups and not request.alone and acl.for_all_groups(args)
-    if wanted then
-      err = self.groups:run_elsewhere(name, wanted)
-    end
-    return { index = self.driver.applied, value = value, err = err }
-  end
-  local definition = self:definition()
-  local way = definition.write[name] and write or definition.read[name] and read
-  if not way then
-    return nil, unknown(self, name)
-  end
-  return (definition.spread and run_spread or run_whole)(self, definition, way, name, args, request)
+---Why a member without code refuses calls.
+---@return lunode.rpc.error
+function methods:without_code()
+  local failure = self.machine.code_failure
+  return failure and errors.definite("ECODE", "the service's code cannot be loaded on this member: " .. failure)
+    or errors.definite("ENOLEADER", "the members have not found together yet")
 end
 
 ---What a client asks with, beside the operation and its arguments.
 ---@class lunode.service.request
 ---@field id? string      16 bytes: the same request is done once
----@field since? integer  with `id`: see done.lua
+---@field since? integer  with `id`: see requests.lua
+---@field key? string     an idempotency key; `id` is then requests.id_of it
+---@field user? string    with `key`: its owner
+---@field has_own_id? boolean  this member has given it the id
 ---@field stale? boolean  of an operation that reads: what is here is enough
 ---@field caller lunode.service.caller  who asks
 ---@field follows? boolean it goes itself to the group that has its key
 ---@field alone? boolean   another group asks: the result of this one is enough
 
----Runs an operation for a client, in a task.
+---The same request with an idempotency key.
+---@param request lunode.service.request
+---@param name string  of the operation
+---@param key string
+---@return lunode.service.request
+function methods:with_key(request, name, key)
+  return setmetatable({
+    id = requests.id_of(name, key), since = self.machine:mark(self.driver.applied), key = key,
+    user = request.user or access.name_of(request.caller),
+  }, { __index = request })
+end
+
+---Starts a client's call. `call:reply()` follows exactly once, possibly before this returns.
+---@param call lunode.service.call
+function methods:submit(call)
+  self.active = self.active + 1
+  routing.start(self, call)
+end
+
+---A call has its outcome, or a refusal.
+---@param call lunode.service.call
+function methods:finish(call)
+  local refusal, count = call.refusal, self.count
+  if call.is_internal then
+    return call:reply()
+  elseif refusal and refusal.code == keyed.MOVED and not call.is_routed then
+    return routing.follow(self, call)
+  elseif refusal then
+    count.refused = count.refused + 1
+  elseif call.err then
+    count.failed = count.failed + 1
+  end
+  self.active, count.done = self.active - 1, count.done + 1
+  if self.ending and self.active == 0 then
+    self.ending:resolve()
+  end
+  local ok, err = pcall(call.reply, call)
+  if not ok then
+    loop.report(err)
+  end
+end
+
+---Runs an operation for a client, and waits for it in a task.
 ---@param name string
 ---@param args any[]  with `n`
 ---@param request lunode.service.request
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err  why there is none; what the operation itself has raised is in the outcome
 function methods:invoke(name, args, request)
-  -- Users may be changed before there are slots.
-  local early = self.groups and (name ~= users.CHANGE or self.groups:is_new()) and self.groups:wait_for_store()
-  if early then
-    return nil, early
-  elseif self.ending then
-    return nil, errors.definite("ECLOSING", "this member is ending: ask another one")
-  end
-  local is_free = name == users.CHANGE and acl.is_for_anybody(args)
-  local refusal = access.refusal(self, request.caller, not is_free and name or nil, args)
-  if refusal then
-    self.count.refused = self.count.refused + 1
-    return nil, refusal
-  end
-  self.active = self.active + 1
-  local ok, outcome, err = pcall(run, self, name, args, request)
-  self.active, self.count.done = self.active - 1, self.count.done + 1
-  if self.ending and self.active == 0 then
-    self.ending:resolve()
-  end
-  if not ok then
-    error(outcome, 0)
-  elseif err then
-    self.count.refused = self.count.refused + 1
-  elseif outcome.err then
-    self.count.failed = self.count.failed + 1
-  end
-  return outcome, err
+  local done = task.event()
+  self:submit { name = name, args = args, request = request, reply = function(call)
+    done:resolve(call)
+  end }
+  return routing.outcome_of(self, done:wait())
+end
+
+---Changes users, in a task.
+---@param args any[]  as users.words_of_set has them
+---@param request? lunode.service.request  (default: the member's own)
+---@return lunode.service.outcome? outcome
+---@return lunode.rpc.error? err
+function methods:change_users(args, request)
+  return routing.run_here(self, self.calls, users.CHANGE, args, request or { caller = access.CONSOLE })
+end
+
+---There is work for the end of this loop iteration, or of the next.
+function methods:wake()
+  self.pump:wake()
 end
 
 ---How it is, and what it has done since it started: for people, and for what watches it.
@@ -230,35 +194,86 @@ end
 
 -- ---------------------------------------------------------------- opening
 
+local function lose_attempts(self, reason, concerns)
+  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been done, or may still be")
+  self.forwarding:lose(err, concerns)
+  self.legacy_calls:lose(err, concerns)
+end
+
+local function retry_now(self)
+  self.calls:retry_now()
+  self.reads:retry_now()
+  self:wake()
+end
+
+local function role_changed(self, role, term, leader)
+  self.writer:role_changed(role, term)
+  self.upgrades:look() -- before anything else is proposed
+  if leader then
+    lose_attempts(self, "another member leads now", function(to, sent_in)
+      return to ~= leader or sent_in ~= term
+    end)
+  end
+  retry_now(self)
+  self.timers:role_changed(role == "leader")
+end
+
+---A connection to another member stands, or is lost.
+---@param id string
+---@param up boolean
+function methods:link_changed(id, up)
+  if up then
+    return retry_now(self)
+  end
+  lose_attempts(self, ("the connection to %s was lost"):format(id), function(to)
+    return to == id
+  end)
+end
+
+local function attach(self, store)
+  if self.driver then
+    self.writer:was_replaced()
+    self.legacy_calls:lose(errors.indefinite("EUNKNOWN", "a snapshot has replaced the log: it may have been done"),
+      function()
+        return true
+      end)
+  end
+  local ok, err, code = self.machine:attach(store)
+  if self.machine.code_failure then
+    logger.error("this member refuses calls, as it cannot load the service's code: %s", self.machine.code_failure)
+  end
+  if self.driver then
+    self.timers:renew()
+  end
+  return ok, err, code
+end
+
 local function open_driver(self, name, options, talk)
   local given, id = options.cluster, options.id
   if not given then
     given, id = places.alone()
   end
-  self.calls = calls.new(places.patience(given), self.machine)
+  self.patience = places.patience(given)
   local ok, err, code = restored.adopt { dir = options.dir, cluster = name, id = id, founders = given.init,
     groups = given.groups }
   if not ok then
     return nil, err, code
   end
   return places.open(given, talk, {
-    id = id, cluster = name, dir = options.dir, store = { engine = options.engine },
+    id = id, cluster = name, dir = options.dir, store = { engine = options.engine }, format = write_set.FORMAT,
     machine = {
       attach = function(store)
-        self.calls:was_replaced()
-        return self.machine:attach(store)
+        return attach(self, store)
       end,
       apply = function(entry)
-        self.machine:apply(entry)
+        return self.pump:apply(entry)
       end,
     },
     on_role = function(role, term, leader)
       if options.cluster then
         logger.info("%s: id=%s role=%s term=%d leader=%s", name, options.id, role, term, leader or "none")
       end
-      self.upgrades:look() -- before anything else is proposed
-      self.calls:leader_changed(leader)
-      self.timers:role_changed(role == "leader")
+      role_changed(self, role, term, leader)
     end,
     on_failure = function(failure)
       self.failed = failure
@@ -266,6 +281,57 @@ local function open_driver(self, name, options, talk)
       self:close()
     end,
   })
+end
+
+local function check_options(options)
+  local limits = options.limits or {}
+  suggest.check("service.start: limits", limits, { "instructions", "memory", "seconds" }, 4)
+  for _, name in ipairs { "instructions", "memory" } do
+    if limits[name] ~= nil and not (math.type(limits[name]) == "integer" and limits[name] > 0) then
+      error(("service.start: limits.%s must be an integer above 0, got %s"):format(name, limits[name]), 4)
+    end
+  end
+  for name, value in pairs { ["limits.seconds"] = limits.seconds, idempotency_window = options.idempotency_window } do
+    if type(value) ~= "number" or not (value > 0 and value <= 1e8 - 1) then
+      error(("service.start: %s must be seconds above 0 and below 1e8, got %s"):format(name, value), 4)
+    end
+  end
+end
+
+local function new(options)
+  local self = setmetatable({
+    driver = nil, cluster = nil, groups = nil, machine = nil, upgrades = nil, timers = nil, servers = {},
+    gate = nil, calls = nil, reads = nil, forwarding = nil, legacy_calls = nil, writer = nil, pump = nil,
+    executor = nil, copies = nil, admin = nil, requirepass = nil, refusals = {}, aclfile = options.aclfile,
+    limits = options.limits, key_window = options.idempotency_window or requests.KEY_WINDOW, patience = 0,
+    followed = nil, -- { since, to }: moments to which a continuous backup can go back
+    heart = nil, watching = nil, sweeping = nil, -- timers
+    order = 0, users_changed_at = 0,
+    active = 0, -- operations under way
+    count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
+    ending = nil, failed = nil, closed = false,
+  }, metatable)
+  self.timers, self.gate, self.legacy_calls = timers.new(self), gates.new(self), legacy_calls.new(self)
+  self.machine = machines.new {
+    legacy_calls = self.legacy_calls,
+    on_applied = function(term, number)
+      self.writer:was_applied(term, number)
+    end,
+    on_timer = function(name)
+      self.timers:was_run(name)
+    end,
+    on_code = function(...)
+      self.upgrades:was_switched(...)
+      self.timers:renew()
+    end,
+  }
+  function self.machine.users.on_change()
+    self.users_changed_at = self.order
+  end
+  self.calls, self.reads, self.forwarding = calls.new(self), reads.new(self), forwarding.new(self)
+  self.writer, self.pump = writers.new(self), pumps.new(self, options.limits)
+  self.executor = self.pump.executor
+  return self
 end
 
 -- One for each protocol that is asked for.
@@ -286,6 +352,11 @@ local function open_servers(self, options)
   return err, code
 end
 
+local function use_password(self, password)
+  self.requirepass = password ~= "" and password or nil
+  self.machine.users:set_password(self.requirepass)
+end
+
 ---@param read_code fun(): lunode.service.code?, string?  what this member's file has now
 ---@param options lunode.service.options
 ---@return lunode.service.member?
@@ -295,35 +366,8 @@ function M.start(read_code, options)
   if not own then
     return nil, err
   end
-  local self = setmetatable({
-    driver = nil, cluster = nil, groups = nil, machine = nil, calls = nil, timers = nil, servers = {}, upgrades = nil,
-    copies = nil, admin = nil, requirepass = nil, refusals = {}, aclfile = options.aclfile, awaits_users = false,
-    followed = nil, -- { since, to }: moments to which a continuous backup can go back
-    heart = nil, watching = nil, -- timers
-    begun = task.event(), -- there is code to run
-    origin = loop.random(math.mininteger, math.maxinteger), number = 0, -- of requests that have no id of their own
-    active = 0, -- operations under way
-    count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
-    ending = nil, -- an event, once it ends: nothing is under way any more
-    failed = nil, closed = false,
-  }, metatable)
-  self.timers = timers.new(self)
-  self.machine = machines.new {
-    is_ours = function(id)
-      return self.calls:is_ours(id)
-    end,
-    on_done = function(id, outcome)
-      self.calls:was_done(id, outcome)
-    end,
-    on_timer = function(name)
-      self.timers:was_run(name)
-    end,
-    on_code = function(new, failure)
-      self.upgrades:was_switched(new, failure)
-      self.begun:resolve()
-      self.timers:renew()
-    end,
-  }
+  check_options(options)
+  local self = new(options)
   local talk, given = places.parts(), options.cluster and options.cluster.groups
   local code
   if given then
@@ -337,13 +381,13 @@ function M.start(read_code, options)
   if not self.driver then
     return nil, err, code
   end
-  if given and self.machine.code and not self.machine.code.definition.spread then
+  if given and self.machine.version and not self.machine.is_spread then
     self.driver:close()
     return nil, ("%s: %sstart all members without --topology and --group until they run the new %s, and then with them")
-      :format(options.dir, machines.WAS_WHOLE, own.file), "EINVAL"
+      :format(options.dir, versions.WAS_WHOLE, own.file), "EINVAL"
   end
   self.cluster = options.cluster and self.driver
-  self:set_password(options.requirepass)
+  use_password(self, options.requirepass)
   self.admin = admin.new(self.driver, function(id)
     return id == self.driver.id and self:client_address() or self.upgrades:client_of(id)
   end)
@@ -352,18 +396,20 @@ function M.start(read_code, options)
   end, function()
     return 0
   end)
-  self.calls.driver, self.upgrades = self.driver, upgrades.new(self.driver, self.machine, read_code, own, function()
+  self.upgrades = upgrades.new(self.driver, self.writer, read_code, own, function()
     return self:client_address()
   end)
   talk:add(self.admin, "admin")
   talk:add(self.upgrades, "code", "reload")
-  talk:add(self.calls, "call")
+  talk:add(self.forwarding, "calls")
+  talk:add(self.legacy_calls, "call")
+  talk:add(self)
+  self.pump:start()
+  self.sweeping = sweeper.start(self)
   self.heart = loop.timer(LOOK, function()
     self.upgrades:look()
   end, LOOK)
-  if options.aclfile then
-    err = acl.begin(self)
-  end
+  err = self.gate:start()
   if err then
     self:close()
     return nil, err, "EINVAL"
@@ -381,9 +427,15 @@ end
 
 ---The password that clients must give from now on; nil or "" for none.
 ---@param password? string
+---@return string? err  why the old one stays
 function methods:set_password(password)
-  self.requirepass = password ~= "" and password or nil
-  self.machine.users:set_password(self.requirepass)
+  local before = self.requirepass
+  use_password(self, password)
+  local err = self.gate:reconfigure()
+  if err then
+    use_password(self, before)
+  end
+  return err
 end
 
 ---Other certificates for clients that connect from now on. Raises where they cannot be taken.
@@ -439,6 +491,17 @@ function methods:close()
   end
   self.closed = true
   self.timers:role_changed(false)
+  self.gate:close()
+  local err = errors.definite("ECLOSING", "this member has ended: ask another one")
+  self.writer:close(err)
+  lose_attempts(self, "this member has ended", function()
+    return true
+  end)
+  self.forwarding:flush()
+  self.calls:close(err)
+  self.reads:close(err)
+  self.pump:close()
+  self.sweeping:close()
   for _, server in ipairs(self.servers) do
     server:close()
   end

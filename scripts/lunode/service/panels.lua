@@ -1,6 +1,8 @@
 -- What the page shows of a service: who the member is, and the tables that the service names.
 
 local access = require "lunode.service.access"
+local executors = require "lunode.service.executor"
+local gates = require "lunode.service.gate"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local page = require "lunode.page"
@@ -56,9 +58,8 @@ end
 local function tables(member)
   local list = {}
   for i, name in ipairs(member.machine.code and member:definition().panels or {}) do
-    local outcome, err = member.machine:look(name, { n = 0 }, member.driver.applied)
-    err = err or outcome.err
-    list[i] = table_of(title_of(name), err and { err.message } or outcome.value)
+    local value, err = executors.observe(member.machine, member.limits, member:definition().read[name])
+    list[i] = table_of(title_of(name), err and { err.message } or value)
   end
   return list
 end
@@ -74,6 +75,8 @@ function M.view(member, id)
         name = id or definition.name, service = definition.name, address = member:address(),
         kind = ("%s, version %d"):format(definition.name, definition.version),
         started = loop.time() - (loop.now() - member.started), backup = member.followed,
+        problem = not member.gate.is_open and gates.CLOSED.message
+          or member.machine.code_failure and member:without_code().message or nil,
       }
     end,
     cluster = function()
@@ -83,10 +86,11 @@ function M.view(member, id)
       return tables(member)
     end,
     has_password = function()
-      return access.refusal(member, {}, users.CHANGE) ~= nil
+      return not member.gate:knows_own_users() or access.refusal(member, {}, users.CHANGE) ~= nil
     end,
     admits = function(user, password)
-      return not access.refusal(member, { user = user, password = password }, users.CHANGE)
+      return member.gate:knows_own_users()
+        and not access.refusal(member, { user = user, password = password }, users.CHANGE)
     end,
   }
 end

@@ -1,23 +1,44 @@
 -- Clients of a service that speak the Redis protocol: each operation is a command, `enqueue` or `jobs.enqueue`, in
 -- upper or lower case, and its arguments are texts. What an operation returns becomes a reply as lunode.resp has it; an
--- error begins with its code. One connection's commands are done one after the other.
+-- error begins with its code. One connection's commands take effect in their order: consecutive reads, or consecutive
+-- writes, are in progress together, and any other command waits for those before it.
+--
+-- ONCE key operation argument… calls with an idempotency key. MULTI … EXEC is one call (transaction.lua).
 
 local access = require "lunode.service.access"
-local errors = require "lunode.rpc.errors"
 local endpoints = require "lunode.rpc.options"
+local executors = require "lunode.service.executor"
 local figures = require "lunode.service.figures"
+local gates = require "lunode.service.gate"
+local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
+local routing = require "lunode.service.routing"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local tcp_server = require "lunode.tcp_server"
+local transaction = require "lunode.service.transaction"
 local users = require "lunode.service.users"
 
 local M = {}
 
+local MAX_IN_PROGRESS = 256 -- calls of one connection
+local MAX_QUEUED = 16 << 20 -- bytes of a transaction's commands
+local QUEUED = resp.status "QUEUED"
+
 ---@class lunode.service.redis_client
 ---@field protocol integer
 ---@field request lunode.service.request  what all that it asks for has in common
----@field running lunode.task?
+---@field conn lunode.conn
+---@field calls table<integer, lunode.service.call>  in progress, or waiting for the replies before them
+---@field first integer  of `calls`
+---@field next integer
+---@field kind string?  of those calls, as routing.order_of has it
+---@field held table?  a command that waits for them
+---@field is_paused boolean
+---@field is_full boolean  too many replies wait to be sent
+---@field has_waited boolean  for the member to open
+---@field has_ended boolean  the client sends no more
+---@field queued { bytes: integer, is_refused: boolean? }?  the commands since MULTI
 
 ---@class lunode.service.redis_clients
 ---@field private listener lunode.server
@@ -27,7 +48,9 @@ local metatable = { __index = methods, __name = "lunode.service.redis_clients" }
 
 -- A table is a list where its keys are 1, 2, …; else a map, in the order of its keys.
 local function reply_of(value)
-  if type(value) ~= "table" then
+  if value == nil or value == msgpack.null then
+    return resp.null
+  elseif type(value) ~= "table" then
     return value
   end
   local names = suggest.names(value)
@@ -59,13 +82,13 @@ local WITHOUT_PASSWORD = { AUTH = true, HELLO = true, QUIT = true }
 
 -- AUTH [USER] PASSWORD; returns what is wrong with it.
 local function authenticate(self, conn, first, second)
-  local request = self.connections[conn].request
-  local caller = { from = request.caller.from, user = second and first, password = second or first or "" }
+  local state = self.connections[conn]
+  local caller = { from = state.request.caller.from, user = second and first, password = second or first or "" }
   local refusal = access.refusal(self.member, caller)
   if refusal then
     return error_reply(refusal)
   end
-  request.caller = caller
+  state.request = { stale = state.request.stale, caller = caller }
 end
 
 function own.AUTH(self, conn, ...)
@@ -79,7 +102,6 @@ end
 function own.QUIT(_, conn)
   resp.reply(conn, resp.OK)
   conn:close()
-  return resp.raw ""
 end
 
 function own.CLIENT()
@@ -142,35 +164,187 @@ function own.HELLO(self, conn, protocol, word, ...)
 end
 
 -- Operations have names in the case in which they are written; commands have none.
-local function operation_of(definition, name)
-  if name:upper() == "ACL" then
-    return users.CHANGE
+local function names_of(definition)
+  local names = {}
+  for i = #definition.operations, 1, -1 do
+    local name = definition.operations[i]
+    names[name:upper()], names[(definition.name .. "." .. name):upper()] = name, name
   end
-  local prefix = definition.name:lower() .. "."
-  local lower = name:lower()
-  if lower:sub(1, #prefix) == prefix then
-    name, lower = name:sub(#prefix + 1), lower:sub(#prefix + 1)
-  end
-  for _, operation in ipairs(definition.operations) do
-    if operation:lower() == lower then
-      return operation
-    end
-  end
-  return name
+  names.ACL = users.CHANGE
+  return names
 end
 
-local function answer(self, conn, name, args)
-  local state, member = self.connections[conn], self.member
-  local ok, outcome, err = pcall(member.invoke, member, operation_of(member:definition(), name), args, state.request)
-  if not ok then
-    err = errors.definite("EHANDLER", tostring(outcome))
+local function operation_of(self, name, command)
+  local definition = self.member:definition()
+  if self.definition ~= definition then
+    self.definition, self.names = definition, names_of(definition)
   end
-  err = err or outcome.err
-  local encoded, reply = pcall(resp.encode, err and error_reply(err) or reply_of(outcome.value), state.protocol)
-  if not encoded then -- lists inside of each other, say
-    reply = resp.encode(resp.error("ERR the result has no form in this protocol: " .. reply))
+  if self.names[command] then
+    return self.names[command]
   end
-  return resp.raw(reply)
+  local prefix = definition.name:upper() .. "."
+  return command:sub(1, #prefix) == prefix and name:sub(#prefix + 1) or name
+end
+
+-- ---------------------------------------------------------------- replies, in the order of the commands
+
+local function send_outcome(state, call)
+  local err = call.refusal or call.err
+  if err then
+    local reply = error_reply(err)
+    if call.name == transaction.NAME and err.definite then
+      reply = resp.error(("EXECABORT nothing of the transaction was done: %s %s"):format(err.code, err.message))
+    end
+    return resp.reply(state.conn, reply)
+  elseif not call.bytes and type(call.value) ~= "table" then
+    return resp.reply(state.conn, reply_of(call.value))
+  end
+  local ok, reply = pcall(function()
+    return resp.encode(reply_of(executors.value_of(call.value, call.bytes)), state.protocol)
+  end)
+  resp.reply(state.conn, ok and resp.raw(reply)
+    or resp.error("ERESULT it was done, and its result has no form in this protocol: " .. reply))
+end
+
+local take
+
+local function pause(state, is_wanted)
+  if state.is_paused ~= is_wanted then
+    state.is_paused = is_wanted
+    state.conn[is_wanted and "pause" or "resume"](state.conn)
+  end
+end
+
+-- Nothing is in progress any more: takes the command that has waited, and reads on.
+local function proceed(state)
+  local held = state.held
+  state.held = nil
+  if held then
+    take(state, table.unpack(held, 1, held.n))
+  end
+  if state.has_ended and state.first == state.next and not state.held then
+    state.conn:close()
+  elseif state.conn:is_open() then
+    pause(state, state.held ~= nil or state.is_full)
+  end
+end
+
+local function on_reply(call)
+  local state = call.state
+  local calls, first = state.calls, state.first
+  calls[call.position] = call
+  while calls[first] do
+    if state.conn:is_open() and send_outcome(state, calls[first]) == false then
+      state.is_full = true
+    end
+    calls[first], first = nil, first + 1
+  end
+  state.first = first
+  if first == state.next and state.conn:is_open() and (state.is_paused or state.is_full or state.has_ended) then
+    proceed(state)
+  end
+end
+
+-- ---------------------------------------------------------------- commands
+
+local function submit(state, name, args, request)
+  local position = state.next
+  state.next = position + 1
+  state.server.member:submit {
+    name = name, args = args, request = request, reply = on_reply, state = state, position = position,
+  }
+end
+
+-- Operations of the same names come first.
+local framing = {}
+
+function framing.MULTI(state)
+  state.queued = { bytes = 0 }
+  return resp.OK
+end
+
+function framing.EXEC()
+  return resp.error "ERR EXEC without MULTI"
+end
+
+function framing.DISCARD()
+  return resp.error "ERR DISCARD without MULTI"
+end
+
+function framing.ONCE(state, key, name, ...)
+  if not name or key == "" then
+    return resp.error "ERR ONCE takes a key that is not empty, an operation and its arguments"
+  end
+  name = operation_of(state.server, name, name:upper())
+  submit(state, name, table.pack(...), state.server.member:with_key(state.request, name, key))
+end
+
+local function enqueue(state, command, name, ...)
+  local queued, definition = state.queued, state.server.member:definition()
+  if command == "EXEC" or command == "DISCARD" then
+    state.queued = nil
+    if command == "DISCARD" or not queued[1] and not queued.is_refused then
+      return command == "DISCARD" and resp.OK or {}
+    elseif queued.is_refused then
+      return resp.error "EXECABORT Transaction discarded because of previous errors."
+    end
+    return submit(state, transaction.NAME, table.move(queued, 1, #queued, 1, { n = #queued }), state.request)
+  end
+  local step = { name, ... }
+  queued.bytes = queued.bytes + #table.concat(step) + 8 * #step
+  if not (definition.write[name] or definition.read[name]) or queued.bytes > MAX_QUEUED then
+    queued.is_refused = true
+    return resp.error(queued.bytes > MAX_QUEUED and ("ERR a transaction has at most %d bytes"):format(MAX_QUEUED)
+      or ("ERR only operations of %s can be part of a transaction, and %s is none"):format(definition.name, name))
+  end
+  queued[#queued + 1] = step
+  return QUEUED
+end
+
+local function run(state, command, name, ...)
+  local self = state.server
+  local fn = own[command] or not self.names[command] and framing[command]
+  if state.queued and command ~= "QUIT" then
+    return enqueue(state, command, name, ...)
+  elseif not fn then
+    return submit(state, name, table.pack(...), state.request)
+  end
+  local refusal = not self.member.gate.is_open and gates.CLOSED
+    or not WITHOUT_PASSWORD[command] and access.refusal(self.member, state.request.caller)
+  if refusal then
+    return error_reply(refusal)
+  elseif own[command] then
+    return fn(self, state.conn, ...)
+  end
+  return fn(state, ...)
+end
+
+local function hold(state, ...)
+  state.held = table.pack(...)
+  pause(state, true)
+end
+
+function take(state, word, ...)
+  local self, command = state.server, word:upper()
+  local name = operation_of(self, word, command)
+  local kind = not own[command] and not state.queued and routing.order_of(self.member, name)
+  if state.first < state.next and not (kind and kind == state.kind and state.next - state.first < MAX_IN_PROGRESS) then
+    return hold(state, word, ...)
+  elseif not self.member.gate.is_open and not state.has_waited then
+    hold(state, word, ...)
+    task.spawn(function()
+      self.member.gate:wait()
+      state.has_waited = true
+      proceed(state)
+    end)
+    return
+  end
+  state.kind, state.has_waited = kind, false
+  local reply = run(state, command, name, ...)
+  if reply ~= nil and resp.reply(state.conn, reply) == false then
+    state.is_full = true
+    pause(state, true)
+  end
 end
 
 local function address_of(conn)
@@ -184,7 +358,9 @@ end
 ---@return lunode.service.redis_clients?
 ---@return string? err, lunode.code? code
 function M.serve(member, address, tls)
-  local self = setmetatable({ member = member, listener = nil, connections = {} }, metatable)
+  local self = setmetatable({
+    member = member, listener = nil, connections = {}, definition = nil, names = {},
+  }, metatable)
   local host, port = endpoints.address(address, "service.start")
   local err, code
   self.listener, err, code = tcp_server.listen(host, port, {
@@ -194,34 +370,31 @@ function M.serve(member, address, tls)
     keepalive = 60,
     on_connect = function(conn)
       self.connections[conn] = {
-        protocol = 2, request = { stale = false, caller = { from = address_of(conn) } }, running = nil,
+        server = self, conn = conn, protocol = 2, request = { stale = false, caller = { from = address_of(conn) } },
+        calls = {}, first = 1, next = 1, kind = nil, held = nil, queued = nil, is_paused = false, is_full = false,
+        has_waited = false, has_ended = false,
       }
     end,
-    on_message = function(conn, name, ...)
-      local command = name:upper()
-      if own[command] then
-        local refusal = not WITHOUT_PASSWORD[command]
-          and access.refusal(self.member, self.connections[conn].request.caller)
-        return refusal and error_reply(refusal) or own[command](self, conn, ...)
+    on_message = function(conn, ...)
+      take(self.connections[conn], ...)
+    end,
+    on_writable = function(conn)
+      local state = self.connections[conn]
+      state.is_full = false
+      pause(state, state.held ~= nil)
+    end,
+    on_end = function(conn)
+      local state = self.connections[conn]
+      state.has_ended = true
+      if state.first == state.next and not state.held then
+        conn:close()
       end
-      conn:pause()
-      self.connections[conn].running = task.spawn(function(...)
-        local reply = answer(self, conn, name, table.pack(...))
-        if self.connections[conn] then -- else it has left
-          resp.reply(conn, reply)
-          conn:resume()
-        end
-      end, ...)
-      return resp.raw ""
     end,
     on_bad_message = function(conn, problem)
       resp.reply(conn, resp.error("ERR Protocol error: " .. problem))
     end,
     on_close = function(conn)
-      local running = self.connections[conn].running
-      if running then
-        running:cancel()
-      end
+      self.connections[conn].held = nil
       self.connections[conn] = nil
     end,
   })

@@ -1,89 +1,165 @@
--- Which requests were done, by slot, with their results: what done.lua is for a service that is not spread. All of it
--- is in the slot's rows, and so moves with the slot.
+-- Deduplication for a service: which requests were executed, and their outcomes (lunode.node.dedup).
 --
---   slot:u16be "r" id (16 bytes)       → time:i64be, then the result as MessagePack
---   slot:u16be "o" time:i64be id       → size:u32be     the same in the order in which they were done
---   slot:u16be "f"                     → floor:i64be count:u32be bytes:u64be
---                                        up to that time, requests are forgotten; how many there are, and their bytes
+--   slot:u16be "q" id  → a record; its time is when it expires. The slot is that of the call's key, so the record
+--                        moves with it; NO_SLOT without one. The result is MessagePack, or 0xC1 {code, message}
+--   "o" …              → the index of the records by time
+--   "g"                → the floor, i64be: requests that were executed before this time may be forgotten
 --
--- Requests say what time it was for the group when they were sent first, as done.lua's say an index: what they have
--- done, if anything, was done later. That stays so where the slot is taken by another group, whose time is moved on.
+-- A request has a random id from its client, or an idempotency key from its caller. With an id it also says `since`
+-- when it may have been executed. If that is below the floor and there is no record, its outcome is unknown, and it is
+-- refused.
+
+local dedup = require "lunode.node.dedup"
+local errors = require "lunode.rpc.errors"
+local hash = require "lunode.hash"
+local keyed = require "lunode.service.keyed"
+local msgpack = require "lunode.msgpack"
 
 local M = {}
 
-local ROW, ORDER, FLOOR = ">I2c1c16", ">I2c1i8c16", ">I2c1"
-local TIME, SIZE, COUNTS = ">i8", ">I4", ">i8I4I8"
-local MOST, MOST_BYTES = 100000, 64 << 20 -- of a slot
-local FEW, FEW_BYTES = 6, 4096 -- so many are kept however old they are …
-local KEPT = 60000 -- … and others for so many milliseconds
-local AT_ONCE = 100 -- are forgotten by a request
+M.RETRY_WINDOW = 5 * 60 * 1000 -- milliseconds for which a client's own retries are recognized
+M.KEY_WINDOW = 24 * 60 * 60 -- seconds for which an idempotency key is, by default
+M.NO_SLOT = 16384
+M.LATE = "ELATE"
+M.FAILED = "\xC1" -- starts no MessagePack
 
-M.NO_SLOT = 16384 -- for requests without a key: they stay with the group
+local FLOOR_ROW, TIME, RECORD = "g", ">i8", ">I2c1"
+local records = dedup.new("", "o")
+local SWEPT = 1000 -- records that one sweep deletes
 
----@class lunode.service.requests
----@field floor integer
----@field private store lunode.store_handle
-local methods = {}
-local metatable = { __index = methods, __name = "lunode.service.requests" }
+local function prefix_of(slot)
+  return RECORD:pack(slot, "q")
+end
+local UNSHARDED = prefix_of(M.NO_SLOT)
 
----@return lunode.service.requests
-function M.new()
-  return setmetatable({ store = nil, slot = 0, floor = 0, count = 0, bytes = 0 }, metatable)
+local function put(rows, row, value)
+  rows:put(row, value)
 end
 
+local function floor_of(rows)
+  local row = rows:get(FLOOR_ROW)
+  return row and TIME:unpack(row) or 0
+end
+
+---@param rows lunode.store_handle|lunode.service.pending
+---@param floor integer
+function M.raise_floor(rows, floor)
+  if floor > floor_of(rows) then
+    rows:put(FLOOR_ROW, TIME:pack(floor))
+  end
+end
+
+---The id of a request with an idempotency key, as members of format 1 know it: without the user.
+---@param name string  of the operation
+---@param key string
+---@return string id  16 bytes
+function M.id_of(name, key)
+  return (">i8i8"):pack(hash.of(1, name, key), hash.of(2, name, key))
+end
+
+---A call's place among the records.
+---@class lunode.service.record
+---@field id string
+---@field fingerprint integer
+
+local function recall(call, result, expiry)
+  if not result then
+    call.err = errors.definite("EREUSED", "this idempotency key or request id was used with other arguments")
+  elseif result:sub(1, 1) == M.FAILED then
+    local failure = msgpack.decode(result, 2)
+    call.err = errors.definite(failure[1], failure[2])
+  else
+    call.bytes = result
+  end
+  call.mark = not call.request.key and expiry - M.RETRY_WINDOW or nil
+end
+
+---Looks up a call that has an id. If it must not be executed, its outcome is set.
+---@param rows lunode.service.pending
+---@param call lunode.service.call
+---@param key string?  of a call to a sharded service
+---@return lunode.service.record? record  for `remember`, if the call is to be executed
+function M.find(rows, call, key)
+  local request, name = call.request, call.name
+  local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
+  local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
+  local scoped = request.key and (">i8i8B"):pack(hash.of(1, request.user, id), hash.of(2, request.user, id), 0) or id
+  local result, expiry = records:find(rows, prefix .. scoped, fingerprint)
+  if result == nil and key then -- from before the service was sharded
+    result, expiry = records:find(rows, UNSHARDED .. scoped, fingerprint)
+  end
+  if result == nil and request.key then -- from before the switch to format 2
+    result, expiry = records:find(rows, prefix .. id, fingerprint)
+  end
+  if result ~= nil then
+    return recall(call, result, expiry)
+  elseif not request.key and request.since < floor_of(rows) then
+    call.err = errors.indefinite(M.LATE, ("the retry came after more than %d minutes, when the outcome of the first "
+      .. "attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
+    return nil
+  end
+  return { id = prefix .. scoped, fingerprint = fingerprint }
+end
+
+---Records the outcome of a call. A failure is recorded, too: a retry must not succeed after the caller was told that
+---nothing happened.
+---@param rows lunode.service.pending
+---@param record lunode.service.record
+---@param call lunode.service.call
+---@param now integer  milliseconds
+---@param key_window number  seconds
+function M.remember(rows, record, call, now, key_window)
+  local err, is_keyed = call.err, call.request.key ~= nil
+  records:remember(rows.put, rows, record.id, now + (is_keyed and math.ceil(key_window * 1000) or M.RETRY_WINDOW),
+    record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message } or call.bytes
+    or msgpack.encode(call.value))
+  call.mark = not is_keyed and now or nil
+end
+
+---Stores a record of format 1, which has no fingerprint.
 ---@param store lunode.store_handle
-function methods:attach(store)
-  self.store = store
-end
-
----Turns to a slot.
 ---@param slot integer
----@return lunode.service.requests  itself
-function methods:at(slot)
-  self.slot, self.floor, self.count, self.bytes = slot, 0, 0, 0
-  local row = self.store:get(FLOOR:pack(slot, "f"))
-  if row then
-    self.floor, self.count, self.bytes = COUNTS:unpack(row)
-  end
-  return self
-end
-
 ---@param id string
----@return string? result  as MessagePack; nil: it was not done, or is forgotten
----@return integer? time
-function methods:find(id)
-  local value = self.store:get(ROW:pack(self.slot, "r", id))
-  if value then
-    return value:sub(9), (TIME:unpack(value))
-  end
-end
-
-local function is_old(self, time, now)
-  return self.count > MOST or self.bytes > MOST_BYTES
-    or time < now - KEPT and (self.count > FEW or self.bytes > FEW_BYTES)
-end
-
----@param id string
----@param now integer  the time of its entry
 ---@param result string
-function methods:remember(id, now, result)
-  local store, slot = self.store, self.slot
-  store:put(ROW:pack(slot, "r", id), TIME:pack(now) .. result)
-  store:put(ORDER:pack(slot, "o", now, id), SIZE:pack(#result))
-  self.count, self.bytes = self.count + 1, self.bytes + #result
-  local forgotten = 0
-  for row, size in store:scan(FLOOR:pack(slot, "o"), FLOOR:pack(slot, "p")) do
-    local _, _, time, old = ORDER:unpack(row)
-    if forgotten == AT_ONCE or old == id or not is_old(self, time, now) then
+---@param now integer
+function M.convert(store, slot, id, result, now)
+  records:remember(put, store, prefix_of(slot) .. id, now + M.RETRY_WINDOW, dedup.ANY, result)
+end
+
+---Indexes a row that has come with a slot, if it is a record.
+---@param store lunode.store_handle
+---@param row string
+---@param value string
+function M.adopt(store, row, value)
+  if row:sub(3, 3) == "q" then
+    records:adopt(put, store, row, value)
+  end
+end
+
+---Deletes expired records.
+---@param rows lunode.service.pending
+---@param now integer
+---@param from string?  what the last sweep returned
+---@param may_be_stale boolean  the index may name records that have left with their slot, and come back rewritten
+---@return string? from
+---@return boolean has_more
+function M.sweep(rows, now, from, may_be_stale)
+  local count, newest = 0, nil
+  for index_row, row, expiry in records:older(rows.store, now, from) do
+    local record = may_be_stale and rows:get(row)
+    if not record or dedup.unpack(record) == expiry then
+      rows:delete(row)
+    end
+    rows:delete(index_row)
+    from, newest, count = index_row .. "\0", expiry, count + 1
+    if count == SWEPT then
       break
     end
-    store:delete(row)
-    store:delete(ROW:pack(slot, "r", old))
-    forgotten = forgotten + 1
-    -- One past it: what was sent first at that very moment may have been done at it.
-    self.floor, self.count, self.bytes = time + 1, self.count - 1, self.bytes - SIZE:unpack(size)
   end
-  store:put(FLOOR:pack(slot, "f"), COUNTS:pack(self.floor, self.count, self.bytes))
+  if newest then
+    M.raise_floor(rows, newest - M.RETRY_WINDOW + 1)
+  end
+  return from, count == SWEPT
 end
 
 return M

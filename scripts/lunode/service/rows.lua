@@ -1,131 +1,121 @@
 -- What handlers have as `ctx.store`: the rows of the service, in the order of their keys. Values are whatever
--- MessagePack can carry. Rows of the frame itself are elsewhere in the same store, out of reach.
+-- MessagePack can carry. The framework's own rows are elsewhere in the same store, out of reach.
 --
---   "d" key       → the value as MessagePack; or 0xC1, as which no MessagePack begins, when it ends, f64be, the value
---   "x" when key  → "": a row that ends then, unless it was written anew since; with the prefix, where that is not "d"
+--   "d" key       → the value as MessagePack; or 0xC1 (which starts no MessagePack), the expiry as f64be, the value
+--   "x" when key  → "": the row expires then, unless it was rewritten; with the prefix, if that is not "d"
 --
--- Where the service is spread (keyed.lua), a handler sees the rows of one key alone, and `prefix` is not "d".
---
--- What has ended is not there for any operation; it is deleted as later entries of the log are run.
+-- In a sharded service (keyed.lua) a handler sees the rows of one key alone, and the prefix is not "d". No operation
+-- sees an expired row; the leader deletes it later (sweeper.lua).
 
 local keyed = require "lunode.service.keyed"
 local msgpack = require "lunode.msgpack"
+local write_set = require "lunode.service.write_set"
 
-local decode, encode = msgpack.decode, msgpack.encode
+local decode, encode, type = msgpack.decode, msgpack.encode, type
 
 local M = {}
 
-local PREFIX = "d" -- of the service's rows
+local PREFIX = "d"
 M.PREFIX = PREFIX
-local LARGE = { max_message = 1 << 30, max_values = 1 << 26 } -- what could be written can be read
-local ENDS, HEAD = "\xC1", ">c1d"
-local SWEPT = 100 -- rows that have ended, of which an entry deletes so many at most
+local EXPIRES, HEAD = 0xC1, ">Bd"
+local MARK = ">c1d"
+local SMALL = 1 << 16 -- bytes that are within the decoder's default limits
+local MAX_BYTES = 1 << 30 -- of a key, and of a value, in the store
+M.FINISHED = "this ctx belongs to an operation that has returned, or is suspended; use ctx only inside the operation"
+
+---The handler that is running. Handlers get empty objects, whose methods work on this state while it names them.
+---@class lunode.service.operation
+---@field ctx lunode.service.context|false
+---@field store lunode.service.store|false
+---@field rows lunode.store_handle|lunode.service.pending
+---@field is_writable boolean  `rows` are the leader's pending rows
+---@field prefix string?  of the rows that are in reach; nil: none are
+---@field now number  seconds since the epoch
+---@field has_seen_time boolean  the outcome may depend on `now`
+---@field failure string?  the store could not be read, which is not the handler's fault
+---@field machine lunode.service.machine
+---@field ids integer  the number of ids that have been returned
+---@field is_resharding boolean  `migrate` is giving keys to rows that had none
+local op = { ctx = false, store = false }
+
+---@param operation lunode.service.operation
+function M.enter(operation)
+  op = operation
+end
 
 ---@class lunode.service.store
----@field private rows lunode.store_handle
----@field private read_only boolean
----@field private prefix string?  of the rows that are in reach; nil: none are
----@field private now number  seconds since the epoch
----@field private due number  no row ends before that
----@field private beside lunode.service.store?  the handler's own, which is told of failures
----@field private failure string?  a row could not be read or written: nothing that a handler has done wrong
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.service.store" }
+M.metatable = { __index = methods, __name = "lunode.service.store", __metatable = false }
 
----@param read_only boolean
----@return lunode.service.store
-function M.new(read_only)
-  return setmetatable({
-    rows = nil, prefix = PREFIX, read_only = read_only, beside = nil, failure = nil, now = 0.0, due = 0.0,
-  }, metatable)
-end
-
----The rows of a key, for a handler that writes and has other rows, too.
----@param self lunode.service.store
----@param prefix string
----@return lunode.service.store
-function M.beside(self, prefix)
-  return setmetatable({
-    rows = self.rows, prefix = prefix, read_only = false, beside = self, failure = nil, now = self.now, due = 0.0,
-  }, metatable)
-end
-
----The store that holds the state: at the start, and when another one has taken its place.
----@param self lunode.service.store
----@param rows lunode.store_handle
-function M.attach(self, rows)
-  self.rows, self.due = rows, 0.0
-end
-
-local function check_key(self, key, what)
-  if type(key) ~= "string" then
+-- The slow path of each method: reports what is wrong, or returns the prefix of a store from ctx:at.
+local function prefix_of(self, key, what)
+  if type(self) ~= "table" then
+    error(("%s: call it with a colon, as in ctx.%s(…)"):format(what, what), 3)
+  elseif self ~= op.store and not (op.ctx and rawget(self, "ctx") == op.ctx) then
+    error(what .. ": " .. M.FINISHED, 3)
+  elseif type(key) ~= "string" then
     error(("%s: a key is a string, got %s"):format(what, type(key)), 3)
-  elseif not self.prefix then
-    error(what .. ": this operation has no key, and so no rows: `for key in ctx:keys() do` shows it each key's", 3)
+  end
+  return self == op.store and op.prefix or self ~= op.store and keyed.prefix(rawget(self, "key"))
+    or error(what .. ": this operation has no key, and so no rows: `for key in ctx:keys() do` shows it each key's", 3)
+end
+
+local function refuse_write(what)
+  error(what .. ": an operation among `read` cannot write, nor can the prompt; one among `write` does", 3)
+end
+
+local function fail(err)
+  op.failure = err
+  error("the store has failed: " .. err, 0)
+end
+
+-- The value, unless it has expired, and the seconds until it does.
+local function value_of(bytes)
+  if bytes:byte() ~= EXPIRES then
+    return (decode(bytes, 1, #bytes > SMALL and write_set.LARGE or nil))
+  end
+  local _, expiry, at = HEAD:unpack(bytes)
+  op.has_seen_time = true
+  if expiry > op.now then
+    return (decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)), expiry - op.now
   end
 end
 
-local function check_writable(self, what)
-  if self.read_only then
-    error(what .. ": an operation among `read` cannot write, nor can the prompt; one among `write` does", 3)
-  end
+---When a row expires, by its value.
+---@param bytes string
+---@return number? seconds  since the epoch
+function M.expiry_of(bytes)
+  return bytes:byte() == EXPIRES and select(2, HEAD:unpack(bytes)) or nil
 end
 
--- The store itself has failed: on other members it may not have, so that this is no matter of the handler's.
-local function fail(self, err)
-  self.failure = tostring(err)
-  if self.beside then
-    self.beside.failure = self.failure
-  end
-  error("the store has failed: " .. self.failure, 0)
+---The index row that has a row deleted when it expires.
+---@param row string
+---@param expiry number
+---@return string
+function M.mark(row, expiry)
+  return MARK:pack("x", expiry) .. (row:sub(1, 1) == PREFIX and row:sub(2) or row)
 end
 
-local function attempt(self, fn, ...)
-  local ok, first, second = pcall(fn, ...)
-  if not ok then
-    fail(self, first)
-  end
-  return first, second
-end
-
--- The value, unless it has ended, and for how many seconds it stays.
-local function value_of(self, bytes)
-  if bytes:sub(1, 1) ~= ENDS then
-    return (decode(bytes, 1, LARGE))
-  end
-  local _, ends, at = HEAD:unpack(bytes)
-  if ends > self.now then
-    return (decode(bytes, at, LARGE)), ends - self.now
-  end
+---@param mark string
+---@param is_spread boolean
+---@return string row
+---@return number expiry
+function M.unmark(mark, is_spread)
+  local _, expiry, at = MARK:unpack(mark)
+  return is_spread and mark:sub(at) or PREFIX .. mark:sub(at), expiry
 end
 
 ---What is stored there.
 ---@param key string
 ---@return any value  nil: nothing
 function methods:get(key)
-  check_key(self, key, "store:get")
-  local bytes, err = self.rows:get(self.prefix .. key)
+  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:get")
+  local bytes, err = op.rows:get(prefix .. key)
   if bytes then
-    return (value_of(self, bytes))
+    return (value_of(bytes))
   elseif err then
-    fail(self, err)
+    fail(err)
   end
-end
-
----Has a row deleted when it ends.
----@param self lunode.service.store
----@param row string
----@param ends number
-function M.mark(self, row, ends)
-  self.due = math.min(self.due, ends)
-  attempt(self, self.rows.put, self.rows, HEAD:pack("x", ends) .. (row:sub(1, 1) == PREFIX and row:sub(2) or row), "")
-end
-
----When a row ends, by its value.
----@param bytes string
----@return number? ends
-function M.end_of(bytes)
-  return bytes:sub(1, 1) == ENDS and select(2, HEAD:unpack(bytes)) or nil
 end
 
 ---Stores a value, in place of the one that is there.
@@ -133,67 +123,60 @@ end
 ---@param value any  that MessagePack can carry; nil deletes the row
 ---@param seconds? number  after which the row is gone (default: it stays)
 function methods:put(key, value, seconds)
-  check_key(self, key, "store:put")
-  check_writable(self, "store:put")
-  if value == nil then
-    return self:delete(key)
+  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:put")
+  if not op.is_writable then
+    refuse_write "store:put"
+  elseif value == nil then
+    return op.rows:delete(prefix .. key)
   end
-  local bytes = encode(value)
-  if seconds ~= nil then
+  local row, bytes = prefix .. key, encode(value)
+  if #row + #bytes >= MAX_BYTES - SMALL then -- no member could apply it
+    error("store:put: a row must be smaller than 1 GiB", 2)
+  elseif seconds ~= nil then
     if type(seconds) ~= "number" or not (seconds > 0 and seconds < math.huge) then
       error(("store:put: the seconds are a number above 0, got %s"):format(tostring(seconds)), 2)
     end
-    local ends = self.now + seconds
-    bytes = HEAD:pack(ENDS, ends) .. bytes
-    M.mark(self, self.prefix .. key, ends)
+    local expiry = op.now + seconds
+    bytes = HEAD:pack(EXPIRES, expiry) .. bytes
+    op.rows:put(M.mark(row, expiry), "")
   end
-  attempt(self, self.rows.put, self.rows, self.prefix .. key, bytes)
-end
-
----Deletes rows that have ended. Between two handlers.
----@param self lunode.service.store
----@param now number
----@param is_spread boolean
-function M.sweep(self, now, is_spread)
-  self.now = now
-  if self.due > self.now then
-    return
-  end
-  local count = 0
-  self.due = math.huge
-  for mark in self.rows:scan("x", "y") do
-    local _, ends, at = HEAD:unpack(mark)
-    if ends > self.now or count == SWEPT then
-      self.due = ends
-      break
-    end
-    local row = is_spread and mark:sub(at) or PREFIX .. mark:sub(at)
-    local bytes = self.rows:get(row)
-    if bytes and bytes:sub(1, at - 1) == HEAD:pack(ENDS, ends) then
-      self.rows:delete(row)
-    end
-    self.rows:delete(mark)
-    count = count + 1
-  end
+  op.rows:put(row, bytes)
 end
 
 ---Deletes a row, if it is there.
 ---@param key string
 function methods:delete(key)
-  check_key(self, key, "store:delete")
-  check_writable(self, "store:delete")
-  attempt(self, self.rows.delete, self.rows, self.prefix .. key)
+  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:delete")
+  if not op.is_writable then
+    refuse_write "store:delete"
+  elseif #key < MAX_BYTES - SMALL then -- a longer one cannot exist
+    op.rows:delete(prefix .. key)
+  end
 end
 
-local function walk(self, from, to, options)
-  local step, first = self.rows:scan(from, to, options), #self.prefix + 1
+---Whether an error inside of a store call comes from the handler's own limits, and not from the store.
+---@param err string
+---@return boolean
+function M.is_exhaustion(err)
+  return (err:find("not enough memory", 1, true) or err:find("stack overflow", 1, true)) ~= nil
+end
+
+local function walk(prefix, from, to, options)
+  local step, first, ctx = op.rows:scan(from, to, options), #prefix + 1, op.ctx
   return function()
+    if op.ctx ~= ctx then
+      error("store:scan: " .. M.FINISHED, 2)
+    end
     while true do
-      local key, bytes = attempt(self, step)
-      if not key then
+      local ok, key, bytes = pcall(step)
+      if not ok and M.is_exhaustion(key) then
+        error(key, 0)
+      elseif not ok then
+        fail(key)
+      elseif not key then
         return nil
       end
-      local value, seconds = value_of(self, bytes)
+      local value, seconds = value_of(bytes)
       if value ~= nil then
         return key:sub(first), value, seconds
       end
@@ -207,9 +190,9 @@ end
 ---@param options? {reverse?: boolean}  reverse: from the last row to the first
 ---@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
 function methods:scan(from, to, options)
-  check_key(self, from or "", "store:scan")
-  check_key(self, to or "", "store:scan")
-  return walk(self, self.prefix .. (from or ""), to and self.prefix .. to or keyed.behind(self.prefix), options)
+  local prefix = prefix_of(self, from or "", "store:scan")
+  prefix_of(self, to or "", "store:scan")
+  return walk(prefix, prefix .. (from or ""), to and prefix .. to or keyed.behind(prefix), options)
 end
 
 ---Walks the rows whose keys begin so, in order.
@@ -217,8 +200,8 @@ end
 ---@param options? {reverse?: boolean}
 ---@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
 function methods:scan_prefix(prefix, options)
-  check_key(self, prefix, "store:scan_prefix")
-  return walk(self, self.prefix .. prefix, keyed.behind(self.prefix .. prefix), options)
+  local own = prefix_of(self, prefix, "store:scan_prefix")
+  return walk(own, own .. prefix, keyed.behind(own .. prefix), options)
 end
 
 return M

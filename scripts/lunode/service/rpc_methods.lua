@@ -1,7 +1,11 @@
--- What clients call over MessagePack-RPC: each operation is a method. Clients of ours call two others (client.lua):
+-- What clients call over MessagePack-RPC: each operation is a method. service.once(key, name, argument…) calls one
+-- with an idempotency key. Clients of ours call two others (client.lua):
 --
 --   service.hello()                                     {name, version, index}; keys, where it is spread
 --   service.call(name, arguments, id, since, stale)     {index, value}, or {index, value, {code, message, definite}}
+--
+-- An ELATE is `definite` there if this attempt has done nothing: the client knows whether it made earlier ones. The
+-- seventh argument is an idempotency key, if any, and the eighth its owner, where another group passes it on.
 --
 -- With true behind `stale`, a client goes itself to the group that has a key, where {index, nil, nil, {name, addresses,
 -- at, slot}} sends it. Nodes of other groups make themselves known with service.link, as members do (raft/auth.lua);
@@ -16,10 +20,17 @@
 local answers = require "lunode.groups.answers"
 local access = require "lunode.service.access"
 local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.executor"
+local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
 local task = require "lunode.task"
 
 local M = {}
+
+local KEEP_BIN = { bin = true, max_values = 1 << 26 }
+local NO_KEY = errors.definite("EINVAL", "service.once takes a key that is not empty, an operation and its arguments")
+local NO_CALL = errors.definite("EINVAL", "it takes a name, arguments, id, since, stale: see scripts/lunode/service/")
+local NO_NODE = errors.definite("ENOAUTH", "nodes of other groups make themselves known first")
 
 local function unpack_args(args)
   args.n = #args
@@ -43,7 +54,7 @@ local function map_of(list)
   return map
 end
 
-local CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER = true }
+local CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER = true, REBUILD = true }
 
 -- Whoever reaches a member may call operations; who may end the cluster is somebody on a member's machine.
 local function is_local(address)
@@ -56,6 +67,10 @@ local function look_after(member, from, verb, id, address)
     member.admin:status(function(status)
       done:resolve(status or nil, not status and "LOADING this member is reading its log" or nil)
     end, map_of)
+  elseif verb == "VERIFY" then
+    member.admin:verify(id, function(report, refusal)
+      done:resolve(report, refusal)
+    end)
   elseif CHANGES[verb] and not is_local(from) then
     error(errors.definite("EACCES", "members are changed from the machine of one of them alone: give its --node"), 0)
   elseif CHANGES[verb] and type(id) == "string" then
@@ -64,7 +79,7 @@ local function look_after(member, from, verb, id, address)
     end)
   else
     error(errors.definite("EINVAL",
-      "service.raft takes STATUS, or ADD, PROMOTE, DEMOTE, REMOVE or TRANSFER and an id"), 0)
+      "service.raft takes STATUS, VERIFY, or ADD, PROMOTE, DEMOTE, REMOVE, TRANSFER or REBUILD and an id"), 0)
   end
   local result, refusal = done:wait()
   if refusal then
@@ -92,17 +107,70 @@ local function look_after_groups(member, from, ...)
   return text or error(errors.definite("EGROUPS", err or "it takes MAP, SELF, PLAN or CHANGE"), 0)
 end
 
+-- ---------------------------------------------------------------- calls of operations: none takes a task
+
+local function reply_plain(call)
+  local value = call.value
+  if call.bytes then
+    value = executors.value_of(nil, call.bytes, KEEP_BIN)
+  end
+  handlers.complete(call.conn, call.msgid, call.refusal or call.err, value)
+end
+
+local function start_plain(member, conn, msgid, name, args, request)
+  member:submit { name = name, args = args, request = request, reply = reply_plain, conn = conn, msgid = msgid }
+end
+
+local function start_once(member, conn, msgid, params, request)
+  local key, name = params[1], params[2]
+  if type(key) ~= "string" or key == "" or type(name) ~= "string" then
+    return handlers.complete(conn, msgid, NO_KEY)
+  end
+  start_plain(member, conn, msgid, name, table.move(params, 3, params.n, 1, { n = params.n - 2 }),
+    member:with_key(request, name, key))
+end
+
+local function start_identified(member, conn, msgid, params, caller)
+  local name, args, id, since, stale, follows, key, user = table.unpack(params, 1, 8)
+  if type(name) ~= "string" or type(args) ~= "table" or type(id) ~= "string" or #id ~= 16
+    or math.type(since) ~= "integer" then
+    return handlers.complete(conn, msgid, NO_CALL)
+  end
+  local request = {
+    id = id, since = since, stale = stale == true, follows = follows == true, caller = caller, alone = follows == false,
+    user = caller == access.CONSOLE and type(user) == "string" and user or nil,
+  }
+  member:submit {
+    name = name, args = unpack_args(args), request = type(key) == "string" and member:with_key(request, name, key)
+      or request,
+    reply = function(call)
+      handlers.complete(conn, msgid, call.refusal, msgpack.array {
+        n = call.moved and 4 or 3, call.mark or member.machine:mark(member.driver.applied),
+        executors.value_of(call.value, call.bytes, KEEP_BIN), call.err, call.moved,
+      })
+    end,
+  }
+end
+
 ---@param member lunode.service.member
 ---@return table<string, function>
 function M.new(member)
   local list, requests = {}, setmetatable({}, { __mode = "k" }) -- by connection
-  local function request_of(ctx)
-    local request = requests[ctx.conn] or { caller = { from = ctx.peer } }
-    requests[ctx.conn] = request
+  local function request_on(conn)
+    local request = requests[conn]
+    if not request then
+      request = { caller = { from = conn.address } }
+      requests[conn] = request
+    end
     return request
   end
-  local function check(ctx, name)
-    local refusal = access.refusal(member, request_of(ctx).caller, name)
+  local function request_of(ctx)
+    return request_on(ctx.conn)
+  end
+  -- A member without a leader still shows its status.
+  local function check(ctx, name, only_looks)
+    local refusal = not (only_looks and member.gate:knows_own_users()) and member.gate:wait()
+      or access.refusal(member, request_of(ctx).caller, name)
     if refusal then
       error(refusal, 0)
     end
@@ -112,7 +180,7 @@ function M.new(member)
       from = ctx.peer, user = type(user) == "string" and user or nil,
       password = type(password) == "string" and password or "",
     } }
-    check(ctx)
+    check(ctx, nil, true) -- each call checks the password again if the user has changed
     return true
   end
   list["service.hello"] = function(ctx)
@@ -139,7 +207,7 @@ function M.new(member)
   end
   local function check_node(ctx)
     if not request_of(ctx).is_node then
-      error(errors.definite("ENOAUTH", "nodes of other groups make themselves known first"), 0)
+      error(NO_NODE, 0)
     end
   end
   list["service.copy"] = function(ctx, ...)
@@ -147,44 +215,37 @@ function M.new(member)
     return groups_of(member):answer(...)
   end
   list["service.groups"] = function(ctx, ...)
-    check(ctx, (...) == "CHANGE" and "service.raft" or nil)
+    check(ctx, (...) == "CHANGE" and "service.raft" or nil, (...) ~= "CHANGE")
     return look_after_groups(member, ctx.peer, ...)
   end
   list["service.raft"] = function(ctx, ...)
-    check(ctx, CHANGES[...] and "service.raft" or nil)
+    check(ctx, (...) ~= "STATUS" and "service.raft" or nil, (...) == "STATUS")
     return look_after(member, ctx.peer, ...)
   end
-  local function call(caller, name, args, id, since, stale, follows)
-    if type(name) ~= "string" or type(args) ~= "table" or type(id) ~= "string" or #id ~= 16
-      or math.type(since) ~= "integer" then
-      error(errors.definite("EINVAL", "it takes a name, arguments, id, since, stale: see scripts/lunode/service/"), 0)
+  list["service.once"] = handlers.direct(function(conn, msgid, _, params)
+    start_once(member, conn, msgid, params, request_on(conn))
+  end)
+  list["service.call"] = handlers.direct(function(conn, msgid, _, params)
+    start_identified(member, conn, msgid, params, request_on(conn).caller)
+  end)
+  list["service.pass"] = handlers.direct(function(conn, msgid, _, params)
+    if not request_on(conn).is_node then
+      return handlers.complete(conn, msgid, NO_NODE)
     end
-    local outcome, err = member:invoke(name, unpack_args(args), {
-      id = id, since = since, stale = stale == true, follows = follows == true, caller = caller,
-      alone = follows == false,
-    })
-    if err then
-      error(err, 0)
-    end
-    return msgpack.array { n = outcome.moved and 4 or 3, outcome.index, outcome.value, outcome.err, outcome.moved }
-  end
-  list["service.call"] = function(ctx, ...)
-    return call(request_of(ctx).caller, ...)
-  end
-  list["service.pass"] = function(ctx, ...)
-    check_node(ctx)
-    return call(access.CONSOLE, ...)
-  end
-  return setmetatable(list, { __index = function(_, name)
-    return function(ctx, ...)
-      local outcome, err = member:invoke(name, table.pack(...), request_of(ctx))
-      err = err or outcome.err
-      if err then
-        error(err, 0)
-      end
-      return outcome.value
-    end
-  end })
+    start_identified(member, conn, msgid, params, access.CONSOLE)
+  end)
+  local operation = handlers.direct(function(conn, msgid, name, params)
+    start_plain(member, conn, msgid, name, params, requests[conn] or request_on(conn))
+  end)
+  return setmetatable(list, {
+    __index = function()
+      return operation
+    end,
+    __names = function(conn)
+      return member.gate.is_open and not access.refusal(member, request_on(conn).caller)
+        and member:definition().operations or {}
+    end,
+  })
 end
 
 return M

@@ -1,21 +1,31 @@
 -- A cluster of a service in a simulated world: the script as it is, on nodes that the world's faults reach.
 
 local sorted = require "lunode.sorted"
+local suggest = require "lunode.options.suggest"
 local text_file = require "lunode.text_file"
 
 local M = {}
 
 local CLIENTS, MEMBERS = ":7000", ":7001"
 
+-- Modules in C that operations may use: they reach nothing outside of the node.
+local PURE = { "cjson", "cjson.safe", "lpeg" }
+
+-- What a node gets of the real world: the files of the service's modules, and the calendar.
+local HOST = { find = text_file.find, date = os.date, time = os.time, difftime = os.difftime }
+
 -- The main chunk of a node. What it needs is loaded in there.
-local function main(file, files, name, options)
+local function main(file, files, name, options, host)
+  local codes = require "lunode.service.code"
   local logger = require "lunode.logger"
   local loop = require "lunode.loop"
   logger.sink = function(level, line)
     print(level .. ": " .. line)
   end
+  codes.find = host.find
+  require("lunode.service.simulated_library").install(os, math, host)
   local member = assert(require("lunode.service.member").start(function()
-    return require("lunode.service.code").load(file, files[name])
+    return codes.load(file, files[name], host.find)
   end, options))
   local function stop()
     member:stop()
@@ -28,7 +38,7 @@ local function main(file, files, name, options)
 end
 
 -- A cluster of some members, or one of many groups.
-local function start(world, file, files, text, names, groups)
+local function start(world, file, files, text, names, options, groups)
   local init, addresses = {}, {}
   for i, name in ipairs(names) do
     init[name], addresses[i], files[name] = name .. MEMBERS, name .. CLIENTS, text
@@ -37,7 +47,8 @@ local function start(world, file, files, text, names, groups)
     world:node(name, main, { file, files, name, {
       dir = "data", listen = "0.0.0.0" .. CLIENTS, id = name,
       cluster = { listen = "0.0.0.0" .. MEMBERS, init = init, groups = groups },
-    } })
+      limits = options.limits, idempotency_window = options.idempotency_window,
+    }, HOST }, { pure = PURE, env = {} })
   end
   return addresses
 end
@@ -53,10 +64,13 @@ end
 ---@param world lunode.sim.world
 ---@param file string
 ---@param members? integer|string[]|table<string, integer>
+---@param options? { limits: lunode.service.limits?, idempotency_window: number? }
 ---@return string[] addresses
 ---@return table<string, string> files
 ---@return lunode.service.simulated_groups?
-function M.start(world, file, members)
+function M.start(world, file, members, options)
+  options = options or {}
+  suggest.check("service.simulate", options, { "idempotency_window", "limits" }, 3)
   local text, err = text_file.read(file)
   if not text then
     error("service.simulate: " .. err, 3)
@@ -66,11 +80,11 @@ function M.start(world, file, members)
     names = names_of(names, "n")
   end
   if #names > 0 then
-    return start(world, file, files, text, names), files
+    return start(world, file, files, text, names, options), files
   end
   local groups = require("lunode.service.simulated_groups").new(world, "service")
   for _, name in ipairs(sorted.keys(names)) do
-    local some = start(world, file, files, text, names_of(names[name], name .. "-"), groups:options_of(name))
+    local some = start(world, file, files, text, names_of(names[name], name .. "-"), options, groups:options_of(name))
     table.move(some, 1, #some, #addresses + 1, addresses)
   end
   return addresses, files, groups

@@ -1,12 +1,12 @@
--- Has the timers of a service run, through the log: each once in its time for the whole cluster. The leader proposes
--- the next run by its number, and of two entries with the same number, as after a failover, one does nothing
--- (machine.lua).
+-- Has the timers of a service run, each once in its time for the whole cluster. The leader runs the operation as a job.
+-- Each run has a number, so a new leader does not repeat one that the leader before has just committed.
 --
 -- Each member counts from when it saw the last run, on its own steady clock: a clock that is set anew, or another
 -- leader, changes little.
 
+local legacy = require "lunode.service.legacy.calls"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local machines = require "lunode.service.machine"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -24,7 +24,23 @@ end
 
 -- When it has to run again.
 local function due(self, name)
-  return (self.seen[name] or self.started) + self.member:definition().timers[name]
+  return (self.seen[name] or self.started) + (self.member:definition().timers[name] or 0)
+end
+
+local function run(job, writer)
+  local name, machine = job.name, writer.machine
+  local handler = machine.code and machine.code.definition.write[name]
+  if not handler or job.number ~= machine:count(name, writer.pending) + 1 then
+    return
+  end
+  local _, _, err = writer:execute(handler, { n = 0 }, nil)
+  if err then
+    logger.error("the timer %s has failed: %s", name, err.message)
+  end
+  writer.pending:put("t" .. name, tostring(job.number))
+  local effects = writer:effects(true)
+  effects.timers = effects.timers or {}
+  table.insert(effects.timers, name)
 end
 
 -- One timer each, which is armed again when its run has come back through the log, or has been refused.
@@ -35,14 +51,17 @@ local function arm(self, name)
       return arm(self, name)
     end
     local number = self.member.machine:count(name) + 1
-    self.member.driver:propose(machines.timer(name, number), function(_, err)
-      if err then -- a full disk, say: at the next time
-        self.seen[name] = loop.now()
-      end
-      if self.armed[name] == timer then
-        arm(self, name)
-      end
-    end, true, self.member.machine:stamp())
+    self.member.writer:add {
+      name = name, number = number, run = run, legacy = legacy.timer(name, number), frees = true,
+      done = function()
+        if loop.now() >= due(self, name) then -- it has not run, as on a full disk: at the next time
+          self.seen[name] = loop.now()
+        end
+        if self.armed[name] == timer then
+          arm(self, name)
+        end
+      end,
+    }
   end)
   self.armed[name] = timer
 end

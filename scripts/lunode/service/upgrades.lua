@@ -9,14 +9,16 @@
 
 local errors = require "lunode.rpc.errors"
 local facts = require "lunode.raft.facts"
+local legacy = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local machines = require "lunode.service.machine"
 local task = require "lunode.task"
+local versions = require "lunode.service.versions"
 
 local M = {}
 
 local AGAIN = 0.02 -- seconds between two looks at whether all have switched
+local FOR_MIGRATION = 10 -- times the limits of an operation
 
 ---@class lunode.service.upgrades
 ---@field own lunode.service.code  what is in this member's file
@@ -25,14 +27,15 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.upgrades" }
 
 ---@param driver lunode.raft.driver
----@param machine lunode.service.machine
+---@param writer lunode.service.writer
 ---@param read_code fun(): lunode.service.code?, string?
 ---@param own lunode.service.code
 ---@param address fun(): string  where clients reach this member
 ---@return lunode.service.upgrades
-function M.new(driver, machine, read_code, own, address)
+function M.new(driver, writer, read_code, own, address)
   local self = setmetatable({
-    driver = driver, machine = machine, read_code = read_code, own = own, address = address, facts = nil,
+    driver = driver, writer = writer, machine = writer.machine, read_code = read_code, own = own, address = address,
+    facts = nil,
     faults = {}, -- what was wrong with others' files, by their ids
     linked = {}, -- ids of members that are connected
     proposed = false,
@@ -76,19 +79,46 @@ local function is_agreed(self)
   return #differing == 0 and same >= self.driver.core.config.quorum
 end
 
+-- The job that makes new code take over, once it has migrated the rows; if that fails, the old code stays.
+local function switch(job, writer)
+  local code, machine, executor = job.code, writer.machine, writer.member.executor
+  if code.id == machine.code_id then
+    return -- another leader was first
+  end
+  local definition = code.definition
+  local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition)
+  if migrate then
+    executor:scale(FOR_MIGRATION)
+    executor.op.is_resharding = is_resharded
+    local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
+    executor.op.is_resharding, refusal = false, err and err.message
+    executor:scale(1)
+  end
+  local effects = writer:effects()
+  if refusal then
+    effects.refused = { id = code.id, version = definition.version, message = refusal }
+  else
+    writer.pending:put("c", code.packed)
+    effects.code, effects.resharded = { version = definition.version, spread = definition.spread }, is_resharded or nil
+  end
+end
+
 ---Proposes this member's code, if it leads and the time has come. To be called when anything has changed, and several
 ---times a second.
 function methods:look()
   self.facts:tick()
-  local core, running = self.driver.core, self.machine.code
-  if self.proposed or not core or core.role ~= "leader" or running and running.id == self.own.id
+  local core, running = self.driver.core, self.machine.code_id
+  if self.proposed or not core or core.role ~= "leader" or running == self.own.id
     or self.refused[self.own.id] or running and not is_agreed(self) then
     return
   end
   self.proposed = true
-  self.driver:propose(machines.code(self.own), function()
-    self.proposed = false
-  end, true, self.machine:stamp())
+  self.writer:add {
+    code = self.own, run = switch, legacy = legacy.code(self.own), frees = true,
+    done = function()
+      self.proposed = false
+    end,
+  }
 end
 
 ---Reads this member's file again, and checks what is in it.
@@ -111,7 +141,7 @@ end
 ---Has all members read their files again, and waits until they run what is there. In a task.
 ---@param seconds number
 ---@return lunode.service.code? code  that runs now
----@return lunode.rpc.error? err  what runs is what ran before, or: it may yet come to pass
+---@return lunode.rpc.error? err  definite: the old code stays. "EINPROGRESS": the leader is switching, or migrating
 function methods:reload(seconds)
   local code, err = self:read()
   if not code then
@@ -124,8 +154,8 @@ function methods:reload(seconds)
     end
   end
   local ends = loop.now() + seconds
-  repeat
-    if self.machine.code and self.machine.code.id == code.id then
+  while true do
+    if self.machine.code_id == code.id then
       return code
     elseif self.refused[code.id] then
       return nil, errors.definite("ECODE", self.refused[code.id])
@@ -135,22 +165,41 @@ function methods:reload(seconds)
         return nil, errors.definite("ECODE", ("%s: %s"):format(id, self.faults[id]))
       end
     end
+    if loop.now() > ends then
+      break
+    end
     task.sleep(AGAIN)
-  until loop.now() > ends
+  end
+  if self.driver.core and self.driver.core.leader and is_agreed(self) then
+    return nil, errors.indefinite("EINPROGRESS", "all members have the new code, and the leader has not switched yet")
+  end
   local differing = compare(self)
   return nil, errors.indefinite("ETIMEDOUT", #differing > 0
     and ("%s: another %s is there; it is taken once all have the same"):format(table.concat(differing, ", "), code.file)
     or "too few of the members reach each other; it is taken once they do")
 end
 
----An entry with code was run here.
----@param code lunode.service.code
----@param err lunode.rpc.error?  it could not take over
-function methods:was_switched(code, err)
-  local what = ("%s version %d (%016x)"):format(code.definition.name, code.definition.version, code.id)
-  if err then
-    self.refused[code.id] = err.message
-    logger.error("%s does not take over, and nothing has changed: %s", what, err.message)
+---The members that this one is not connected to.
+---@return string[]
+function methods:absent()
+  local list = {}
+  for _, id in ipairs(ids(self)) do
+    list[#list + 1] = id ~= self.driver.id and not self.linked[id] and id or nil
+  end
+  return list
+end
+
+---An entry with code was applied here.
+---@param id integer
+---@param version integer
+---@param refusal string?  why it could not take over
+function methods:was_switched(id, version, refusal)
+  local what = ("%s version %d (%016x)"):format(self.own.definition.name, version, id)
+  if refusal then
+    self.refused[id] = refusal
+    logger.error("%s does not take over, and nothing has changed: %s", what, refusal)
+  elseif self.machine.code_failure then
+    logger.error("%s cannot be loaded on this member, which refuses calls: %s", what, self.machine.code_failure)
   else
     logger.info("%s runs from now on", what)
   end

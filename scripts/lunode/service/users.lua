@@ -21,6 +21,8 @@ local ADMIN = { [M.CHANGE] = true, ["service.raft"] = true }
 ---@class lunode.service.users
 ---@field private store lunode.store_handle
 ---@field private users table<string, lunode.acl.user>
+---@field private rules table<string, string>  their rows
+---@field on_change fun()?
 ---@field private plain lunode.acl.user  `default` without a row
 ---@field private own_rules string[]  that one's
 local methods = {}
@@ -45,7 +47,9 @@ M.VOCABULARY = {
 
 ---@return lunode.service.users
 function M.new()
-  local self = setmetatable({ store = nil, users = {}, plain = nil, own_rules = nil }, metatable)
+  local self = setmetatable({
+    store = nil, users = {}, rules = {}, plain = nil, own_rules = nil, on_change = nil,
+  }, metatable)
   self:set_password(nil)
   return self
 end
@@ -62,13 +66,17 @@ function methods:set_password(password)
   self.plain = rules.change(DEFAULT, nil, self.own_rules, M.VOCABULARY)
 end
 
----The store that holds the state: at the start, and when another one has taken its place.
+---Reads the users: at the start, when another store has taken its place, and when their rows have changed.
 ---@param store lunode.store_handle
 function methods:attach(store)
+  local before, known = self.users, self.rules
   self.store, self.users = store, {}
-  for row, text in store:scan(ROW, BEHIND) do
-    local name = row:sub(2)
-    self.users[name] = rules.parse(name, text, M.VOCABULARY)
+  self.rules = self:texts()
+  for name, text in pairs(self.rules) do -- from a table to a table
+    self.users[name] = known[name] == text and before[name] or rules.parse(name, text, M.VOCABULARY)
+  end
+  if self.on_change then
+    self.on_change()
   end
 end
 
@@ -153,15 +161,6 @@ end
 
 local verbs = {}
 
-local function keep(self, name, user)
-  if user then
-    self.store:put(ROW .. name, rules.describe(user))
-  else
-    self.store:delete(ROW .. name)
-  end
-  self.users[name] = user
-end
-
 ---The rules of those that have rows, by name.
 ---@return table<string, string>
 function methods:texts()
@@ -176,10 +175,15 @@ end
 ---@param name string
 ---@param text string?  its rules; nil: it is gone
 function methods:take(name, text)
-  keep(self, name, text and rules.parse(name, text, M.VOCABULARY))
+  if text then
+    self.store:put(ROW .. name, rules.describe(rules.parse(name, text, M.VOCABULARY)))
+  else
+    self.store:delete(ROW .. name)
+  end
+  self:attach(self.store)
 end
 
-local function change(self, name, text, ...)
+local function change(rows, name, text, ...)
   local user, fault
   if name == "" or name:find "[%s%z]" then
     fault = "Usernames can't contain spaces or null characters"
@@ -189,25 +193,25 @@ local function change(self, name, text, ...)
   if not user then
     error({ code = "EINVAL", message = fault }, 0)
   end
-  keep(self, name, user)
+  rows:put(ROW .. name, rules.describe(user))
 end
 
 -- (name, rule…)
-function verbs.set(self, name, ...)
-  change(self, name, self.store:get(ROW .. name), ...)
+function verbs.set(rows, name, ...)
+  change(rows, name, rows:get(ROW .. name), ...)
 end
 
 -- (rules, rule…): the user `default`, which begins with these where it has no row
-function verbs.default(self, text, ...)
-  change(self, DEFAULT, self.store:get(ROW .. DEFAULT) or text, ...)
+function verbs.default(rows, text, ...)
+  change(rows, DEFAULT, rows:get(ROW .. DEFAULT) or text, ...)
 end
 
 -- (name…)
-function verbs.delete(self, ...)
+function verbs.delete(rows, ...)
   local count = 0
   for _, name in ipairs { ... } do
-    if self.users[name] then
-      keep(self, name, nil)
+    if rows:get(ROW .. name) then
+      rows:delete(ROW .. name)
       count = count + 1
     end
   end
@@ -215,27 +219,23 @@ function verbs.delete(self, ...)
 end
 
 -- (name, rules, name, rules…): these, and no others
-function verbs.replace(self, ...)
-  local given, new = { ... }, {}
-  for i = 1, #given, 2 do
-    new[given[i]] = rules.parse(given[i], given[i + 1], M.VOCABULARY)
-  end
-  for _, user in ipairs(self:list()) do
-    if self.users[user.name] and not new[user.name] then
-      keep(self, user.name, nil)
-    end
+function verbs.replace(rows, ...)
+  local given = { ... }
+  for row in rows:scan(ROW, BEHIND) do
+    rows:delete(row)
   end
   for i = 1, #given, 2 do
-    keep(self, given[i], new[given[i]])
+    rows:put(ROW .. given[i], rules.describe(rules.parse(given[i], given[i + 1], M.VOCABULARY)))
   end
 end
 
----Runs a change from the log.
+---Changes the rows of users. `attach` reads them.
+---@param rows lunode.store_handle|lunode.service.pending
 ---@param verb "set"|"default"|"delete"|"replace"
 ---@param ... string
 ---@return any result
-function methods:change(verb, ...)
-  return verbs[verb](self, ...)
+function M.change(rows, verb, ...)
+  return verbs[verb](rows, ...)
 end
 
 return M

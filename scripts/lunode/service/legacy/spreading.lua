@@ -3,7 +3,7 @@
 --
 --   "w" → until when, i64be, in milliseconds: then the rows of done.lua go, and this one
 
-local rows = require "lunode.service.rows"
+local rows = require "lunode.service.legacy.rows"
 
 local M = {}
 
@@ -13,8 +13,8 @@ local FIRST_TIME = 1 << 40 -- what requests say that they knew is a time; below 
 
 ---What is run as `migrate`: `ctx.store` has the rows as they were, `ctx:at(key)` those of a key.
 ---@param store lunode.store_handle
----@param migrate fun(ctx: lunode.service.context, from: integer): any
----@return fun(ctx: lunode.service.context, from: integer): any
+---@param migrate fun(ctx: lunode.service.legacy_context, from: integer): any
+---@return fun(ctx: lunode.service.legacy_context, from: integer): any
 function M.migration(store, migrate)
   return function(ctx, from)
     store:delete_range("x", "y") -- of rows that end; new ones get their own

@@ -1,0 +1,199 @@
+-- Runs handlers, one at a time, under limits and in time slices (lunode.runner). Whatever a handler does, returns or
+-- raises becomes the outcome of that one call. Does not decide what runs, or on which rows.
+
+local contexts = require "lunode.service.context"
+local errors = require "lunode.rpc.errors"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local runners = require "lunode.runner"
+local scheduler = require "lunode.task.scheduler"
+local write_set = require "lunode.service.write_set"
+
+local begin, type, unpack = contexts.begin, type, table.unpack
+
+local M = {}
+
+local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between members
+local MAX_TEXT = 4096 -- bytes of an error's message
+local ENVELOPE = 2 -- arrays around a result in a reply
+local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
+local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait or call other nodes. Store what is to "
+  .. "be done in a row, and let a client do it"
+
+---Limits of one operation. They apply on the member that runs it; `migrate` has ten times as much.
+---@class lunode.service.limits
+---@field instructions? integer  of Lua; four steps of a pattern match count as one (default 50 million)
+---@field memory? integer  bytes that it holds at a time, its writes included (default 512 MiB)
+---@field seconds? number  of processor time (default 10)
+M.DEFAULTS = { instructions = 50000000, memory = 512 << 20, seconds = 10 }
+
+local EXCEEDED = {
+  instructions = "it was ended after %d instructions (--operation-instructions)",
+  bytes = "it was ended, as it needed more than %d bytes of memory (--operation-memory)",
+  seconds = "it was ended after %g seconds of processor time (--operation-seconds)",
+}
+
+---@class lunode.service.executor
+---@field op lunode.service.operation  what the next handler sees; its caller sets the rows, prefix and time
+---@field is_suspended boolean  in the middle of a handler: the rows must not change
+---@field runner lunode.runner_object
+---@field private body fun()
+---@field private limits { instructions: integer, bytes: integer, seconds: number }
+---@field private times integer
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.executor" }
+
+---@param machine lunode.service.machine
+---@param limits lunode.service.limits?
+---@param body fun()  calls `run`, until there is nothing to do or `runner:is_due()`
+---@return lunode.service.executor
+function M.new(machine, limits, body)
+  limits = limits or {}
+  local self = setmetatable({
+    op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body, times = 1,
+    limits = {
+      instructions = limits.instructions or M.DEFAULTS.instructions, bytes = limits.memory or M.DEFAULTS.memory,
+      seconds = limits.seconds or M.DEFAULTS.seconds,
+    },
+  }, metatable)
+  self:scale(1)
+  return self
+end
+
+---Multiplies the limits of the handlers that follow.
+---@param times integer
+function methods:scale(times)
+  local limits = self.limits
+  self.times = times
+  self.runner:limit(times * limits.instructions, times * limits.bytes, times * limits.seconds)
+end
+
+---Runs the body for one time slice.
+function methods:resume()
+  contexts.enter(self.op)
+  scheduler.forbid_waiting(CANNOT_WAIT)
+  local ok, result = pcall(self.runner.resume, self.runner)
+  scheduler.forbid_waiting(nil)
+  contexts.enter()
+  self.is_suspended = ok and not result
+  if not ok then
+    error(result, 0)
+  end
+end
+
+---Drops the handler that is suspended. The next `resume` starts the body again.
+function methods:abort()
+  if self.is_suspended then
+    self.runner:close()
+    self.runner, self.is_suspended, self.op = runners.new(self.body, loop.clock), false, contexts.new(self.op.machine)
+    self:scale(1)
+  end
+end
+
+function methods:close()
+  self.runner:close()
+end
+
+-- ---------------------------------------------------------------- one handler
+
+-- Runs under the limits, as it calls the handler's metamethods.
+local function describe(err, message, code)
+  if message == nil and type(err) == "table" then
+    code, message = err.code, err.message or "it failed"
+  elseif message == nil then
+    message = err
+  end
+  return type(code) == "string" and code:sub(1, 64) or "EHANDLER", tostring(message):sub(1, MAX_TEXT)
+end
+
+local function error_of(self, ...)
+  local ok, code, message = self.runner:call(describe, ...)
+  if not ok then
+    return errors.definite("EHANDLER", "it failed with an error value that cannot be converted to a string")
+  end
+  return errors.definite(code, message)
+end
+
+local function invoke(handler, ctx, args)
+  return handler(ctx, unpack(args, 1, args.n))
+end
+
+-- A result is encoded at once: a later call might change the same table.
+local function encode_result(result)
+  local ok, bytes = pcall(msgpack.encode_within, MAX_RESULT, { { result } })
+  if not ok then
+    return nil, nil, errors.definite("EHANDLER", "the result cannot be sent: " .. bytes)
+  elseif not bytes then
+    return nil, nil, errors.definite("EMSGSIZE", ("the result has more than %d bytes"):format(MAX_RESULT))
+  end
+  return nil, bytes:sub(ENVELOPE + 1)
+end
+
+---Runs a handler. REQUIRES: called from the body.
+---@param handler function
+---@param args any[]  with `n`
+---@param is_quiet? boolean  a string error is not reported with its traceback: the caller logs it
+---@return any value  a result that is nil, a boolean, a number or a short string
+---@return string? bytes  any other result, as MessagePack
+---@return lunode.rpc.error? err
+function methods:run(handler, args, is_quiet)
+  local op = self.op
+  local ok, result, message, code = self.runner:call(invoke, handler, begin(), args)
+  op.ctx, op.store = false, false
+  if op.failure then
+    error("the store has failed: " .. op.failure, 0)
+  elseif not ok and code then
+    return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.times * self.limits[code]))
+  elseif not ok then
+    if type(result) == "string" and not is_quiet then -- a programming error
+      loop.report(result:sub(1, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
+    end
+    return nil, nil, error_of(self, result)
+  elseif result == nil and message ~= nil then
+    return nil, nil, error_of(self, nil, message, code)
+  end
+  local kind = type(result)
+  if kind == "number" or kind == "nil" or kind == "boolean" or kind == "string" and #result <= MAX_TEXT then
+    return result
+  end
+  return encode_result(result)
+end
+
+---The value of a result, in either form that `run` returns.
+---@param value any
+---@param bytes string?
+---@param options? table  of msgpack.decode
+---@return any
+function M.value_of(value, bytes, options)
+  if not bytes then
+    return value
+  end
+  value = msgpack.decode(bytes, 1, options or write_set.LARGE)
+  if value == msgpack.null then
+    return nil
+  end
+  return value
+end
+
+---Runs a function on the committed rows, to its end without returning to the loop: for metrics, panels and checks.
+---@param machine lunode.service.machine
+---@param limits lunode.service.limits?
+---@param fn fun(ctx: lunode.service.context): any
+---@param times? integer  multiplies the limits
+---@return any result
+---@return lunode.rpc.error? err
+function M.observe(machine, limits, fn, times)
+  local self, value, bytes, err
+  self = M.new(machine, limits, function()
+    value, bytes, err = self:run(fn, { n = 0 }, true)
+  end)
+  self.op.prefix, self.op.now, self.op.ids = machine:prefix(nil), machine:now() / 1000, machine.ids
+  self:scale(times or 1)
+  repeat
+    self:resume()
+  until not self.is_suspended
+  self:close()
+  return M.value_of(value, bytes), err
+end
+
+return M

@@ -1,0 +1,170 @@
+-- Keeps clients out of a member that has just started until it knows the current users. The store may be behind the
+-- log, and the log behind the cluster, so the rows alone do not show whether a password was set. Also brings the users
+-- in line with the member's --aclfile and --requirepass.
+
+local check = require "lunode.acl.check"
+local core = require "lunode.raft.core"
+local effects = require "lunode.raft.effects"
+local errors = require "lunode.rpc.errors"
+local files = require "lunode.acl.file"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local readiness = require "lunode.node.readiness"
+local rules = require "lunode.acl.rules"
+local task = require "lunode.task"
+local users = require "lunode.service.users"
+local write_set = require "lunode.service.write_set"
+
+local M = {}
+
+local AGAIN = 0.02 -- seconds between two attempts to reach the leader
+local AGAIN_REFUSED = 1 -- and to change the users
+M.CLOSED = errors.definite("ENOLEADER", "this member does not know the users yet: it has not caught up with a leader")
+
+---@class lunode.service.gate
+---@field is_open boolean
+---@field member lunode.service.member
+---@field opened lunode.task.event
+---@field words string[]?  the users of the file: name, rules, …
+---@field last_change integer?  the index of the last entry in the log that changes users
+---@field tasks lunode.task[]
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.gate" }
+
+---@param member lunode.service.member
+---@return lunode.service.gate
+function M.new(member)
+  return setmetatable({
+    member = member, is_open = false, opened = task.event(), words = nil, last_change = nil, tasks = {},
+  }, metatable)
+end
+
+local function changes_users(payload)
+  local _, head = write_set.open(payload, effects.HEAD:packsize() + 1)
+  return head[1] == "writes" and head[5] ~= nil and head[5].users or head[2] == users.CHANGE
+    or head[1] == "groups" and head[2] == "common"
+end
+
+local function is_log_applied(self)
+  local driver = self.member.driver
+  if not self.last_change then
+    self.last_change = 0
+    for index, payload, kind in driver.storage.log:entries(driver.applied + 1, driver.storage.log:last()) do
+      self.last_change = kind == core.COMMAND and changes_users(payload) and index or self.last_change
+    end
+  end
+  return driver.applied >= self.last_change
+end
+
+local function password_change(member)
+  return member.machine.users:words_of_set("default", { "resetpass", member.requirepass
+    and "#" .. rules.sha256(member.requirepass) or "nopass" })
+end
+
+-- The change that the member's configuration asks for, as arguments of users.change.
+local function wanted_change(self)
+  local member, words = self.member, self.words
+  local known, count = member.machine.users:texts(), 0
+  if not words then
+    local user = member.machine.users:find "default" --[[@as lunode.acl.user]]
+    local is_enforced = not member.requirepass or not user.nopass and check.is_right(user, member.requirepass)
+    return not is_enforced and password_change(member) or nil
+  end
+  for _ in pairs(known) do -- only counts
+    count = count + 1
+  end
+  local is_same = count == #words // 2
+  for i = 1, #words, 2 do
+    is_same = is_same and known[words[i]] == words[i + 1]
+  end
+  return not is_same and { "replace", table.unpack(words) } or nil
+end
+
+---Whether the users here are the newest that this member has heard of. That is enough to show its status.
+---@return boolean
+function methods:knows_own_users()
+  return self.is_open or is_log_applied(self) and not wanted_change(self)
+end
+
+local function change(self, args)
+  args.n = #args
+  local outcome, err = self.member:change_users(args)
+  err = outcome and outcome.err or err
+  if err then
+    logger.warn("the users are not yet as the configuration has them: %s", err.message)
+    task.sleep(AGAIN_REFUSED)
+  end
+  return not err
+end
+
+local function open(self)
+  local member = self.member
+  local alone_at = loop.now() + member.patience -- without a leader it still serves stale reads
+  while true do
+    local is_current = readiness.confirm(member.driver, member.patience)
+    if member.machine.code_id and (is_current or loop.now() >= alone_at and self:knows_own_users()) then
+      local args = wanted_change(self)
+      if args and not self.words then
+        logger.warn "the user default had another password than requirepass, or none; it gets that of requirepass"
+      end
+      if not args or change(self, args) then
+        break
+      end
+    end
+    task.sleep(AGAIN)
+  end
+  self.is_open = true
+  self.opened:resolve()
+end
+
+local function read_file(self)
+  local member = self.member
+  local words, fault = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
+  self.words = words or self.words
+  return fault
+end
+
+---@return string? fault  of the --aclfile
+function methods:start()
+  local fault = self.member.aclfile and read_file(self)
+  self.tasks[1] = not fault and task.spawn(open, self) or nil
+  return fault
+end
+
+---The password or the file of users has changed: the users follow, in the background.
+---@return string? fault  of the --aclfile
+function methods:reconfigure()
+  local member = self.member
+  local fault = member.aclfile and read_file(self)
+  if fault or not self.is_open then
+    return fault
+  elseif self.tasks[2] then
+    self.tasks[2]:cancel()
+  end
+  self.tasks[2] = task.spawn(function()
+    repeat
+      local args = self.words and wanted_change(self)
+        or not self.words and member.machine.users:has "default" and password_change(member)
+    until not args or change(self, args)
+  end)
+end
+
+---Waits until it is open, in a task.
+---@return lunode.rpc.error? err
+function methods:wait()
+  if not self.is_open then
+    self.opened:wait(self.member.patience + 1)
+  end
+  return not self.is_open and M.CLOSED or nil
+end
+
+function methods:close()
+  for i = 1, 2 do
+    if self.tasks[i] then
+      self.tasks[i]:cancel()
+    end
+  end
+  self.opened:resolve()
+end
+
+return M

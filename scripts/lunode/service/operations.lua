@@ -1,0 +1,90 @@
+-- What running a call means: authorization against the current users, the key's shard, deduplication, the handler.
+-- Writes are jobs of the leader's writer; reads run on the committed rows of any member.
+
+local access = require "lunode.service.access"
+local errors = require "lunode.rpc.errors"
+local keyed = require "lunode.service.keyed"
+local machines = require "lunode.service.machine"
+local requests = require "lunode.service.requests"
+local transaction = require "lunode.service.transaction"
+local users = require "lunode.service.users"
+
+local M = {}
+
+-- Returns the call's key; or nil and why it cannot run here.
+local function admit(member, call)
+  local machine = member.machine
+  if call.order <= member.users_changed_at then -- it was authorized under other rules, or by another member
+    local refusal = access.refusal(member, call.request.caller, call.name, call.args)
+    if refusal then
+      return nil, refusal
+    end
+  end
+  if not machine.code then
+    return nil, member:without_code()
+  elseif machine.is_spread then
+    return keyed.served(machine, call.name, call.args)
+  end
+end
+
+local function removed(name)
+  return errors.definite("ENOMETHOD", ("there is no operation %s any more"):format(name))
+end
+
+local function builtin(writer, name)
+  if name == transaction.NAME then
+    return transaction.handler(writer.machine.code.definition, writer.member.executor.op)
+  elseif name == users.CHANGE then
+    writer:effects().users = true
+    return function(_, ...)
+      return users.change(writer.pending, ...)
+    end
+  end
+end
+
+---@param call lunode.service.call
+---@param writer lunode.service.writer
+function M.write(call, writer)
+  local member, record = writer.member, nil
+  if call.has_run then -- in a batch that was lost; the handler may have changed its arguments
+    call.value, call.bytes, call.err, call.mark = nil, nil, nil, nil
+    call.args = call.packed and machines.arguments(call.packed) or call.args
+  end
+  call.has_run = true
+  local key, refusal = admit(member, call)
+  if refusal then
+    call.refusal = refusal
+    return
+  elseif call.request.id then
+    record = requests.find(writer.pending --[[@as lunode.service.pending]], call, key)
+    if not record then
+      return
+    end
+  end
+  local handler = member.machine.code.definition.write[call.name] or builtin(writer, call.name)
+  if not handler then
+    call.refusal = removed(call.name)
+    return
+  end
+  call.value, call.bytes, call.err = writer:execute(handler, call.args, key)
+  if record then
+    requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, member.key_window)
+  end
+end
+
+---REQUIRES: the executor's operation is set to the committed rows.
+---@param call lunode.service.call
+---@param member lunode.service.member
+function M.read(call, member)
+  local machine, executor = member.machine, member.executor
+  local key, refusal = admit(member, call)
+  local handler = not refusal and machine.code.definition.read[call.name]
+  if not handler then
+    call.refusal = refusal or removed(call.name)
+    return
+  end
+  executor.op.prefix = machine:prefix(key)
+  call.value, call.bytes, call.err = executor:run(handler, call.args)
+end
+
+return M

@@ -1,0 +1,125 @@
+-- Calls of read operations. All that arrive in one loop iteration share one read index (Raft thesis, 6.4), and then run
+-- on this member's committed rows.
+
+local calls = require "lunode.service.calls"
+local loop = require "lunode.loop"
+local operations = require "lunode.service.operations"
+
+local M = {}
+
+---@class lunode.service.reads
+---@field member lunode.service.member
+---@field waiting lunode.service.call[]  for a read index
+---@field ready lunode.service.call[]
+---@field head integer  the next one of `ready`; those before it have run
+---@field resumes_at number
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.reads" }
+
+---@param member lunode.service.member
+---@return lunode.service.reads
+function M.new(member)
+  return setmetatable({ member = member, waiting = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
+end
+
+---@param call lunode.service.call
+function methods:add(call)
+  local list = call.request.stale and self.ready or self.waiting
+  list[#list + 1] = call
+  if #list == 1 then
+    self.member:wake()
+  end
+end
+
+local function make_ready(self, list)
+  if self.ready[1] then
+    table.move(list, 1, #list, #self.ready + 1, self.ready)
+  else
+    self.ready = list
+  end
+end
+
+-- The only voter cannot be deposed, so what it has applied is all that was acknowledged.
+local function is_only_voter(driver)
+  local core = driver.core
+  return core and core.role == "leader" and core.config.quorum == 1 and core.config:is_voter(driver.id)
+    and driver.applied_term == core.term and driver.applied >= core.commit
+end
+
+local function retry(self, list, err)
+  self.resumes_at = loop.now() + calls.BACKOFF
+  for _, call in ipairs(list) do
+    if calls.may_retry(call, err, self.member.patience) then
+      self.waiting[#self.waiting + 1] = call
+    else
+      call.refusal = err
+      self.member:finish(call)
+    end
+  end
+end
+
+---Asks for a read index.
+---@return boolean may_run  calls are ready
+function methods:prepare()
+  local list, driver = self.waiting, self.member.driver
+  if list[1] and loop.now() >= self.resumes_at then
+    self.waiting = {}
+    if is_only_voter(driver) then
+      make_ready(self, list)
+    else
+      driver:read(function(ok, err)
+        if not ok then
+          return retry(self, list, err)
+        end
+        make_ready(self, list)
+        self.member:wake()
+      end)
+    end
+  end
+  return self.ready[self.head] ~= nil
+end
+
+---Runs calls until the time slice is over. REQUIRES: called in the executor.
+function methods:run()
+  local member, ready = self.member, self.ready
+  local machine, op, runner = member.machine, member.executor.op, member.executor.runner
+  op.rows, op.is_writable, op.now, op.ids = machine.store, false, machine:now() / 1000, machine.ids
+  repeat
+    operations.read(ready[self.head], member)
+    self.head = self.head + 1
+  until not ready[self.head] or runner:is_due()
+end
+
+---Ends the calls that have run. REQUIRES: no handler is suspended.
+function methods:complete()
+  local member, ready, count = self.member, self.ready, self.head - 1
+  if count == 0 then
+    return
+  end
+  self.ready, self.head = table.move(ready, count + 1, #ready, 1, {}), 1
+  for i = 1, count do
+    member:finish(ready[i])
+  end
+  if self.ready[1] then
+    member:wake()
+  end
+end
+
+---Another member leads, or a connection is back.
+function methods:retry_now()
+  self.resumes_at = 0
+end
+
+---@param err lunode.rpc.error
+function methods:close(err)
+  local lists = { self.ready, self.waiting }
+  self.ready, self.waiting, self.head = {}, {}, 1
+  for _, list in ipairs(lists) do
+    for _, call in ipairs(list) do
+      call.refusal = err
+      self.member:finish(call)
+    end
+  end
+end
+
+return M

@@ -1,0 +1,57 @@
+-- Has the leader delete expired rows and deduplication records. The deletions are ordinary writes in the log.
+
+local loop = require "lunode.loop"
+local requests = require "lunode.service.requests"
+local rows = require "lunode.service.rows"
+
+local M = {}
+
+local INTERVAL = 1 -- seconds
+local SWEPT = 1000 -- rows that one job deletes
+
+-- The cursor skips the marks whose deletion is pending or recent: a scan would walk over each of them.
+local function sweep_rows(writer)
+  local pending, now, count = writer.pending, writer.time / 1000, 0
+  for mark in pending.store:scan(writer.cursors.rows or "x", rows.mark("", now)) do
+    local row, expiry = rows.unmark(mark, writer.machine.is_spread)
+    local bytes = pending:get(row)
+    if bytes and rows.expiry_of(bytes) == expiry then
+      pending:delete(row)
+    end
+    pending:delete(mark)
+    writer.cursors.rows, count = mark .. "\0", count + 1
+    if count == SWEPT then
+      return true
+    end
+  end
+  return false
+end
+
+local function run(job, writer)
+  writer.cursors.records, job.has_more = requests.sweep(writer.pending, writer.time, writer.cursors.records,
+    writer.machine.groups ~= nil)
+  job.has_more = sweep_rows(writer) or job.has_more
+end
+
+---Starts sweeping whenever the member leads. An idle leader's sweep also makes it switch to format 2 once it may.
+---@param member lunode.service.member
+---@return lunode.timer
+function M.start(member)
+  local is_running = false
+  local function sweep()
+    local core = member.driver.core
+    if is_running or member.closed or not (core and core.role == "leader" and member.machine.version) then
+      return
+    end
+    is_running = true
+    member.writer:add { run = run, frees = true, done = function(job)
+      is_running = false
+      if job.has_more and not job.refusal then
+        sweep()
+      end
+    end }
+  end
+  return loop.timer(INTERVAL, sweep, INTERVAL)
+end
+
+return M

@@ -1,0 +1,35 @@
+-- Whether new code may take over the rows of a service, and what it has to run first. Changes nothing.
+
+local rows = require "lunode.service.rows"
+
+local M = {}
+
+M.WAS_WHOLE = "`spread = true` is new, and what was stored so far has no keys yet: "
+local WAS_WHOLE = M.WAS_WHOLE .. "raise `version`, and have `migrate` put each row where it belongs, with ctx:at(key)"
+local WAS_SPREAD = "it does not say `spread = true` any more, and what was stored so far is kept by key"
+
+local function has_rows(view)
+  return view:scan("\0", "\x40")() ~= nil or view:scan(rows.PREFIX, "e")() ~= nil
+end
+
+---@param machine lunode.service.machine
+---@param view lunode.store_handle|lunode.service.pending
+---@param definition lunode.service  of the new code
+---@return string? refusal
+---@return function? migrate
+---@return boolean? is_resharded  the service was not sharded before, and is now
+function M.plan(machine, view, definition)
+  local to = definition.version
+  local from = machine.version or to
+  local migrate = to > from and definition.migrate or nil
+  local is_other = machine.version ~= nil and machine.is_spread ~= definition.spread
+  if is_other and has_rows(view) and not (definition.spread and migrate) then
+    return definition.spread and WAS_WHOLE or WAS_SPREAD
+  elseif to < from then
+    return ("the rows are of version %d, and it has version %d; to go back to what it does, give it version %d")
+      :format(from, to, from)
+  end
+  return nil, migrate, is_other and definition.spread
+end
+
+return M

@@ -1,0 +1,102 @@
+-- Service entries, format 2: the log carries the rows that operations wrote, not the calls. Encodes and decodes them.
+--
+--   entry    = time:i64be head body                                   time: milliseconds, of the whole service
+--   head     = {"writes", number, parts, ids, effects?}               body: a segment
+--            | {"part", n, is_continued}                              body: a segment, or a fragment of one
+--   segment  = {row, value, row, value, …}                            a value of false deletes the row
+--
+-- Heads and segments are MessagePack. `number` identifies the write set within its term, and `ids` counts the ids that
+-- ctx:id has returned. A large write set is preceded by `parts` entries, which members only stage; the rows of all of
+-- them become visible when the "writes" entry is applied.
+
+local msgpack = require "lunode.msgpack"
+
+local encode = msgpack.encode
+
+local M = {}
+
+M.FORMAT = 2
+M.TIME = ">i8"
+M.LARGE = { max_message = 1 << 31, max_values = 1 << 26 } -- whatever could be written can be read
+
+---Bytes of rows in a segment, and of a fragment. Specs lower them.
+M.limits = { segment = 1 << 20, fragment = 4 << 20 }
+local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a member applies in one loop iteration
+
+---What a write set changes beyond rows.
+---@class lunode.service.effects
+---@field users? boolean  rows of users have changed
+---@field timers? string[]  timers that have run
+---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
+---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
+---@field refused? { id: integer, version: integer, message: string }  new code could not take over
+
+---@class lunode.service.write_set
+---@field number integer
+---@field time integer
+---@field ids integer
+---@field effects lunode.service.effects?
+---@field keys string[]  the rows that it writes
+
+---Encodes a write set one entry at a time, so that a large one does not block the loop.
+---@param set lunode.service.write_set
+---@param values table<string, string|false>  must not change until the last entry has been returned
+---@return fun(): string, boolean  a payload, and whether it is the last one
+function M.entries(set, values)
+  local keys, stamp, done, parts = set.keys, M.TIME:pack(set.time), 0, 0
+  local segment, at = "", 1
+  local function next_segment()
+    local rows, count, free = {}, 0, M.limits.segment
+    while free > 0 and done < #keys do
+      done = done + 1
+      local key = keys[done]
+      local value = values[key]
+      if value ~= nil then -- nil: a put that failed, and whose error the handler caught
+        rows[count + 1], rows[count + 2], count = key, value, count + 2
+        free = free - #key - (value and #value or 0) - ROW_OVERHEAD
+      end
+    end
+    return encode(rows)
+  end
+  return function()
+    local fragment = M.limits.fragment
+    if at > #segment then
+      segment, at = next_segment(), 1
+      if done == #keys and #segment <= fragment then
+        return stamp .. encode { "writes", set.number, parts, set.ids, set.effects } .. segment, true
+      end
+    end
+    parts, at = parts + 1, at + fragment
+    return stamp .. encode { "part", parts, at <= #segment } .. segment:sub(at - fragment, at - 1), false
+  end
+end
+
+---Splits an entry of either format.
+---@param bytes string
+---@param at integer
+---@return integer time
+---@return any[] head
+---@return integer body  its position in `bytes`
+function M.open(bytes, at)
+  local time, from = M.TIME:unpack(bytes, at)
+  local head, body = msgpack.decode(bytes, from)
+  return time, head, body --[[@as integer]]
+end
+
+---Writes the rows of a segment.
+---@param store lunode.store_handle
+---@param bytes string
+---@param at integer
+function M.apply(store, bytes, at)
+  local rows, put = assert(msgpack.decode(bytes, at, M.LARGE)), store.put
+  for i = 1, #rows, 2 do
+    local value = rows[i + 1]
+    if value then
+      put(store, rows[i], value)
+    else
+      store:delete(rows[i])
+    end
+  end
+end
+
+return M
