@@ -26,7 +26,7 @@ return {
     from = "    unsettle(self)\n    if up then",
     to = "    take_back(self, self.first)\n    if up then",
     scenario = scenarios.reset_while_forwarding, violation = "^a command was not executed exactly once",
-    full = { scenario = random("linearizable", "NETWORK"), violation = NOT_LINEARIZABLE, seeds = 200 },
+    full = { scenario = random("linearizable", "NETWORK"), violation = NOT_LINEARIZABLE, seed = 3, seeds = 200 },
   },
   {
     name = "entries are applied before they are committed",
@@ -49,7 +49,7 @@ return {
     name = "a new leader reads before it knows what is committed",
     module = "lunode.raft.reads", from = "return self.commit >= self.noop_index", to = "return true",
     scenario = scenarios.read_on_new_leader, violation = STALE,
-    full = { scenario = random("linearizable", "PROCESSES"), violation = NOT_LINEARIZABLE, seeds = 200 },
+    full = { scenario = random("linearizable", "PROCESSES"), violation = NOT_LINEARIZABLE, seed = 4, seeds = 200 },
   },
   {
     name = "a leader is kinder to transactions",
