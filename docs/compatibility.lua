@@ -116,7 +116,7 @@ Scripts are Lua 5.1 in a sandbox, with `cjson`, `cmsgpack`, `struct` and `bit`: 
 their bounds.]]
 
 local GENERAL = [[
-- **Databases** are 16, whatever `databases` a server had. A cluster has one, as in Redis: `SELECT` takes 0 alone.
+- **Databases** are 16, whatever `databases` a server had. A sharded deployment has one: `SELECT` takes 0 alone.
 - **Keys of several slots** may be in one command, script or transaction: each member of a cluster has all keys, so
   `MSET a 1 b 2` is answered with OK, where Redis's cluster mode answers `CROSSSLOT`.
   [Groups](guide/groups.md) that share the slots answer `CROSSSLOT`, too, unless their nodes are started with

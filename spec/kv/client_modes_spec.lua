@@ -131,6 +131,24 @@ for _, sync in ipairs { "no", "always" } do
     end)
 
     describe("MONITOR", function()
+      it("sees the commands of a script once, with its database", function()
+        other:send("SET", "s", "x")
+        settle()
+        assert.equal("OK", client "MONITOR")
+        local script = "redis.call('get', 's') redis.call('SELECT', 2) redis.pcall('INFO') redis.call('Incr', 'n') "
+          .. "for i = 1, ARGV[1] do end"
+        for _, steps in ipairs { "1", sync == "no" and "11000000" or "1" } do -- the long one restarts in slices
+          client.conn.output = ""
+          other("EVAL", script, "0", steps)
+          settle()
+          local lines = {}
+          for line in client.conn.output:gmatch "%+[%d.]+ (%[%d+ lua%][^\r]*)\r\n" do
+            lines[#lines + 1] = line
+          end
+          assert.same({ '[0 lua] "get" "s"', '[0 lua] "SELECT" "2"', '[2 lua] "Incr" "n"' }, lines)
+        end
+      end)
+
       it("sees what the others send, quoted, and no secrets nor what administrators do", function()
         assert.equal("OK", client "MONITOR")
         other:send("SET", "a b", 'x"\\\n\r\t\a\b\0\255')

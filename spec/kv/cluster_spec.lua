@@ -146,6 +146,23 @@ describe("a cluster of nodes", function()
     end
   end)
 
+  it("answers HELLO in the protocol that it asks for, and tracks what a script reads, on any member", function()
+    cluster()
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      local client = client_of(id)
+      client:send(resp.command("HELLO", 3))
+      wait.till(function()
+        return #client:bytes() > 0
+      end)
+      assert.equal("%", client:bytes():sub(1, 1))
+      client:reply()
+      client:call("CLIENT", "TRACKING", "on")
+      client:call("EVAL", "return redis.call('GET', KEYS[1])", 1, id)
+      client_of("n1"):call("SET", id, "changed")
+      assert.same({ "invalidate", { id } }, { table.unpack(client:reply()) })
+    end
+  end)
+
   it("has transactions, collections and expiry on any member", function()
     local id = others(cluster())[1]
     local client = client_of(id)

@@ -66,6 +66,21 @@ local STORIES = {
     a CLIENT TRACKING off
     a GET k
     b SET k 3]],
+  ["what a script has read"] = [[
+    a CLIENT TRACKING on
+    a EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k get
+    b SET k 1
+    a EVAL_RO return(redis.call(ARGV[1],KEYS[1])) 1 k strlen
+    b SET k 2
+    a EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k incr
+    b SET k 3
+    a CLIENT TRACKING off
+    a CLIENT TRACKING on OPTIN
+    a EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k get
+    b SET k 4
+    a CLIENT CACHING yes
+    a EVAL return(redis.call(ARGV[1],KEYS[1])) 1 k get
+    b SET k 5]],
   ["by oneself, or not"] = [[
     a CLIENT TRACKING on
     a GET k

@@ -11,6 +11,7 @@ local M = {}
 
 local PORT, RAFT = 6380, ":7001"
 local DIGEST_SEED = 7
+local LENT = 0x40 -- the first byte of rows that are lent to a read on one member, and are not part of the state
 
 local methods = {}
 local metatable = { __index = methods, __name = "spec.sim.kv_cluster" }
@@ -20,7 +21,7 @@ local metatable = { __index = methods, __name = "spec.sim.kv_cluster" }
 local function digest(store)
   local sum = DIGEST_SEED
   for key, value in store:scan "" do
-    sum = hash.of(sum, key, value)
+    sum = key:byte() == LENT and sum or hash.of(sum, key, value)
   end
   return sum
 end

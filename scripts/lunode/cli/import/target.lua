@@ -76,7 +76,7 @@ function methods:send_batch(queue, first)
   if not self.usable[database] then
     local ok, err = self.client:call("SELECT", database)
     if not ok then
-      error(("the source has keys in database %d, which the node refuses (a cluster has only database 0): %s"):format(
+      error(("the source has keys in database %d, which the node refuses (a shard has only database 0): %s"):format(
         database, err), 0)
     end
     self.usable[database], self.database = true, database

@@ -39,13 +39,14 @@ local function is_of_members_or_moves(row)
   return is_of_members(row) or require("lunode.groups.restored").is_left(row)
 end
 
--- One that a member cannot have; nil: there is none.
-local function further_database(db)
-  for number = 1, keys.DATABASES - 1 do
-    if db:counts(number) > 0 then
-      return number
-    end
-  end
+---Why these data cannot become those of a shard, if they cannot.
+---@param db lunode.kv.db
+---@param dir string
+---@return string?
+function M.shard_refusal(db, dir)
+  local number = db:find_further()
+  return number and ("%s has keys in database %d, and a shard has database 0 alone; start the node as before and move "
+    .. "them there (MOVE, COPY … DB 0), or delete them (FLUSHDB)"):format(dir, number)
 end
 
 ---Does it.
@@ -55,10 +56,9 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function M.run(node, options, name)
-  local number = further_database(node.db)
-  if number then
-    return nil, ("%s has keys in database %d, and a cluster has database 0 alone; start the node by itself and move "
-      .. "them there (MOVE, COPY … DB 0), or delete them (FLUSHDB)"):format(options.dir, number), "EINVAL"
+  local refusal = options.cluster.groups and M.shard_refusal(node.db, options.dir)
+  if refusal then
+    return nil, refusal, "EINVAL"
   end
   local rows = node.replica.store
   local of_group = options.cluster.groups and require("lunode.groups.restored").marks(rows) or nil

@@ -25,8 +25,8 @@ M.NAME = NAME
 -- Of the entries' commands: which there are, and what they do. Raised by a version that adds one that writes, or
 -- changes what one does. From 2 on, commands run at their proposer's clock, also where that goes back: before, one that
 -- was ahead once kept keys from expiring for as long as it was ahead. From 3 on, small collections are one row, and
--- long lists lie in chunks: all members can take over such keys. From 4 on, custom commands are recorded, and no
--- reply that a script sees depends on the member.
+-- long lists lie in chunks: all members can take over such keys. From 4 on, custom commands are recorded, no
+-- reply that a script sees depends on the member, and an unsharded cluster has all databases.
 local FORMAT = 4
 local ANNOUNCE_AGAIN = 1.0 -- seconds
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
@@ -178,6 +178,11 @@ function M.open(node, options)
   node.writes = replicated.new(node, node.cluster, places.patience(given))
   node.save = save.new(node)
   if given.groups then
+    err = require("lunode.kv.cluster.adopt").shard_refusal(node.db, options.dir)
+    if err then
+      node.cluster:close()
+      return nil, err, "EINVAL"
+    end
     node.groups, err, code = require("lunode.kv.groups").open(node, given.groups)
     if not node.groups then
       return nil, err, code

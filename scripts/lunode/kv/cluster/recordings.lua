@@ -95,6 +95,11 @@ end
 ---@param args string[]
 ---@return boolean continues, lunode.kv.recording? recording
 local function try_next(executor, name, args)
+  local database
+  database, name = log_commands.database_of(name)
+  if database ~= executor.db.number then
+    return false, nil
+  end
   local is_wrapped = name == recordings.NAME
   local _ <close> = custom.pin(is_wrapped and args[1] or "")
   if is_wrapped then

@@ -46,7 +46,7 @@ local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES
 
 local M = {}
 
-local RECORDED = 4 -- the first format of entries in which custom commands are recorded
+local RECORDED = 4 -- the first format of entries with recordings of custom commands, and with all databases
 local GATHER = 0.05 -- seconds for which a proposal with a custom command waits for earlier ones
 local FULL = 256 << 10 -- bytes of a proposal, at which another one begins
 local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single command
@@ -182,6 +182,12 @@ function methods:log_refusal(entry, args)
   return self.node.vocabulary:refusal(entry) or reach.refusal(self.node.db, entry, args)
 end
 
+---Whether all members support recordings and databases.
+---@return boolean
+function methods:has_current_format()
+  return self.driver:format() >= RECORDED
+end
+
 local function take_write(self, request)
   local refusal = self:log_refusal(request.entry, request.args)
   if refusal then
@@ -192,9 +198,10 @@ local function take_write(self, request)
     return refuse_later(self, request, BEHIND)
   end
   local name, args = request.entry.log_name, request.args
-  if declarations.any() and recording.may_be_needed(request.entry) and self.driver:format() >= RECORDED then
+  if declarations.any() and recording.may_be_needed(request.entry) and self:has_current_format() then
     name, args = recording.NAME, recording.wrap(request.entry, args, "")
   end
+  name = log_commands.name_in(request.database or 0, name)
   local bytes = self.batch:add_list(name, args)
   if bytes > FULL and self.filling then -- it is one too many
     self.batch:undo()
@@ -247,7 +254,10 @@ end
 ---@param args string[]
 ---@param refusal? lunode.resp.raw  its reply
 function methods:take(session, entry, args, refusal)
-  local request = { session = session, entry = entry, args = args, bound = nil, deadline = nil, on_done = nil }
+  local request = {
+    session = session, entry = entry, args = args, database = session and session.database or self.node.db.number,
+    bound = nil, deadline = nil, on_done = nil,
+  }
   local idle = session == nil or session.waiting <= 1
   refusal = refusal or self.standing:redirection(session, entry, args)
   if refusal then
@@ -280,10 +290,11 @@ end
 ---@param name string
 ---@param ... string
 function methods:submit_own(name, ...)
-  local key = table.concat({ name, ... }, "\0")
+  local database = self.node.db.number
+  local key = table.concat({ database, name, ... }, "\0")
   if not self.own[key] then
     self.own[key] = true
-    take_write(self, { session = nil, entry = log_commands.find_own(name), args = { ... }, on_done = function()
+    take_write(self, { entry = log_commands.find_own(name), args = { ... }, database = database, on_done = function()
       self.own[key] = nil
     end })
   end
@@ -371,7 +382,7 @@ local function may_take_replies(proposal, replies)
   for _, request in ipairs(proposal.requests) do
     local session, entry = request.session, request.entry
     if not entry.write or entry.guard or entry.log_name == "\0exec" or entry.log_name == "\0watched_exec"
-      or session and not (session.conn and session.protocol == 2) then
+      or session and not (session.conn and session.protocol == 2 and not session.tracking) then
       return false
     end
   end

@@ -1,11 +1,12 @@
 -- WATCH in a cluster. Whether a key has changed is decided where the transaction is applied, by every member alike, so
 -- what is watched is part of the state:
 --
---   0xFF "watch/" id → MessagePack array {time, changed, key, existed, key, existed, …}
+--   0xFF "watch/" id → MessagePack array {time, changed, key, state, key, state, …}
 --
 -- id: drawn by the session's member for each WATCH after an EXEC, so an EXEC may be on its way before its WATCH is
--- applied; time: of the last WATCH, in milliseconds; changed and existed: 0 or 1. EXEC deletes the row. What is left
--- over, by connections that ended, is deleted after KEPT; an EXEC that comes even later finds nothing, and is refused.
+-- applied; time: of the last WATCH, in milliseconds; changed: 0 or 1; state: twice the key's database, plus 1 if the
+-- key existed. EXEC deletes the row. What is left over, by connections that ended, is deleted after KEPT; an EXEC that
+-- comes even later finds nothing, and is refused.
 local log_commands = require "lunode.kv.path.log_commands"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
@@ -29,7 +30,8 @@ function M.new(node, origin)
   local self = setmetatable({
     node = node, origin = origin, last = 0,
     rows = {}, -- id → what its row holds
-    by_key = {}, -- key → ids, as keys
+    by_key = {}, -- key → ids, as keys; of database 0
+    by_database = {}, -- the same for each database
     count = 0,
     changed = false, -- since the last time that all was read
   }, metatable)
@@ -39,20 +41,27 @@ end
 
 -- ---------------------------------------------------------------- what is kept in memory of the rows
 
-local function add_key(self, key, id)
-  local ids = self.by_key[key] or {}
-  self.by_key[key] = ids
+local function index_of(self, database)
+  self.by_database[database] = self.by_database[database] or {}
+  return self.by_database[database]
+end
+
+local function add_key(self, database, key, id)
+  local index = index_of(self, database)
+  local ids = index[key] or {}
+  index[key] = ids
   ids[id] = true
 end
 
 ---Reads the rows anew: another store holds the state.
 function methods:read()
   self.rows, self.by_key, self.count, self.changed = {}, {}, 0, false
+  self.by_database = { [0] = self.by_key }
   for row, value in self.node.db.store:scan(ROW, ROWS_END) do
     local id, record = row:sub(#ROW + 1), msgpack.decode(value)
     self.rows[id], self.count = record, self.count + 1
     for i = 3, #record, 2 do
-      add_key(self, record[i], id)
+      add_key(self, record[i + 1] // 2, record[i], id)
     end
   end
   self.node.changes:update()
@@ -111,10 +120,11 @@ local function remove(self, id)
   self.rows[id], self.count = nil, self.count - 1
   self.node.changes:update()
   for i = 3, #record, 2 do
-    local ids = self.by_key[record[i]]
+    local index = index_of(self, record[i + 1] // 2)
+    local ids = index[record[i]]
     ids[id] = nil
     if next(ids) == nil then
-      self.by_key[record[i]] = nil
+      index[record[i]] = nil
     end
   end
   self.node.db.store:delete(ROW .. id)
@@ -132,15 +142,31 @@ end
 
 ---A key has changed.
 ---@param key string
-function methods:touch(key)
-  for id in pairs(self.by_key[key] or {}) do -- rows of their own: the order cannot be seen
+---@param _ lunode.kv.session?
+---@param database integer?  (default 0)
+function methods:touch(key, _, database)
+  for id in pairs(index_of(self, database or 0)[key] or {}) do -- rows of their own: the order cannot be seen
     change(self, id)
   end
 end
 
-local function had_any(record)
+---Two databases are about to be exchanged: their keys change, except those that neither has.
+---@param db lunode.kv.db
+---@param first integer
+---@param second integer
+function methods:swap(db, first, second)
+  for _, database in ipairs { first, second } do
+    for key in pairs(index_of(self, database)) do -- the order cannot be seen
+      if db:has(first, key) or db:has(second, key) then
+        self:touch(key, nil, database)
+      end
+    end
+  end
+end
+
+local function had_any(record, database)
   for i = 4, #record, 2 do
-    if record[i] == 1 then
+    if record[i] == 2 * database + 1 then
       return true
     end
   end
@@ -148,10 +174,10 @@ local function had_any(record)
 end
 
 ---All keys may have changed.
----@param deleted integer?  nothing but this: all those that were there are gone
+---@param deleted integer?  nothing but this: all those that were in this database are gone
 function methods:touch_all(deleted)
   for id, record in pairs(self.rows) do
-    if not deleted or had_any(record) then
+    if not deleted or had_any(record, deleted) then
       change(self, id)
     end
   end
@@ -167,12 +193,13 @@ end
 local WATCH = log_commands.add("watch", function(ctx, args)
   local self, id = ctx.node.writes.watching, args[1]
   local record = self.rows[id] or { 0, 0 }
+  local database = ctx.db.number
   record[1] = ctx.now
   for i = 2, #args do
-    local ids = self.by_key[args[i]]
+    local ids = index_of(self, database)[args[i]]
     if not (ids and ids[id]) then
-      record[#record + 1], record[#record + 2] = args[i], exists(ctx.db, args[i]) and 1 or 0
-      add_key(self, args[i], id)
+      record[#record + 1], record[#record + 2] = args[i], 2 * database + (exists(ctx.db, args[i]) and 1 or 0)
+      add_key(self, database, args[i], id)
     end
   end
   put(self, id, record)
@@ -182,7 +209,8 @@ end, { variadic = true, touches = false, counted_as = "watch", keys = { 2, -1, 1
 local function is_same(db, record)
   local same = record[2] == 0
   for i = 3, #record, 2 do
-    same = same and (record[i + 1] == 0 or exists(db, record[i])) -- its time may have come
+    local database, key = record[i + 1] // 2, record[i]
+    same = same and (record[i + 1] % 2 == 0 or db:within(database, exists, db, key)) -- its time may have come
   end
   return same
 end

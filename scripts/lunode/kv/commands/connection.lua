@@ -152,7 +152,7 @@ command.command("RESET", {
 
 local function select(node, session, text)
   local index = numbers.int32(text)
-  if index ~= 0 and node.cluster then
+  if index ~= 0 and not node.executor:has_databases() then
     return NOT_IN_CLUSTER
   elseif index < 0 or index >= keys.DATABASES then
     return errors.DB_RANGE

@@ -29,6 +29,8 @@ local OTHERS = { ping = true, echo = true, select = true, publish = true, spubli
 ---   run again: it has failed, or published
 ---@field begins_again boolean  the script has to
 ---@field needs_recording boolean  the script was stopped at a custom command: see errors.NEEDS_RECORDING
+---@field client lunode.kv.session?  whose script runs, if that client is connected to this node
+---@field shown integer  the last call that MONITOR has shown: a script that restarts shows none twice
 ---@field touched any[][]  commands that have changed something somebody may watch: {entry, args, database} each
 ---@field begin fun(reads: boolean, more: boolean)  a script runs from now on: it may only read; there is more to ask
 ---   about each command. When it has ended, begin(false, false)
@@ -58,7 +60,9 @@ end
 ---@return lunode.kv.script_calls
 function M.new(node)
   local ctx, db, executor = node.ctx, node.db, node.executor
-  local self = { state = nil, replies = nil, begins_again = false, needs_recording = false, touched = {} }
+  local self = {
+    state = nil, replies = nil, begins_again = false, needs_recording = false, touched = {}, client = nil, shown = 0,
+  }
   local resp3 = sessions.without_connection(node, { protocol = 3 })
   local only_reads, asks = false, false
   local caller = nil -- the command that runs, and how much had changed before it, if it writes:
@@ -105,6 +109,9 @@ function M.new(node)
     elseif entry.cost then
       self.state:spend(entry.cost(db, entry, list(a, b, c)))
     end
+    if self.client and self.client.tracking then
+      node.tracking:saw_in_script(self.client, entry, list(a, b, c))
+    end
     ctx.script_call = (entry.custom or entry.may_replicate) and self.state:calls() or 0
     if not (entry.write or entry.custom and db.writing) then
       return run_reader(entry, handler, a, b, c)
@@ -144,6 +151,11 @@ function M.new(node)
       return UNKNOWN
     elseif #args < entry.min or #args > entry.max then
       return WRONG_ARITY
+    end
+    if self.client and node.monitors.count > 0 and self.state:calls() > self.shown
+      and (may_call(entry) or entry.name == "time") then
+      self.shown = self.state:calls()
+      node.monitors:show(self.client, entry, name, args, db.number)
     end
     ctx.session = protocol == 3 and resp3 or nil
     return run(entry, entry.run, args)

@@ -148,7 +148,7 @@ end
 ---Whether its commands may come in their short forms, which tell of no events, and have the names that clients use.
 ---@return boolean
 function methods:may_be_plain()
-  return not (self.ctx.notifies or self.renamed or command.is_built_in_hidden())
+  return not (self.ctx.notifies or self.renamed or self.node.monitors.count > 0 or command.is_built_in_hidden())
 end
 
 -- What a script draws its lots from. Nobody has to come to the same where it only reads.
@@ -164,7 +164,7 @@ end
 local function conclude(self, session, steps, ok, reply, failed, left)
   local calls = self.calls
   calls.begin(false, false)
-  calls.replies, calls.begins_again = nil, false
+  calls.replies, calls.begins_again, calls.client = nil, false, nil
   self.ctx.session = session
   if self.db.number ~= self.database then
     self.executor:select(self.database)
@@ -190,10 +190,10 @@ end
 -- command, so there are few.
 function quick_form(self)
   local ctx, db, executor, cache, count = self.ctx, self.db, self.executor, self.cache, self.executor.batch.commands
-  local batch = executor.batch
+  local batch, monitors = executor.batch, self.node.monitors
   return function(words, functions)
     local session, steps = ctx.session, M.FIRST_STEPS
-    if executor.does_more or not session then
+    if executor.does_more or not session or monitors.count > 0 then
       return nil
     end
     ctx.session = nil
@@ -239,6 +239,10 @@ function methods:run(one, words, keys, read_only, brief)
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)
   slices = slices and not slices.is_hold and slices
   local ok, reply, failed, left = true, nil, nil, nil
+  local recording = self.executor.recording
+  local is_trial = recording and recording.mode == "trial"
+  calls.client = session and session.conn and not is_trial and session or nil
+  calls.shown = (slices or recording and recording.has_waited) and calls.shown or 0
   ctx.session = nil
   if slices then
     calls.replies = slices.replies

@@ -41,6 +41,8 @@ local function open(db, place, counts)
   if counts then
     own.keys, own.expires = keys.counts(counts)
     own.stored_keys, own.stored_expires = own.keys, own.expires
+  elseif place > 0 then -- a database that was only read gets no row, because other members have not read it
+    own.stored_keys, own.stored_expires = 0, 0
   end
   for type, name in pairs(BOXES) do
     own[name] = store:packed(kind, type)
@@ -253,6 +255,17 @@ function M.counts(db, number)
     return db.keys, db.expires
   end
   return own and own.keys or 0, own and own.expires or 0
+end
+
+---The first database other than 0 that has keys.
+---@param db lunode.kv.db
+---@return integer?
+function M.find_further(db)
+  for number = 1, keys.DATABASES - 1 do
+    if M.counts(db, number) > 0 then
+      return number
+    end
+  end
 end
 
 ---A database with keys whose time has come.

@@ -193,7 +193,7 @@ function methods:attach(store)
 end
 
 methods.select, methods.within, methods.swap = databases.select, databases.within, databases.swap
-methods.counts, methods.find_due = databases.counts, databases.find_due
+methods.counts, methods.find_due, methods.find_further = databases.counts, databases.find_due, databases.find_further
 
 -- ---- by row
 
@@ -843,6 +843,7 @@ end
 
 ---The counts into the store: at the end of each entry of the log.
 function methods:save_counts()
+  self.savepoint = false -- `finish` acts on it, and a member that restarts has none
   if self.dirty[1] then
     databases.save_dirty(self, save_own)
   end

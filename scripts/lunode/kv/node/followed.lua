@@ -4,6 +4,7 @@ local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
 local effects = require "lunode.raft.effects"
 local handler = require "lunode.kv.custom.handler"
+local log_commands = require "lunode.kv.path.log_commands"
 local msgpack = require "lunode.msgpack"
 local proposals = require "lunode.kv.cluster.proposals"
 local recording = require "lunode.kv.custom.recording"
@@ -64,13 +65,15 @@ local function with_outcomes(commands, units, verdicts)
   local function add(next_position, name, first, ...)
     if next_position then
       local args = type(first) == "table" and first or { first, ... }
+      local database
+      database, name = log_commands.database_of(name)
       if verdicts[ordinal] == "killed" then
         name, args = SCRIPT_END, {}
       elseif units[ordinal] then
         args = name == recording.NAME and args or table.move(args, 1, #args, 4, { "", "", name })
         name, args[2] = recording.NAME, msgpack.encode(units[ordinal])
       end
-      result:add_list(name, args)
+      result:add_list(log_commands.name_in(database, name), args)
     end
     return next_position
   end

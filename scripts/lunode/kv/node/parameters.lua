@@ -207,7 +207,7 @@ M.parameters = {
     return node.cluster and "yes" or "no"
   end),
   databases = fixed(function(node)
-    return node.cluster and "1" or tostring(keys.DATABASES)
+    return node.groups and "1" or tostring(keys.DATABASES)
   end),
   dir = fixed(function(node)
     return node.dir

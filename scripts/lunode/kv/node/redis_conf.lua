@@ -130,7 +130,7 @@ function M.entries(text, path)
     local one, known = seen[name], parameters.parameters[name]
     local key = KEYS[name] or rewrite.OPTIONS[name] or name:gsub("-", "_")
     if name == "databases" and one.value ~= tostring(keys.DATABASES) then
-      return nil, ("%s: databases %s is not supported: a standalone node has %d, and a member has 1; remove the line")
+      return nil, ("%s: databases %s is not supported: a node has %d, and a shard has 1; remove the line")
         :format(one.where, one.value, keys.DATABASES)
     elseif not known or known.set and not WITHOUT_OPTION[name] or KEYS[name] or name == "aclfile" then
       entries[#entries + 1] = { key = key, value = name == "loglevel" and rewrite.LEVELS[one.value] or one.value,

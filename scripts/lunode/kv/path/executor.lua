@@ -171,6 +171,18 @@ function methods:select(number)
   end
 end
 
+---Whether databases other than 0 can be used: not in a shard, and in a cluster only once all members support them.
+---@return boolean
+function methods:has_databases()
+  local node = self.node
+  if not node.cluster then
+    return true
+  elseif self.db.writing or self.ctx.in_transaction and self.ordinal then -- all members must decide alike
+    return not (self.is_legacy or self.groups)
+  end
+  return not node.groups and node.writes:has_current_format()
+end
+
 ---Calls a handler, for whoever it is. Raises what it raises: then `fail`.
 ---@param entry lunode.kv.entry
 ---@param handler function  the entry's `run`, with a list of arguments, or its `short`, with those of a short message
@@ -244,7 +256,9 @@ function methods:perform(entry, args)
 end
 
 local function perform_and_encode(self, entry, args, protocol)
-  return resp.encode(self:perform(entry, args), protocol)
+  local session = self.ctx.session
+  local value = self:perform(entry, args)
+  return resp.encode(value, session and session.protocol or protocol) -- HELLO replies in the protocol that it has set
 end
 
 -- Undoes the unit that needs a recording, and gets that. All members save what they hold in memory first, so that the

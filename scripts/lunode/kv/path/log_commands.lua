@@ -106,7 +106,7 @@ function M.knows(payload, position)
   local function check(next_position, name, first, ...)
     if next_position then
       local args = type(first) == "table" and first or { first, ... }
-      M.verify(M.find(name, args[1]), args)
+      M.verify(M.find(select(2, M.database_of(name)), args[1]), args)
     elseif name then
       error(name, 0)
     end

@@ -78,15 +78,16 @@ local LAST = { reset = true, quit = true }
 ---@param entry table
 ---@param name string
 ---@param args string[]
-function methods:show(session, entry, name, args)
+---@param script_database? integer  if the session's script runs it: the database that the script has selected
+function methods:show(session, entry, name, args, script_database)
   if entry.admin then
     return
   end
   local microseconds = math.floor(loop.time() * 1000000)
   local host, port = session.conn:peer()
-  local words = { ("+%d.%06d [%d %s:%s] %s"):format(microseconds // 1000000, microseconds % 1000000,
-    session.database, host or "?",
-    tostring(port), M.quote(name)) }
+  local sender = script_database and "lua" or ("%s:%s"):format(host or "?", tostring(port))
+  local words = { ("+%d.%06d [%d %s] %s"):format(microseconds // 1000000, microseconds % 1000000,
+    script_database or session.database, sender, M.quote(name)) }
   for i = 1, #args do
     words[i + 1] = M.quote(secrets.shown(entry, args, i))
   end

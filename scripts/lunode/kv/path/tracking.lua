@@ -74,8 +74,8 @@ function methods:stop(session)
   end
 end
 
-local function remember(self, session, entry, args)
-  if not entry.reads or not getkeys.has_keys(entry) then
+local function remember(self, session, entry, args, is_elsewhere)
+  if not (entry.reads or is_elsewhere and entry.lasts) or not getkeys.has_keys(entry) then
     return
   end
   for _, key in ipairs(getkeys.find(entry, args) or {}) do
@@ -104,19 +104,31 @@ function methods:saw(session, entry, args)
     modes.caching = nil -- that was for this one
   end
   local all = self.node.groups and not session.redirects -- as for those that other groups run
-  if not modes.bcast and (all or not (modes.optin and not caching or modes.optout and caching == false)) then
+  modes.remembers = not modes.bcast and (all or not (modes.optin and not caching or modes.optout and caching == false))
+  if modes.remembers then
     remember(self, session, entry, args)
   end
 end
 
----The same for one that other groups run. What CLIENT CACHING says may still wait, so all counts.
+---The same for a command of the script that the session is running.
+---@param session lunode.kv.session
+---@param entry table
+---@param args string[]
+function methods:saw_in_script(session, entry, args)
+  if session.tracking.remembers then
+    remember(self, session, entry, args)
+  end
+end
+
+---The same for one that other groups run. What CLIENT CACHING says may still wait, so all counts, and so do all
+---declared keys of a script.
 ---@param session lunode.kv.session
 ---@param entry table
 ---@param args string[]
 function methods:sees_elsewhere(session, entry, args)
   if not session.tracking.bcast then
-    key_slots.each(entry, args, function(...)
-      remember(self, session, ...)
+    key_slots.each(entry, args, function(one, own)
+      remember(self, session, one, own, true)
     end)
   end
 end
