@@ -515,6 +515,7 @@ set(BENCH_PROGRAMS
     echo_openssl
     leveldb_get
     rpc_load
+    service_load
     store_bench)
 
 add_custom_target(bench)
