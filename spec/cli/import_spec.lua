@@ -131,6 +131,15 @@ describe("lunode import", function()
     same(node)
   end)
 
+  it("refuses to import a server into itself, or to verify it against itself", function()
+    local port = source:call("CONFIG", "GET", "port")[2]
+    for _, flag in ipairs { "--verify", "--add" } do
+      local code, _, err = lunode.run { "import", "127.0.0.1:" .. port, "--node", "localhost:" .. port, "--once", flag }
+      assert.equal(1, code)
+      assert.matches("--node is the source itself", err, 1, true)
+    end
+  end)
+
   it("says what is wrong with a dump that is cut short, damaged, or none", function()
     source:call "SAVE"
     local dump = tmp.read(source:call("CONFIG", "GET", "dir")[2] .. "/dump.rdb")

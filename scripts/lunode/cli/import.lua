@@ -134,6 +134,16 @@ local function verify(job, target)
   print(("verified %s: values and expiry times are equal"):format(files.count(verifier.keys, "key")))
 end
 
+-- An import of a server into itself would replay its own writes, and its verification would always succeed.
+local function check_distinct(job, target)
+  local id = target:call("INFO", "server"):match "run_id:(%x+)"
+  for _, address in ipairs(id and source.primaries(job.from, job.as) or {}) do
+    if source.run_id(address, job.as) == id then
+      error("--node is the source itself; give the address of the lunode node", 0)
+    end
+  end
+end
+
 -- Raises what is wrong.
 local function run(job)
   local settings = job.settings
@@ -142,6 +152,9 @@ local function run(job)
   end
   local target <close> = targets.connect(addresses.join(settings.node.host, settings.node.port),
     dial_options.read(settings))
+  if not job.is_file then
+    check_distinct(job, target)
+  end
   if settings.add or not target.had_keys then
     copy(job, target)
   elseif settings.verify then

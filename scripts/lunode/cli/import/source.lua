@@ -77,6 +77,14 @@ local function ask(address, as, ...)
   return reply
 end
 
+---Returns the id of a server's process, which is the same under all of its addresses.
+---@param address string
+---@param as lunode.redis.source
+---@return string?
+function M.run_id(address, as)
+  return ask(address, as, "INFO", "server"):match "run_id:(%x+)"
+end
+
 ---Returns the position of a server's replication stream, which covers every write that the server has acknowledged.
 ---@param address string
 ---@param as lunode.redis.source
