@@ -20,13 +20,14 @@ local function parse(text)
   return values
 end
 
--- What Prometheus' own tool has to say, where it is installed.
+-- What Prometheus' own tool has to say. Without it the test is skipped from here on, so call this last.
 local function check(text)
+  if not os.execute "command -v promtool >/dev/null" then
+    require("busted").pending "promtool is not installed (Debian's package prometheus has it)"
+  end
   local path = tmp.dir() .. "/metrics"
   tmp.write(path, text)
-  local code, said = process.run {
-    "sh", "-c", "! command -v promtool >/dev/null || promtool check metrics <" .. path .. " 2>&1",
-  }
+  local code, said = process.run { "sh", "-c", "promtool check metrics <" .. path .. " 2>&1" }
   assert.same({ 0, "" }, { code, said })
 end
 
@@ -148,9 +149,9 @@ describe("--http", function()
     } do
       assert.equal(1, values[name], name)
     end
-    check(text)
     assert.same({ "ok\n", 200 }, { get(address, "/readyz") })
     assert.equal(0, node:stop())
+    check(text)
   end)
 
   it("has all that the dashboard for Grafana shows", function()
