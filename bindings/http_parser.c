@@ -19,7 +19,10 @@ struct field {
     size_t name, value, end; /* where they begin in the texts, and the value ends */
 };
 
+static const char parser_tag;
+
 struct parser {
+    const void *tag;
     llhttp_t http;
     struct ln_buffer texts;  /* target or reason, then names and values */
     struct ln_buffer fields; /* struct field */
@@ -283,7 +286,7 @@ static int push_failure(lua_State *L, struct parser *p) {
 /* ---- reading */
 
 static struct parser *check_parser(lua_State *L) {
-    struct parser *p = luaL_checkudata(L, 1, PARSER_TYPE);
+    struct parser *p = ln_check_tagged(L, &parser_tag, sizeof *p, PARSER_TYPE);
     if (p->closed)
         luaL_error(L, "the parser is closed");
     return p;
@@ -379,6 +382,16 @@ static int parser_has_input(lua_State *L) {
     return 1;
 }
 
+static int parser_take_input(lua_State *L) {
+    struct parser *p = check_parser(L);
+    size_t len = 0;
+    lua_getiuservalue(L, 1, 1);
+    const char *data = lua_tolstring(L, -1, &len);
+    lua_pushlstring(L, data ? data + p->at : "", len - p->at);
+    p->at = len;
+    return 1;
+}
+
 static int parser_finish(lua_State *L) {
     check_parser(L)->finished = true;
     return 0;
@@ -406,20 +419,18 @@ static int parser_new(lua_State *L) {
     lua_Integer max_head = luaL_optinteger(L, 2, MAX_HEAD);
     luaL_argcheck(L, max_head > 0, 2, "a number of bytes from 1 expected");
     struct parser *p = lua_newuserdatauv(L, sizeof *p, 1);
-    *p = (struct parser){.max_head = (size_t)max_head};
+    *p = (struct parser){.tag = &parser_tag, .max_head = (size_t)max_head};
     luaL_setmetatable(L, PARSER_TYPE);
     llhttp_init(&p->http, kind == 0 ? HTTP_REQUEST : HTTP_RESPONSE, &settings);
     p->http.data = p;
     return 1;
 }
 
-static const luaL_Reg methods[] = {{"feed", parser_feed},
-                                   {"next", parser_next},
-                                   {"finish", parser_finish},
-                                   {"skip_body", parser_skip_body},
-                                   {"has_input", parser_has_input},
-                                   {"close", parser_close},
-                                   {NULL, NULL}};
+static const luaL_Reg methods[] = {
+    {"feed", parser_feed},           {"next", parser_next},
+    {"finish", parser_finish},       {"skip_body", parser_skip_body},
+    {"has_input", parser_has_input}, {"take_input", parser_take_input},
+    {"close", parser_close},         {NULL, NULL}};
 
 static const luaL_Reg functions[] = {{"new", parser_new}, {NULL, NULL}};
 

@@ -815,6 +815,10 @@ function http_parser_object:next() end
 ---@return boolean
 function http_parser_object:has_input() end
 
+---Takes the bytes that `next` has not consumed: after an upgrade, they belong to the new protocol.
+---@return string
+function http_parser_object:take_input() end
+
 ---Tells it that no more bytes come: the end of some responses.
 function http_parser_object:finish() end
 

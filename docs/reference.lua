@@ -14,7 +14,7 @@ local WITHIN = { ["raft/driver"] = true, ["sim/etcd"] = true, ["sim/history"] = 
 -- Of these classes only the methods and the fields that are meant for users: the rest serves the module itself.
 local METHODS = {
   ["lunode.etcd.client"] = "get list txn put delete lease watch close",
-  ["lunode.http.request"] = "read chunks body form json",
+  ["lunode.http.request"] = "read chunks body form json websocket",
   ["lunode.kv.db"] = "get set delete exists",
   ["lunode.kv.node"] = "close",
   ["lunode.kv.session"] = "",
@@ -47,6 +47,7 @@ local FIELDS = {
   ["lunode.sim.node"] = "name number address state boot exit_code",
   ["lunode.sim.world"] = "now seed nodes net schedule failures",
   ["lunode.http.request"] = "read chunks body form json",
+  ["lunode.http.websocket"] = "protocol close_code close_reason",
   ["lunode.kv.db"] = "now",
   ["lunode.kv.session"] = "id name protocol authenticated created",
   ["lunode.rpc.call"] = "",

@@ -1,4 +1,4 @@
--- HTTP/1.1: a server with routes, and a client. Guide: docs/guide/http.md.
+-- HTTP/1.1 and WebSocket: a server with routes, and a client. Guide: docs/guide/http.md.
 --
 -- * A handler returns the answer: `return body, status, headers`. A table is written as JSON; a function is called with
 --   `write`, for bodies that come piece by piece; nothing at all is 204.
@@ -6,6 +6,7 @@
 -- * What is too long, takes too long or is no HTTP is refused with the status for it, and a line that names the limit.
 
 local client = require "lunode.http.client"
+local handshake = require "lunode.http.handshake"
 local loop = require "lunode.loop"
 local server = require "lunode.http.server"
 local task = require "lunode.task"
@@ -17,7 +18,7 @@ local M = {}
 ---@class lunode.http.server_options
 ---@field max_head? integer         bytes of a request's head (default 16 KiB)
 ---@field max_body? integer         bytes of a request's body (default 8 MiB)
----@field max_connections? integer  more of them wait (default 1000)
+---@field max_connections? integer  WebSockets included; more of them wait (default 1000)
 ---@field head_timeout? number      seconds from a head's first byte to its last (default 10)
 ---@field body_timeout? number      seconds that `request:body()` waits, and a streaming response for each piece of
 ---  the request (default 60)
@@ -25,6 +26,7 @@ local M = {}
 ---@field idle_timeout? number      seconds that a connection waits for its next request (default 60)
 ---@field write_timeout? number     seconds in which a client takes nothing of what it is sent (default 60)
 ---@field tls? lunode.tls_options    serve https (default: http)
+---@field cors? lunode.http.cors_options  the other origins whose pages may use the server (default: none)
 
 ---@alias lunode.http.handler fun(request: lunode.http.request): (string|table|function|nil), integer?, table?
 
@@ -154,6 +156,16 @@ end
 ---@return string? err, lunode.code? code
 function M.get(url, options)
   return M.request("GET", url, options)
+end
+
+---Opens a WebSocket. It must be called in a task, and does not follow redirects.
+---@param url string  "ws://HOST:PORT/PATH" or "wss://…"
+---@param options? lunode.http.websocket_client_options
+---@return lunode.http.websocket? socket
+---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EPROTO", …
+---@return integer? status  of a response that refused it
+function M.websocket(url, options)
+  return handshake.connect(url, options)
 end
 
 ---Percent-encodes a string for use as one segment of a path, or as a name or a value in a query.

@@ -1,7 +1,7 @@
 -- A request as its handler has it, and the answer to it on its way out. What a handler cannot have, as the client broke
 -- off or went too far, ends the handler: it is raised as a refusal.
 
-local disconnect = require "lunode.http.disconnect"
+local handshake = require "lunode.http.handshake"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
@@ -13,6 +13,8 @@ local M = {}
 
 local MOST_UNREAD = 64 << 10 -- bytes of a body that nobody wanted: for more than that the connection is not kept
 
+local LARGE_JSON = 1 << 20 -- bytes; only max_body limits a body, so json.decode's own limit is lifted above this
+
 local REASONS = {
   [200] = "OK", [201] = "Created", [202] = "Accepted", [204] = "No Content", [205] = "Reset Content",
   [206] = "Partial Content", [301] = "Moved Permanently", [302] = "Found", [303] = "See Other", [304] = "Not Modified",
@@ -20,9 +22,15 @@ local REASONS = {
   [403] = "Forbidden", [404] = "Not Found", [405] = "Method Not Allowed", [408] = "Request Timeout",
   [409] = "Conflict", [410] = "Gone", [412] = "Precondition Failed", [413] = "Content Too Large",
   [415] = "Unsupported Media Type", [417] = "Expectation Failed", [422] = "Unprocessable Content",
-  [429] = "Too Many Requests", [431] = "Request Header Fields Too Large", [500] = "Internal Server Error",
-  [501] = "Not Implemented", [502] = "Bad Gateway", [503] = "Service Unavailable", [504] = "Gateway Timeout",
+  [426] = "Upgrade Required", [429] = "Too Many Requests", [431] = "Request Header Fields Too Large",
+  [500] = "Internal Server Error", [501] = "Not Implemented", [502] = "Bad Gateway", [503] = "Service Unavailable",
+  [504] = "Gateway Timeout",
 }
+
+local STATUS_LINES = {}
+for status = 200, 599 do
+  STATUS_LINES[status] = ("HTTP/1.1 %d %s\r\n"):format(status, REASONS[status] or "")
+end
 
 local refusal_metatable = {
   __name = "lunode.http.refusal",
@@ -64,45 +72,58 @@ end
 ---@field private err string?        why the rest of the body cannot be read
 ---@field private code lunode.code?
 ---@field private content string?    the result of `body`
----@field private watch lunode.http.disconnect?  while the script's code runs
+---@field private guard lunode.http.guard
+---@field private cors lunode.http.cors?
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.http.request" }
 
----@param reader lunode.http.reader
----@param head lunode.http_parser.head
+---The metatable for the requests of one server. It holds what they share and the initial values of their other fields,
+---because the time to create a request follows the number of its own fields.
 ---@param options table  the server's
----@return lunode.http.request
-function M.new(reader, head, options)
-  local headers = head.headers
-  local authority, target = head.target:match "^%a+://([^/?#]*)(.*)$"
-  headers.host = authority or headers.host -- RFC 9112, section 3.2.2
-  local path, query = (target or head.target):match "^([^?#]*)%??([^#]*)"
-  local values, lists = urls.decode_query(query)
-  return setmetatable({
-    method = head.method, path = path == "" and "/" or path, query = values, query_lists = lists,
-    params = {}, headers = headers, peer = reader.peer, reader = reader, old = head.minor == 0,
-    size = 0, left = headers["transfer-encoding"] and math.huge or head.length or 0, max_body = options.max_body,
-    body_timeout = options.body_timeout, complete = false, expects = head.minor > 0 and headers.expect ~= nil,
-    keep = head.keep_alive, begun = false, unframed = false, content = nil, watch = nil, err = nil, code = nil,
-  }, metatable)
+---@param cors lunode.http.cors?
+---@return table
+function M.class(options, cors)
+  local shared = {
+    max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
+    complete = false, expects = false, begun = false, unframed = false,
+  }
+  for name, method in pairs(methods) do -- into another table: the order does not show
+    shared[name] = method
+  end
+  return { __index = shared, __name = "lunode.http.request" }
 end
 
----Calls the script's code. If the client disconnects, the enclosing `task.with_timeout` ends at the code's next wait.
----@param request lunode.http.request
----@param fn function
----@return true finished, any ...
-function M.while_connected(request, fn, ...)
-  request.watch = disconnect.watch(request.reader.stream)
-  local watching <close> = setmetatable({}, { -- luacheck: ignore 211
-    __close = function()
-      request.watch, request.reader.stream.on_left = nil, false
-    end,
-  })
-  return true, fn(...)
+---@param class table  from `M.class`
+---@param reader lunode.http.reader
+---@param guard lunode.http.guard
+---@param head lunode.http_parser.head
+---@return lunode.http.request
+function M.new(class, reader, guard, head)
+  local headers, path = head.headers, head.target
+  local values, lists
+  if path:find "^/[^?#]*$" then
+    values, lists = {}, {}
+  else
+    local authority, target = path:match "^%a+://([^/?#]*)(.*)$"
+    local query
+    headers.host = authority or headers.host -- RFC 9112, section 3.2.2
+    path, query = (target or path):match "^([^?#]*)%??([^#]*)"
+    path, values, lists = path == "" and "/" or path, urls.decode_query(query)
+  end
+  local self = setmetatable({
+    method = head.method, path = path, query = values, query_lists = lists, params = false, headers = headers,
+    left = headers["transfer-encoding"] and math.huge or head.length or 0, keep = head.keep_alive,
+    peer = reader.peer, reader = reader, guard = guard,
+  }, class)
+  if head.minor == 0 then
+    self.old = true
+  elseif headers.expect then
+    self.expects = true
+  end
+  return self
 end
 
 local function write(self, data)
-  local suspended <close> = self.watch and self.watch:suspend() -- luacheck: ignore 211
+  local suspended <close> = self.guard:suspend() -- luacheck: ignore 211
   local ok, err = self.reader.stream:write(data)
   return ok or refuse(nil, err)
 end
@@ -122,7 +143,7 @@ local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 ---@return string? piece  nil at its end
 function methods:read()
   send_continue(self)
-  local suspended <close> = self.watch and self.watch:suspend() -- luacheck: ignore 211
+  local suspended <close> = self.guard:suspend() -- luacheck: ignore 211
   local piece, err, code
   if self.begun then -- handler_timeout no longer applies, and a silent client must not hold its connection forever
     piece, err, code = task.with_timeout(self.body_timeout, self.reader.piece, self.reader, self)
@@ -142,8 +163,8 @@ function methods:chunks()
   return self.read, self
 end
 
-local function read_all(self)
-  local pieces = {}
+local function read_all(self, first)
+  local pieces = { first }
   for piece in self:chunks() do
     pieces[#pieces + 1] = piece
   end
@@ -155,8 +176,13 @@ end
 function methods:body()
   if self.left == 0 then
     return ""
+  elseif not self.content then
+    local reader, first = self.reader, nil
+    if self.left <= self.max_body and not self.expects and reader.parser:has_input() then -- no wait, so no timer
+      first = reader:piece(self)
+    end
+    self.content = self.size == self.left and first or task.with_timeout(self.body_timeout, read_all, self, first)
   end
-  self.content = self.content or task.with_timeout(self.body_timeout, read_all, self)
   if not self.content then
     self.err, self.code = ("the body takes longer than %g s (body_timeout)"):format(self.body_timeout), "ETIMEDOUT"
     refuse(408, self.err)
@@ -188,11 +214,26 @@ end
 ---The body, which is JSON: any other is answered with 400, and the handler ends here.
 ---@return any
 function methods:json()
-  local value, err = json.decode(self:body(), { max_bytes = math.max(self.max_body, 1) })
+  local body = self:body()
+  local value, err = json.decode(body, #body > LARGE_JSON and { max_bytes = #body } or nil)
   if value == nil then
     refuse(400, "the body is no JSON: " .. err)
   end
   return value
+end
+
+---Accepts a WebSocket: `return request:websocket(function(socket) … end)`. The function runs after the handler has
+---returned, and the WebSocket closes when the function ends. Other requests get 426, and those from a page of an origin
+---that `cors` does not allow get 403.
+---@param fn fun(socket: lunode.http.websocket)
+---@param options? lunode.http.websocket_options
+---@return any body, integer? status, table? headers  for the handler to return
+function methods:websocket(fn, options)
+  if type(fn) ~= "function" then
+    error(("request:websocket: a function is needed, got a %s"):format(type(fn)), 2)
+  end
+  local is_plain_get = self.method == "GET" and not self.old and self.left == 0
+  return handshake.accept(self, is_plain_get, self.cors or nil, fn, options)
 end
 
 local function skip(self)
@@ -213,6 +254,25 @@ function methods:pass_over()
 end
 
 -- ---------------------------------------------------------------- the answer
+
+local SMALL_BODY = 16 << 10 -- bytes up to which a body is copied behind its head
+
+local TYPE_LINES = setmetatable({}, {
+  __index = function(self, kind)
+    self[kind] = "Content-Type: " .. kind .. "\r\n"
+    return self[kind]
+  end,
+})
+
+local last_second, last_date_line = nil, nil
+
+local function date_line()
+  local second = loop.time() // 1
+  if second ~= last_second then
+    last_second, last_date_line = second, "Date: " .. wire.date(second) .. "\r\n"
+  end
+  return last_date_line
+end
 
 local NO_CONTENT = { [204] = true, [205] = true, [304] = true }
 
@@ -246,46 +306,72 @@ local function persistence(self, given)
 end
 
 local function send_stream(self, send, produce, length)
-  local finished, ok, err = task.with_deadline(nil, M.while_connected, self, wire.send_stream, send, produce, length,
+  local finished, ok, err = self.guard:call(math.huge, wire.send_stream, send, produce, length,
     not length and not self.old)
   if not finished or not ok then
     refuse(nil, err)
   end
 end
 
+local NO_HEADERS = {}
+
 ---Sends the answer, as a handler returns it.
 ---@param body? string|table|fun(write: fun(piece: string))
 ---@param status? integer
 ---@param headers? table<string, string|string[]>
 function methods:respond(body, status, headers)
-  headers, status = headers or {}, status or (body == nil and 204 or 200)
-  if math.type(status) ~= "integer" or status < 200 or status > 599 then
-    error(("a status is an integer from 200 to 599, got %s"):format(tostring(status)), 0)
+  if status and (math.type(status) ~= "integer" or not STATUS_LINES[status]) then
+    error(("a status is an integer from 200 to 599, got %s (a handler returns body, status, headers)"):format(
+      type(status) == "string" and ("%q"):format(status) or tostring(status)), 0)
   end
+  status = status or (body == nil and 204 or 200)
   local streams, bytes, kind = type(body) == "function", nil, nil
   if not streams then
     bytes, kind = wire.encode_body(body, "http")
   end
-  local lines = { ("HTTP/1.1 %d %s\r\n"):format(status, REASONS[status] or "") }
-  local given = wire.add_headers(lines, headers)
+  local own, given = "", NO_HEADERS
+  if headers then
+    local lines = {}
+    given = wire.add_headers(lines, headers)
+    own = table.concat(lines)
+  end
+  if self.cors and not given["access-control-allow-origin"] then
+    own = own .. self.cors:header_lines(self.headers.origin)
+  end
   local frame, length = framing(self, status, given, streams, bytes)
   local has_body = self.method ~= "HEAD" and not NO_CONTENT[status]
   if streams and has_body and status < 300 then
     send_continue(self) -- the function may read the request, and an interim response cannot follow the head
   end
-  self.unframed = has_body and frame == ""
-  lines[#lines + 1] = not given.date and "Date: " .. wire.date(loop.time()) .. "\r\n" or nil
-  lines[#lines + 1] = persistence(self, given)
-  lines[#lines + 1] = kind and not given["content-type"] and "Content-Type: " .. kind .. "\r\n" or nil
-  lines[#lines + 1] = frame .. "\r\n"
+  if has_body and frame == "" then
+    self.unframed = true
+  end
+  bytes = has_body and bytes or ""
+  local is_small = #bytes <= SMALL_BODY
+  local message = STATUS_LINES[status] .. own .. (given.date and "" or date_line()) .. persistence(self, given)
+    .. (kind and not given["content-type"] and TYPE_LINES[kind] or "") .. frame .. "\r\n" .. (is_small and bytes or "")
   self.begun, self.expects = true, false
+  if is_small and not streams then
+    return write(self, message)
+  end
   local function send(data)
     return write(self, data)
   end
-  wire.send_message(send, lines, has_body and bytes or nil)
+  wire.send_message(send, { message }, not is_small and bytes or nil)
   if streams and has_body then
     send_stream(self, send, body, length)
   end
+end
+
+---Sends the response that accepts a WebSocket.
+---@param request lunode.http.request
+---@param upgrade lunode.http.upgrade
+---@param headers table?
+function M.switch(request, upgrade, headers)
+  local lines = handshake.response(upgrade, headers)
+  request.begun = true
+  request:pass_over()
+  write(request, lines)
 end
 
 ---Drops the connection, so that the client cannot take half a response for a whole one.

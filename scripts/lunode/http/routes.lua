@@ -1,5 +1,6 @@
 -- Which function answers a request: "GET /jobs/:id" → handler. Knows no connections.
 
+local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 local urls = require "lunode.http.url"
 
@@ -31,7 +32,7 @@ end
 ---@return lunode.http.routes
 function M.new(given, what)
   local self = setmetatable({ exact = {}, patterns = {} }, metatable)
-  local by_path = {}
+  local by_path, shapes = {}, {}
   for _, route in ipairs(suggest.names(given)) do
     local method, path = tostring(route):match "^(%u+) (/%S*)$"
     if not method then
@@ -49,6 +50,12 @@ function M.new(given, what)
       end
     end
     entries[key][method] = given[route]
+    local shape = method .. " " .. (entries[key].pattern or key)
+    if shapes[shape] then
+      logger.warn("%s: the routes %s and %s match the same requests, so only one of them is ever called", what,
+        shapes[shape], route)
+    end
+    shapes[shape] = route
   end
   table.sort(self.patterns, function(a, b)
     return a.rank < b.rank or a.rank == b.rank and a.path < b.path
@@ -81,8 +88,12 @@ end
 ---@return function? handler
 ---@return table<string, string>|string|nil params  or, where only the method is wrong, those that there are
 function methods:find(method, path)
-  path = urls.normalize_path(path)
-  local handler = handler_of(self.exact[path], method)
+  local exact = self.exact[path]
+  if not exact then -- its keys are normalized, so a path that is found needs no normalizing
+    path = urls.normalize_path(path)
+    exact = self.exact[path]
+  end
+  local handler = handler_of(exact, method)
   if handler then
     return handler, {}
   end

@@ -1,7 +1,10 @@
 -- Serves HTTP/1.1: a task for each connection, which reads a request, has it answered, and reads the next one. So
 -- requests that come together are answered in order, and one that is not answered yet holds back those behind it.
 
+local cors = require "lunode.http.cors"
 local endpoint = require "lunode.task.endpoint"
+local guards = require "lunode.http.guard"
+local handshake = require "lunode.http.handshake"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
@@ -9,6 +12,7 @@ local requests = require "lunode.http.request"
 local routing = require "lunode.http.routes"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
+local websocket = require "lunode.http.websocket"
 local wire = require "lunode.http.wire"
 
 local M = {}
@@ -23,6 +27,7 @@ local OPTIONS = {
   idle_timeout = { "seconds", 60 },
   write_timeout = { "seconds", 60 },
   tls = { "tls", nil },
+  cors = { "table", nil },
 }
 
 local LINGER = 1 -- seconds in which a client that goes on sending may read why it is refused
@@ -31,20 +36,32 @@ local LINGER = 1 -- seconds in which a client that goes on sending may read why 
 ---@field private options table
 ---@field private routes lunode.http.routes
 ---@field private listener lunode.server
----@field private waiting table<lunode.task.stream, boolean>  the connections: whether no request is under way
+---@field private cors lunode.http.cors?
+---@field private class table  the metatable of its requests
+---@field private connections table<lunode.http.connection, true>
+---@field private connection_metatable table  removes a connection from them at its end
+---@field private accepted integer  connections so far
+---@field private grace lunode.timer?  drops the connections that remain after `close`
 ---@field private closing boolean
 ---@field on_close fun()?  is called once, when it stops listening
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.server" }
 
+---@class lunode.http.connection
+---@field number integer  in the order of arrival
+---@field stream lunode.task.stream
+---@field is_idle boolean  it waits for a request
+---@field host string|false  the last Host header that was valid
+---@field socket lunode.http.websocket|false
+
 -- ---------------------------------------------------------------- reading a request
 
 -- What is wrong with a head, as a status and a text; or nothing.
-local function fault_of(head)
+local function fault_of(head, connection)
   local host, expected, coding = head.headers.host, head.headers.expect, head.headers["transfer-encoding"]
   if head.minor > 0 and not host then
     return 400, "the header Host is missing"
-  elseif host and host:find "[%s,]" then
+  elseif host and host ~= connection.host and host:find "[%s,]" then
     return 400, "the header Host does not name one host"
   elseif head.method == "CONNECT" then
     return 501, "this is no proxy"
@@ -55,6 +72,7 @@ local function fault_of(head)
   elseif expected and expected:lower() ~= "100-continue" then
     return 417, "nothing but 100-continue can be expected"
   end
+  connection.host = host or false
 end
 
 local function next_head(reader)
@@ -63,13 +81,14 @@ local function next_head(reader)
 end
 
 -- The next head. Or nil, with a status and a text where the client is to hear why.
-local function await_head(self, reader)
+local function await_head(self, connection, reader, guard)
   local given, stream = self.options, reader.stream
   local what, head, code = reader.parser:next()
   if not what and not head then
-    self.waiting[stream] = true
-    local data = task.with_timeout(given.idle_timeout, stream.read, stream)
-    self.waiting[stream] = false
+    connection.is_idle = true
+    guard:set_deadline(loop.clock() + given.idle_timeout)
+    local data = stream:read()
+    connection.is_idle, guard.deadline = false, math.huge
     if not data then
       return nil -- who has nothing to ask is let go without a word
     end
@@ -80,7 +99,7 @@ local function await_head(self, reader)
     end
   end
   if what == "head" then
-    local status, why = fault_of(head)
+    local status, why = fault_of(head, connection)
     if not status then
       return head
     end
@@ -98,6 +117,9 @@ end
 
 -- What the handler says, or what is said instead of it.
 local function ask(self, request)
+  if self.cors and cors.is_preflight(request) then
+    return self.cors:preflight(request)
+  end
   local handler, params = self.routes:find(request.method, request.path)
   if not handler and params then
     return ("%s is not for this path, but %s\n"):format(request.method, params), 405, { Allow = params }
@@ -107,8 +129,7 @@ local function ask(self, request)
     return wire.too_long(request) .. "\n", 413
   end
   request.params = params
-  local done, body, status, headers =
-    task.with_timeout(self.options.handler_timeout, requests.while_connected, request, handler, request)
+  local done, body, status, headers = request.guard:call(self.options.handler_timeout, handler, request)
   if not done and (request.reader.stream.ended or request.reader.stream.gone) then
     return "whoever closes a side of the connection does not wait for the answer: it was given up\n", 400
   elseif not done then
@@ -119,6 +140,10 @@ end
 
 local function answer(self, request)
   local body, status, headers = ask(self, request)
+  if handshake.is_upgrade(body) then
+    requests.switch(request, body, headers)
+    return body
+  end
   request.keep = request.keep and not self.closing
   request:respond(body, status, headers)
 end
@@ -139,10 +164,12 @@ local function respond_error(request, text, status)
   return ok
 end
 
--- Returns whether another request may follow.
+-- Returns whether another request may follow, and the upgrade if the connection has become a WebSocket.
 local function serve_one(self, request)
   local ok, err = xpcall(answer, scheduler.on_raise, self, request)
-  if ok then
+  if ok and err then
+    return false, err
+  elseif ok then
     return request.keep and not self.closing and request:pass_over()
   elseif task.is_interrupt(err) then
     error(err, 0)
@@ -168,24 +195,80 @@ local function linger(stream)
   end)
 end
 
-local function refuse(self, reader, status, why)
+local function refuse(self, reader, guard, status, why)
   local head = { method = "GET", target = "/", headers = {}, minor = 1, keep_alive = false }
-  respond_error(requests.new(reader, head, self.options), why, status)
+  respond_error(requests.new(self.class, reader, guard, head), why, status)
 end
 
-local function serve(self, stream)
+-- Serves requests until the connection ends. Returns the WebSocket and its function if it has become one.
+local function serve_requests(self, connection)
+  local stream = connection.stream
   local reader = wire.reader(stream, "request", self.options.max_head)
-  local head, status, why
-  repeat
-    head, status, why = await_head(self, reader)
-  until not head or not serve_one(self, requests.new(reader, head, self.options))
-  if status then
-    refuse(self, reader, status, why)
+  local head, status, why, goes_on, upgrade
+  do
+    local guard <close> = guards.new(stream)
+    repeat
+      head, status, why = await_head(self, connection, reader, guard)
+      if head then
+        goes_on, upgrade = serve_one(self, requests.new(self.class, reader, guard, head))
+      end
+    until not head or not goes_on
+    if status then
+      refuse(self, reader, guard, status, why)
+    end
   end
-  if head or status then
+  if upgrade then
+    return handshake.open(upgrade, reader)
+  elseif head or status then
     linger(stream)
   end
   reader.parser:close()
+end
+
+-- ---------------------------------------------------------------- WebSockets
+
+local GOING_AWAY, INTERNAL_ERROR = 1001, 1011
+
+local function send_away(socket)
+  socket:close(GOING_AWAY, "the server is closing")
+end
+
+-- The function outlives its WebSocket, because it may have to finish its last messages or clean up. It is cancelled if
+-- it then waits for something else for too long.
+local function serve_websocket(self, connection, socket, run)
+  local current, timer = scheduler.current(), nil
+  connection.socket = socket
+  if self.closing then
+    send_away(socket)
+  end
+  websocket.on_progress(socket, function()
+    timer = timer or loop.timer(self.options.handler_timeout, function()
+      current:cancel "the WebSocket has closed (handler_timeout)"
+    end)
+    timer:again()
+  end)
+  local ok, err = xpcall(run, scheduler.on_raise, socket)
+  websocket.on_progress(socket, nil)
+  if timer then
+    timer:close()
+  end
+  if not ok and not task.is_interrupt(err) then
+    report(err)
+  end
+  socket:close(not ok and INTERNAL_ERROR or nil)
+  task.shield(math.huge, websocket.await_end, socket)
+end
+
+local function serve(self, stream)
+  self.accepted = self.accepted + 1
+  local connection <close> = setmetatable({
+    number = self.accepted, stream = stream, is_idle = false, host = false, socket = false,
+  }, self.connection_metatable)
+  self.connections[connection] = true
+  local socket, run = serve_requests(self, connection)
+  if socket then
+    serve_websocket(self, connection, socket, run)
+  end
 end
 
 -- ---------------------------------------------------------------- the server
@@ -202,18 +285,21 @@ function M.listen(address, routes, given)
   end
   local self = setmetatable({
     options = options.check(given, OPTIONS, "http.listen"), routes = routing.new(routes, "http.listen"), listener = nil,
-    waiting = {}, closing = false, on_close = nil,
+    cors = nil, class = nil, connections = {}, connection_metatable = {}, accepted = 0, grace = nil,
+    closing = false, on_close = nil,
   }, metatable)
+  self.cors = self.options.cors and cors.new(self.options.cors)
+  self.class = requests.class(self.options, self.cors)
+  function self.connection_metatable.__close(connection)
+    self.connections[connection] = nil
+    if self.grace and not next(self.connections) then
+      self.grace:close()
+    end
+  end
   local listener, err, code = endpoint.listen(host, port, {
     max_connections = self.options.max_connections, write_timeout = self.options.write_timeout,
     tls = self.options.tls,
   }, function(stream)
-    self.waiting[stream] = false
-    local gone <close> = setmetatable({}, { -- luacheck: ignore 211
-      __close = function()
-        self.waiting[stream] = nil
-      end,
-    })
     serve(self, stream)
   end)
   if not listener then
@@ -235,20 +321,48 @@ function methods:set_tls(tls)
   self.listener:set_tls(tls)
 end
 
----Stops listening. Requests that are under way are answered, then their connections close.
-function methods:close()
+-- In the order of arrival, so that a simulated run depends on its seed alone.
+local function each_connection(self)
+  local list = {}
+  for connection in pairs(self.connections) do
+    list[#list + 1] = connection
+  end
+  table.sort(list, function(a, b)
+    return a.number < b.number
+  end)
+  return ipairs(list)
+end
+
+---Stops listening. Requests that are under way are answered, then their connections close. WebSockets close with the
+---code 1001.
+---@param seconds? number  until the remaining connections, such as endless streams, are dropped (default: never)
+function methods:close(seconds)
+  if seconds ~= nil then
+    scheduler.check_seconds(seconds, "server:close")
+  end
   if self.on_close and not self.closing then
     self.on_close()
   end
   self.closing = true
   self.listener:close()
-  for stream, waits in pairs(self.waiting) do -- each closes in a later turn, in the order of the loop's
-    if waits then
-      stream:close()
+  for _, connection in each_connection(self) do
+    if connection.is_idle then
+      connection.stream:close()
+    elseif connection.socket then
+      send_away(connection.socket)
     end
+  end
+  if seconds and not self.grace and next(self.connections) then
+    self.grace = loop.timer(seconds, function()
+      for _, connection in each_connection(self) do
+        connection.stream.conn:reset() -- the end of a connection could look like the end of a response
+      end
+    end)
   end
 end
 
-metatable.__close = methods.close
+function metatable:__close()
+  self:close()
+end
 
 return M

@@ -93,7 +93,6 @@ end
 
 local DAYS = { "Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed" } -- from the 1st of January 1970
 local MONTHS = { "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec" }
-local last_second, last_date = nil, nil
 
 ---A time as HTTP writes it. The day is found as in "chrono-Compatible Low-Level Date Algorithms" (Hinnant, 2013):
 ---years begin in March there.
@@ -101,9 +100,6 @@ local last_second, last_date = nil, nil
 ---@return string
 function M.date(time)
   local second = math.floor(time)
-  if second == last_second then
-    return last_date
-  end
   local days = second // 86400
   local shifted = days + 719468
   local era = shifted // 146097
@@ -114,14 +110,14 @@ function M.date(time)
   local day = of_year - (153 * month + 2) // 5 + 1
   month = month < 10 and month + 3 or month - 9
   year = year + era * 400 + (month <= 2 and 1 or 0)
-  last_second = second
-  last_date = ("%s, %02d %s %04d %02d:%02d:%02d GMT"):format(DAYS[days % 7 + 1], day, MONTHS[month], year,
+  return ("%s, %02d %s %04d %02d:%02d:%02d GMT"):format(DAYS[days % 7 + 1], day, MONTHS[month], year,
     second // 3600 % 24, second // 60 % 60, second % 60)
-  return last_date
 end
 
+M.TOKEN = "^[%w!#$%%&'*+.^_`|~-]+$" -- RFC 9110, section 5.6.2
+
 local function check_field(name, value)
-  if type(name) ~= "string" or not name:find "^[%w!#$%%&'*+.^_`|~-]+$" then
+  if type(name) ~= "string" or not name:find(M.TOKEN) then
     error(("a header's name is made of letters, digits and -, got %s"):format(tostring(name)), 0)
   elseif type(value) ~= "string" and type(value) ~= "number" then
     error(("the header %s must be a string, got a %s"):format(name, type(value)), 0)
@@ -159,7 +155,10 @@ end
 ---@param token string  in lower case
 ---@return boolean
 function M.has_token(value, token)
-  for found in (value or ""):lower():gmatch "[^,%s]+" do
+  if not value then
+    return false
+  end
+  for found in value:lower():gmatch "[^,%s]+" do
     if found == token then
       return true
     end

@@ -27,6 +27,7 @@ local LINE_LIMIT = 64 * 1024
 ---@field private decoder lunode.decoder_object|false  for `receive` and `send`
 ---@field private ended boolean        the peer sends no more
 ---@field private on_left fun()|false  is called when it does not, or the connection has closed
+---@field private on_data fun()|false  is called when bytes have been buffered that no task waits for
 ---@field private gone boolean         the connection has closed
 ---@field private shut boolean         we have closed it
 ---@field private err string|false     why it has closed, where that was not in good order
@@ -53,6 +54,7 @@ function M.new(read_limit)
     decoder = false,
     ended = false,
     on_left = false,
+    on_data = false,
     gone = false,
     shut = false,
     err = false,
@@ -95,6 +97,9 @@ local function on_read(conn, data)
   if not want and buffer.size >= stream.read_limit then
     stream.paused = true
     conn:pause()
+  end
+  if stream.on_data then
+    stream.on_data()
   end
 end
 
@@ -194,6 +199,20 @@ local function take(self, count)
     self.conn:resume()
   end
   return bytes
+end
+
+---Takes exactly `count` bytes if they have arrived, and otherwise reads on, also past `read_limit`. It never waits: for
+---protocols that decode in `on_data`.
+---@param stream lunode.task.stream
+---@param count integer
+---@return string? bytes
+function M.poll(stream, count)
+  if stream.buffer.size >= count then
+    return take(stream, count)
+  elseif stream.paused then
+    stream.paused = false
+    stream.conn:resume()
+  end
 end
 
 -- Whether waiting may bring more.

@@ -1,0 +1,134 @@
+-- Limits the waits of one server connection: it closes an idle connection, and interrupts a handler that takes too long
+-- or whose client has left. Otherwise code that waits for its next event would hold a connection slot forever.
+--
+-- A guard is a deadline scope of the connection's task (see lunode.task.scope) that is reused for every request, with
+-- one timer. `task.with_timeout` would allocate both for each wait, which costs more than the rest of a small request.
+
+local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
+
+local M = {}
+
+local FOREVER = math.huge
+local LEFT = scheduler.interrupt_error("the client has left", "ECANCELED")
+
+---@class lunode.http.guard
+---@field parent false
+---@field shield false
+---@field deadline number
+---@field task table
+---@field stream table  the lunode.task.stream, whose private state is watched
+---@field expired table|false  the interrupt that is due
+---@field alarm lunode.timer
+---@field due number  when the alarm fires; never after the deadline
+---@field watching boolean  a disconnect interrupts the task
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.http.guard" }
+
+---@param self lunode.http.guard
+local function on_alarm(self)
+  local due = self.due
+  self.due = FOREVER
+  if self.deadline > due then
+    self:set_deadline(self.deadline)
+  elseif self.task.scope then
+    self.expired = self.expired or scheduler.interrupt_error("timed out", "ETIMEDOUT")
+    scheduler.interrupt(self.task)
+  else
+    self.stream:close()
+  end
+end
+
+---@param stream table  a lunode.task.stream that the running task serves, outside of any deadline
+---@return lunode.http.guard
+function M.new(stream)
+  ---@type lunode.http.guard
+  local self
+  self = setmetatable({
+    task = assert(scheduler.current()), parent = false, deadline = FOREVER, shield = false, expired = false,
+    stream = stream, alarm = loop.timer(1, function() on_alarm(self) end), due = FOREVER, watching = false,
+  }, metatable)
+  self.alarm:close()
+  function stream.on_left()
+    if self.watching then
+      self.expired = self.expired or LEFT
+      scheduler.interrupt(self.task)
+    end
+  end
+  return self
+end
+
+---Within `call`, the function is interrupted at the deadline. Outside of it, the stream is closed.
+---@param at number  as loop.clock() counts; math.huge for none
+function methods:set_deadline(at)
+  self.deadline = at
+  if at < self.due then -- a later deadline needs no timer operation until the alarm fires
+    self.due = at
+    self.alarm:again(math.max(at - loop.clock(), 0))
+  end
+end
+
+---@param self lunode.http.guard
+local function watch(self)
+  local stream = self.stream
+  self.watching = true
+  if stream.ended or stream.gone then
+    stream.on_left()
+  end
+end
+
+---@param self lunode.http.guard
+---@param ok boolean
+local function leave(self, ok, ...)
+  local task, expired = self.task, self.expired
+  task.scope, self.deadline, self.expired, self.watching = false, FOREVER, false, false
+  if task.alarmed then
+    scheduler.refresh_alarm(task)
+  end
+  if ok then
+    return true, ...
+  elseif expired and rawequal(expired, (...)) then
+    return false
+  end
+  return scheduler.rethrow((...)) --[[@as boolean]]
+end
+
+---Calls the script's code, which ends at its next wait if the time is over or the client disconnects.
+---@param seconds number  math.huge for no limit
+---@param fn function
+---@return boolean finished, any ...
+function methods:call(seconds, fn, ...)
+  self:set_deadline(loop.clock() + seconds)
+  self.task.scope = self
+  watch(self)
+  return leave(self, xpcall(fn, scheduler.on_raise, ...))
+end
+
+local suspension_metatable = {
+  __close = function(suspension)
+    watch(suspension[1])
+  end,
+}
+
+---Ignores a disconnect until the result is closed. A client that has only shut down its sending side looks like one
+---that has left, so reads and writes on the connection must go ahead: they fail by themselves if it has left.
+---@return table? suspension  nil outside of `call`, and in other tasks, which are not interrupted anyway
+function methods:suspend()
+  if not self.watching or scheduler.current() ~= self.task then
+    return nil
+  end
+  self.watching = false
+  if self.expired == LEFT then
+    self.expired = false
+  end
+  return setmetatable({ self }, suspension_metatable)
+end
+
+function methods:close()
+  self.alarm:close()
+  self.stream.on_left = false
+end
+
+metatable.__close = methods.close
+
+return M

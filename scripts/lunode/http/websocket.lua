@@ -1,0 +1,347 @@
+-- An open WebSocket (RFC 6455) on either side: messages, pings and the closing handshake. The opening handshake is in
+-- lunode.http.handshake.
+--
+-- Frames are decoded in the connection's callbacks, so pings and close frames are answered while no task receives, and
+-- an idle WebSocket needs no task of its own.
+
+local frames = require "lunode.http.frames"
+local json = require "lunode.json"
+local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
+local streams = require "lunode.task.stream"
+
+local M = {}
+
+local CLOSE_TIMEOUT = 5 -- seconds in which the peer must take queued bytes or finish the closing handshake
+local MAX_UNREAD = 64 << 10 -- bytes of decoded messages above which the connection is not read
+local MESSAGE_COST = 64 -- bytes that each message counts in addition, so that empty ones are bounded too
+local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1009
+
+---@class lunode.http.websocket
+---@field protocol string?  the subprotocol that both sides agreed on
+---@field close_code integer?  set when it closes: the code of the side that closed first, 1005 for none, or 1006 if
+---  the connection was lost
+---@field close_reason string?  the reason that came with `close_code`
+---@field package stream table  the lunode.task.stream
+---@field package decoder lunode.http.frame_decoder|false  false after the peer's last frame
+---@field package limits { max_message: integer, max_queue: integer, ping_interval: number }
+---@field package is_client boolean
+---@field package inbox table<integer, string>  the payload and the kind of each unread message
+---@field package read integer  entries that have been taken from the inbox
+---@field package written integer  entries that have been put into it
+---@field package unread integer  bytes in the inbox
+---@field package receiver table|false  the task that waits for a message
+---@field package timer lunode.timer  for pings, and then for CLOSE_TIMEOUT
+---@field package heard boolean  the peer has sent something since the last ping
+---@field package backlog integer?  bytes that were queued when CLOSE_TIMEOUT last began
+---@field package err string?  why it did not close in order
+---@field package code lunode.code?
+---@field package on_progress fun()?  called when it closes, and for each message that is received after that
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.http.websocket" }
+
+-- ---------------------------------------------------------------- closing
+
+---@param self lunode.http.websocket
+local function wake_receiver(self)
+  local receiver = self.receiver
+  if receiver then
+    self.receiver = false
+    scheduler.wake(receiver, true)
+  end
+end
+
+-- Records how it has ended. The first cause stays.
+---@param self lunode.http.websocket
+---@param close_code integer
+---@param reason string
+---@param err string?
+---@param code lunode.code?
+local function finish(self, close_code, reason, err, code)
+  if not self.close_code then
+    self.close_code, self.close_reason, self.err, self.code = close_code, reason, err, code
+    self.backlog = self.stream.conn:stats().queued
+    self.timer:again(CLOSE_TIMEOUT)
+    wake_receiver(self)
+    if self.on_progress then
+      self.on_progress()
+    end
+  end
+end
+
+---@param self lunode.http.websocket
+---@param opcode integer
+---@param payload string
+---@return boolean queued
+local function send_frame(self, opcode, payload)
+  local key = self.is_client and ("I4"):pack(loop.random(0, 0xffffffff)) or nil
+  local room, err, code = self.stream.conn:write(frames.encode(opcode, payload, key))
+  if code == "ENOBUFS" then
+    err = ("the peer reads too slowly: more than %d bytes are queued (max_queue)"):format(self.limits.max_queue)
+  end
+  if room == nil then
+    finish(self, ABNORMAL, "", err, code)
+  end
+  return room ~= nil
+end
+
+-- After the peer's last valid frame. The peer closes next: closing with unread input would reset the connection, and
+-- the peer might lose the close frame.
+---@param self lunode.http.websocket
+---@param close_code integer
+---@param reason string
+---@param err string?
+---@param code lunode.code?
+local function end_input(self, close_code, reason, err, code)
+  local was_open = not self.close_code
+  finish(self, close_code, reason, err, code)
+  if was_open then
+    send_frame(self, frames.CLOSE, close_code == NO_CODE and "" or (">I2"):pack(close_code) .. reason)
+  end
+  self.decoder = false
+  self.stream:shutdown()
+end
+
+-- ---------------------------------------------------------------- receiving
+
+---@param self lunode.http.websocket
+---@param opcode integer
+---@param payload string
+local function on_frame(self, opcode, payload)
+  if opcode == frames.CLOSE then
+    local code, reason = payload == "" and NO_CODE or (">I2"):unpack(payload), payload:sub(3)
+    if code == NORMAL or code == GOING_AWAY or code == NO_CODE then
+      return end_input(self, code, reason)
+    end
+    end_input(self, code, reason, ("the peer closed the WebSocket with code %d: %s"):format(code, reason), "ECONNRESET")
+  elseif self.close_code or opcode == frames.PONG then
+    return
+  elseif opcode == frames.PING then
+    send_frame(self, frames.PONG, payload)
+  else
+    local at = self.written
+    self.inbox[at + 1], self.inbox[at + 2] = payload, opcode == frames.TEXT and "text" or "binary"
+    self.written, self.unread = at + 2, self.unread + #payload + MESSAGE_COST
+    wake_receiver(self)
+  end
+end
+
+-- Decodes what has arrived. While the inbox is full, the bytes stay in the stream, which then stops reading.
+---@param self lunode.http.websocket
+local function decode(self)
+  local stream = self.stream
+  local has_ended = stream.ended or stream.gone
+  while self.decoder do
+    local decoder = self.decoder --[[@as lunode.http.frame_decoder]]
+    if self.unread >= MAX_UNREAD and not has_ended and not self.close_code then
+      return
+    end
+    local bytes = streams.poll(stream, decoder.need)
+    if not bytes then
+      break
+    end
+    local opcode, payload, close_code = decoder:push(bytes)
+    ---@cast payload string
+    if opcode then
+      on_frame(self, opcode, payload)
+    elseif close_code then
+      end_input(self, close_code, payload, payload, close_code == TOO_BIG and "EMSGSIZE" or "EPROTO")
+    end
+  end
+  if not self.decoder then
+    streams.poll(stream, stream.buffer.size)
+  end
+  if has_ended then
+    finish(self, ABNORMAL, "", stream.err or "the connection ended without a close frame", stream.code or "ECONNRESET")
+    stream:close()
+  end
+  if stream.gone then
+    self.timer:close()
+  end
+end
+
+---@param self lunode.http.websocket
+local function on_timer(self)
+  local stream, interval = self.stream, self.limits.ping_interval
+  if self.close_code then
+    local queued = stream.conn:stats().queued
+    if queued >= self.backlog then
+      return stream:abort()
+    end
+    self.backlog = queued -- the peer is still taking what was sent before the close frame
+    self.timer:again()
+  elseif self.heard or stream.paused then -- a peer that is not being read cannot be heard
+    self.heard = stream.paused
+    self.timer:again(stream.paused and interval / 2 or interval) -- its pings go unanswered, so it must hear ours
+    send_frame(self, frames.PING, "")
+  else
+    finish(self, ABNORMAL, "", ("no answer to a ping in %g s (ping_interval)"):format(interval), "ETIMEDOUT")
+    stream:abort()
+  end
+end
+
+---Takes over a connection after the opening handshake.
+---@param reader lunode.http.reader  at the end of the last HTTP message
+---@param limits { max_message: integer, max_queue: integer, ping_interval: number }
+---@param is_client boolean
+---@param protocol string?
+---@return lunode.http.websocket
+function M.new(reader, limits, is_client, protocol)
+  local stream = reader.stream --[[@as table]]
+  ---@type lunode.http.websocket
+  local self
+  self = setmetatable({
+    protocol = protocol, stream = stream, decoder = frames.decoder(not is_client, limits.max_message), limits = limits,
+    is_client = is_client, inbox = {}, read = 0, written = 0, unread = 0, receiver = false, heard = true,
+    timer = loop.timer(limits.ping_interval, function() on_timer(self) end),
+  }, metatable)
+  local high = math.min(limits.max_queue // 4, 256 << 10)
+  stream:set { low = high // 2, high = high, cap = limits.max_queue }
+  stream.buffer:append(reader.parser:take_input() .. streams.poll(stream, stream.buffer.size))
+  reader.parser:close()
+  function stream.on_data()
+    self.heard = true
+    decode(self)
+  end
+  stream.on_left = stream.on_data
+  decode(self)
+  return self
+end
+
+---@param task table
+local function leave_receive(task)
+  task.object.receiver = false
+end
+
+---Waits for the next message. Messages that arrived before it closed are still returned.
+---@return string? message  nil alone after a close with the code 1000, 1001 or none, or after `close`
+---@return string? kind  "text" or "binary"; or the error
+---@return lunode.code? code  "ECONNRESET", "ETIMEDOUT", "EMSGSIZE", "EPROTO", "ENOBUFS"; "EBUSY": another task waits
+function methods:receive()
+  local task = scheduler.waiter "websocket:receive"
+  while self.read == self.written do
+    if self.close_code then
+      return nil, self.err, self.code
+    elseif self.receiver then
+      return nil, "another task is waiting for a message", "EBUSY"
+    end
+    self.receiver, task.object = task, self
+    scheduler.park(task, leave_receive)
+    task.object = false
+  end
+  local inbox, at = self.inbox, self.read
+  local message, kind = inbox[at + 1], inbox[at + 2]
+  inbox[at + 1], inbox[at + 2] = nil, nil
+  self.read, self.unread = at + 2, self.unread - #message - MESSAGE_COST
+  if self.read == self.written then
+    self.inbox, self.read, self.written = at > 0 and {} or inbox, 0, 0
+  end
+  if self.close_code and self.on_progress then
+    self.on_progress()
+  end
+  decode(self)
+  return message, kind
+end
+
+---Iterates over the messages until it closes for any reason: `for message, kind in socket:messages() do`.
+---@return fun(socket: lunode.http.websocket): string?, string?
+---@return lunode.http.websocket
+function methods:messages()
+  return self.receive, self
+end
+
+-- ---------------------------------------------------------------- sending
+
+---@param self lunode.http.websocket
+---@return nil, string, lunode.code
+local function closed(self)
+  return nil, self.err or "the WebSocket is closed", self.code or "EPIPE"
+end
+
+---Queues a message. It never waits, so it works outside of tasks, and a slow peer does not delay a broadcast. A peer
+---that falls behind by more than `max_queue` bytes is disconnected.
+---@param message string|table  a table is sent as JSON
+---@param kind? "text"|"binary"  text must be UTF-8 (default "text")
+---@return boolean? queued
+---@return string? err, lunode.code? code  "EMSGSIZE": longer than `max_queue`, and it stays open; else it has closed
+function methods:send(message, kind)
+  if kind ~= nil and kind ~= "text" and kind ~= "binary" then
+    error(('websocket:send: the kind is "text" or "binary", got %s'):format(tostring(kind)), 2)
+  elseif type(message) == "table" then
+    message = json.encode(message)
+  elseif type(message) ~= "string" then
+    error(("websocket:send: a message is a string or a table (for JSON), got a %s"):format(type(message)), 2)
+  elseif kind ~= "binary" and not utf8.len(message) then
+    error('websocket:send: a text message must be UTF-8; send other bytes with the kind "binary"', 2)
+  end
+  if not self.close_code and #message + frames.MAX_HEADER > self.limits.max_queue then
+    return nil, ("the message does not fit into %d bytes (max_queue)"):format(self.limits.max_queue), "EMSGSIZE"
+  elseif self.close_code or not send_frame(self, kind == "binary" and frames.BINARY or frames.TEXT, message) then
+    return closed(self)
+  end
+  return true
+end
+
+---Waits while more than 256 KiB, or a quarter of `max_queue`, are queued. A task that sends in bulk calls it after each
+---`send`.
+---@return boolean? ok
+---@return string? err, lunode.code? code  "EBUSY": another task waits; else it has closed
+function methods:drain()
+  if self.close_code then
+    return closed(self)
+  end
+  local ok, err, code = self.stream:write ""
+  if self.close_code then
+    return closed(self)
+  end
+  return ok, err, code
+end
+
+---Starts the closing handshake and returns. Queued messages are sent first; the connection is dropped if the peer
+---neither takes them nor answers for 5 seconds. Later calls do nothing.
+---@param code? integer  1000 to 1003, 1007 to 1014, or 3000 to 4999 (default 1000)
+---@param reason? string  at most 123 bytes of UTF-8 (default "")
+function methods:close(code, reason)
+  code, reason = code or NORMAL, reason or ""
+  if not frames.is_close_code(code) then
+    error(("websocket:close: a code is 1000 to 1003, 1007 to 1014, or 3000 to 4999, got %s"):format(tostring(code)), 2)
+  elseif type(reason) ~= "string" or #reason > frames.MAX_CONTROL - 2 or not utf8.len(reason) then
+    error("websocket:close: a reason is at most 123 bytes of UTF-8", 2)
+  end
+  if not self.close_code and send_frame(self, frames.CLOSE, (">I2"):pack(code) .. reason) then
+    finish(self, code, reason)
+    decode(self)
+  end
+end
+
+function metatable:__close(err)
+  self:close(err ~= nil and not scheduler.is_interrupt(err) and 1011 or NORMAL)
+end
+
+---Waits until the closing handshake is over, or the connection has been dropped.
+---@param socket lunode.http.websocket  closed
+function M.await_end(socket)
+  local stream = socket.stream
+  if not stream.gone then
+    local task = scheduler.waiter "websocket"
+    function stream.on_left()
+      decode(socket)
+      if stream.gone then
+        scheduler.wake(task, true)
+      end
+    end
+    scheduler.park(task, false)
+  end
+end
+
+---Calls `fn` when it closes, and again whenever a remaining message is received.
+---@param socket lunode.http.websocket
+---@param fn fun()?
+function M.on_progress(socket, fn)
+  socket.on_progress = fn
+  if fn and socket.close_code then
+    fn()
+  end
+end
+
+return M
