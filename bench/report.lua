@@ -13,6 +13,11 @@ local benchmarks = {
     names = { lunode = "lunode", openssl = "OpenSSL, epoll" },
     reach = function() return 1.15 end,
   },
+  http = {
+    title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
+    names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
+    reach = function() return 1.0 end,
+  },
   rpc = {
     title = "calls with a string of 64 B, which echo returns; Neovim's nvim_strwidth its width",
     names = { lunode = "lunode", tarantool = "Tarantool", neovim = "Neovim" },

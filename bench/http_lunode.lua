@@ -1,0 +1,19 @@
+-- http_lunode.lua ADDRESS: the routes that `bench/run http` measures, and a WebSocket that echoes.
+
+local http = require "lunode.http"
+
+assert(http.listen(arg[1], {
+  ["GET /hello"] = function()
+    return "hello\n"
+  end,
+  ["POST /echo"] = function(request)
+    return request:json()
+  end,
+  ["GET /socket"] = function(request)
+    return request:websocket(function(socket)
+      for message, kind in socket:messages() do
+        socket:send(message, kind --[[@as "text"|"binary"]])
+      end
+    end)
+  end,
+}, { max_connections = 20000 }))
