@@ -4,8 +4,7 @@ local cleanup = require "lunode.test.cleanup"
 local lunode = require "spec.support.lunode"
 local msgpack = require "lunode.msgpack"
 local ports = require "lunode.test.ports"
-local tcp_client = require "lunode.tcp_client"
-local tcp_server = require "lunode.tcp_server"
+local udp = require "lunode.udp"
 local wait = require "lunode.test.wait"
 
 local GOSSIP = "examples/gossip.lua"
@@ -14,20 +13,6 @@ local GOSSIP = "examples/gossip.lua"
 local function start(address, seed)
   local process = lunode.start { "run", GOSSIP, address or "127.0.0.1:0", seed }
   return process, lunode.port_of(process)
-end
-
---- A connection to it; `closed` once it has ended.
-local function connect(port)
-  local self = { closed = false }
-  self.conn = tcp_client.connect("127.0.0.1", port, {
-    on_close = function()
-      self.closed = true
-    end,
-  })
-  cleanup.add(function()
-    self.conn:abort()
-  end)
-  return self
 end
 
 describe("gossip.lua", function()
@@ -155,24 +140,25 @@ describe("gossip.lua", function()
   --- A member that this spec plays: it answers as `answer` has it, by kind of message, and keeps the messages.
   local function play(node_address, answer)
     local self = { got = {} }
-    local server
-    server = assert(tcp_server.listen("127.0.0.1", 0, {
-      decoder = "msgpack",
-      on_message = function(_, message)
+    local socket = assert(udp.bind("127.0.0.1", 0, {
+      on_message = function(_, data)
+        local message = msgpack.decode(data)
         self.got[#self.got + 1] = message
-        local kind, _, number, _, target = table.unpack(message, 1, 5)
+        local kind, number, _, target = table.unpack(message, 1, 4)
         if answer[kind] then
           answer[kind](self, number, target)
         end
       end,
     }))
     cleanup.add(function()
-      server:close()
+      socket:close()
     end)
-    self.address = ("127.0.0.1:%d"):format(select(2, server:sock()))
-    local conn = connect(tonumber(node_address:match(":(%d+)$"))).conn
+    self.address = ("%s:%d"):format(socket:sock())
+    function self.send(data)
+      assert(socket:send(data, node_address:match "^(.+):(%d+)$"))
+    end
     function self.say(kind, number, updates, target)
-      msgpack.write(conn, { kind, self.address, number, updates or {}, target })
+      self.send(msgpack.encode { kind, number, updates or {}, target })
     end
     function self.count(kind)
       local count = 0
@@ -207,8 +193,8 @@ describe("gossip.lua", function()
           end
         end,
       })
-      mute.say("join", 0)
-      helper.say("join", 0)
+      mute.say("sync", 0)
+      helper.say("sync", 0)
       wait.till(function()
         return helper.count "ping-req" >= 5 or says "suspect"
       end, 20, "the requests for help")
@@ -225,10 +211,9 @@ describe("gossip.lua", function()
     local addresses = start_group(2)
     local asker = play(addresses[1], { ping = ack })
     asker.say("ping-req", 4711, {}, addresses[2])
-    asker.say("join", 0)
     wait.till(function()
       for _, message in ipairs(asker.got) do
-        if message[1] == "ack" and message[3] == 4711 then
+        if message[1] == "ack" and message[2] == 4711 then
           return true
         end
       end
@@ -241,7 +226,7 @@ describe("gossip.lua", function()
     local listener = play(node, { ping = ack })
     local updates = {}
     for i = 1, 30 do
-      updates[i] = { "127.0.0.1:" .. i, "alive", 0 }
+      updates[i] = { play(node, { ping = ack }).address, "alive", 0 }
     end
     listener.say("ping", 1, updates)
     local times = {}
@@ -253,8 +238,8 @@ describe("gossip.lua", function()
       return true
     end, 20, "the answers")
     for _, message in ipairs(listener.got) do
-      assert.is_true(#message[4] <= 8)
-      for _, update in ipairs(message[4]) do
+      assert.is_true(#message[3] <= 8)
+      for _, update in ipairs(message[3]) do
         local key = table.concat(update, " ")
         times[key] = (times[key] or 0) + 1
       end
@@ -268,27 +253,29 @@ describe("gossip.lua", function()
   end)
 
   it("is not impressed by what is no message of its own", function()
-    local addresses = start_group(2)
-    local port = tonumber(addresses[1]:match(":(%d+)$"))
-    local before = nodes[addresses[1]]:stdout()
+    nodes = {}
+    local node, process = join()
+    local stranger, member = play(node, {}), play(node, { ping = ack })
+    local other = stranger.address
     for _, message in ipairs {
-      1, "ping", {}, { "ping" }, { "nonsense", "127.0.0.1:1", 1, {} }, { "ping", "no address", 1, {} },
-      { "ping", "127.0.0.1:99999", 1, {} }, { "ping", "127.0.0.1:1", "x", {} },
-      { "ping", "127.0.0.1:1", 1, { 1 } }, { "ping", "127.0.0.1:1", 1, { { "127.0.0.1:1", "gone", 1 } } },
-      { "ping", "127.0.0.1:1", 1, { { "127.0.0.1:1", "dead", -1 } } }, { "ping-req", "127.0.0.1:1", 1, {} },
+      1, "ping", {}, { "ping" }, { "nonsense", 1, {} }, { "ping", "x", {} }, { "ping", 1, 1 }, { "ping", 1, { 1 } },
+      { "ping", 1, { { "no address", "alive", 1 } } }, { "ping", 1, { { "127.0.0.1:99999", "alive", 1 } } },
+      { "ping", 1, { { other, "gone", 1 } } }, { "ping", 1, { { other, "dead", -1 } } },
+      { "ping", 1, { { other, "alive", math.maxinteger } } },
     } do
-      local client = connect(port)
-      client.conn:write(msgpack.encode(message))
-      wait.till(function()
-        return client.closed
-      end, 10, "the end of a connection")
+      stranger.send(msgpack.encode(message))
     end
-    local client = connect(port)
-    client.conn:write "\xc1 is nothing"
+    for _, data in ipairs { "", "\x93", "\xc1 is nothing" } do
+      stranger.send(data)
+    end
+    member.say("ping-req", 1, {}, other) -- only members are probed
+    member.say("ping-req", 2)
+    member.say("ping", 3)
     wait.till(function()
-      return client.closed
-    end)
-    assert.equal(before, nodes[addresses[1]]:stdout())
+      return member.count "ack" > 0 and member.count "ping" > 0 and view(process)[member.address]
+    end, 20, "an answer to the valid message")
+    assert.same({}, stranger.got)
+    assert.is_nil(view(process)[other])
   end)
 
   it("says what is wrong with its arguments", function()

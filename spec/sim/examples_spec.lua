@@ -170,6 +170,35 @@ describe("in the simulator,", function()
     end
   end)
 
+  it("gossip converges after a swarm of faults, then suspects nobody and still detects a crash", function()
+    local kinds = {}
+    for seed = 1, os.getenv "LUNODE_FULL" and 100 or 5 do
+      local world = cluster(seed)
+      world:swarm { duration = 30, quiet = 0, intensity = 6 }
+      world:run(50)
+      local outputs = {}
+      for i, node in ipairs(world.nodes) do
+        assert(agree(world, "alive", node.address .. ":7000")(), ("seed %d: no agreement on n%d"):format(seed, i))
+        outputs[i] = node:output()
+      end
+      world:run(5)
+      for i, node in ipairs(world.nodes) do assert.equal(outputs[i], node:output(), "seed " .. seed) end
+      world:crash "n1"
+      assert(world:run_until(agree(world, "dead", "127.1.0.1:7000"), 5))
+      assert.same({}, world.failures)
+      for _, fault in ipairs(world.schedule) do kinds[fault.kind] = true end
+    end
+    assert.is_true(kinds.udp and kinds.split and kinds.crash and kinds.pause)
+  end)
+
+  it("gossip suspects nobody if only the link between two members is cut", function()
+    local world = cluster(1)
+    world:run(5)
+    world:partition { { "n1" }, { "n2" } }
+    world:run(20)
+    for _, node in ipairs(world.nodes) do assert.not_matches("suspect", node:output()) end
+  end)
+
   it("rpc_calculator calculates, and tells errors that are definite", function()
     local world = sim.new()
     world:node("server", example "rpc_calculator", { "serve", "127.1.0.1:7000" })
