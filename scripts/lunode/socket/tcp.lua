@@ -1,0 +1,400 @@
+-- A TCP client object with LuaSocket's methods, results and error strings, on top of lunode.tcp_client.
+---@diagnostic disable: invisible  -- the local helpers read private fields
+
+local buffers = require "lunode.task.buffer"
+local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
+local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
+local tcp_client = require "lunode.tcp_client"
+
+local M = {}
+
+local READ_AHEAD = 64 << 10 -- unread bytes at which the connection stops reading
+local SEND_CHUNK = 64 << 10 -- bytes queued between two checks for backpressure
+local MAX_RECEIVE = 64 << 20
+local CONNECT_TIMEOUT = 3600 -- longer than the kernel's own limit, so that only settimeout shortens it
+local LINGER = 60 -- seconds for which a closed connection waits for a peer that does not read
+
+-- Libraries compare these strings.
+local MESSAGES = {
+  EACCES = "permission denied",
+  ECONNABORTED = "closed",
+  ECONNREFUSED = "connection refused",
+  ECONNRESET = "closed",
+  ENOTCONN = "closed",
+  ENOTFOUND = "host or service not provided, or not known",
+  EPIPE = "closed",
+  ETIMEDOUT = "timeout",
+}
+
+---@class lunode.socket.options
+---@field tls? boolean|lunode.tls_options  as for tcp_client.connect
+---@field max_receive? integer  most bytes that one `receive` returns (default 64 MiB)
+
+---The state of one connection attempt. A late callback of a failed attempt therefore cannot affect the next one.
+---@class lunode.socket.link
+---@field conn lunode.conn
+---@field buffer lunode.task.buffer
+---@field connected boolean
+---@field full boolean  the send queue is above its high watermark
+---@field ended boolean  the peer has ended its side cleanly
+---@field failure string|false  why the connection closed, in LuaSocket's words
+---@field waiting table<"connect"|"receive"|"send", lunode.task.event?>
+
+---A TCP client with LuaSocket's methods. `connect`, `send` and `receive` must be called in a task.
+---@class lunode.socket.tcp
+---@field private link lunode.socket.link|false
+---@field private closed boolean
+---@field private settings table  options for tcp_client.connect
+---@field private max_receive integer
+---@field private timeouts {b: number, t: number}  negative: none
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.socket.tcp" }
+
+---@param options? lunode.socket.options
+---@return lunode.socket.tcp
+function M.new(options)
+  options = options or {}
+  suggest.check("socket.tcp", options, { "max_receive", "tls" }, 3)
+  local max_receive = options.max_receive or MAX_RECEIVE
+  if math.type(max_receive) ~= "integer" or max_receive < 1 then
+    error("socket.tcp: option 'max_receive' must be a positive integer", 3)
+  end
+  return setmetatable({
+    link = false,
+    closed = false,
+    settings = { tls = options.tls },
+    max_receive = max_receive,
+    timeouts = { b = -1, t = -1 },
+  }, metatable)
+end
+
+-- ---------------------------------------------------------------- waiting
+
+---@param link lunode.socket.link
+---@param ... "connect"|"receive"|"send"
+local function wake(link, ...)
+  for _, operation in ipairs { ... } do
+    local event = link.waiting[operation]
+    if event then
+      event:resolve(true)
+    end
+  end
+end
+
+---@param link lunode.socket.link
+---@param reason string
+local function fail(link, reason)
+  link.failure = link.failure or reason
+  wake(link, "connect", "receive", "send")
+end
+
+local callbacks = {}
+
+function callbacks.on_connect(conn, err)
+  if not err then -- on_close reports a failure
+    conn.data.connected = true
+    wake(conn.data, "connect")
+  end
+end
+
+function callbacks.on_read(conn, data)
+  local link = conn.data
+  link.buffer:append(data)
+  if link.buffer.size >= READ_AHEAD then
+    conn:pause()
+  end
+  wake(link, "receive")
+end
+
+function callbacks.on_writable(conn)
+  conn.data.full = false
+  wake(conn.data, "send")
+end
+
+function callbacks.on_end(conn)
+  conn.data.ended = true
+  wake(conn.data, "receive")
+end
+
+function callbacks.on_close(conn, err, code)
+  fail(conn.data, MESSAGES[code] or err or "closed")
+end
+
+---Aborts the connection if a cancellation or an outer deadline interrupts the wait. The library that owns the object
+---is unwound too and cannot close it, and its request is incomplete.
+---@param link lunode.socket.link
+---@param operation "connect"|"receive"|"send"
+---@param deadline number
+---@return boolean woken  false after a timeout
+local function wait(link, operation, deadline)
+  local event = task.event()
+  link.waiting[operation] = event
+  local ok, result = pcall(event.wait, event, math.max(0, deadline - loop.clock()))
+  link.waiting[operation] = nil
+  if not ok then
+    link.conn:abort()
+    fail(link, "closed")
+    error(result, 0)
+  end
+  return result == true
+end
+
+---Checks that the caller may wait, and returns the operation's deadline.
+---@param self lunode.socket.tcp
+---@param operation "connect"|"receive"|"send"
+---@return number
+local function begin(self, operation)
+  scheduler.runner("tcp:" .. operation)
+  scheduler.check_wait()
+  if self.link and self.link.waiting[operation] then
+    error(("tcp:%s: another task is already in this call; give each task its own connection"):format(operation), 3)
+  end
+  local block, total = self.timeouts.b, self.timeouts.t
+  return loop.clock() + math.min(block >= 0 and block or math.huge, total >= 0 and total or math.huge)
+end
+
+-- ---------------------------------------------------------------- connecting
+
+---After a failure or a timeout the attempt is abandoned, and `connect` can be called again.
+---@param host string  a name or a numeric address
+---@param port integer|string
+---@return 1? ok
+---@return string? err  "connection refused", "timeout", …
+function methods:connect(host, port)
+  local deadline = begin(self, "connect")
+  if self.closed or self.link then
+    return nil, self.closed and "closed" or "already connected"
+  elseif tostring(host):find "^unix:" then -- hosts come from URLs and redirects, which must not reach local sockets
+    return nil, MESSAGES.ENOTFOUND
+  end
+  local options = { connect_timeout = CONNECT_TIMEOUT }
+  for _, source in ipairs { callbacks, self.settings } do
+    for name, value in pairs(source) do -- into another table: the order does not matter
+      options[name] = value
+    end
+  end
+  local conn = tcp_client.connect(host, port --[[@as integer]], options)
+  ---@type lunode.socket.link
+  local link = {
+    conn = conn, buffer = buffers.new(), connected = false, full = false, ended = false, failure = false, waiting = {},
+  }
+  conn.data, self.link = link, link
+  wait(link, "connect", deadline)
+  if link.connected and not self.closed then
+    return 1
+  end
+  self.link = false
+  conn:abort()
+  return nil, link.failure or "timeout"
+end
+
+---@param self lunode.socket.tcp
+---@return lunode.socket.link?
+local function established(self)
+  return self.link and self.link.connected and self.link or nil
+end
+
+-- ---------------------------------------------------------------- sending and receiving
+
+---Queues `data:sub(i, j)`, and waits while the send queue is above its high watermark (1 MiB).
+---@param data string
+---@param i? integer
+---@param j? integer
+---@return integer? last  index of the last byte queued
+---@return string? err  "closed", "timeout", …
+---@return integer? last  after a failure, the index of the last byte queued
+function methods:send(data, i, j)
+  local deadline = begin(self, "send")
+  local link, size = established(self), string.len(data)
+  i, j = i or 1, j or -1
+  local sent = math.max(i < 0 and size + i + 1 or i, 1) - 1
+  local last = math.min(j < 0 and size + j + 1 or j, size)
+  while link and not link.failure and sent < last do
+    if not link.full then
+      local upto = math.min(sent + SEND_CHUNK, last)
+      local room, err, code = link.conn:write(string.sub(data, sent + 1, upto))
+      if room == nil then
+        return nil, MESSAGES[code] or err, sent
+      end
+      sent, link.full = upto, not room
+    elseif not wait(link, "send", deadline) then
+      return nil, "timeout", sent
+    end
+  end
+  if not link or link.failure then
+    return nil, link and link.failure or "closed", sent
+  end
+  return sent, nil, nil
+end
+
+---Takes the buffered bytes that belong to the result.
+---@param buffer lunode.task.buffer
+---@param pattern "*l"|"*a"|integer
+---@param size integer  bytes of the result so far
+---@return string bytes
+---@return boolean complete
+local function extract(buffer, pattern, size)
+  if pattern == "*a" then
+    return buffer:take(buffer.size), false
+  elseif pattern == "*l" then
+    local length = buffer:find "\n"
+    return (buffer:take(length and length + 1 or buffer.size):gsub("[\r\n]", "")), length ~= nil
+  end
+  local missing = math.max(0, pattern - size)
+  local bytes = buffer:take(math.min(missing, buffer.size))
+  return bytes, #bytes == missing
+end
+
+---@param pattern any
+---@return "*l"|"*a"|integer
+local function check_pattern(pattern)
+  local count = tonumber(pattern)
+  if count and count >= 0 and count < math.maxinteger then
+    return math.floor(count)
+  end
+  return pattern == nil and "*l" or type(pattern) == "string" and pattern:match "^%*[la]"
+    or error("bad argument #1 to 'receive' (invalid receive pattern)", 3)
+end
+
+---Receives a line without its CR and LF characters ("*l", the default), everything until the peer closes ("*a"), or a
+---number of bytes. A result longer than `max_receive` is an error and closes the connection.
+---@param pattern? "*l"|"*a"|integer
+---@param prefix? string  starts the result and counts toward the number of bytes
+---@return string? data
+---@return string? err  "closed", "timeout", …
+---@return string? partial  after a failure, the bytes received so far
+function methods:receive(pattern, prefix)
+  pattern = check_pattern(pattern)
+  local deadline = begin(self, "receive")
+  local link, result = established(self), buffers.new()
+  result:append(tostring(prefix or ""))
+  local start = result.size
+  if not link then
+    return nil, "closed", result:take(start)
+  end
+  local err
+  repeat
+    local bytes, complete = extract(link.buffer, pattern, result.size)
+    result:append(bytes)
+    if result.size > self.max_receive then
+      self:close()
+      err = ("received more than %d bytes; raise the option max_receive"):format(self.max_receive)
+    elseif complete or (link.ended and pattern == "*a" and result.size > start) then
+      return result:take(result.size), nil, nil
+    elseif link.ended or link.failure then
+      err = link.ended and "closed" or link.failure
+    else
+      link.conn:resume()
+      err = not wait(link, "receive", deadline) and "timeout" or nil
+    end
+  until err
+  return nil, err --[[@as string]], result:take(result.size)
+end
+
+---Returns whether received bytes are waiting to be read.
+---@return boolean
+function methods:dirty()
+  return self.link and self.link.buffer.size > 0
+end
+
+-- ---------------------------------------------------------------- settings
+
+---Limits the duration of each later `connect`, `send` and `receive`. If both modes are set, the shorter one applies.
+---@param seconds? number  nil or negative: no limit
+---@param mode? "b"|"t"  block (default) or total
+---@return 1
+function methods:settimeout(seconds, mode)
+  local value, key = tonumber(seconds or -1), (mode or "b"):sub(1, 1):gsub("r", "t")
+  if not value or not self.timeouts[key] then
+    error('tcp:settimeout: expected a number of seconds or nil, and the mode "b" or "t"', 2)
+  end
+  self.timeouts[key] = value
+  return 1
+end
+
+---@return number block, number total  -1: no limit
+function methods:gettimeout()
+  return self.timeouts.b, self.timeouts.t
+end
+
+---@param name "keepalive"|"tcp-nodelay"  other options raise
+---@param enabled boolean
+---@return 1
+function methods:setoption(name, enabled)
+  if (name ~= "keepalive" and name ~= "tcp-nodelay") or type(enabled) ~= "boolean" then
+    error(("tcp:setoption: unsupported option '%s'; set keepalive or tcp-nodelay to a boolean"):format(name), 2)
+  end
+  local key, value = "nodelay", enabled --[[@as boolean|table]]
+  if name == "keepalive" then
+    key, value = name, enabled and { idle = 7200 } -- Linux's default
+  end
+  self.settings[key] = value
+  if self.link and not self.link.failure then
+    self.link.conn:set { [key] = value }
+  end
+  return 1
+end
+
+---@param link lunode.socket.link?
+---@param method "peer"|"sock"
+local function address(link, method)
+  if link then
+    local host, port = link.conn[method](link.conn)
+    if host then
+      return host, port, host:find(":", 1, true) and "inet6" or "inet"
+    end
+  end
+  return nil, "closed"
+end
+
+---@return string? host, integer|string port_or_message, string? family
+function methods:getpeername()
+  return address(established(self), "peer")
+end
+
+---@return string? host, integer|string port_or_message, string? family
+function methods:getsockname()
+  return address(established(self), "sock")
+end
+
+-- ---------------------------------------------------------------- closing
+
+---Ends the sending side after the queued bytes. With "receive" or "both", `receive` stops waiting for more bytes.
+---@param mode? "both"|"send"|"receive"  (default "both")
+---@return 1? ok
+---@return string? err
+function methods:shutdown(mode)
+  if mode ~= nil and mode ~= "both" and mode ~= "send" and mode ~= "receive" then
+    error(("bad argument #1 to 'shutdown' (invalid option '%s')"):format(mode), 2)
+  end
+  local link = established(self)
+  if not link or link.failure then
+    return nil, "closed"
+  end
+  if mode ~= "receive" then
+    link.conn:shutdown()
+  end
+  if mode ~= "send" then
+    callbacks.on_end(link.conn)
+  end
+  return 1
+end
+
+---Closes after the queued bytes are sent, without waiting for that. Tasks that wait on the object get "closed". The
+---garbage collector does not close the object.
+---@return 1
+function methods:close()
+  local link = self.link
+  self.closed, self.link = true, false
+  if link and not link.failure then
+    link.conn:set { write_timeout = LINGER }
+    link.conn:close()
+    fail(link, "closed")
+  end
+  return 1
+end
+metatable.__close = methods.close
+
+return M
