@@ -125,7 +125,7 @@ describe("a member that writes other rows than the rest", function()
 end)
 
 describe("the running digest", function()
-  it("can be compared by members that started at different indexes, and takes bounded memory", function()
+  it("can be compared by members that started at different indexes, within what they remember", function()
     local digests, written = require "lunode.raft.digests", 0
     local store = { digest = function() return written end }
     local early, late = digests.new(store, 0), nil
@@ -184,6 +184,16 @@ describe("a verification", function()
       assert.equal("missing", found['key "key16999"'][odd])
       assert.equal("missing", found['key "extra"'][leader])
       assert.matches("changed", found['an element of key "stream"'][odd])
+    end)
+
+  sim_it("does not blame a sound member for a tie with one that is known to have diverged",
+    { seeds = 1, world = UNCOMPARED }, function(world)
+      local cluster, leader, odd, third = new_cluster(world)
+      world:run(1)
+      corrupt_key(cluster, odd, "key", "2")
+      verify(world, leader)
+      world:kill(third)
+      assert.same({ [leader] = "ok", [odd] = "diverged", [third] = "not compared" }, (verify(world, leader)))
     end)
 
   sim_it("blames all members where no majority agrees, and clears none that it cannot confirm",

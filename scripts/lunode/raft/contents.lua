@@ -1,7 +1,7 @@
 -- A member's side of a verification: holds a view of its store at one log index, and reads it for the coordinator
 -- (verification.lua) in slices short enough not to delay heartbeats. Compares nothing.
 --
---   {"pin", run, index}      true, once the member has applied exactly that index
+--   {"pin", run, index}      {diverged}, once the member has applied exactly that index: its last verdict
 --   {"hash", run, from}      {hash, rows, next}: of a chunk of rows that begins at the key `from`
 --   {"list", run, from}      {{key, summary, key, summary, …}, next}: of a slice of rows
 --   {"release", run}         true
@@ -75,7 +75,7 @@ function methods:advance()
     return self:release(err)
   end
   pin.view = view
-  pin.reply(true)
+  pin.reply { self.driver.divergence ~= nil }
 end
 
 function methods:tick()

@@ -7,7 +7,7 @@ local M = {}
 
 local RECENT = 4096 -- the digest is remembered for each of this many last entries,
 local STEP = 1024 -- and before those for every STEP-th entry,
-local KEPT = 4096 * STEP -- this far back
+local STEPS = 4096 -- this many times
 M.STEP = STEP
 
 ---@class lunode.raft.digests
@@ -15,27 +15,47 @@ M.STEP = STEP
 ---@field last integer
 ---@field private store lunode.store_handle
 ---@field private written integer  the store's digest at `last`
----@field private sums table<integer, integer>  by index
+---@field private sum integer  at `last`
+---@field private recent integer[]  a ring, as is:
+---@field private steps integer[]
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.digests" }
+
+local function remember(self, index, sum)
+  self.last, self.sum, self.recent[index % RECENT + 1] = index, sum, sum
+  if index % STEP == 0 then
+    self.steps[index // STEP % STEPS + 1] = sum
+  end
+end
+
+local function sum_at(self, index)
+  if math.type(index) ~= "integer" or index < self.first or index > self.last then
+    return nil
+  elseif index > self.last - RECENT then
+    return self.recent[index % RECENT + 1]
+  elseif index % STEP == 0 and index > self.last - STEPS * STEP then
+    return self.steps[index // STEP % STEPS + 1]
+  end
+end
 
 ---@param store lunode.store_handle
 ---@param index integer  the last entry applied to the store
 ---@return lunode.raft.digests
 function M.new(store, index)
-  return setmetatable({
-    store = store, written = store:digest(), first = index, last = index, sums = { [index] = 0 },
+  local self = setmetatable({
+    store = store, written = store:digest(), first = index, last = index, sum = 0, recent = {}, steps = {},
   }, metatable)
+  remember(self, index, 0)
+  return self
 end
 
 ---Adds the writes of the entry that was just applied.
 ---@param index integer
 function methods:add(index)
-  local sums, written = self.sums, self.store:digest()
+  local written = self.store:digest()
   -- The factor makes the same write in another entry count differently. It is odd, so that no bit is lost.
-  sums[index] = sums[index - 1] + (written - self.written) * (2 * index + 1)
-  self.written, self.last = written, index
-  sums[index % STEP == 0 and index - KEPT or index - RECENT] = nil
+  remember(self, index, self.sum + (written - self.written) * (2 * index + 1))
+  self.written = written
 end
 
 ---How much the digest grew from one index to another.
@@ -43,7 +63,7 @@ end
 ---@param to any
 ---@return integer? growth  nil if either index is not remembered
 function methods:between(from, to)
-  local before, after = self.sums[from], self.sums[to]
+  local before, after = sum_at(self, from), sum_at(self, to)
   return before and after and after - before
 end
 
@@ -52,8 +72,8 @@ end
 ---@param to integer
 ---@return integer from, integer to  empty or reversed if there is none
 function methods:narrow(from, to)
-  from, to = math.max(from, self.first, self.last - KEPT + 1), math.min(to, self.last)
-  return self.sums[from] and from or from + -from % STEP, self.sums[to] and to or to - to % STEP
+  from, to = math.max(from, self.first, self.last - STEPS * STEP + 1), math.min(to, self.last)
+  return sum_at(self, from) and from or from + -from % STEP, sum_at(self, to) and to or to - to % STEP
 end
 
 return M

@@ -224,8 +224,8 @@ local function step_down(self, run)
   end
 end
 
-local function finish(self, run, pinned)
-  run:compare(pinned)
+local function finish(self, run)
+  run:compare()
   if self.new_owner_finder then
     run:find_owners(self.contents, self.new_owner_finder())
   end
@@ -245,7 +245,7 @@ local function begin(self, is_automatic)
   end)
   table.insert(self.runs, 1, run)
   self.runs[KEPT_RUNS + 1] = nil
-  local pinned = run:pin()
+  run:pin()
   self.task = task.spawn(function()
     local _ <close> = setmetatable({}, { __close = function()
       self.task, self.wanted = nil, false
@@ -253,7 +253,7 @@ local function begin(self, is_automatic)
         self.verify_at = loop.now() + math.max(MIN_PAUSE, run.rows * PAUSE_PER_ROW)
       end
     end })
-    finish(self, run, pinned)
+    finish(self, run)
     run.done = true
   end)
   return run

@@ -14,6 +14,7 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@class lunode.raft.verified_member
 ---@field id string
 ---@field voter boolean
+---@field was_diverged boolean  according to an earlier verification
 ---@field failure string?  why it could not be compared
 ---@field differing integer  rows in which it differs from the majority, or on which no majority agrees
 ---@field fingerprint integer  of its versions of all differing rows: equal for members with equal contents
@@ -29,6 +30,8 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field differing integer
 ---@field done boolean
 ---@field private differences { row: string, owner: string?, summaries: table<string, string> }[]
+---@field private pinning lunode.task.event[]
+---@field private pins table<lunode.raft.verified_member, any[]>  the answers
 ---@field private ask fun(id: string, fn: fun(result: any, err: string?), ...: any)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.verification" }
@@ -40,13 +43,15 @@ local metatable = { __index = methods, __name = "lunode.raft.verification" }
 function M.new(run, core, ask)
   local members = {}
   for i, id in ipairs(core.config.ids) do
-    members[i] = { id = id, voter = core.config:is_voter(id), failure = nil, differing = 0, fingerprint = 0 }
+    members[i] = {
+      id = id, voter = core.config:is_voter(id), was_diverged = false, failure = nil, differing = 0, fingerprint = 0,
+    }
   end
   -- No member can have applied more than the leader's last entry, and later entries reach it after the request to pin
   -- this one. So all members can stop at the same index without a log entry that older versions would not understand.
   return setmetatable({
     run = run, index = core.log.last, ask = ask, members = members, rows = 0, differing = 0, differences = {},
-    done = false,
+    done = false, pinning = {}, pins = {},
   }, metatable)
 end
 
@@ -69,7 +74,7 @@ end
 
 local VALID = {
   pin = function(answer)
-    return answer == true
+    return type(answer) == "table"
   end,
   hash = function(answer)
     return type(answer) == "table" and math.type(answer[2]) == "integer" and is_cursor(answer[3])
@@ -109,20 +114,39 @@ local function earlier(a, b)
   return a and (not b or a < b) and a or b
 end
 
-local function compare_row(self, members, voters, row, summaries)
-  local votes, same = {}, true
+-- The version of a row that most of the voters have: its summary, or false if they lack it. nil if there is none.
+local function majority(members, summaries, without_diverged)
+  local votes, voters = {}, 0
   for _, member in ipairs(members) do
-    local summary = summaries[member.id] or false
-    votes[summary] = (votes[summary] or 0) + (member.voter and 1 or 0)
+    if member.voter and not (without_diverged and member.was_diverged) then
+      local summary = summaries[member.id] or false
+      votes[summary], voters = (votes[summary] or 0) + 1, voters + 1
+    end
+  end
+  for summary, count in pairs(votes) do -- at most one qualifies
+    if count > voters // 2 then
+      return summary
+    end
+  end
+end
+
+local function compare_row(self, members, row, summaries)
+  local same = true
+  for _, member in ipairs(members) do
     same = same and summaries[member.id] == summaries[members[1].id]
   end
   self.rows = self.rows + 1
   if same then
     return
   end
+  local right = majority(members, summaries, false)
+  if right == nil and #members < #self.members then
+    -- While a sound member is down, one that is known to have diverged must not take the other sound ones with it.
+    right = majority(members, summaries, true)
+  end
   for _, member in ipairs(members) do
     member.fingerprint = hash.of(member.fingerprint, row, summaries[member.id])
-    if votes[summaries[member.id] or false] <= voters // 2 then
+    if (summaries[member.id] or false) ~= right then
       member.differing = member.differing + 1
     end
   end
@@ -135,7 +159,7 @@ end
 -- Compares one slice row by row, as far as the shortest listing reaches. Returns the cursor after it.
 local function compare_slice(self, from)
   local answers = ask_all(self, "list", from)
-  local members, voters = self:compared()
+  local members = self:compared()
   local to, rows = false, {}
   for _, member in ipairs(members) do
     to = earlier(to, answers[member][2])
@@ -151,7 +175,7 @@ local function compare_slice(self, from)
     end
   end
   for _, row in ipairs(sorted.keys(rows)) do
-    compare_row(self, members, voters, row, rows[row])
+    compare_row(self, members, row, rows[row])
   end
   return to
 end
@@ -179,16 +203,17 @@ local function compare_chunk(self, from)
 end
 
 ---Asks all members to pin the index. Must be called in the same iteration of the event loop as `new`.
----@return lunode.task.event[] pinned
 function methods:pin()
-  return (send_all(self, "pin", self.index))
+  self.pinning, self.pins = send_all(self, "pin", self.index)
 end
 
 ---Compares the members, in a task.
----@param pinned lunode.task.event[]
-function methods:compare(pinned)
-  for _, event in ipairs(pinned) do
+function methods:compare()
+  for _, event in ipairs(self.pinning) do
     event:wait()
+  end
+  for _, member in ipairs((self:compared())) do
+    member.was_diverged = self.pins[member][1] == true
   end
   local from = "" ---@type string|false
   while from do
