@@ -24,7 +24,7 @@ M.PAUSE = 0.001 -- seconds between two slices
 
 ---@class lunode.raft.contents
 ---@field private driver lunode.raft.driver
----@field private pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
+---@field pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.contents" }
 

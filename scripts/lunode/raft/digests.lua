@@ -21,16 +21,11 @@ M.STEP = STEP
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.digests" }
 
-local function remember(self, index, sum)
-  self.last, self.sum, self.recent[index % RECENT + 1] = index, sum, sum
-  if index % STEP == 0 then
-    self.steps[index // STEP % STEPS + 1] = sum
-  end
-end
-
 local function sum_at(self, index)
   if math.type(index) ~= "integer" or index < self.first or index > self.last then
     return nil
+  elseif index == self.first then
+    return 0
   elseif index > self.last - RECENT then
     return self.recent[index % RECENT + 1]
   elseif index % STEP == 0 and index > self.last - STEPS * STEP then
@@ -42,11 +37,9 @@ end
 ---@param index integer  the last entry applied to the store
 ---@return lunode.raft.digests
 function M.new(store, index)
-  local self = setmetatable({
+  return setmetatable({
     store = store, written = store:digest(), first = index, last = index, sum = 0, recent = {}, steps = {},
   }, metatable)
-  remember(self, index, 0)
-  return self
 end
 
 ---Adds the writes of the entry that was just applied.
@@ -54,8 +47,11 @@ end
 function methods:add(index)
   local written = self.store:digest()
   -- The factor makes the same write in another entry count differently. It is odd, so that no bit is lost.
-  remember(self, index, self.sum + (written - self.written) * (2 * index + 1))
-  self.written = written
+  local sum = self.sum + (written - self.written) * (2 * index + 1)
+  self.written, self.last, self.sum, self.recent[index % RECENT + 1] = written, index, sum, sum
+  if index % STEP == 0 then
+    self.steps[index // STEP % STEPS + 1] = sum
+  end
 end
 
 ---How much the digest grew from one index to another.

@@ -39,6 +39,7 @@ local KEPT_RUNS = 4
 ---@field private driver lunode.raft.driver
 ---@field private contents lunode.raft.contents
 ---@field private digests lunode.raft.digests?  nil while there is no other member
+---@field private is_simulated boolean
 ---@field private checked integer  the index up to which the digest was compared
 ---@field private check_at number
 ---@field private check_index integer  under load the next comparison is due here, before the leader forgets `checked`
@@ -77,6 +78,7 @@ end
 function M.new(admin, driver)
   local self = setmetatable({
     admin = admin, driver = driver, contents = contents.new(driver), rebuild = nil, new_owner_finder = nil,
+    is_simulated = driver.store["compare_replicas"] ~= nil,
     digests = nil, checked = 0, check_at = 0, check_index = 0, asking = false, suspect = nil, recheck_at = 0,
     wanted = false, verify_at = 0, runs = {}, task = nil, logged = nil,
   }, metatable)
@@ -108,11 +110,12 @@ function methods:was_applied(entry)
   elseif entry.type == entry_types.CONFIG then
     start_digests(self)
   end
-  local store = self.driver.store
-  if store.compare_replicas and entry.type == entry_types.COMMAND then -- in the simulator
-    store:compare_replicas(entry)
+  if self.is_simulated and entry.type == entry_types.COMMAND then
+    self.driver.store:compare_replicas(entry)
   end
-  self.contents:advance()
+  if self.contents.pin then
+    self.contents:advance()
+  end
 end
 
 ---A snapshot has replaced the store.
