@@ -22,6 +22,7 @@ enum {
     SMALL = 512,     /* bytes of a row's key that lie on the stack */
     MOST_OTHER = 64, /* bytes of a key that is remembered */
     HAS_EXPIRY = 0x10,
+    IS_LARGE = 0x20,
     IS_PACKED = 0x40,
     HEAD = 1 + 8,    /* bytes in front of what is packed, at most */
     AROUND_BULK = 9, /* bytes around a string in a reply: "$8192\r\n" and "\r\n" */
@@ -102,7 +103,7 @@ static enum found look(lua_State *L, struct row *row) {
             return HERE;
     }
     ln_value_release(&box->value);
-    if (row->head == 1) { /* else its time has come, and it may yet be another one */
+    if (head & IS_LARGE) { /* only then is `forget` called when the row changes */
         box->other_len = len <= MOST_OTHER ? len : 0;
         memcpy(box->other, key, box->other_len);
     }

@@ -14,6 +14,20 @@ describe("commands on hashes", function()
     assert.equal("_\r\n", client:raw { "HRANDFIELD", "none" })
   end)
 
+  it("keep the order of a small hash that replaces a large one, whatever was read before", function()
+    local client, large = lunode.kv():client(), { "HSET", "h" }
+    for i = 1, 400 do
+      large[#large + 1] = tostring(i)
+    end
+    for _, remove in ipairs { { "DEL", "h" }, { "FLUSHALL" }, { "RENAME", "h", "other" } } do
+      client:call(table.unpack(large))
+      client:call("HGET", "h", "1")
+      client:call(table.unpack(remove))
+      client:call("HSET", "h", "a", "1", "b", "2", "c", "3", "d", "4", "e", "5")
+      assert.same({ "a", "b", "c", "d", "e" }, client:call("HKEYS", "h"))
+    end
+  end)
+
   it("take fields and values of any length and bytes", function()
     local client = lunode.kv():client()
     for _, n in ipairs { 0, 1, 200, 255, 256, 257, 500, 512, 5000, 1000000 } do

@@ -8,6 +8,8 @@ local verdicts = require "lunode.kv.cluster.verdicts"
 
 local M = {}
 
+local EXACT_HINTS = 4 -- the first format of entries with them: see forget_large in kv.data.collection
+
 -- Snapshots and slot migration can start only between entries. If every entry waits, they would never get the chance,
 -- so after such an entry the applier rests for REST seconds if it has not been idle for REST_EVERY seconds.
 local REST, REST_EVERY = 0.005, 0.1
@@ -70,6 +72,15 @@ local function rests(self)
   return self.is_resting
 end
 
+local function choose_hints(db, are_stale)
+  if db.keeps_stale_hints and not are_stale then
+    for _, box in pairs(db.packed) do -- in any order
+      box:forget()
+    end
+  end
+  db.keeps_stale_hints = are_stale
+end
+
 ---Applies a committed entry, or goes on with it.
 ---@param entry lunode.entry
 ---@return boolean done  false: it pauses, and is to be asked again
@@ -85,6 +96,7 @@ function methods:apply(entry)
     lasting.killed = lasting.verdict:update()
     ok, done = lasting:resume(self.thread)
   else
+    choose_hints(self.node.db, entry.format < EXACT_HINTS)
     self.thread, self.index, self.term = self.thread or new_thread(self), entry.index, entry.term
     ok, done = coroutine.resume(self.thread, entry)
   end

@@ -95,6 +95,17 @@ function M.new(db)
   }, metatable)
 end
 
+-- `db.packed` remembers the last key that was a large collection, and sends its commands here without looking at the
+-- row. Once the collection is gone that must be forgotten: otherwise the form of its successor would depend on what
+-- this member has read lately, or on a restart. Entries of older formats are applied as older members apply them.
+local function forget_large(self)
+  if not self.db.keeps_stale_hints then
+    for _, box in pairs(self.db.packed) do -- in any order
+      box:forget()
+    end
+  end
+end
+
 local function meta_value(c)
   return keys.collection_value(c.type, c.expiry, c.home, c.version, c.count, c.more)
 end
@@ -324,7 +335,7 @@ local function come_or_go(self, c)
       c.stored, c.dirty = false, false
     end
     self.kept[c.key] = nil
-    return
+    return forget_large(self)
   end
   db:write_row(meta_row(self, c), nil, meta_value(c))
   c.stored, c.stored_count, c.stored_more = true, c.count, c.more
@@ -387,6 +398,7 @@ end
 ---@param row string
 function methods:forget(row)
   local key = keys.key(row)
+  forget_large(self)
   local c = self.kept[key] or self.older[key] and promote(self, key)
   if c then
     if c.command ~= self.command then
@@ -424,6 +436,7 @@ end
 
 ---It failed: what it wrote is undone.
 function methods:rollback()
+  forget_large(self)
   for i = 1, self.opened_count do
     local c = self.opened[i]
     c.count, c.more, c.index = c.was_count, c.was_more, nil
@@ -507,6 +520,7 @@ end
 
 ---All keys are gone.
 function methods:drop()
+  forget_large(self)
   for _, c in next, self.kept do -- in any order
     if c.command ~= self.command then
       remember(self, c)
