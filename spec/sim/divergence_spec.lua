@@ -174,16 +174,17 @@ describe("a verification", function()
       corrupt(cluster, odd, cluster:is_up(odd).cluster.store:scan(elements)(), "changed")
       local results, report = verify(world, leader)
       assert.same({ "ok", "diverged" }, { results[leader], results[odd] })
-      local found = {}
+      local found, element = {}, nil
       for _, difference in ipairs(report.differences) do
         found[difference.name] = difference.values
+        element = difference.name:match '^key "stream" row .*' or element
       end
       assert.equal(4, report.differing)
-      assert.equal(cluster:is_up(leader).cluster.store:count "" + 1, report.rows)
+      assert.equal(cluster:is_up(leader).cluster.store:count "", report.rows) -- with "extra", without the version
       assert.matches("^401 bytes with hash", found['key "key7"'][odd])
       assert.equal("missing", found['key "key16999"'][odd])
       assert.equal("missing", found['key "extra"'][leader])
-      assert.matches("changed", found['an element of key "stream"'][odd])
+      assert.matches("changed", found[element][odd])
     end)
 
   sim_it("does not blame a sound member for a tie with one that is known to have diverged",

@@ -1,5 +1,6 @@
 -- The report of a verification (raft/verification.lua) in readable form. Asks nobody.
 
+local canonical = require "lunode.kv.cluster.canonical"
 local contents = require "lunode.raft.contents"
 local keys = require "lunode.kv.keys"
 local readable = require "lunode.cli.readable"
@@ -19,8 +20,11 @@ end
 
 -- A diverged row may be malformed, and a long value is cut off, so neither is certain to decode.
 local function decode(row, value, is_service)
+  if not is_service and readable.is_key(row) and canonical.element(row) then
+    return nil
+  end
   local ok, text = pcall(is_service and readable_service.row or readable.row, row, value)
-  return ok and text or nil
+  return ok and text and (text:gsub(", version 0 in slot 0", "")) or nil
 end
 
 local function service_row_name(row)
@@ -31,13 +35,23 @@ local function service_row_name(row)
   return row:sub(1, 1) == "d" and "row " .. quote(row:sub(2)) or "internal row " .. quote(row)
 end
 
-local function kv_row_name(row, owner)
-  if readable.is_key(row) then
-    return "key " .. quote(keys.key(row))
-  elseif owner ~= "" then
-    return "an element of key " .. quote(keys.key(owner))
+local function element_name(kind, rest)
+  if kind == keys.LIST and #rest == 8 then
+    return ("element %d"):format((">i8"):unpack(rest))
+  elseif kind == keys.HASH or kind == keys.SET then
+    return (kind == keys.HASH and "field " or "member ") .. quote(rest:sub(5))
+  elseif kind == keys.ZSET then
+    return rest:sub(1, 1) == "m" and "member " .. quote(rest:sub(6)) or "position of member " .. quote(rest:sub(10))
   end
-  return readable.is_element(row) and "an element of a collection" or "internal row " .. quote(row)
+  return "row " .. quote(rest)
+end
+
+local function kv_row_name(row)
+  if not readable.is_key(row) then
+    return "internal row " .. quote(row)
+  end
+  local key, kind, rest = canonical.element(row)
+  return key and ("key %s %s"):format(quote(key), element_name(kind, rest)) or "key " .. quote(keys.key(row))
 end
 
 local function describe(row, summary, is_service)
@@ -69,7 +83,7 @@ function M.read(reply, is_service)
       end
     end
     report.differences[i] = {
-      name = is_service and service_row_name(row) or kv_row_name(row, difference.owner), values = values,
+      name = is_service and service_row_name(row) or kv_row_name(row), values = values,
     }
   end
   return report

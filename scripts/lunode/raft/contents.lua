@@ -15,6 +15,7 @@ local loop = require "lunode.loop"
 local M = {}
 
 local SLICE_ROWS, SLICE_BYTES = 1000, 256 << 10 -- read in one iteration of the event loop
+local SLICE_END = {} -- raised to end a walk
 local CHUNK = 16 -- slices hashed for one request, so that round trips do not dominate
 local IDLE = 30 -- seconds after which the view of a silent coordinator is released
 local SHOWN = 256 -- bytes of a value in its summary
@@ -23,15 +24,23 @@ local TAIL = ">I4i8" -- of the summary of a longer value: its length and its has
 M.PAUSE = 0.001 -- seconds between two slices
 
 ---@class lunode.raft.contents
+---@field walk fun(view: lunode.snapshot, from: string, visit: fun(key: string, value: string))  the rows to compare,
+---  in order: all rows, unless the kind of node replaces it
 ---@field private driver lunode.raft.driver
 ---@field pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.contents" }
 
+local function walk_all(view, from, visit)
+  for key, value in view:scan(from) do
+    visit(key, value)
+  end
+end
+
 ---@param driver lunode.raft.driver
 ---@return lunode.raft.contents
 function M.new(driver)
-  return setmetatable({ driver = driver, pin = nil }, metatable)
+  return setmetatable({ driver = driver, walk = walk_all, pin = nil }, metatable)
 end
 
 local function summarize(value)
@@ -84,32 +93,28 @@ function methods:tick()
   end
 end
 
-local function read_slice(view, from, to, visit)
-  local rows, bytes = 0, 0
-  for key, value in view:scan(from, to) do
-    visit(key, value)
-    rows, bytes = rows + 1, bytes + #key + #value
-    if rows == SLICE_ROWS or bytes >= SLICE_BYTES then
-      return key .. "\0"
-    end
-  end
-  return false
-end
-
----Visits one slice of the rows in the view.
----@param run string
----@param from string
----@param to string?
----@param visit fun(key: string, value: string)
----@return boolean ok
----@return string|false next  the key to continue from, false after the last row; or why the rows cannot be read
-function methods:slice(run, from, to, visit)
+-- Visits one slice of the rows in the view. Returns true and the key to continue from (false after the last row), or
+-- false and why the rows cannot be read.
+---@return boolean ok, any next
+local function read_slice(self, run, from, visit)
   local pin = self.pin
   if not (pin and pin.run == run and pin.view) then
     return false, "it has restarted, installed a snapshot, or begun another verification"
   end
   pin.used = loop.now()
-  return pcall(read_slice, pin.view, from, to, visit)
+  local rows, bytes, next_key = 0, 0, nil
+  local ok, err = pcall(self.walk, pin.view, from, function(key, value)
+    visit(key, value)
+    rows, bytes = rows + 1, bytes + #key + #value
+    if rows == SLICE_ROWS or bytes >= SLICE_BYTES then
+      next_key = key .. "\0"
+      error(SLICE_END)
+    end
+  end)
+  if ok or err == SLICE_END then
+    return true, next_key or false
+  end
+  return false, tostring(err)
 end
 
 local function hash_chunk(self, run, from, reply)
@@ -118,7 +123,7 @@ local function hash_chunk(self, run, from, reply)
     sum, rows = of(sum, key, value), rows + 1
   end
   local function step()
-    local ok, next_key = self:slice(run, from, nil, visit)
+    local ok, next_key = read_slice(self, run, from, visit)
     from, slices = next_key, slices + 1
     if not ok then
       reply(false, next_key)
@@ -133,7 +138,7 @@ end
 
 local function list_slice(self, run, from, reply)
   local list = {}
-  local ok, next_key = self:slice(run, from, nil, function(key, value)
+  local ok, next_key = read_slice(self, run, from, function(key, value)
     list[#list + 1], list[#list + 2] = key, summarize(value)
   end)
   reply(ok and { list, next_key }, not ok and next_key or nil)

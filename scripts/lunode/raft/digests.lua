@@ -24,8 +24,6 @@ local metatable = { __index = methods, __name = "lunode.raft.digests" }
 local function sum_at(self, index)
   if math.type(index) ~= "integer" or index < self.first or index > self.last then
     return nil
-  elseif index == self.first then
-    return 0
   elseif index > self.last - RECENT then
     return self.recent[index % RECENT + 1]
   elseif index % STEP == 0 and index > self.last - STEPS * STEP then
@@ -38,7 +36,8 @@ end
 ---@return lunode.raft.digests
 function M.new(store, index)
   return setmetatable({
-    store = store, written = store:digest(), first = index, last = index, sum = 0, recent = {}, steps = {},
+    store = store, written = store:digest(), first = index, last = index, sum = 0,
+    recent = { [index % RECENT + 1] = 0 }, steps = { [index // STEP % STEPS + 1] = 0 },
   }, metatable)
 end
 

@@ -34,10 +34,9 @@ local KEPT_RUNS = 4
 
 ---@class lunode.raft.integrity
 ---@field rebuild lunode.raft.rebuild
----@field new_owner_finder? fun(): lunode.raft.owner_finder  for one verification
 ---@field private admin lunode.raft.admin
 ---@field private driver lunode.raft.driver
----@field private contents lunode.raft.contents
+---@field contents lunode.raft.contents
 ---@field private digests lunode.raft.digests?  nil while there is no other member
 ---@field private is_simulated boolean
 ---@field private checked integer  the index up to which the digest was compared
@@ -77,7 +76,7 @@ end
 ---@return lunode.raft.integrity
 function M.new(admin, driver)
   local self = setmetatable({
-    admin = admin, driver = driver, contents = contents.new(driver), rebuild = nil, new_owner_finder = nil,
+    admin = admin, driver = driver, contents = contents.new(driver), rebuild = nil,
     is_simulated = driver.store["compare_replicas"] ~= nil,
     digests = nil, checked = 0, check_at = 0, check_index = 0, asking = false, suspect = nil, recheck_at = 0,
     wanted = false, verify_at = 0, runs = {}, task = nil, logged = nil,
@@ -135,7 +134,8 @@ local function compare_digest(self, own, answer)
   if growth and own_growth and own_growth ~= growth then
     self.driver.digest_mismatches = self.driver.digest_mismatches + 1
     logger.debug("raft: the digest of entries %d to %d is not the leader's; requesting a verification", from + 1, to)
-    self.suspect, self.check_at = self.suspect or to, 0
+    self.check_at = self.suspect and self.check_at or 0
+    self.suspect = self.suspect or to
   end
   self.checked = math.max(self.checked, to)
 end
@@ -229,9 +229,6 @@ end
 
 local function finish(self, run)
   run:compare()
-  if self.new_owner_finder then
-    run:find_owners(self.contents, self.new_owner_finder())
-  end
   for _, member in ipairs(run.members) do
     ask(self, member.id, ignore, "contents", "release", run.run)
   end

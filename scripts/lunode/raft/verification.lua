@@ -19,9 +19,6 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field differing integer  rows in which it differs from the majority, or on which no majority agrees
 ---@field fingerprint integer  of its versions of all differing rows: equal for members with equal contents
 
----Finds the row that a row belongs to, such as the key of an element. Runs in a task.
----@alias lunode.raft.owner_finder fun(row: string, scan: fun(from: string, to: string, visit: function)): string?
-
 ---@class lunode.raft.verification
 ---@field run string  unique, and begins with the coordinator's id
 ---@field index integer
@@ -29,7 +26,7 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field rows integer  compared so far
 ---@field differing integer
 ---@field done boolean
----@field private differences { row: string, owner: string?, summaries: table<string, string> }[]
+---@field private differences { row: string, summaries: table<string, string> }[]
 ---@field private pinning lunode.task.event[]
 ---@field private pins table<lunode.raft.verified_member, any[]>  the answers
 ---@field private ask fun(id: string, fn: fun(result: any, err: string?), ...: any)
@@ -152,7 +149,7 @@ local function compare_row(self, members, row, summaries)
   end
   self.differing = self.differing + 1
   if self.differing <= MAX_LISTED then
-    self.differences[self.differing] = { row = row:sub(1, MAX_KEY), owner = nil, summaries = summaries }
+    self.differences[self.differing] = { row = row:sub(1, MAX_KEY), summaries = summaries }
   end
 end
 
@@ -222,23 +219,6 @@ function methods:compare()
   end
 end
 
----Finds out what the differing rows belong to, in a task.
----@param own lunode.raft.contents  of the coordinator
----@param find_owner lunode.raft.owner_finder
-function methods:find_owners(own, find_owner)
-  local function scan(from, to, visit)
-    local ok = true
-    while ok and from do
-      ok, from = own:slice(self.run, from, to, visit)
-      task.sleep(contents.PAUSE)
-    end
-  end
-  for _, difference in ipairs(self.differences) do
-    local owner = find_owner(difference.row, scan)
-    difference.owner = owner and owner:sub(1, MAX_KEY)
-  end
-end
-
 ---The report: lists of names and values, which every client protocol can carry. Until the verification is done it only
 ---says how far it is.
 ---@return any[]
@@ -257,7 +237,7 @@ function methods:report()
     for _, id in ipairs(sorted.keys(difference.summaries)) do
       values[#values + 1], values[#values + 2] = id, difference.summaries[id]
     end
-    differences[i] = { "row", difference.row, "owner", difference.owner or "", "values", values }
+    differences[i] = { "row", difference.row, "values", values }
   end
   return {
     "run", self.run, "state", self.done and "done" or "running", "index", self.index, "rows", self.rows,

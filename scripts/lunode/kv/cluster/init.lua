@@ -6,13 +6,13 @@
 --
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local admin = require "lunode.raft.admin"
+local canonical = require "lunode.kv.cluster.canonical"
 local context = require "lunode.kv.path.context"
 local database = require "lunode.kv.data.db"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
-local owners = require "lunode.kv.cluster.owners"
 local places = require "lunode.node.member"
 local replicated = require "lunode.kv.cluster.replicated"
 local save = require "lunode.kv.node.save"
@@ -193,7 +193,7 @@ function M.open(node, options)
     local host, port = members.client_address(node, id)
     return host and ("%s:%d"):format(host, port)
   end)
-  node.admin.integrity.new_owner_finder = owners.new_finder
+  node.admin.integrity.contents.walk = canonical.walk
   talk:add(node.writes.proposals, "forward", "refused")
   talk:add(node.vocabulary, "commands")
   talk:add(node.admin, "admin")
