@@ -184,6 +184,34 @@ describe("a custom command in a cluster", function()
     assert.is_true(count > 50)
   end)
 
+  for name, commands in pairs {
+    alone = { { "STAMP", "k" }, { "LLEN", "k" }, { "ECHO", "last" } },
+    ["in a transaction"] = { { "MULTI" }, { "RPUSH", "k", "first" }, { "STAMP", "k" }, { "EXEC" }, { "ECHO", "last" } },
+  } do
+    sim_it("is answered UNKNOWN by a member that is cut off before the recording: " .. name, { seeds = 1 },
+      function(world)
+        local cluster, leader, follower = start(world, { log_keep = 1, segment = 4096 })
+        local replies = send(world, follower, commands)
+        assert(world:run_until(function()
+          return cluster:is_up(follower).writes.applier.waiting_since
+        end, 10))
+        world:partition { { follower }, { leader, (("n1n2n3"):gsub(leader, ""):gsub(follower, "")) } }
+        local _, stale = ask(world, follower, { "READMODE", "STALE" }, { "LLEN", "k" })
+        assert.is_true(stale == 0 or stale.err:find "^BUSY" ~= nil, "half a transaction can be read")
+        assert(world:run_until(function()
+          return replies.closed
+        end, 10))
+        assert.matches("^UNKNOWN", replies[name == "alone" and 1 or 4].err)
+        for _ = 1, 30 do
+          ask(world, leader, { "SET", "filler", ("x"):rep(2000) })
+        end
+        world:heal()
+        cluster:agree()
+        assert.equal(1, cluster.states[follower].replaced)
+        assert.equal(name == "alone" and 2 or 3, ask(world, follower, { "STAMP", "k" })[1])
+      end)
+  end
+
   sim_it("fails alone if its handler is faulty", { seeds = 1 }, function(world)
     local cluster, _, follower = start(world)
     local endless, length = ask(world, follower, { "ENDLESS", "k" }, { "LLEN", "k" })

@@ -11,6 +11,7 @@ local resp = require "lunode.resp"
 local M = {}
 
 M.INSTRUCTIONS = 100000000
+local MEMBER_INSTRUCTIONS = 25000000 -- so that an endless loop ends within the default election timeout
 local MEMORY = 1 << 30 -- bytes of all strings that a handler creates
 local SECONDS = 5 -- for built-in commands, whose instructions are not counted
 local CALL_BYTES = 32 -- counted for each recorded call, in addition to its arguments
@@ -38,6 +39,7 @@ local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 ---@field ctx lunode.kv.ctx
 ---@field facade table  the ctx that the handler gets
 ---@field calls string[]?  nil if the command is not logged
+---@field instructions integer
 ---@field max_bytes integer
 ---@field bytes integer
 ---@field deadline number
@@ -226,11 +228,12 @@ local function run_and_flatten(run, handler, args)
 end
 
 -- An error value can have a __tostring that raises or never returns.
+---@param run lunode.kv.custom.run
 ---@param err any
 ---@param traceback string?
 ---@return string
-local function describe(err, traceback)
-  local ok, text = limit.call(M.INSTRUCTIONS, MEMORY, tostring, err)
+local function describe(run, err, traceback)
+  local ok, text = limit.call(run.instructions, MEMORY, tostring, err)
   text = ok and text or ("an error value of type %s that cannot be shown"):format(type(err))
   return ("%s\n%s"):format(text:sub(1, MESSAGE_BYTES // 2), (traceback or ""):sub(1, MESSAGE_BYTES // 2))
 end
@@ -240,7 +243,7 @@ end
 ---@param args string[]
 ---@return string kind, any value
 local function run_limited(run, handler, args)
-  local called, ok, value, traceback, over = pcall(limit.call, M.INSTRUCTIONS, MEMORY, run_and_flatten, run, handler,
+  local called, ok, value, traceback, over = pcall(limit.call, run.instructions, MEMORY, run_and_flatten, run, handler,
     args)
   run.ended = true
   local raised = called and not ok and reply.is_raw(value) and resp.encode(value)
@@ -250,7 +253,7 @@ local function run_limited(run, handler, args)
   if run.exceeded then
     return "exceeded", run.exceeded
   elseif over == "instructions" then
-    return "exceeded", ("it takes more than %d million instructions"):format(math.ceil(M.INSTRUCTIONS / 1000000))
+    return "exceeded", ("it takes more than %d million instructions"):format(math.ceil(run.instructions / 1000000))
   elseif over or not called then
     return "exceeded", ("it allocates more than %d MiB"):format(MEMORY >> 20)
   elseif ok then
@@ -258,7 +261,7 @@ local function run_limited(run, handler, args)
   elseif raised then
     return "raised", { "raw", raised }
   end
-  return "failed", describe(value, traceback)
+  return "failed", describe(run, value, traceback)
 end
 
 ---@class lunode.kv.custom.run_options
@@ -279,6 +282,7 @@ function M.run(ctx, handler, args, options)
   local run = {
     ctx = ctx, facade = {}, calls = options.logged and {} or nil, max_bytes = options.max_bytes, bytes = 0,
     deadline = loop.time() + SECONDS, exceeded = nil, call_failed = false, on_script = options.on_script, ended = false,
+    instructions = ctx.node.cluster and math.min(M.INSTRUCTIONS, MEMBER_INSTRUCTIONS) or M.INSTRUCTIONS,
   }
   run.facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
   -- The handler gets a copy, because the original arguments go into the log after it has run.
