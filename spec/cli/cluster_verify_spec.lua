@@ -1,11 +1,13 @@
 -- `lunode cluster verify` and `rebuild` on real processes whose data were changed on disk.
 
+local groups = require "spec.support.groups"
+local json = require "lunode.json"
 local keys = require "lunode.kv.keys"
 local kit = require "spec.cluster.kit"
-local json = require "lunode.json"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local services = require "spec.support.services"
 local stores = require "lunode.store"
 local wait = require "lunode.test.wait"
 
@@ -91,5 +93,31 @@ describe("lunode cluster verify and rebuild, for kv", function()
 
     c:follower(n1):kill9()
     command(1, "n%d  not compared: ", "verify")
+  end)
+end)
+
+describe("lunode cluster verify and rebuild", function()
+  it("find and repair a member of a service", function()
+    local s = services.start "spec/service/counter.lua"
+    local nodes = table.concat(s.addresses, ",")
+    assert.equal(0, cluster_command(nodes, "wait"))
+    assert.equal(0, cluster_command(nodes, "verify")) -- all members have applied an entry by now
+    s.nodes[3]:kill "TERM"
+    assert.equal(0, s.nodes[3]:wait(30))
+    change_row(s.data(3), "dstray", "\7")
+    s.start(3)
+    assert.equal(0, cluster_command(nodes, "wait"))
+    local code, output = cluster_command(nodes, "verify")
+    assert.matches('n3  diverged in 1 row\nrow "stray"\n  n1  missing\n  n2  missing\n  n3  row "stray" 7\n', output)
+    assert.equal(1, code)
+    code, output = cluster_command(nodes, "rebuild", "n3")
+    assert.equal(0, code, output)
+    assert.equal(0, cluster_command(nodes, "verify"))
+  end)
+
+  it("verify every group of a sharded deployment", function()
+    local code, output = cluster_command("127.0.0.1:" .. groups.start(2).nodes[2].port, "verify")
+    assert.matches("group g1: [^\n]*identical\n.*group g2: [^\n]*identical\n", output)
+    assert.equal(0, code)
   end)
 end)
