@@ -31,6 +31,8 @@ local function begin(access, nodes, deadline)
     local reply, err, code = access.ask(node, "RAFT", "VERIFY")
     if reply then
       return reply, node, status
+    elseif tostring(err):find "unknown subcommand" or tostring(err):find "^service.raft takes" then
+      return nil, ("%s runs a release that cannot verify; upgrade all members first"):format(node.address)
     elseif code ~= "TRYAGAIN" and not (code == "CLUSTERDOWN" and loop.now() < give_up) or loop.now() >= deadline then
       return nil, err
     end
