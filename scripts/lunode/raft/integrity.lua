@@ -262,7 +262,7 @@ end
 ---To be called several times a second.
 function methods:tick()
   local driver, now = self.driver, loop.now()
-  local core = driver.core
+  local core = assert(driver.core)
   self.contents:tick()
   self.rebuild:tick()
   if driver.divergence and now >= self.recheck_at then
@@ -283,7 +283,8 @@ end
 
 local requests = {}
 
-function requests:digest(_, reply, from, to, suspect)
+---@param self lunode.raft.integrity
+function requests.digest(self, _, reply, from, to, suspect)
   self.wanted = self.wanted or suspect == true
   if not self.digests or math.type(from) ~= "integer" or math.type(to) ~= "integer" then
     return reply(false)
@@ -292,21 +293,24 @@ function requests:digest(_, reply, from, to, suspect)
   reply { from, to, from < to and self.digests:between(from, to) }
 end
 
-function requests:contents(_, reply, verb, run, argument)
+---@param self lunode.raft.integrity
+function requests.contents(self, _, reply, verb, run, argument)
   if verb == "pin" and self.rebuild.state == "running" then
     return reply(false, "it is being rebuilt")
   end
   self.contents:answer(verb, run, argument, reply)
 end
 
-function requests:verdict(_, reply, index, reason)
+---@param self lunode.raft.integrity
+function requests.verdict(self, _, reply, index, reason)
   if math.type(index) == "integer" then
     take_verdict(self, index, type(reason) == "string" and reason or nil)
   end
   reply(true)
 end
 
-function requests:verify(_, reply, name)
+---@param self lunode.raft.integrity
+function requests.verify(self, _, reply, name)
   for i, run in ipairs(self.runs) do
     if run.run == name and (run.done or i == 1 and self.task) then
       return reply(run:report())
@@ -323,12 +327,14 @@ function requests:verify(_, reply, name)
   end
 end
 
-function requests:rebuild(from, reply)
+---@param self lunode.raft.integrity
+function requests.rebuild(self, from, reply)
   local refusal = self.rebuild:start(from)
   reply(not refusal, refusal, true, true)
 end
 
-function requests:snapshot(from, reply, index)
+---@param self lunode.raft.integrity
+function requests.snapshot(self, from, reply, index)
   if math.type(index) == "integer" then
     rebuild.send(self.driver, from, index)
   end
@@ -360,7 +366,7 @@ function methods:verify(name, fn)
       fn(report or nil, not report and tostring(err) or nil)
     end)
   end
-  if not coordinator then
+  if not core or not coordinator then
     return finish_later(nil, "CLUSTERDOWN there is no leader")
   elseif name and not core.config.members[coordinator] then
     return finish_later(nil, "ERR there is no such verification")

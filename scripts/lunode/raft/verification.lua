@@ -116,7 +116,7 @@ local function majority(members, summaries, without_diverged)
   local votes, voters = {}, 0
   for _, member in ipairs(members) do
     if member.voter and not (without_diverged and member.was_diverged) then
-      local summary = summaries[member.id] or false
+      local summary = summaries[member.id] or false ---@type any  the checker takes a false key for nil
       votes[summary], voters = (votes[summary] or 0) + 1, voters + 1
     end
   end
