@@ -110,12 +110,31 @@ user ann on >pw ~a* +@all
     node:stop()
   end)
 
+  it("may have unsupported values that are harmless: the node starts, names them, and shows what it does", function()
+    local ignored = {
+      databases = "32", ["tls-replication"] = "yes", ["proto-max-bulk-len"] = "1gb", ["slave-priority"] = "0",
+      ["client-query-buffer-limit"] = "2gb", ["tls-protocols"] = "TLSv1.2", ["acl-pubsub-default"] = "allchannels",
+    }
+    local text = ""
+    for name, value in pairs(ignored) do
+      text = ("%s%s %s\n"):format(text, name, value)
+    end
+    local node = lunode.kv { "--config", tmp.write(tmp.dir() .. "/redis.conf", text) }
+    local client, plain = node:client(), lunode.kv():client()
+    for name in pairs(ignored) do
+      assert.same(plain:call("CONFIG", "GET", name), client:call("CONFIG", "GET", name))
+      assert.matches("warn " .. name:gsub("%-", "%%-") .. "[ %d]+is ignored", node.process:stderr())
+    end
+  end)
+
   it("is refused with its line where it would be another node, or a user is wrong", function()
     for text, fault in pairs {
       ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not for this node: give %-%-id",
       ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens at one address",
       ["port 1\ntls-protocols TLSv1.3\n"] = "redis.conf:2: tls_protocols: not supported: .*MinProtocol",
-      ["port 1\ndatabases 2\n"] = "redis.conf:2: databases 2 is not supported",
+      ["port 1\nproto-max-bulk-len 1mb\n"] = "redis.conf:2: proto_max_bulk_len: not supported",
+      ["id n1\ncluster-listen 127.0.0.1:1\ntls-replication yes\n"] = "tls%-replication is not supported: use %-%-tls",
+      ["id n1\ncluster-listen 127.0.0.1:1\nslave-priority 0\n"] = "slave%-priority is not supported: .*demote",
       ['port 1\nrequirepass "x\n'] = "redis.conf:2: a quote is open",
       ["port 1\nslowlog-max-le 1\n"] = "redis.conf:2: unknown key slowlog_max_le",
       ["port 1\nuser ann +nope\n"] = "redis.conf:2: Error in applying operation '%+nope'",

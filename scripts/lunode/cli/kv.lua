@@ -3,6 +3,7 @@
 local cluster_options = require "lunode.cli.cluster_options"
 local followed = require "lunode.kv.node.followed"
 local kinds = require "lunode.kv.node.parameter_kinds"
+local logger = require "lunode.logger"
 local node_options = require "lunode.cli.node_options"
 local nodes = require "lunode.cli.node"
 local options = require "lunode.cli.options"
@@ -76,6 +77,14 @@ local OWN = {
     accepts = "lines as ACL LIST shows them",
     parse = options.anything,
   },
+  {
+    name = "databases",
+    value = "N",
+    help = "",
+    hidden = true, -- a line of Redis's own config file; the number is fixed
+    accepts = "a number",
+    parse = options.anything,
+  },
 }
 table.move(topology_options.options, 1, #topology_options.options, #OWN + 1, OWN)
 M.options = node_options.with("127.0.0.1:6380", OWN, cluster_options.options)
@@ -98,7 +107,7 @@ do
         name = name, value = "VALUE", help = "", hidden = true, accepts = "what CONFIG SET takes", explains = true,
         parse = function(text)
           local fault = one.fault(text)
-          return not fault and text or nil, fault
+          return (not fault or one.is_harmless and one.is_harmless(text)) and text or nil, fault
         end,
       }
     end
@@ -124,7 +133,7 @@ while the node ran into the file.
   log_level = "warn"
 
 A redis.conf will do, too, with its users: what has no meaning here is ignored, but a setting for security,
-durability or a limit that would have no effect is refused.
+durability or a limit that would have no effect is refused, or logged if the node is at least as safe without it.
 
 examples:
   lunode kv
@@ -190,8 +199,29 @@ local function users_of(settings)
   }
 end
 
+-- The Redis parameters to set, by name. Whether an unsupported value is harmless can depend on the other settings.
+local function parameters_of(settings)
+  local values = {}
+  for _, name in ipairs(PARAMETERS) do
+    local one, value = parameters.parameters[name], settings[options.config_key(name)]
+    local fault = value and one.fault(value)
+    if not fault then
+      values[name] = value
+    elseif one.is_harmless(value, settings.cluster) then
+      logger.warn("%s is ignored; it is %s", name, fault)
+    else
+      return nil, ("%s is %s"):format(name, fault)
+    end
+  end
+  return values
+end
+
 local function start(settings)
   local kv = require "lunode.kv"
+  local values, refusal = parameters_of(settings)
+  if not values then
+    return nil, refusal, options.EXIT_USAGE
+  end
   local fault = load_scripts(settings.load or {})
   if fault then
     return nil, "--load: " .. fault
@@ -217,10 +247,13 @@ local function start(settings)
   end
   node.config_file = settings.config
   for _, name in ipairs(PARAMETERS) do
-    local value = settings[options.config_key(name)]
-    if value then
-      parameters.parameters[name].set(node, value)
+    if values[name] then
+      parameters.parameters[name].set(node, values[name])
     end
+  end
+  local databases = parameters.parameters.databases.get(node)
+  if settings.databases and settings.databases ~= databases then
+    logger.warn("databases %s is ignored; this node has %s", settings.databases, databases)
   end
   return node
 end

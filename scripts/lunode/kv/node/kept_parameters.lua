@@ -252,18 +252,54 @@ local DEFAULT_ONLY = {
   ["tls-session-caching"] = TICKETS,
 }
 
+local function always()
+  return true
+end
+
+local function is_standalone(_, cluster)
+  return not cluster
+end
+
+local function exceeds_default(name)
+  return function(value)
+    return tonumber(value) > BYTES[name][2]
+  end
+end
+
+-- When a node may start although it ignores the value: it is at least as safe as the value asks for. The functions get
+-- the value as CONFIG GET would show it, and the cluster options of a member.
+local HARMLESS = {
+  ["acl-pubsub-default"] = always, ["aof-load-truncated"] = always, ["bind-source-addr"] = always,
+  ["cluster-link-sendbuf-limit"] = always, ["replica-serve-stale-data"] = always, ["tls-client-cert-file"] = always,
+  ["tls-client-key-file"] = always, ["tls-client-key-file-pass"] = always, ["tls-dh-params-file"] = always,
+  ["tls-key-file-pass"] = always, ["tls-session-cache-timeout"] = always,
+  ["client-query-buffer-limit"] = exceeds_default "client-query-buffer-limit",
+  ["proto-max-bulk-len"] = exceeds_default "proto-max-bulk-len",
+  ["cluster-replica-no-failover"] = is_standalone, ["replica-priority"] = is_standalone,
+  ["tls-replication"] = function(_, cluster)
+    return not cluster or cluster.tls ~= nil
+  end,
+  ["tls-protocols"] = function(value)
+    return value:lower():find("tlsv1.2", 1, true) ~= nil
+  end,
+}
+
 -- `refusal_of` gets the value as CONFIG GET would show it.
 local function restrict(name, refusal_of)
   local parameter = parameters[name]
   local malformed = parameter.fault
-  function parameter.fault(text, node)
-    local probe, fault = { settings = {} }, malformed(text)
-    if fault then
-      return fault
-    end
+  local function shown(text)
+    local probe = { settings = {} }
     parameter.set(probe, text)
-    local refusal = refusal_of(parameter.get(probe), node)
-    return refusal and "not supported: " .. refusal or nil
+    return parameter.get(probe)
+  end
+  function parameter.fault(text, node)
+    local fault = malformed(text)
+    local refusal = not fault and refusal_of(shown(text), node)
+    return refusal and "not supported: " .. refusal or fault
+  end
+  function parameter.is_harmless(text, cluster)
+    return HARMLESS[name] ~= nil and not malformed(text) and HARMLESS[name](shown(text), cluster)
   end
 end
 

@@ -12,6 +12,7 @@ local numbers = require "lunode.kv.numbers"
 ---@class lunode.kv.parameter
 ---@field get fun(node: lunode.kv.node): string
 ---@field fault fun(text: string, node: lunode.kv.node?): string?
+---@field is_harmless? fun(text: string, cluster: table?): boolean  a node may start, ignoring this refused value
 ---@field is_option? boolean  it shows a command-line option, and CONFIG SET accepts only the current value
 ---@field set? fun(node: lunode.kv.node, text: string)
 ---@field refusal? string  why it cannot be set

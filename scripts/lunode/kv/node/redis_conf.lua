@@ -1,6 +1,5 @@
 -- Redis's own configuration file, as `lunode kv --config` takes it: its lines become options of `lunode kv`. What has
 -- no meaning here is passed over, as CONFIG SET does it. `user` lines are users that are there from the start.
-local keys = require "lunode.kv.keys"
 local parameters = require "lunode.kv.node.parameters"
 local rewrite = require "lunode.kv.node.rewrite"
 local sorted = require "lunode.sorted"
@@ -107,7 +106,7 @@ local function add_addresses(seen, entries)
   }
 end
 
-local KEYS = { dir = "data" }
+local KEYS = { dir = "data", aclfile = "aclfile", databases = "databases" }
 
 -- CONFIG SET keeps these, but `lunode kv` has no option of their name: there is always a log, and the election timeout
 -- is of another order of magnitude.
@@ -129,10 +128,7 @@ function M.entries(text, path)
   for _, name in ipairs(sorted.keys(seen)) do
     local one, known = seen[name], parameters.parameters[name]
     local key = KEYS[name] or rewrite.OPTIONS[name] or name:gsub("-", "_")
-    if name == "databases" and one.value ~= tostring(keys.DATABASES) then
-      return nil, ("%s: databases %s is not supported: a node has %d, and a shard has 1; remove the line")
-        :format(one.where, one.value, keys.DATABASES)
-    elseif not known or known.set and not WITHOUT_OPTION[name] or KEYS[name] or name == "aclfile" then
+    if not known or known.set and not WITHOUT_OPTION[name] or KEYS[name] then
       entries[#entries + 1] = { key = key, value = name == "loglevel" and rewrite.LEVELS[one.value] or one.value,
         where = one.where }
     end
