@@ -1,5 +1,5 @@
 -- Three members on disks of their own, which are full: reads go on, writes are refused at once, what frees space is
--- taken, the leader stays, and members end when they are asked to. Real processes.
+-- taken, no election is needed, and members end when they are asked to. Real processes.
 
 local cleanup = require "lunode.test.cleanup"
 local lunode = require "spec.support.lunode"
@@ -30,19 +30,28 @@ local function start()
   local init = table.concat({ IDS.n1, IDS.n2, IDS.n3 }, ",")
   for i, id in ipairs(IDS) do
     nodes[i] = lunode.kv {
-      "--id", id, "--cluster-listen", addresses[i], "--cluster-init", init, dir = small_disk "130m" .. "/data",
+      "--id", id, "--cluster-listen", addresses[i], "--cluster-init", init, "--election-timeout", "1000",
+      dir = small_disk "130m" .. "/data",
     }
   end
   return nodes
 end
 
-local function role_of(client)
-  local text = client:call("INFO", "replication")
-  return text:match "raft_role:(%a+)", text:match "raft_term:(%d+)"
+local function term_of(client)
+  return tonumber(client:call("INFO", "replication"):match "raft_term:(%d+)")
+end
+
+-- The disks do not fill or drain at the same moment, so a leader may hand over to members that still have space.
+local function handovers(nodes)
+  local count = 0
+  for _, node in ipairs(nodes) do
+    count = count + select(2, node.process:stderr():gsub("is asked to lead", ""))
+  end
+  return count
 end
 
 describe("where the disks of all members are full, a cluster", function()
-  it("reads, refuses writes, deletes, keeps its leader, and its members end", function()
+  it("reads, refuses writes, deletes, never loses its leader, and its members end", function()
     local nodes, clients = start(), {}
     for i, node in ipairs(nodes) do
       clients[i] = node:client()
@@ -50,6 +59,7 @@ describe("where the disks of all members are full, a cluster", function()
     wait.till(function()
       return clients[1]:call("SET", "a", "1").ok
     end, 60, "a leader")
+    local term = term_of(clients[1])
     local value, count, reply = ("x"):rep(500000), 0, nil
     wait.till(function()
       count = count + 1
@@ -60,7 +70,6 @@ describe("where the disks of all members are full, a cluster", function()
     wait.till(function()
       return clients[1]:call("GET", "a") == "1" and clients[2]:call("SET", "b", "1").err
     end, 60)
-    local _, term = role_of(clients[1])
     for i, client in ipairs(clients) do
       assert.equal("1", client:call("GET", "a"))
       assert.matches("^MISCONF", client:call("SET", "b", value).err)
@@ -81,7 +90,7 @@ describe("where the disks of all members are full, a cluster", function()
         return clients[1]:call("SET", "again" .. i, value).ok
       end, 60, "writes to go on")
     end
-    assert.equal(term, select(2, role_of(clients[1])))
+    assert.is_true(term_of(clients[1]) <= term + handovers(nodes), "an election that no handover explains")
     for _, node in ipairs(nodes) do
       node:stop()
     end

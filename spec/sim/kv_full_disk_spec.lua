@@ -82,6 +82,18 @@ describe("a leader whose disk fills", function()
     assert.not_equal(leader, cluster:leader())
   end)
 
+  sim_it("keeps the leadership if no majority has free space, since no leader could write", SEEDS, function(world)
+    local cluster = cluster_kit.cluster(world, 3)
+    local leader = cluster:leader()
+    local follower = leader == "n1" and "n2" or "n1"
+    world:fault { kind = "disk_enospc", nodes = { follower } }
+    fill(world, place_of(cluster, follower))
+    world:fault { kind = "disk_enospc", nodes = { leader } }
+    fill(world, place_of(cluster, leader))
+    world:run(5)
+    assert.equal(leader, cluster:leader())
+  end)
+
   sim_it("refuses writes when the handover fails", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()

@@ -185,15 +185,17 @@ function methods:room(bytes, frees)
   return ok and true or nil, err, code
 end
 
--- The most up-to-date voter with free disk space.
+-- The most up-to-date voter with free disk space, if a majority has some. Otherwise a new leader would refuse writes
+-- too, and might not even commit the entry that it needs to serve reads.
 local function successor(core)
-  local best
+  local best, count = nil, 0
   for _, peer in ipairs(core.peer_list) do
-    if peer.voter and not peer.full and peer.state == "replicate" and (not best or peer.match > best.match) then
-      best = peer
+    if peer.voter and not peer.full then
+      count = count + 1
+      best = peer.state == "replicate" and (not best or peer.match > best.match) and peer or best
     end
   end
-  return best
+  return count >= core.config.quorum and best or nil
 end
 
 local function end_hand_over(self)
@@ -218,7 +220,7 @@ local function transfer_to_successor(self)
   driver:step { type = "transfer", to = best.id }
 end
 
----Starts to transfer the leadership of a leader whose disk is full, if another voter has free space.
+---Starts to transfer the leadership of a leader whose disk is full, if a majority of the voters has free space.
 ---@return boolean in_progress  `on_room` is called when the attempt ends
 function methods:hand_over()
   local driver = self.driver
