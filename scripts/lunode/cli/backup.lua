@@ -142,6 +142,8 @@ end
 local function run(source, out, on_interrupt, given)
   if given.continuous then
     return run_continuous(source, out, on_interrupt, given.keep)
+  elseif given.keep then
+    files.complain "warning: --keep has no effect without --continuous; no older backup is deleted"
   end
   local path = source:match "^unix:(.+)$"
   local info, err
