@@ -130,6 +130,23 @@ describe("a continuous backup", function()
     assert.equal("another", restored "n")
   end)
 
+  it("begins anew if the node was replaced before the copy's first entry", function()
+    node = lunode.kv {}
+    set "old"
+    local copier = follow()
+    wait_for(1)
+    copier:kill "TERM"
+    copier:wait(20)
+    node:stop()
+    data.sh("rm -r %s", node.dir)
+    node:start()
+    set "new"
+    assert.equal(1, node:client():call("INCR", "other"))
+    follow()
+    wait_for(2)
+    assert.equal("new", restored "n")
+  end)
+
   it("leaves no gap between one day's copy and the next", function()
     node = lunode.kv {}
     local copier = follow()
@@ -165,6 +182,7 @@ describe("a continuous backup", function()
       return tonumber(response.body:match "\nlunode_backup_lag_seconds (%S+)")
     end
     wait.till(lag, 30, "the metric")
+    assert.not_matches("backed_up", node.process:stderr()) -- a line each second would flood the log
     other:kill9()
     local lost = loop.time()
     wait.till(function()

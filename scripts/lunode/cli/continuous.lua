@@ -107,7 +107,8 @@ local function open_newest(self)
 end
 
 -- The log's directory appears last, and with the entry that it follows: without one a copy is unfinished.
-local function begin_log(dir, index, complete_to)
+local function begin_log(dir, result)
+  local index, complete_to = result.index, result.complete_to
   local handle, err = log.open(dir .. "/log.new")
   local ok = handle ~= nil
   if handle then
@@ -117,6 +118,9 @@ local function begin_log(dir, index, complete_to)
   end
   if ok and complete_to then -- a node of an earlier release does not report it
     ok, err = history.write_watermark(dir .. "/log.new", { index = index, time = complete_to })
+  end
+  if ok and result.head then
+    ok, err = history.write_head(dir .. "/log.new", result.head)
   end
   if ok then
     ok, err = os.rename(dir .. "/log.new", dir .. "/log")
@@ -139,7 +143,7 @@ local function make_copy(self, index)
   local result, err = self.copy(self.path, dir)
   local ok = result ~= nil
   if ok then
-    ok, err = begin_log(dir, result.index, result.complete_to)
+    ok, err = begin_log(dir, result)
   end
   if not ok then
     return nil, err
@@ -228,7 +232,7 @@ local function follow(self, ends)
   local oldest = history.start_of(self.out .. "/" .. history.list(self.out)[1])
   local since = oldest and oldest.time
   local stream <close>, failure = self.peer:open("follow", {
-    last, entry and entry[1].payload:sub(1, following.HEAD) or "", since,
+    last, entry and entry[1].payload:sub(1, following.HEAD) or history.read_head(self.dir .. "/log"), since,
   }, { timeout = SILENCE })
   if not stream then
     return failure.message, failure.code

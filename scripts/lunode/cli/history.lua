@@ -64,6 +64,28 @@ function M.write_watermark(log_dir, watermark)
   return file:close()
 end
 
+-- ---- the entry before the log
+
+---@param log_dir string
+---@return string head  see lunode.node.following; "" in copies of earlier releases
+function M.read_head(log_dir)
+  local file <close> = io.open(log_dir .. "/HEAD", "rb")
+  return file and file:read "a" or ""
+end
+
+---@param log_dir string
+---@param head string
+---@return boolean? ok
+---@return string? err
+function M.write_head(log_dir, head)
+  local file, err = io.open(log_dir .. "/HEAD", "wb")
+  if not file then
+    return nil, err
+  end
+  file:write(head)
+  return file:close()
+end
+
 -- ---- what a copy covers
 
 ---Where a copy begins: when it was made, and its last entry.

@@ -114,6 +114,7 @@ local function open_console(kind, node, settings)
     local complete_to, is_stale = following.catch_up(source)
     local result = node.copies:serve(ctx, request)
     result.complete_to, result.is_stale = complete_to, is_stale
+    result.head = following.head(source, result.index)
     return result
   end
   function given.methods.retain(_, index) -- of `lunode backup --continuous`, as are the next ones
@@ -122,6 +123,7 @@ local function open_console(kind, node, settings)
   function given.methods.follow(ctx, index, head)
     return following.follow(source, ctx, index, head)
   end
+  given.frequent = { backed_up = true }
   function given.methods.backed_up(_, since, to)
     following.acknowledge(source, since, to)
   end

@@ -107,6 +107,15 @@ function M.catch_up(source)
   return time, false
 end
 
+---Identifies the entry that a copy ends with, so that `follow` can tell this log from that of another node.
+---@param source lunode.node.followed
+---@param index integer
+---@return string head  zeros if the log no longer has the entry
+function M.head(source, index)
+  local has_entry = index >= source.log():first() and index <= source.last()
+  return has_entry and read(source, index - 1, 0)[1].payload:sub(1, M.HEAD) or ("\0"):rep(M.HEAD)
+end
+
 ---Records what a continuous backup has on its disk, for the page and the metrics.
 ---@param source lunode.node.followed
 ---@param since integer  milliseconds since the epoch

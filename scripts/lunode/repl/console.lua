@@ -26,6 +26,7 @@ local PIECE = 64 * 1024 -- bytes of output in one notification
 ---  election timeout
 ---@field prepare? fun()    is called before each evaluation
 ---@field methods? table<string, fun(ctx: lunode.rpc.context, ...): any>  further calls, each told to the log
+---@field frequent? table<string, true>  the methods whose calls are logged only at the debug level
 ---@field name? string      of the node, for the client's prompt (default "node")
 
 ---@class lunode.repl.console
@@ -155,8 +156,9 @@ local function methods_of(self)
     end,
   }
   for name, method in pairs(self.options.methods or {}) do
+    local level = self.options.frequent and self.options.frequent[name] and "debug" or "info"
     all[name] = function(ctx, ...)
-      logger.info("console: %s calls %s", client_of(self, ctx).who, name)
+      logger[level]("console: %s calls %s", client_of(self, ctx).who, name)
       return method(ctx, ...)
     end
   end
@@ -196,7 +198,7 @@ function M.listen(path, objects, options)
   if type(path) ~= "string" or path == "" then
     error(("console.listen: the path of a socket is needed, got %s"):format(tostring(path)), 2)
   end
-  suggest.check("repl.listen", options or {}, { "methods", "name", "prepare", "seconds", "turn" }, 2)
+  suggest.check("repl.listen", options or {}, { "frequent", "methods", "name", "prepare", "seconds", "turn" }, 2)
   path = path:gsub("^unix:", "")
   local self = setmetatable({
     path = path, listener = nil, objects = objects or {}, options = options or {}, clients = {}, server = nil,
