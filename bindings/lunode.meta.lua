@@ -617,6 +617,13 @@ function msgpack.encode(value) end
 ---@return string? err, lunode.code? code  "EMSGSIZE"
 function msgpack.encode_within(max, value) end
 
+---Takes a decoded message apart if it is a valid MessagePack-RPC request whose arguments are all strings, numbers or booleans.
+---@param message any
+---@return integer? id  nothing: it is any other message
+---@return string? method
+---@return any[]? params
+function msgpack.plain_request(message) end
+
 ---Encodes the value straight into the connection's queue; else as `conn:write(msgpack.encode(value))`.
 ---@param conn lunode.conn
 ---@param value any

@@ -214,6 +214,13 @@ static int msgpack_decode(lua_State *L) {
     struct decode_options o = {.limits = LN_MSGPACK_LIMITS_DEFAULT};
     check_decode_options(L, 3, &o);
     const char *data = bytes + position - 1;
+    struct ln_msgpack_token token;
+    if (ln_msgpack_read_token(data, len - (size_t)(position - 1), &token, &size) == 1 &&
+        token.type == LN_MSGPACK_INTEGER && size <= o.limits.max_bytes) { /* needs no scan */
+        lua_pushinteger(L, token.integer);
+        lua_pushinteger(L, position + (lua_Integer)size);
+        return 2;
+    }
     struct ln_msgpack_scanner scanner;
     ln_msgpack_scanner_init(&scanner);
     scanner.limits = o.limits;
@@ -230,10 +237,43 @@ static int msgpack_decode(lua_State *L) {
     return 2;
 }
 
+/* ---- MessagePack-RPC */
+
+static bool is_scalar(lua_State *L, int index) {
+    int type = lua_type(L, index);
+    return type == LUA_TSTRING || type == LUA_TNUMBER || type == LUA_TBOOLEAN;
+}
+
+static int msgpack_plain_request(lua_State *L) {
+    enum { MESSAGE = 1, KIND, ID, NAME, PARAMS };
+    lua_settop(L, MESSAGE);
+    if (!lua_istable(L, MESSAGE))
+        return 0;
+    for (int i = 1; i <= 4; i++)
+        lua_rawgeti(L, MESSAGE, i);
+    if (!lua_isinteger(L, KIND) || lua_tointeger(L, KIND) != 0 || !lua_isinteger(L, ID) ||
+        (lua_Unsigned)lua_tointeger(L, ID) > UINT32_MAX || lua_type(L, NAME) != LUA_TSTRING ||
+        !lua_istable(L, PARAMS) || lua_getmetatable(L, PARAMS))
+        return 0;
+    lua_Integer count = (lua_Integer)lua_rawlen(L, PARAMS);
+    lua_pushnil(L);
+    if (count == 0 && lua_next(L, PARAMS) != 0) /* a map */
+        return 0;
+    for (lua_Integer i = 1; i <= count; i++) {
+        lua_settop(L, PARAMS);
+        lua_rawgeti(L, PARAMS, i);
+        if (!is_scalar(L, -1))
+            return 0;
+    }
+    lua_settop(L, PARAMS);
+    return 3;
+}
+
 /* ---- the module */
 
 static const luaL_Reg msgpack_functions[] = {{"encode", msgpack_encode},
                                              {"decode", msgpack_decode},
+                                             {"plain_request", msgpack_plain_request},
                                              {"encode_within", msgpack_encode_within},
                                              {"write", msgpack_write},
                                              {"array", msgpack_array},

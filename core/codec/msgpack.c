@@ -63,6 +63,20 @@ static void take(struct ln_msgpack_token *token, const mpack_token_t *t) {
     }
 }
 
+/* Most tokens are one byte, and libmpack takes ten times as long for them. */
+static bool take_short(struct ln_msgpack_token *token, unsigned char byte) {
+    if (byte < 0x80)
+        *token = (struct ln_msgpack_token){
+            .type = LN_MSGPACK_INTEGER, .integer = byte, .unsigned_ = byte};
+    else if (byte >= 0x90 && byte < 0xa0)
+        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_ARRAY, .count = byte & 0x0fU};
+    else if (byte >= 0xa0 && byte < 0xc0)
+        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_STR, .count = byte & 0x1fU};
+    else
+        return false;
+    return true;
+}
+
 int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token *token,
                           size_t *consumed) {
     mpack_tokbuf_t tokbuf; /* a new one for each token: a token in pieces is read again */
@@ -70,6 +84,10 @@ int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token 
     size_t left = len;
     if (len == 0)
         return 0;
+    if (take_short(token, (unsigned char)*data)) {
+        *consumed = 1;
+        return 1;
+    }
     mpack_tokbuf_init(&tokbuf);
     int rc = mpack_read(&tokbuf, &data, &left, &t);
     if (rc != MPACK_OK)

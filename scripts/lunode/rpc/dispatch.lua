@@ -10,7 +10,7 @@ local msgpack = require "lunode.msgpack"
 local streams = require "lunode.rpc.streams"
 local wire = require "lunode.rpc.wire"
 
-local null = msgpack.null
+local null, plain_request, admit_plain = msgpack.null, msgpack.plain_request, handlers.admit_plain
 local math_type, type = math.type, type
 
 local M = {}
@@ -165,6 +165,11 @@ end
 ---@param message any
 function M.on_message(conn, message)
   local self = by_conn[conn]
+  local id, name, params = plain_request(message)
+  if id and not requests[name] then
+    admit_plain(self, id, name, params)
+    return
+  end
   local kind = type(message) == "table" and message[1]
   if kind == 1 then
     on_response(self, message[2], message[3], message[4])

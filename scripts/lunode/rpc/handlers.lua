@@ -26,7 +26,7 @@ local MOST_IDLE = 256
 
 local idle, idle_count = {}, 0
 
-local DIRECT = {}
+local is_direct = setmetatable({}, { __mode = "k" })
 
 ---What a handler gets first.
 ---@class lunode.rpc.context
@@ -151,10 +151,12 @@ end
 -- ---------------------------------------------------------------- direct handlers
 
 ---A method for servers that answer many calls, and never wait in one.
----@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`
----@return table method
+---@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`, unless all
+---  of them are strings, numbers or booleans
+---@return function method
 function M.direct(fn)
-  return { [DIRECT] = fn }
+  is_direct[fn] = true
+  return fn
 end
 
 ---Ends a request of a direct handler; exactly once.
@@ -162,10 +164,11 @@ end
 ---@param id integer?
 ---@param err lunode.rpc.error?
 ---@param result any
-function M.complete(conn, id, err, result)
+---@param is_small? boolean  the result is nil, a boolean, a number or a short string
+function M.complete(conn, id, err, result, is_small)
   local gate = conn.gate
   conn.active, gate.active = conn.active - 1, gate.active - 1
-  if id and not conn.closed then
+  if id and not conn.closed and (err or not is_small or not conn:respond(id, result)) then
     answer(conn, id, err and errors.to_wire(err, conn.lunode), result)
   end
   if conn.queue.first or gate.waiting.first then
@@ -237,7 +240,7 @@ local function start(conn, id, name, handler, params, deadline, stream)
   end
   if not deadline then
     params.n = count
-    return handler[DIRECT](conn, id, name, params)
+    return handler(conn, id, name, params)
   end
   local worker, running = take_idle(), current()
   local fresh = not worker
@@ -389,7 +392,7 @@ function M.admit(conn, id, name, params, stream)
     return conn:refuse(id, "EINVAL", "the msgid is in use")
   end
   local deadline = false
-  if type(handler) ~= "table" or not handler[DIRECT] then
+  if not is_direct[handler] then
     deadline = deadline_of(conn, id, stream)
     if conn.nested and id then
       nested.note_request(conn, id)
@@ -407,6 +410,22 @@ function M.admit(conn, id, name, params, stream)
     id = id, name = name, handler = handler, params = params, deadline = deadline, stream = stream,
     list = false, next = false, prev = false,
   })
+end
+
+---As `admit`, for a request whose arguments are all strings, numbers or booleans.
+---@param conn lunode.rpc.connection
+---@param id integer
+---@param name string
+---@param params any[]
+function M.admit_plain(conn, id, name, params)
+  local handler, gate = conn.methods[name], conn.gate
+  local active, total = conn.active, gate.active
+  if not is_direct[handler] or conn.queue.first or total >= gate.limit or active >= conn.concurrency or conn.full then
+    return M.admit(conn, id, name, params, false)
+  end
+  local stats = gate.stats
+  conn.active, gate.active, stats.calls = active + 1, total + 1, stats.calls + 1
+  return handler(conn, id, name, params)
 end
 
 -- ---------------------------------------------------------------- handlers that must end

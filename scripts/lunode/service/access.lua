@@ -14,6 +14,8 @@ local M = {}
 ---@field user? string      (default "default")
 ---@field password? string  nil: it has said nothing
 ---@field known? lunode.acl.user  whose password was right; after each change that is another table
+---@field routes? table<string, table>  the queues of operations that it may call with any arguments
+---@field epoch? integer  of the member, in which those hold
 ---@field is_checked? boolean  another member has checked the password
 
 ---Somebody at the member's own console, which only its user can open.
@@ -64,6 +66,7 @@ function M.user_of(member, caller)
   local name = M.name_of(caller)
   local user = member.machine.users:find(name)
   if user and (caller.known == user or caller.is_checked and user.enabled) then
+    caller.known = user
     return user
   elseif not caller.password and not (user and user.enabled and user.nopass) then
     return nil, errors.definite("ENOAUTH", "this service wants a password")

@@ -22,7 +22,7 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few 
 ---A call of an operation. It ends with a result, an error or a refusal.
 ---@class lunode.service.call: lunode.service.job
 ---@field name string
----@field args any[]  with `n`
+---@field args table  with `n`; without it, all are strings, numbers or booleans
 ---@field request lunode.service.request
 ---@field reply fun(call: any)
 ---@field order integer  counts the calls of this member
@@ -31,7 +31,6 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few 
 ---@field err? lunode.rpc.error  the outcome is a failure, and a retry with the same id gets it again
 ---@field mark? integer  the time at which it was executed, if that is recorded
 ---@field packed? string  the arguments as MessagePack
----@field has_run? boolean
 ---@field is_uncertain? boolean  an earlier attempt may have been executed
 ---@field is_routed? boolean  it has been to the group that serves its key
 ---@field moved? table  the group that its client is to ask
@@ -69,7 +68,7 @@ function M.new(member)
     if call.refusal or call.err then
       return self:settle(call)
     end
-    member:finish(call)
+    return member:finish(call)
   end } }
   return self
 end
@@ -106,15 +105,16 @@ end
 function methods:add(call)
   local args, waiting = call.args, self.waiting
   local is_plain = not call.request.id
-  for i = 1, args.n do
+  for i = 1, args.n or 0 do
     local kind = type(args[i])
     is_plain = is_plain and (kind == "string" or kind == "number" or kind == "boolean" or kind == "nil")
   end
   if not is_plain and not pack(call) then
     return self.member:finish(call)
   end
-  waiting[#waiting + 1] = setmetatable(call, self.as_job)
-  if #waiting == 1 then
+  local count = #waiting
+  waiting[count + 1] = setmetatable(call, self.as_job)
+  if count == 0 then
     self.member:wake()
   end
 end

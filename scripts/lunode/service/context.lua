@@ -31,7 +31,7 @@ end })
 function M.new(machine)
   return {
     ctx = false, store = false, rows = machine.store, is_writable = false, prefix = nil, now = 0.0,
-    has_seen_time = false, failure = nil, machine = machine, ids = 0, is_resharding = false,
+    has_seen_time = false, failure = false, machine = machine, ids = 0, is_resharding = false,
   }
 end
 

@@ -13,6 +13,9 @@ local begin, type, unpack = contexts.begin, type, table.unpack
 
 local M = {}
 
+---Handlers between two checks of the time slice. A slow one is suspended in any case.
+M.BETWEEN_CHECKS = 8
+
 local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between members
 local MAX_TEXT = 4096 -- bytes of an error's message
 local ENVELOPE = 2 -- arrays around a result in a reply
@@ -114,10 +117,6 @@ local function error_of(self, ...)
   return errors.definite(code, message)
 end
 
-local function invoke(handler, ctx, args)
-  return handler(ctx, unpack(args, 1, args.n))
-end
-
 -- A result is encoded at once: a later call might change the same table.
 local function encode_result(result)
   local ok, bytes = pcall(msgpack.encode_within, MAX_RESULT, { { result } })
@@ -131,14 +130,14 @@ end
 
 ---Runs a handler. REQUIRES: called from the body.
 ---@param handler function
----@param args any[]  with `n`
+---@param args table  a list, with `n` if it has holes
 ---@param is_quiet? boolean  a string error is not reported with its traceback: the caller logs it
 ---@return any value  a result that is nil, a boolean, a number or a short string
 ---@return string? bytes  any other result, as MessagePack
 ---@return lunode.rpc.error? err
 function methods:run(handler, args, is_quiet)
   local op = self.op
-  local ok, result, message, code = self.runner:call(invoke, handler, begin(), args)
+  local ok, result, message, code = self.runner:call(handler, begin(), unpack(args, 1, args.n))
   op.ctx, op.store = false, false
   if op.failure then
     error("the store has failed: " .. op.failure, 0)

@@ -78,6 +78,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field key_window number  seconds
 ---@field patience number  seconds for which a call looks for a leader
 ---@field order integer  counts the calls
+---@field epoch integer  grows when the routes that callers remember may be wrong
 ---@field users_changed_at integer  the last call that was authorized before the users changed
 ---@field ending lunode.task.event?  resolved when no call is in progress any more
 ---@field closed boolean
@@ -131,8 +132,13 @@ end
 ---Starts a client's call. `call:reply()` follows exactly once, possibly before this returns.
 ---@param call lunode.service.call
 function methods:submit(call)
-  self.active = self.active + 1
-  routing.start(self, call)
+  local order, caller = self.order + 1, call.request.caller
+  self.active, self.order, call.order = self.active + 1, order, order
+  local queue = caller.epoch == self.epoch and not call.args.n and caller.routes[call.name]
+  if queue then
+    return queue:add(call)
+  end
+  return routing.start(self, call)
 end
 
 ---A call has its outcome, or a refusal.
@@ -152,9 +158,9 @@ function methods:finish(call)
   if self.ending and self.active == 0 then
     self.ending:resolve()
   end
-  local ok, err = pcall(call.reply, call)
+  local ok, err = pcall(call.reply, call) -- it may go on to the client's next requests
   if not ok then
-    loop.report(err)
+    loop.report(tostring(err))
   end
 end
 
@@ -306,7 +312,7 @@ local function new(options)
     limits = options.limits, key_window = options.idempotency_window or requests.KEY_WINDOW, patience = 0,
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
     heart = nil, watching = nil, sweeping = nil, -- timers
-    order = 0, users_changed_at = 0,
+    order = 0, users_changed_at = 0, epoch = 0,
     active = 0, -- operations under way
     count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
     ending = nil, failed = nil, closed = false,
@@ -321,12 +327,13 @@ local function new(options)
       self.timers:was_run(name)
     end,
     on_code = function(...)
+      self.epoch = self.epoch + 1
       self.upgrades:was_switched(...)
       self.timers:renew()
     end,
   }
   function self.machine.users.on_change()
-    self.users_changed_at = self.order
+    self.users_changed_at, self.epoch = self.order, self.epoch + 1
   end
   self.calls, self.reads, self.forwarding = calls.new(self), reads.new(self), forwarding.new(self)
   self.writer, self.pump = writers.new(self), pumps.new(self, options.limits)
@@ -353,7 +360,7 @@ local function open_servers(self, options)
 end
 
 local function use_password(self, password)
-  self.requirepass = password ~= "" and password or nil
+  self.requirepass, self.epoch = password ~= "" and password or nil, self.epoch + 1
   self.machine.users:set_password(self.requirepass)
 end
 
@@ -470,7 +477,7 @@ function methods:stop()
   if self.ending or self.closed then
     return
   end
-  self.ending = task.event()
+  self.ending, self.epoch = task.event(), self.epoch + 1
   for _, server in ipairs(self.servers) do
     (server.stop_listening or server.close)(server)
   end
@@ -489,7 +496,7 @@ function methods:close()
   if self.closed then
     return
   end
-  self.closed = true
+  self.closed, self.epoch = true, self.epoch + 1
   self.timers:role_changed(false)
   self.gate:close()
   local err = errors.definite("ECLOSING", "this member has ended: ask another one")

@@ -46,12 +46,14 @@ end
 ---@param writer lunode.service.writer
 function M.write(call, writer)
   local member, record = writer.member, nil
-  if call.has_run then -- in a batch that was lost; the handler may have changed its arguments
+  if call.is_repeated then -- the handler may have changed its arguments
     call.value, call.bytes, call.err, call.mark = nil, nil, nil, nil
     call.args = call.packed and machines.arguments(call.packed) or call.args
   end
-  call.has_run = true
-  local key, refusal = admit(member, call)
+  local machine, key, refusal = member.machine, nil, nil
+  if call.order <= member.users_changed_at or machine.is_spread or not machine.code then
+    key, refusal = admit(member, call)
+  end
   if refusal then
     call.refusal = refusal
     return
@@ -61,7 +63,7 @@ function M.write(call, writer)
       return
     end
   end
-  local handler = member.machine.code.definition.write[call.name] or builtin(writer, call.name)
+  local handler = machine.code.definition.write[call.name] or builtin(writer, call.name)
   if not handler then
     call.refusal = removed(call.name)
     return
@@ -77,13 +79,17 @@ end
 ---@param member lunode.service.member
 function M.read(call, member)
   local machine, executor = member.machine, member.executor
-  local key, refusal = admit(member, call)
-  local handler = not refusal and machine.code.definition.read[call.name]
+  local code, refusal = machine.code, nil
+  if call.order <= member.users_changed_at or machine.is_spread or not code then
+    local key
+    key, refusal = admit(member, call)
+    executor.op.prefix = machine:prefix(key)
+  end
+  local handler = not refusal and code and code.definition.read[call.name]
   if not handler then
     call.refusal = refusal or removed(call.name)
     return
   end
-  executor.op.prefix = machine:prefix(key)
   call.value, call.bytes, call.err = executor:run(handler, call.args)
 end
 

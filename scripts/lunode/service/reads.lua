@@ -2,6 +2,7 @@
 -- on this member's committed rows.
 
 local calls = require "lunode.service.calls"
+local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
 local operations = require "lunode.service.operations"
 
@@ -25,8 +26,9 @@ end
 ---@param call lunode.service.call
 function methods:add(call)
   local list = call.request.stale and self.ready or self.waiting
-  list[#list + 1] = call
-  if #list == 1 then
+  local count = #list
+  list[count + 1] = call
+  if count == 0 then
     self.member:wake()
   end
 end
@@ -84,10 +86,13 @@ function methods:run()
   local member, ready = self.member, self.ready
   local machine, op, runner = member.machine, member.executor.op, member.executor.runner
   op.rows, op.is_writable, op.now, op.ids = machine.store, false, machine:now() / 1000, machine.ids
+  op.prefix = machine:prefix(nil)
+  local read, head = operations.read, self.head
   repeat
-    operations.read(ready[self.head], member)
-    self.head = self.head + 1
-  until not ready[self.head] or runner:is_due()
+    read(ready[head], member)
+    head = head + 1
+    self.head = head
+  until not ready[head] or head % executors.BETWEEN_CHECKS == 0 and runner:is_due()
 end
 
 ---Ends the calls that have run. REQUIRES: no handler is suspended.
@@ -97,8 +102,9 @@ function methods:complete()
     return
   end
   self.ready, self.head = table.move(ready, count + 1, #ready, 1, {}), 1
+  local finish = member.finish
   for i = 1, count do
-    member:finish(ready[i])
+    finish(member, ready[i])
   end
   if self.ready[1] then
     member:wake()

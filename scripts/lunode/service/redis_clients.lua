@@ -133,7 +133,10 @@ function own.INFO(self)
   return table.concat(lines, "\r\n") .. "\r\n"
 end
 
-function own.COMMAND(self)
+function own.COMMAND(self, _, what)
+  if what and what:upper() == "DOCS" then -- redis-cli asks for them, and aborts on a list of commands
+    return resp.map {}
+  end
   local definition = self.member:definition()
   local list = {}
   for i, name in ipairs(definition.operations) do
@@ -307,7 +310,7 @@ local function run(state, command, name, ...)
   if state.queued and command ~= "QUIT" then
     return enqueue(state, command, name, ...)
   elseif not fn then
-    return submit(state, name, table.pack(...), state.request)
+    return submit(state, name, { ... }, state.request)
   end
   local refusal = not self.member.gate.is_open and gates.CLOSED
     or not WITHOUT_PASSWORD[command] and access.refusal(self.member, state.request.caller)

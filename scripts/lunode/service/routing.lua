@@ -155,14 +155,24 @@ end
 
 -- ---------------------------------------------------------------- at once
 
+-- A caller's later calls of this operation may skip the checks, unless these depend on the arguments.
+local function remember(member, caller, name, queue)
+  local definition = member:definition()
+  if caller == access.CONSOLE or definition.spread or name == transaction.NAME
+    or definition.keys[name] and not caller.known.selectors[1].all_keys or caller.known.selectors[2] then
+    return
+  elseif caller.epoch ~= member.epoch then
+    caller.epoch, caller.routes = member.epoch, {}
+  end
+  caller.routes[name] = queue
+end
+
 local function route(member, call)
   local name, args, request = call.name, call.args, call.request
-  local refusal = member.ending and CLOSING or args.n > MAX_ARGUMENTS and errors.definite("EINVAL",
+  local refusal = (member.ending or member.closed) and CLOSING or args.n > MAX_ARGUMENTS and errors.definite("EINVAL",
     ("a call has at most %d arguments; pass a list as one argument"):format(MAX_ARGUMENTS))
     or access.refusal(member, request.caller, not (name == users.CHANGE and acl.is_for_anybody(args)) and name or nil,
       args)
-  member.order = member.order + 1
-  call.order = member.order
   if refusal then
     return refusal
   elseif name == users.CHANGE then
@@ -174,6 +184,7 @@ local function route(member, call)
   elseif member.machine.is_spread and not keyed.served(member.machine, name, args) then
     return in_task(member, call, run_sharded, member, call)
   end
+  remember(member, request.caller, name, queue)
   queue:add(call)
 end
 
@@ -190,8 +201,8 @@ local function wait_and_route(member, call)
   -- Users may be changed before there are slots.
   call.refusal = groups and (call.name ~= users.CHANGE or groups:is_new()) and groups:wait_for_store()
     or member.gate:wait()
-  if call.refusal or member.closed then
-    call.refusal, call.is_routed = call.refusal or CLOSING, true
+  if call.refusal then
+    call.is_routed = true
     return member:finish(call)
   end
   route_or_refuse(member, call)
@@ -200,6 +211,7 @@ end
 ---@param member lunode.service.member
 ---@param call lunode.service.call
 function M.start(member, call)
+  call.args.n = call.args.n or #call.args
   if member.gate.is_open and (not member.groups or member.groups:has_store()) then
     return route_or_refuse(member, call)
   end

@@ -19,6 +19,7 @@ local PREFIX = "d"
 M.PREFIX = PREFIX
 local EXPIRES, HEAD = 0xC1, ">Bd"
 local MARK = ">c1d"
+local TINY = 9 -- bytes: too few for a row that expires
 local SMALL = 1 << 16 -- bytes that are within the decoder's default limits
 local MAX_BYTES = 1 << 30 -- of a key, and of a value, in the store
 M.FINISHED = "this ctx belongs to an operation that has returned, or is suspended; use ctx only inside the operation"
@@ -32,7 +33,7 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field prefix string?  of the rows that are in reach; nil: none are
 ---@field now number  seconds since the epoch
 ---@field has_seen_time boolean  the outcome may depend on `now`
----@field failure string?  the store could not be read, which is not the handler's fault
+---@field failure string|false  the store could not be read, which is not the handler's fault
 ---@field machine lunode.service.machine
 ---@field ids integer  the number of ids that have been returned
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
@@ -111,7 +112,9 @@ end
 function methods:get(key)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:get")
   local bytes, err = op.rows:get(prefix .. key)
-  if bytes then
+  if bytes and #bytes <= TINY then
+    return (decode(bytes))
+  elseif bytes then
     return (value_of(bytes))
   elseif err then
     fail(err)

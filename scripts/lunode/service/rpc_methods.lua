@@ -27,6 +27,8 @@ local task = require "lunode.task"
 
 local M = {}
 
+local complete = handlers.complete
+
 local KEEP_BIN = { bin = true, max_values = 1 << 26 }
 local NO_KEY = errors.definite("EINVAL", "service.once takes a key that is not empty, an operation and its arguments")
 local NO_CALL = errors.definite("EINVAL", "it takes a name, arguments, id, since, stale: see scripts/lunode/service/")
@@ -110,31 +112,29 @@ end
 -- ---------------------------------------------------------------- calls of operations: none takes a task
 
 local function reply_plain(call)
-  local value = call.value
   if call.bytes then
-    value = executors.value_of(nil, call.bytes, KEEP_BIN)
+    return complete(call.conn, call.msgid, call.refusal, executors.value_of(nil, call.bytes, KEEP_BIN))
   end
-  handlers.complete(call.conn, call.msgid, call.refusal or call.err, value)
-end
-
-local function start_plain(member, conn, msgid, name, args, request)
-  member:submit { name = name, args = args, request = request, reply = reply_plain, conn = conn, msgid = msgid }
+  return complete(call.conn, call.msgid, call.refusal or call.err, call.value, not call.is_routed)
 end
 
 local function start_once(member, conn, msgid, params, request)
   local key, name = params[1], params[2]
   if type(key) ~= "string" or key == "" or type(name) ~= "string" then
-    return handlers.complete(conn, msgid, NO_KEY)
+    return complete(conn, msgid, NO_KEY)
   end
-  start_plain(member, conn, msgid, name, table.move(params, 3, params.n, 1, { n = params.n - 2 }),
-    member:with_key(request, name, key))
+  local count = params.n or #params
+  member:submit {
+    name = name, args = table.move(params, 3, count, 1, { n = count - 2 }),
+    request = member:with_key(request, name, key), reply = reply_plain, conn = conn, msgid = msgid,
+  }
 end
 
 local function start_identified(member, conn, msgid, params, caller)
   local name, args, id, since, stale, follows, key, user = table.unpack(params, 1, 8)
   if type(name) ~= "string" or type(args) ~= "table" or type(id) ~= "string" or #id ~= 16
     or math.type(since) ~= "integer" then
-    return handlers.complete(conn, msgid, NO_CALL)
+    return complete(conn, msgid, NO_CALL)
   end
   local request = {
     id = id, since = since, stale = stale == true, follows = follows == true, caller = caller, alone = follows == false,
@@ -144,7 +144,7 @@ local function start_identified(member, conn, msgid, params, caller)
     name = name, args = unpack_args(args), request = type(key) == "string" and member:with_key(request, name, key)
       or request,
     reply = function(call)
-      handlers.complete(conn, msgid, call.refusal, msgpack.array {
+      complete(conn, msgid, call.refusal, msgpack.array {
         n = call.moved and 4 or 3, call.mark or member.machine:mark(member.driver.applied),
         executors.value_of(call.value, call.bytes, KEEP_BIN), call.err, call.moved,
       })
@@ -230,17 +230,23 @@ function M.new(member)
   end)
   list["service.pass"] = handlers.direct(function(conn, msgid, _, params)
     if not request_on(conn).is_node then
-      return handlers.complete(conn, msgid, NO_NODE)
+      return complete(conn, msgid, NO_NODE)
     end
     start_identified(member, conn, msgid, params, access.CONSOLE)
   end)
   local operation = handlers.direct(function(conn, msgid, name, params)
-    start_plain(member, conn, msgid, name, params, requests[conn] or request_on(conn))
+    return member:submit {
+      name = name, args = params, request = requests[conn] or request_on(conn), reply = reply_plain, conn = conn,
+      msgid = msgid,
+    }
   end)
+  local operations = setmetatable({}, { __index = function(known, name) -- any other name is one, or is refused as one
+    local definition = member:definition()
+    known[name] = (definition.write[name] or definition.read[name]) and operation
+    return operation
+  end })
   return setmetatable(list, {
-    __index = function()
-      return operation
-    end,
+    __index = operations,
     __names = function(conn)
       return member.gate.is_open and not access.refusal(member, request_on(conn).caller)
         and member:definition().operations or {}

@@ -6,13 +6,15 @@
 -- A job ends exactly once. If it has a definite refusal, none of its writes is in the log or ever will be.
 
 local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
 local pendings = require "lunode.service.pending"
 local write_set = require "lunode.service.write_set"
 
 local M = {}
 
-local MAX_IN_FLIGHT = 2 -- batches; more jobs wait and share the next sync
+local MAX_IN_FLIGHT = 4 -- batches
+local MIN_PIPELINED = 64 -- jobs; fewer wait for the batch in flight, and share the next sync with those that come
 local MAX_PENDING = 20000 -- rows; a job that scans has to sort them
 local PARTS_PER_ITERATION = 2
 local BACKOFF = 0.05 -- seconds until jobs run again after the log has refused their batch
@@ -25,6 +27,7 @@ local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 ---@field name? string  of the operation that it calls
 ---@field frees? boolean  it also runs while the disk is full
 ---@field done? fun(job: any)
+---@field is_repeated? boolean  it may have run before, in a batch that was lost
 ---@field refusal? lunode.rpc.error
 ---@field deadline? number  until when it may be retried
 
@@ -95,7 +98,7 @@ end
 
 local function refuse(jobs, err)
   for _, job in ipairs(jobs) do
-    job.refusal = err
+    job.refusal, job.is_repeated = err, true
     job:done()
   end
 end
@@ -116,7 +119,11 @@ local function requeue(self, first)
   for _, batch in ipairs(batches) do
     table.move(batch.jobs, 1, #batch.jobs, #jobs + 1, jobs)
   end
-  table.move(self.queue, self.head, #self.queue, #jobs + 1, jobs)
+  jobs[#jobs + 1] = self.queue[self.head] -- it may have been suspended
+  for _, job in ipairs(jobs) do
+    job.is_repeated = true
+  end
+  table.move(self.queue, self.head + 1, #self.queue, #jobs + 1, jobs)
   self.queue, self.head, self.flight = jobs, 1, table.move(self.flight, 1, first - 1, 1, {})
   self.open, self.sending, self.pending = nil, nil, nil
 end
@@ -288,7 +295,7 @@ function methods:prepare()
   if not self.queue[self.head] then
     self.queue, self.head = {}, 1
     return false
-  elseif self.direct > 0 or #self.flight >= MAX_IN_FLIGHT then
+  elseif self.direct > 0 or #self.flight >= (#self.queue < MIN_PIPELINED and 1 or MAX_IN_FLIGHT) then
     return false
   elseif not self.pending or not machine.has_write_sets then
     start(self, core.term)
@@ -311,15 +318,19 @@ function methods:run()
     pending = pending, has_entry = false, is_complete = false, is_checking = false,
   }
   op.rows, op.is_writable, op.now, op.ids, op.has_seen_time = pending, true, self.time / 1000, self.ids, false
+  local full, head, count, keys = self.full, self.head, 0, pending.keys
+  local job = queue[head]
   repeat
-    local job = queue[self.head]
-    job.refusal = self.full and not frees(self, job) and self.full or nil
+    if full or job.refusal then
+      job.refusal = full and not frees(self, job) and full or nil
+    end
     if not job.refusal then
       job:run(self)
     end
-    jobs[#jobs + 1], self.head = job, self.head + 1
-    job = queue[self.head]
-  until not (job and job.run) or self.is_barrier or #pending.keys >= MAX_PENDING or runner:is_due()
+    head, count = head + 1, count + 1
+    jobs[count], self.head, job = job, head, queue[head]
+  until not (job and job.run) or self.is_barrier or #keys >= MAX_PENDING
+    or count % executors.BETWEEN_CHECKS == 0 and runner:is_due()
   self.open.has_entry = pending.keys[1] ~= nil or op.ids ~= self.ids or op.has_seen_time or self.open.effects ~= nil
   self.ids, self.open.ids = op.ids, op.ids
 end
