@@ -5,6 +5,7 @@ local kit = require "spec.cluster.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -99,6 +100,35 @@ describe("a node with --aclfile", function()
     tmp.write(file, "user zoe on nopass\nuser eve on nopass\n")
     reload(node)
     assert.same({ "default", "eve", "zoe" }, node:client():call("ACL", "USERS"))
+  end)
+
+  it("logs a change of users that a reload makes, and the writes after it", function()
+    local dir = tmp.dir()
+    local file, password = tmp.write(dir .. "/users.acl", "user ann on nopass\n"), tmp.write(dir .. "/password", "one")
+    local node = lunode.kv { "--aclfile", file, "--requirepass-file", password, patient = false }
+    redis.wait_ready(node.host, node.port, node.process, "one")
+    tmp.write(file, "user zoe on nopass\n")
+    reload(node)
+    tmp.write(password, "two")
+    reload(node)
+    local client = node:client()
+    assert.same({ ok = "OK" }, client:call("AUTH", "two"))
+    assert.same({ ok = "OK" }, client:call("SET", "k", "v"))
+    assert.not_matches(" error ", node.process:stderr())
+    node:kill9()
+    client = lunode.kv { dir = node.dir, password = "two" }:client()
+    assert.same({ "default", "zoe" }, client:call("ACL", "USERS"))
+    assert.equal("v", client:call("GET", "k"))
+  end)
+end)
+
+describe("a node whose password is removed from its config file", function()
+  it("warns", function()
+    local file = tmp.write(tmp.dir() .. "/node.lua", 'requirepass = "pw"')
+    local node = lunode.kv { "--config", file, patient = false }
+    redis.wait_ready(node.host, node.port, node.process, "pw")
+    tmp.write(file, "")
+    assert.matches("warn SIGHUP: requirepass was removed", reload(node))
   end)
 end)
 

@@ -174,7 +174,11 @@ local function reload(self)
     return logger.error("SIGHUP: the configuration stays as it was: %s", err)
   end
   self.skipped = {}
+  local had_password = self.settings.requirepass ~= nil
   apply_options(self, read)
+  if had_password and not self.settings.requirepass then
+    logger.warn "SIGHUP: requirepass was removed, so the user default no longer needs that password"
+  end
   apply_aclfile(self, read)
   apply_secrets(self, read)
   if self.settings.load then

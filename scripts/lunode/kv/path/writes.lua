@@ -88,7 +88,7 @@ local function begin_entry(self)
     self.state, self.stalled = "waiting", {}
     return
   end
-  local time, seed = replica:next_entry(node.ctx.now)
+  local time, seed = replica:next_entry(node.ctx.now or node:read_clock()) -- unset without a client, as at SIGHUP
   self.state, self.time = ok and "open" or "full", time
   self.refusal = not ok and errors.misconf(err) or nil
   node.executor.room, node.executor.seed = ok and RESERVE - TO_FREE or 0, seed
