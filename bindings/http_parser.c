@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <llhttp/llhttp.h>
 #include <string.h>
+#include <strings.h>
 
 #define PARSER_TYPE "lunode.http_parser"
 
@@ -37,10 +38,13 @@ struct parser {
     bool no_body;    /* the next response has none, whatever its head says */
     bool in_value;   /* no line has ended since its last piece: more of it may come */
     bool in_body;    /* the head is over */
+    bool in_message;
     bool head_due, end_due;
     bool paused; /* in one of these: what follows may need no further byte */
     bool keep_alive;
-    bool finished; /* no more bytes come */
+    bool has_length;
+    uint64_t length; /* as the head declares it: llhttp counts its own down */
+    bool finished;   /* no more bytes come */
     bool closed;
     int failure; /* a status, with its reason */
     const char *reason;
@@ -78,6 +82,7 @@ static int on_begin(llhttp_t *http) {
     p->noted = 0;
     p->in_value = false;
     p->in_body = false;
+    p->in_message = true;
     return 0;
 }
 
@@ -144,6 +149,8 @@ static int on_head(llhttp_t *http) {
     if (status >= 200)
         p->no_body = false;
     p->keep_alive = llhttp_should_keep_alive(http) != 0;
+    p->has_length = (http->flags & F_CONTENT_LENGTH) != 0;
+    p->length = p->has_length ? http->content_length : 0;
     p->head_due = true;
     p->in_body = true;
     p->noted = 0;
@@ -167,6 +174,7 @@ static int on_body(llhttp_t *http, const char *at, size_t len) {
 }
 
 static int on_end(llhttp_t *http) {
+    parser_of(http)->in_message = false;
     parser_of(http)->end_due = true;
     return HPE_PAUSED;
 }
@@ -230,7 +238,7 @@ static void push_fields(lua_State *L, struct parser *p) {
     lua_createtable(L, 0, (int)n);
     for (size_t i = 0; i < n; i++) {
         size_t end = fields[i].end;
-        while (end > fields[i].value && strchr(" \t", texts[end - 1]))
+        while (end > fields[i].value && (texts[end - 1] == ' ' || texts[end - 1] == '\t'))
             end--;
         lower(texts + fields[i].name, fields[i].value - fields[i].name);
         lua_pushlstring(L, texts + fields[i].value, end - fields[i].value);
@@ -252,8 +260,8 @@ static int push_head(lua_State *L, struct parser *p) {
     }
     ln_set_integer(L, "minor", p->http.http_minor);
     ln_set_boolean(L, "keep_alive", p->keep_alive);
-    if (p->http.flags & F_CONTENT_LENGTH)
-        ln_set_count(L, "length", p->http.content_length);
+    if (p->has_length)
+        ln_set_count(L, "length", p->length);
     push_fields(L, p);
     lua_setfield(L, -2, "headers");
     return 2;
@@ -375,6 +383,89 @@ static int parser_feed(lua_State *L) {
     return 0;
 }
 
+/* ---- whole requests: most need none of the steps above */
+
+static bool is_named(const char *texts, const struct field *field, const char *name) {
+    return field->value - field->name == strlen(name) &&
+           strncasecmp(texts + field->name, name, strlen(name)) == 0;
+}
+
+/* Whether the head that is due needs no decision of the server's. */
+static bool is_ordinary(const struct parser *p) {
+    if (p->http.type != HTTP_REQUEST || p->http.http_minor != 1 || !p->keep_alive ||
+        p->http.upgrade || (p->http.flags & F_TRANSFER_ENCODING))
+        return false;
+    const char *texts = ln_buffer_data(&p->texts);
+    const struct field *fields = (const struct field *)(const void *)ln_buffer_data(&p->fields);
+    size_t hosts = 0;
+    for (size_t i = 0; i < ln_buffer_len(&p->fields) / sizeof *fields; i++) {
+        if (is_named(texts, &fields[i], "expect") ||
+            is_named(texts, &fields[i], "transfer-encoding"))
+            return false;
+        if (!is_named(texts, &fields[i], "host"))
+            continue;
+        hosts++;
+        for (size_t at = fields[i].value; at < fields[i].end; at++)
+            if (texts[at] <= ' ' || texts[at] == ',')
+                return false;
+    }
+    return hosts == 1 && texts[0] == '/' && !memchr(texts, '#', p->line);
+}
+
+enum { REQUEST_FIELDS = 8 }; /* with those that the server adds */
+
+static void push_request(lua_State *L, struct parser *p) {
+    const char *target = ln_buffer_data(&p->texts);
+    const char *mark = memchr(target, '?', p->line);
+    size_t path_len = mark ? (size_t)(mark - target) : p->line;
+    lua_createtable(L, 0, REQUEST_FIELDS);
+    ln_set_string(L, "method", llhttp_method_name(p->http.method));
+    lua_pushlstring(L, target, path_len);
+    lua_setfield(L, -2, "path");
+    if (mark) {
+        lua_pushlstring(L, mark + 1, p->line - path_len - 1);
+        lua_setfield(L, -2, "query_text");
+    }
+    push_fields(L, p);
+    lua_setfield(L, -2, "headers");
+    if (p->piece) {
+        lua_pushlstring(L, p->piece, p->piece_len);
+        lua_setfield(L, -2, "unread");
+    }
+}
+
+static int parser_take_request(lua_State *L) {
+    struct parser *p = check_parser(L);
+    size_t len = 0;
+    const char *data = luaL_checklstring(L, 2, &len);
+    uint64_t max_body = (uint64_t)luaL_checkinteger(L, 3);
+    lua_getiuservalue(L, 1, 1);
+    if (p->at < lua_rawlen(L, -1) || p->in_message || p->head_due || p->end_due || p->failure != 0)
+        return parser_feed(L);
+    lua_pushvalue(L, 2);
+    lua_setiuservalue(L, 1, 1);
+    p->at = 0;
+    execute(p, data, len);
+    if (!p->head_due || p->length > max_body || p->length > len - p->at || !is_ordinary(p))
+        return 0;
+    execute(p, data, len);
+    if (!p->end_due)
+        return 0;
+    push_request(L, p);
+    p->head_due = p->end_due = false;
+    p->piece = NULL;
+    release(&p->texts);
+    release(&p->fields);
+    lua_pushboolean(L, p->at < len);
+    if (p->at == len) {        /* an idle connection keeps no request */
+        execute(p, data, len); /* llhttp has paused before it is ready for the next one */
+        lua_pushnil(L);
+        lua_setiuservalue(L, 1, 1);
+        p->at = 0;
+    }
+    return 2;
+}
+
 static int parser_has_input(lua_State *L) {
     struct parser *p = check_parser(L);
     lua_getiuservalue(L, 1, 1);
@@ -426,11 +517,15 @@ static int parser_new(lua_State *L) {
     return 1;
 }
 
-static const luaL_Reg methods[] = {
-    {"feed", parser_feed},           {"next", parser_next},
-    {"finish", parser_finish},       {"skip_body", parser_skip_body},
-    {"has_input", parser_has_input}, {"take_input", parser_take_input},
-    {"close", parser_close},         {NULL, NULL}};
+static const luaL_Reg methods[] = {{"feed", parser_feed},
+                                   {"next", parser_next},
+                                   {"finish", parser_finish},
+                                   {"skip_body", parser_skip_body},
+                                   {"has_input", parser_has_input},
+                                   {"take_input", parser_take_input},
+                                   {"take_request", parser_take_request},
+                                   {"close", parser_close},
+                                   {NULL, NULL}};
 
 static const luaL_Reg functions[] = {{"new", parser_new}, {NULL, NULL}};
 

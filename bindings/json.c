@@ -20,6 +20,7 @@ enum {
     MAX_DEPTH = 100, /* yajl_gen has room for 128 */
     BUFFER_KEPT = 64 << 10,
     LONGEST_SHORT_NUMBER = 64,
+    FEW_KEYS = 8, /* that an object can have without an allocation for sorting them */
 };
 static const size_t MOST_ENCODED = (size_t)1 << 30;
 static const lua_Integer DEFAULT_MAX_BYTES = 64 << 20;
@@ -62,6 +63,11 @@ static size_t utf8_prefix(const char *text, size_t len) {
     static const uint32_t smallest[] = {0, 0x80, 0x800, 0x10000};
     const unsigned char *bytes = (const unsigned char *)text;
     for (size_t i = 0; i < len; i++) {
+        for (uint64_t word = 0; len - i > sizeof word; i += sizeof word) { /* most text is ASCII */
+            memcpy(&word, bytes + i, sizeof word);
+            if (word & 0x8080808080808080U)
+                break;
+        }
         if (bytes[i] < 0x80)
             continue;
         size_t more = bytes[i] >= 0xf0 ? 3 : bytes[i] >= 0xe0 ? 2 : 1;
@@ -137,16 +143,43 @@ static void encode_string(lua_State *L, struct state *state, const char *text, s
     (void)yajl_gen_string(state->gen, (const unsigned char *)text, len);
 }
 
+/* Writes magnitude / 10^decimals, without the zeros that end its fraction but the first. printf
+ * would take longer than all other work on a small document. */
+static void encode_decimal(struct state *state, bool negative, uint64_t magnitude, int decimals) {
+    char text[LONGEST_SHORT_NUMBER];
+    size_t at = sizeof text;
+    for (; decimals > 1 && magnitude % 10 == 0; decimals--)
+        magnitude /= 10;
+    do {
+        text[--at] = (char)('0' + magnitude % 10);
+        magnitude /= 10;
+        if (--decimals == 0)
+            text[--at] = '.';
+    } while (magnitude > 0 || decimals >= 0);
+    if (negative)
+        text[--at] = '-';
+    (void)yajl_gen_number(state->gen, text + at, sizeof text - at);
+}
+
 static void encode_number(lua_State *L, struct state *state, int index) {
     char text[LONGEST_SHORT_NUMBER];
     if (lua_isinteger(L, index)) {
-        (void)yajl_gen_integer(state->gen, lua_tointeger(L, index));
+        lua_Integer n = lua_tointeger(L, index);
+        encode_decimal(state, n < 0, n < 0 ? 0 - (uint64_t)n : (uint64_t)n, 0);
         return;
     }
     double number = lua_tonumber(L, index);
     if (!isfinite(number))
         luaL_error(L, "cannot encode %s: JSON has no word for it",
                    isnan(number) ? "NaN" : "an infinity");
+    double size = fabs(number);
+    if (size >= 1e-4 && size < 1e9) { /* at most 15 digits, which %g writes without an exponent */
+        uint64_t millionths = (uint64_t)(size * 1e6 + 0.25);
+        if ((double)millionths / 1e6 == size) {
+            encode_decimal(state, number < 0, millionths, 6);
+            return;
+        }
+    }
     int len = 0;
     for (int digits = 15; digits <= 17; digits++) { /* as few as give the same number again */
         len = snprintf(text, sizeof text - 2, "%.*g", digits, number);
@@ -192,7 +225,8 @@ static void take_key(lua_State *L, int index, struct key *key) {
 }
 
 static void encode_object(lua_State *L, struct state *state, int table, size_t count, int depth) {
-    struct key *keys = lua_newuserdatauv(L, count * sizeof *keys, 0);
+    struct key few[FEW_KEYS];
+    struct key *keys = count <= FEW_KEYS ? few : lua_newuserdatauv(L, count * sizeof *keys, 0);
     size_t n = 0;
     for (lua_pushnil(L); lua_next(L, table) != 0; lua_pop(L, 1))
         take_key(L, -2, &keys[n++]);
@@ -213,7 +247,8 @@ static void encode_object(lua_State *L, struct state *state, int table, size_t c
         lua_pop(L, 1);
     }
     (void)yajl_gen_map_close(state->gen);
-    lua_pop(L, 1);
+    if (keys != few)
+        lua_pop(L, 1);
 }
 
 static void encode_array(lua_State *L, struct state *state, int table, size_t count, int depth) {
@@ -387,7 +422,9 @@ static int open_container(struct reader *r, lua_Integer count) {
     if (r->depth == r->max_depth)
         return refuse(r, "more than %d arrays and objects in each other", r->max_depth);
     r->counts[++r->depth] = count;
-    lua_newtable(r->L);
+    /* A table that grows is rebuilt at each power of two. There is only one outermost value, so it
+     * may waste more. */
+    lua_createtable(r->L, count == 0 ? 2 : 0, count == 0 ? 0 : r->depth == 1 ? 8 : 2);
     return 1;
 }
 

@@ -822,6 +822,15 @@ function http_parser_object:next() end
 ---@return boolean
 function http_parser_object:has_input() end
 
+---As `feed`. If the bytes begin with a whole ordinary request, it is consumed and returned, which takes much less time
+---than `next`. Ordinary means HTTP/1.1 with keep-alive, a path and one valid Host, without Transfer-Encoding, Expect or
+---an upgrade.
+---@param bytes string
+---@param max_body integer  a request with a longer body is left to `next`
+---@return { method: string, path: string, query_text: string?, headers: table, unread: string? }? request  `unread` is its body
+---@return boolean? has_input  more bytes follow it
+function http_parser_object:take_request(bytes, max_body) end
+
 ---Takes the bytes that `next` has not consumed: after an upgrade, they belong to the new protocol.
 ---@return string
 function http_parser_object:take_input() end

@@ -19,6 +19,21 @@ local function refused(words, text, options)
 end
 
 describe("json", function()
+  it("writes numbers as printf does with the fewest digits, from 15, that read back the same", function()
+    local random = prng.new(1)
+    for _ = 1, 5000 do
+      local integer = random:int(-999, 999) << random:int(0, 53)
+      local float = random:int(-(1 << 50), 1 << 50) // (1 << random:int(0, 50)) / 10 ^ random:int(0, 8)
+      local expected
+      for digits = 17, 15, -1 do
+        local text = ("%." .. digits .. "g"):format(float)
+        expected = tonumber(text .. (text:find "e" and "" or "e0")) == float and text or expected
+      end
+      expected = ("[%d,%s%s]"):format(integer, expected, expected:find "[.e]" and "" or ".0")
+      assert(json.encode { integer, float } == expected, expected)
+    end
+  end)
+
   it("gives each text again as it was, numbers to the letter", function()
     for _, text in ipairs {
       "null", "true", "false", "0", "-1", "9007199254740993", "9223372036854775807", "-9223372036854775808", "1.0",

@@ -19,7 +19,7 @@ local function describe(head)
   return table.concat(lines, " ") .. "\n" .. table.concat(names, "\n")
 end
 
-local function read(kind, skips, text, step)
+local function read(kind, skips, text, step, takes)
   local parser <close> = http_parser.new(kind, MAX_HEAD)
   local found, inside = {}, false
   if skips then
@@ -49,7 +49,17 @@ local function read(kind, skips, text, step)
       position = position + step + #text
       parser:finish()
     else
-      parser:feed(text:sub(position, position + step - 1))
+      local piece = text:sub(position, position + step - 1)
+      local request = (takes and parser.take_request or parser.feed)(parser, piece, 16)
+      if request then
+        assert(not inside, "a request within a message")
+        local target = request.path .. (request.query_text and "?" .. request.query_text or "")
+        found[#found + 1] = describe {
+          method = request.method, target = target, minor = 1, keep_alive = true, headers = request.headers,
+          length = tonumber(request.headers["content-length"]),
+        }
+        found[#found + 1] = request.unread or ""
+      end
       position = position + step
     end
   end
@@ -59,8 +69,11 @@ return function(choice, text)
   local kind = choice & 1 == 0 and "request" or "response"
   local skips = choice & 2 ~= 0
   local whole = read(kind, skips, text, math.max(#text, 1))
-  local pieces = read(kind, skips, text, (choice >> 2) + 1)
-  if whole ~= pieces then
-    error(("as a whole:\n%q\nin pieces of %d:\n%q"):format(whole, (choice >> 2) + 1, pieces))
+  local step = (choice >> 2) + 1
+  for _, way in ipairs { { step, false }, { step, true }, { math.max(#text, 1), true } } do
+    local pieces = read(kind, skips, text, way[1], way[2])
+    if whole ~= pieces then
+      error(("as a whole:\n%q\nin pieces of %d (take_request: %s):\n%q"):format(whole, way[1], way[2], pieces))
+    end
   end
 end

@@ -47,8 +47,7 @@ end
 ---@field need integer  bytes that `push` takes next
 ---@field first integer  the first byte of the current frame
 ---@field key string
----@field opcode integer|false  of the fragmented message that is in progress
----@field fragments string[]|false
+---@field fragments { [integer]: string, opcode: integer }|false  of the message that is in progress
 ---@field size integer  bytes in the fragments
 local methods = {}
 local metatable = { __index = methods }
@@ -86,15 +85,14 @@ local function read_payload(self, payload)
     return check_close(payload)
   elseif opcode > CLOSE then
     return opcode, payload
-  elseif self.opcode or not is_last then
-    local fragments = self.fragments or {}
-    opcode = self.opcode or opcode
+  elseif self.fragments or not is_last then
+    local fragments = self.fragments or { opcode = opcode }
     add_fragment(fragments, payload)
     if not is_last then
-      self.opcode, self.fragments, self.size = opcode, fragments, self.size + #payload
+      self.fragments, self.size = fragments, self.size + #payload
       return nil
     end
-    payload, self.opcode, self.fragments, self.size = table.concat(fragments), false, false, 0
+    opcode, payload, self.fragments, self.size = fragments.opcode, table.concat(fragments), false, 0
   end
   if opcode == TEXT and not utf8.len(payload) then
     return false, "a text message is not UTF-8", INVALID_DATA
@@ -127,8 +125,8 @@ local function check_start(self, first, second)
     return self.masked and "a frame from the client is not masked" or "a frame from the server is masked"
   elseif opcode >= CLOSE then
     return (first & 0x80 == 0 or second & 0x7f > M.MAX_CONTROL) and "a control frame is fragmented or too long" or nil
-  elseif (opcode == CONTINUATION) ~= (self.opcode ~= false) then
-    return self.opcode and "a message starts inside another" or "a continuation frame has no message to continue"
+  elseif (opcode == CONTINUATION) ~= (self.fragments ~= false) then
+    return self.fragments and "a message starts inside another" or "a continuation frame has no message to continue"
   end
 end
 
@@ -151,8 +149,8 @@ end
 ---@return lunode.http.frame_decoder
 function M.decoder(masked, max_message)
   return setmetatable({
-    masked = masked, max_message = max_message, stage = read_start, need = 2, first = 0, key = "", opcode = false,
-    fragments = false, size = 0,
+    masked = masked, max_message = max_message, stage = read_start, need = 2, first = 0, key = "", fragments = false,
+    size = 0,
   }, metatable)
 end
 

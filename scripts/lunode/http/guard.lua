@@ -98,9 +98,12 @@ end
 ---@param fn function
 ---@return boolean finished, any ...
 function methods:call(seconds, fn, ...)
-  self:set_deadline(loop.clock() + seconds)
-  self.task.scope = self
-  watch(self)
+  local at, stream = loop.clock() + seconds, self.stream
+  self.task.scope, self.deadline, self.watching = self, at, true
+  if at < self.due or stream.ended or stream.gone then -- rare, and each call counts here
+    self:set_deadline(at)
+    watch(self)
+  end
   return leave(self, xpcall(fn, scheduler.on_raise, ...))
 end
 

@@ -71,55 +71,73 @@ end
 ---@field private unframed boolean   only the end of the connection marks the end of the response
 ---@field private err string?        why the rest of the body cannot be read
 ---@field private code lunode.code?
+---@field private unread string?     a body that came with the head, until it is read
+---@field private query_text string?  not decoded
 ---@field private content string?    the result of `body`
 ---@field private guard lunode.http.guard
 ---@field private cors lunode.http.cors?
 local methods = {}
 
----The metatable for the requests of one server. It holds what they share and the initial values of their other fields,
----because the time to create a request follows the number of its own fields.
+local function decode_query(self, name)
+  self.query, self.query_lists = urls.decode_query(self.query_text or "")
+  return self[name]
+end
+
+-- Fields that are made when they are first used, because most handlers use few of them.
+local LAZY = {
+  query = decode_query,
+  query_lists = decode_query,
+  params = function(self)
+    self.params = {}
+    return self.params
+  end,
+  peer = function(self)
+    return self.reader.peer
+  end,
+}
+
+---The metatable for the requests of one server. Its defaults describe a request from `parser:take_request`, which then
+---needs only `reader` and `guard`: the time to create a request follows the number of its own fields.
 ---@param options table  the server's
 ---@param cors lunode.http.cors?
 ---@return table
 function M.class(options, cors)
   local shared = {
     max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
-    complete = false, expects = false, begun = false, unframed = false,
+    left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
   }
   for name, method in pairs(methods) do -- into another table: the order does not show
     shared[name] = method
   end
-  return { __index = shared, __name = "lunode.http.request" }
+  return {
+    __name = "lunode.http.request",
+    __index = function(self, name)
+      local value = shared[name]
+      if value == nil and LAZY[name] then
+        return LAZY[name](self, name)
+      end
+      return value
+    end,
+  }
 end
 
+---A request whose body is still to be read.
 ---@param class table  from `M.class`
 ---@param reader lunode.http.reader
 ---@param guard lunode.http.guard
 ---@param head lunode.http_parser.head
 ---@return lunode.http.request
 function M.new(class, reader, guard, head)
-  local headers, path = head.headers, head.target
-  local values, lists
-  if path:find "^/[^?#]*$" then
-    values, lists = {}, {}
-  else
-    local authority, target = path:match "^%a+://([^/?#]*)(.*)$"
-    local query
-    headers.host = authority or headers.host -- RFC 9112, section 3.2.2
-    path, query = (target or path):match "^([^?#]*)%??([^#]*)"
-    path, values, lists = path == "" and "/" or path, urls.decode_query(query)
-  end
-  local self = setmetatable({
-    method = head.method, path = path, query = values, query_lists = lists, params = false, headers = headers,
-    left = headers["transfer-encoding"] and math.huge or head.length or 0, keep = head.keep_alive,
-    peer = reader.peer, reader = reader, guard = guard,
+  local headers = head.headers
+  local authority, target = head.target:match "^%a+://([^/?#]*)(.*)$"
+  headers.host = authority or headers.host -- RFC 9112, section 3.2.2
+  local path, query = (target or head.target):match "^([^?#]*)%??([^#]*)"
+  return setmetatable({
+    method = head.method, path = path == "" and "/" or path, query_text = query, headers = headers, reader = reader,
+    guard = guard, old = head.minor == 0, size = 0,
+    left = headers["transfer-encoding"] and math.huge or head.length or 0,
+    complete = false, expects = head.minor > 0 and headers.expect ~= nil, keep = head.keep_alive,
   }, class)
-  if head.minor == 0 then
-    self.old = true
-  elseif headers.expect then
-    self.expects = true
-  end
-  return self
 end
 
 local function write(self, data)
@@ -142,6 +160,11 @@ local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 ---Waits for the next piece of the body. Where it cannot be had, the handler ends here, and the client hears why.
 ---@return string? piece  nil at its end
 function methods:read()
+  local unread = self.unread
+  if unread then
+    self.unread = nil
+    return unread
+  end
   send_continue(self)
   local suspended <close> = self.guard:suspend() -- luacheck: ignore 211
   local piece, err, code
@@ -163,8 +186,8 @@ function methods:chunks()
   return self.read, self
 end
 
-local function read_all(self, first)
-  local pieces = { first }
+local function read_all(self)
+  local pieces = {}
   for piece in self:chunks() do
     pieces[#pieces + 1] = piece
   end
@@ -174,15 +197,14 @@ end
 ---The whole body, where `read` has not taken of it. Every call returns the same string. Fails as `read` does.
 ---@return string
 function methods:body()
-  if self.left == 0 then
-    return ""
-  elseif not self.content then
-    local reader, first = self.reader, nil
-    if self.left <= self.max_body and not self.expects and reader.parser:has_input() then -- no wait, so no timer
-      first = reader:piece(self)
-    end
-    self.content = self.size == self.left and first or task.with_timeout(self.body_timeout, read_all, self, first)
+  local unread = self.unread
+  if unread then
+    self.content, self.unread = unread, nil
+    return unread
+  elseif self.left == 0 then
+    return self.content or ""
   end
+  self.content = self.content or task.with_timeout(self.body_timeout, read_all, self)
   if not self.content then
     self.err, self.code = ("the body takes longer than %g s (body_timeout)"):format(self.body_timeout), "ETIMEDOUT"
     refuse(408, self.err)
@@ -247,7 +269,9 @@ end
 ---Reads what nobody has wanted of the body.
 ---@return boolean over  false: the connection cannot be kept
 function methods:pass_over()
-  if self.left - self.size <= 0 then
+  if self.complete then
+    return true
+  elseif self.left - self.size <= 0 then
     return skip(self)
   end
   return task.with_timeout(self.body_timeout, skip, self) or false
@@ -274,6 +298,15 @@ local function date_line()
   return last_date_line
 end
 
+-- Formatting a number costs as much as the rest of a small response.
+local LENGTH_LINES = setmetatable({}, {
+  __index = function(self, length)
+    local line = ("Content-Length: %d\r\n"):format(length)
+    self[length] = length <= 2048 and line or nil
+    return line
+  end,
+})
+
 local NO_CONTENT = { [204] = true, [205] = true, [304] = true }
 
 -- The header that frames the body (RFC 9110, section 8.6; RFC 9112, section 6), and the length that it declares.
@@ -289,7 +322,7 @@ local function framing(self, status, given, streams, bytes)
     length = wire.declared_length(given) or not given["transfer-encoding"] and 0
   end
   if length then
-    return ("Content-Length: %d\r\n"):format(length), length
+    return LENGTH_LINES[length], length
   end
   return streams and not self.old and status ~= 304 and "Transfer-Encoding: chunked\r\n" or ""
 end
@@ -360,6 +393,22 @@ function methods:respond(body, status, headers)
   wire.send_message(send, { message }, not is_small and bytes or nil)
   if streams and has_body then
     send_stream(self, send, body, length)
+  end
+end
+
+---As `request:respond(body)`, in fewer steps, for a request from `parser:take_request` that is not HEAD.
+---@param request lunode.http.request
+---@param body string|table
+---@param own string  more header lines
+function M.respond_ok(request, body, own)
+  local bytes, kind = wire.encode_body(body, "http")
+  if #bytes > SMALL_BODY then
+    return request:respond(bytes, 200, { ["Content-Type"] = kind })
+  end
+  local message = STATUS_LINES[200] .. own .. date_line() .. TYPE_LINES[kind] .. LENGTH_LINES[#bytes] .. "\r\n" .. bytes
+  if not request.reader.stream.conn:write(message) then
+    request.begun = true
+    write(request, "") -- waits for the queue to drain, or raises why the connection has closed
   end
 end
 

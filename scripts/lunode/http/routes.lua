@@ -86,16 +86,17 @@ end
 ---@param method string
 ---@param path string
 ---@return function? handler
----@return table<string, string>|string|nil params  or, where only the method is wrong, those that there are
+---@return table<string, string>|string|nil params  if it has any; or the path's methods if only the method is wrong
 function methods:find(method, path)
-  local exact = self.exact[path]
-  if not exact then -- its keys are normalized, so a path that is found needs no normalizing
-    path = urls.normalize_path(path)
-    exact = self.exact[path]
-  end
-  local handler = handler_of(exact, method)
+  local exact = self.exact[path] -- its keys are normalized, so a path that is found needs no normalizing
+  local handler = exact and exact[method]
   if handler then
-    return handler, {}
+    return handler
+  end
+  path = urls.normalize_path(path)
+  handler = handler_of(self.exact[path], method)
+  if handler then
+    return handler
   end
   for _, entry in ipairs(self.patterns) do
     handler = handler_of(entry, method)

@@ -30,6 +30,9 @@ local OPTIONS = {
   cors = { "table", nil },
 }
 
+local PLAIN_BODIES = { string = true, table = true }
+
+local FOREVER = math.huge
 local LINGER = 1 -- seconds in which a client that goes on sending may read why it is refused
 
 ---@class lunode.http.server
@@ -51,17 +54,16 @@ local metatable = { __index = methods, __name = "lunode.http.server" }
 ---@field number integer  in the order of arrival
 ---@field stream lunode.task.stream
 ---@field is_idle boolean  it waits for a request
----@field host string|false  the last Host header that was valid
 ---@field socket lunode.http.websocket|false
 
 -- ---------------------------------------------------------------- reading a request
 
 -- What is wrong with a head, as a status and a text; or nothing.
-local function fault_of(head, connection)
+local function fault_of(head)
   local host, expected, coding = head.headers.host, head.headers.expect, head.headers["transfer-encoding"]
   if head.minor > 0 and not host then
     return 400, "the header Host is missing"
-  elseif host and host ~= connection.host and host:find "[%s,]" then
+  elseif host and host:find "[%s,]" then
     return 400, "the header Host does not name one host"
   elseif head.method == "CONNECT" then
     return 501, "this is no proxy"
@@ -72,7 +74,6 @@ local function fault_of(head, connection)
   elseif expected and expected:lower() ~= "100-continue" then
     return 417, "nothing but 100-continue can be expected"
   end
-  connection.host = host or false
 end
 
 local function next_head(reader)
@@ -80,26 +81,18 @@ local function next_head(reader)
   return what or false, head, code -- nil is for a time that is over
 end
 
--- The next head. Or nil, with a status and a text where the client is to hear why.
-local function await_head(self, connection, reader, guard)
-  local given, stream = self.options, reader.stream
-  local what, head, code = reader.parser:next()
+-- The next head, given what the parser has returned so far. Or nil, with a status and a text where the client is to
+-- hear why.
+local function await_head(self, reader, what, head, code)
+  local given = self.options
   if not what and not head then
-    connection.is_idle = true
-    guard:set_deadline(loop.clock() + given.idle_timeout)
-    local data = stream:read()
-    connection.is_idle, guard.deadline = false, math.huge
-    if not data then
-      return nil -- who has nothing to ask is let go without a word
-    end
-    reader.parser:feed(data)
     what, head, code = reader.parser:next()
-    if not what and not head then
-      what, head, code = task.with_timeout(given.head_timeout, next_head, reader)
-    end
+  end
+  if not what and not head then
+    what, head, code = task.with_timeout(given.head_timeout, next_head, reader)
   end
   if what == "head" then
-    local status, why = fault_of(head, connection)
+    local status, why = fault_of(head)
     if not status then
       return head
     end
@@ -116,7 +109,7 @@ end
 -- ---------------------------------------------------------------- answering it
 
 -- What the handler says, or what is said instead of it.
-local function ask(self, request)
+local function ask(self, request, is_whole)
   if self.cors and cors.is_preflight(request) then
     return self.cors:preflight(request)
   end
@@ -125,10 +118,12 @@ local function ask(self, request)
     return ("%s is not for this path, but %s\n"):format(request.method, params), 405, { Allow = params }
   elseif not handler then
     return ("there is nothing at %s\n"):format(logger.escape(request.path)), 404
-  elseif request.left < math.huge and request.left > request.max_body then
+  elseif not is_whole and request.left < math.huge and request.left > request.max_body then
     return wire.too_long(request) .. "\n", 413
   end
-  request.params = params
+  if params then
+    request.params = params
+  end
   local done, body, status, headers = request.guard:call(self.options.handler_timeout, handler, request)
   if not done and (request.reader.stream.ended or request.reader.stream.gone) then
     return "whoever closes a side of the connection does not wait for the answer: it was given up\n", 400
@@ -138,14 +133,20 @@ local function ask(self, request)
   return body, status, headers
 end
 
-local function answer(self, request)
-  local body, status, headers = ask(self, request)
-  if handshake.is_upgrade(body) then
+-- Returns whether another request may follow, and the upgrade if the connection has become a WebSocket.
+local function answer(self, request, is_whole)
+  local body, status, headers = ask(self, request, is_whole)
+  if is_whole and not status and not headers and PLAIN_BODIES[type(body)] and request.method ~= "HEAD"
+    and not self.closing then
+    requests.respond_ok(request, body, self.cors and self.cors:header_lines(request.headers.origin) or "")
+    return not self.closing
+  elseif handshake.is_upgrade(body) then
     requests.switch(request, body, headers)
-    return body
+    return false, body
   end
   request.keep = request.keep and not self.closing
   request:respond(body, status, headers)
+  return request.keep and not self.closing and request:pass_over()
 end
 
 -- Tells an error of a handler's, with the traceback that its task has kept of it.
@@ -164,14 +165,9 @@ local function respond_error(request, text, status)
   return ok
 end
 
--- Returns whether another request may follow, and the upgrade if the connection has become a WebSocket.
-local function serve_one(self, request)
-  local ok, err = xpcall(answer, scheduler.on_raise, self, request)
-  if ok and err then
-    return false, err
-  elseif ok then
-    return request.keep and not self.closing and request:pass_over()
-  elseif task.is_interrupt(err) then
+-- Responds to a request whose handler has raised an error. Returns whether another request may follow.
+local function recover(self, request, err)
+  if task.is_interrupt(err) then
     error(err, 0)
   end
   local refused = requests.is_refusal(err)
@@ -197,30 +193,60 @@ end
 
 local function refuse(self, reader, guard, status, why)
   local head = { method = "GET", target = "/", headers = {}, minor = 1, keep_alive = false }
-  respond_error(requests.new(self.class, reader, guard, head), why, status)
+  return respond_error(requests.new(self.class, reader, guard, head), why, status)
 end
 
--- Serves requests until the connection ends. Returns the WebSocket and its function if it has become one.
-local function serve_requests(self, connection)
-  local stream = connection.stream
-  local reader = wire.reader(stream, "request", self.options.max_head)
-  local head, status, why, goes_on, upgrade
-  do
-    local guard <close> = guards.new(stream)
-    repeat
-      head, status, why = await_head(self, connection, reader, guard)
-      if head then
-        goes_on, upgrade = serve_one(self, requests.new(self.class, reader, guard, head))
-      end
-    until not head or not goes_on
-    if status then
-      refuse(self, reader, guard, status, why)
+-- Serves requests until one ends the connection. Returns whether the client may still be sending, and the upgrade if
+-- the connection has become a WebSocket.
+local function serve_requests(self, connection, reader)
+  local stream, parser, class, given = reader.stream, reader.parser, self.class, self.options
+  local guard <close> = guards.new(stream)
+  local has_input = false -- the parser may have more
+  while true do
+    local request, what, value, code
+    if has_input then
+      what, value, code = parser:next()
     end
+    if not what and not value then
+      connection.is_idle = true
+      guard:set_deadline(loop.clock() + given.idle_timeout)
+      local data = stream:read()
+      if not data then
+        return false -- who has nothing to ask is let go without a word
+      end
+      connection.is_idle, guard.deadline = false, FOREVER
+      request, has_input = parser:take_request(data, given.max_body)
+    end
+    local is_whole = request ~= nil
+    if is_whole then
+      request.reader, request.guard = reader, guard
+      setmetatable(request, class)
+    else
+      local head, status, why = await_head(self, reader, what, value, code)
+      if not head then
+        return status and refuse(self, reader, guard, status, why)
+      end
+      request = requests.new(class, reader, guard, head)
+    end
+    local ok, goes_on, upgrade = xpcall(answer, scheduler.on_raise, self, request, is_whole)
+    if not ok then
+      goes_on = recover(self, request, goes_on)
+    end
+    if not goes_on then
+      return true, upgrade
+    end
+    has_input = has_input or not is_whole
   end
+end
+
+-- Returns the WebSocket and its function if the connection has become one.
+local function serve_http(self, connection)
+  local reader = wire.reader(connection.stream, "request", self.options.max_head)
+  local may_send, upgrade = serve_requests(self, connection, reader)
   if upgrade then
     return handshake.open(upgrade, reader)
-  elseif head or status then
-    linger(stream)
+  elseif may_send then
+    linger(connection.stream)
   end
   reader.parser:close()
 end
@@ -262,10 +288,10 @@ end
 local function serve(self, stream)
   self.accepted = self.accepted + 1
   local connection <close> = setmetatable({
-    number = self.accepted, stream = stream, is_idle = false, host = false, socket = false,
+    number = self.accepted, stream = stream, is_idle = false, socket = false,
   }, self.connection_metatable)
   self.connections[connection] = true
-  local socket, run = serve_requests(self, connection)
+  local socket, run = serve_http(self, connection)
   if socket then
     serve_websocket(self, connection, socket, run)
   end

@@ -155,15 +155,7 @@ end
 ---@param token string  in lower case
 ---@return boolean
 function M.has_token(value, token)
-  if not value then
-    return false
-  end
-  for found in value:lower():gmatch "[^,%s]+" do
-    if found == token then
-      return true
-    end
-  end
-  return false
+  return value ~= nil and ("," .. value:lower():gsub("%s", ",") .. ","):find("," .. token .. ",", 1, true) ~= nil
 end
 
 ---The Content-Length that a script has given.

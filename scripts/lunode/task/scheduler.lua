@@ -501,8 +501,7 @@ local function make(fn, ...)
     list = false, -- where it waits, with next and prev
     next = false,
     prev = false,
-    first = false, -- those who wait for its end, with last
-    last = false,
+    first = false, -- those who wait for its end; `last` is added with the first, as a 17th field doubles the table
     timer = false, -- kept for the next wait
     timed = false, -- the timer is active
     scope = false, -- the innermost deadline

@@ -39,8 +39,7 @@ local metatable = { __index = methods, __name = "lunode.task.stream" }
 ---@param read_limit? integer
 ---@return lunode.task.stream
 function M.new(read_limit)
-  return setmetatable({
-    data = nil,
+  return setmetatable({ -- `data`, `connector`, `err` and `code` are added when needed: a 17th field doubles the table
     conn = nil,
     buffer = buffers.new(),
     read_limit = read_limit or READ_LIMIT,
@@ -50,15 +49,12 @@ function M.new(read_limit)
     want_max = 0,
     tail = "",
     writer = false,
-    connector = false,
     decoder = false,
     ended = false,
     on_left = false,
     on_data = false,
     gone = false,
     shut = false,
-    err = false,
-    code = false,
   }, metatable)
 end
 
