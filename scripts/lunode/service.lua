@@ -19,6 +19,8 @@ local M = {}
 ---@field read? table<string, fun(ctx: lunode.service.context, ...): any>   run on the member that is asked
 ---@field timers? table<string, number>  seconds between two runs of an operation that writes, without arguments: once
 ---  for the whole cluster
+---@field effects? table<string, fun(id: string, ...): any>  what `ctx:effect` queues: they run on the leader as tasks,
+---  and may do I/O. One that raises, or returns nil and an error, is retried with the same id
 ---@field frees? string[]   operations among `write` that free space: they are taken, too, while a disk is full
 ---@field keys? table<string, integer|integer[]>  which arguments of an operation are keys, as in `{ enqueue = 1 }`:
 ---  what users may do is asked of these, too
@@ -36,6 +38,7 @@ local M = {}
 ---@field write table<string, function>
 ---@field read table<string, function>
 ---@field timers table<string, number>
+---@field effects table<string, function>
 ---@field migrate? function
 ---@field figures? function
 ---@field check? function
@@ -47,7 +50,7 @@ local M = {}
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
-  "check", "figures", "frees", "keys", "migrate", "name", "panels", "read", "spread", "timers", "version",
+  "check", "effects", "figures", "frees", "keys", "migrate", "name", "panels", "read", "spread", "timers", "version",
   "write",
 }
 
@@ -68,7 +71,7 @@ local function fault_of_head(given)
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, kind in ipairs { "write", "read", "timers", "frees", "keys", "panels" } do
+  for _, kind in ipairs { "write", "read", "effects", "timers", "frees", "keys", "panels" } do
     if given[kind] ~= nil and type(given[kind]) ~= "table" then
       return ("%s must be a table, got a %s"):format(kind, type(given[kind]))
     end
@@ -81,7 +84,7 @@ local function fault_of_operations(operations, kind)
       return ("%s: an operation's name is letters, digits and _, got %s"):format(kind, tostring(name))
     elseif type(operations[name]) ~= "function" then
       return ("%s.%s must be a function, got a %s"):format(kind, name, type(operations[name]))
-    elseif client.METHODS[name] then
+    elseif client.METHODS[name] and kind ~= "effects" then
       return ("%s.%s: clients have a method of that name; choose another one"):format(kind, name)
     end
   end
@@ -162,6 +165,7 @@ function M.define(definition)
   local fault, operations = fault_of_head(definition), nil
   local write, read, timers = definition.write or {}, definition.read or {}, definition.timers or {}
   fault = fault or fault_of_operations(write, "write") or fault_of_operations(read, "read")
+    or fault_of_operations(definition.effects or {}, "effects")
     or fault_of_timers(timers, write) or fault_of_frees(definition.frees or {}, write)
     or fault_of_panels(definition.panels or {}, read)
   local keys
@@ -177,6 +181,7 @@ function M.define(definition)
   return setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     migrate = definition.migrate, figures = definition.figures, check = definition.check,
+    effects = definition.effects or {},
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
     keys = keys, spread = definition.spread == true, operations = operations,
   }, metatable)

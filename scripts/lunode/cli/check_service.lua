@@ -1,6 +1,7 @@
 -- Checks the rows of a service's store: that each can be read, and is what services write. Reads a store, and prints
 -- nothing.
 
+local deferred = require "lunode.service.deferred"
 local executors = require "lunode.service.executor"
 local keys = require "lunode.kv.keys"
 local machines = require "lunode.service.machine"
@@ -20,7 +21,7 @@ function M.is_due(store)
   return packed ~= nil and packed:byte() == 0x93 -- a MessagePack array of three: no row of a key-value node
 end
 
-local function check_row(report, row, value)
+local function check_row(report, store, row, value)
   report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
   if row:sub(1, 1) == "d" or row < "\x40" and row:sub(3, 3) == "d" then -- the latter of a service that is spread
     report.keys = report.keys + 1
@@ -29,6 +30,8 @@ local function check_row(report, row, value)
   local ok, text = pcall(readable_service.row, row, value)
   if not ok then
     return ("the row %s is malformed"):format(readable.quote(row))
+  elseif deferred.is_record(row) and not store:get(deferred.mark(deferred.decode(row, value))) then
+    return ("the index row is missing, so this would never run: %s"):format(text)
   elseif not text and row < keys.SYSTEM_START then
     report.unknown = report.unknown + 1
   end
@@ -61,7 +64,7 @@ function M.check(store, explain, yield)
   local interrupted = false
   local ok, err = pcall(function()
     for row, value in store:scan "" do
-      local damage = check_row(report, row, value)
+      local damage = check_row(report, store, row, value)
       if damage and #report.damages < MOST then
         report.damages[#report.damages + 1] = damage
       end

@@ -2,6 +2,7 @@
 -- write them, and the modules in service/legacy. Reads no files.
 
 local dedup = require "lunode.node.dedup"
+local deferred = require "lunode.service.deferred"
 local inspect = require "lunode.repl.inspect"
 local msgpack = require "lunode.msgpack"
 
@@ -107,6 +108,26 @@ function kinds.r(index, bytes)
     .. value(bytes, 18) or value(bytes, 17))
 end
 
+local function deferred_mark(index, what)
+  kinds[index] = function(rest)
+    local mark = index .. rest
+    local _, _, id_at = (">c3s2"):unpack(deferred.row_of(mark))
+    return ("index: %s %s%s"):format(deferred.row_of(mark):sub(id_at), what,
+      index == deferred.FAILED and "" or (" at %.3f"):format(deferred.due_of(mark) / 1000))
+  end
+end
+deferred_mark(deferred.CALLS, "is called")
+deferred_mark(deferred.EFFECTS, "is attempted")
+deferred_mark(deferred.FAILED, "has failed")
+
+local function deferred_row(slot, record)
+  assert(type(record.name) == "string" and deferred.arguments(record))
+  return ("%s%s %s: %s %s %s %.3f%s"):format(record.key and ("slot %d key %q "):format(slot, record.key) or "",
+    record.effect and "effect" or "scheduled call", record.id, record.name, value(record.args, 1),
+    record.has_failed and "failed at" or "due at", record.due / 1000,
+    record.error and ", last error " .. inspect.inspect(record.error) or "")
+end
+
 -- Of a service that is spread: service/keyed.lua and requests.lua.
 local function keyed_row(row, bytes)
   local slot, kind = (">I2c1"):unpack(row)
@@ -117,6 +138,8 @@ local function keyed_row(row, bytes)
     local expiry, result = dedup.unpack(bytes)
     return ("%srequest until %.3f: %s"):format(slot < 0x4000 and ("slot %d "):format(slot) or "", expiry / 1000,
       result:byte() == 0xC1 and "failed, " .. value(result, 2) or value(result, 1))
+  elseif kind == "s" then
+    return deferred_row(slot, deferred.decode(row, bytes))
   elseif kind == "r" then
     return ("slot %d request: %s"):format(slot, bytes:byte(9) == 0xC1 and "failed, " .. value(bytes, 10)
       or value(bytes, 9))

@@ -171,6 +171,10 @@ local function console(member)
       return outcome.value
     end,
     store = contexts.viewer(member.machine), -- with which one can look only: what writes has to go through the log
+    failures = function(...)
+      local operations = operations_of(member, access.CONSOLE)
+      return operations["service.failures"](operations, ...)
+    end,
     figures = function()
       return figures.of_member(member)
     end,
@@ -207,6 +211,7 @@ local function collect(member, writer)
   for _, calls in ipairs(CALLS) do
     writer:put("lunode_service_" .. calls[1] .. "_total", "counter", calls[2], of_member[calls[1]])
   end
+  member.scheduler:collect(writer)
   for _, name in ipairs(suggest.names(own)) do
     writer:put(prefix .. "_" .. name, "gauge", name:gsub("_", " "), own[name])
   end

@@ -33,7 +33,8 @@ end
 
 -- An operation that is nowhere yet is hardly meant.
 local function check_names(member, given)
-  local definition, known = member:definition(), { [users.CHANGE] = true, ["service.raft"] = true }
+  local definition = member:definition()
+  local known = { [users.CHANGE] = true, ["service.raft"] = true, ["service.failures"] = true }
   for _, name in ipairs(definition.operations) do
     known[name:lower()], known[(definition.name .. "." .. name):lower()] = true, true
   end

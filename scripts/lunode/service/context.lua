@@ -1,8 +1,10 @@
 -- What a handler gets first: its rows, the service's time, and ids. A ctx is valid until its operation returns.
 
+local deferred = require "lunode.service.deferred"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
 local rows = require "lunode.service.rows"
+local suggest = require "lunode.options.suggest"
 
 local setmetatable = setmetatable
 
@@ -79,6 +81,54 @@ function methods:id()
     return ("%011x%016x%05x"):format(math.floor(op.now * 1000 + 0.5), op.ids, op.machine:number())
   end
   return ("%016x"):format(op.ids)
+end
+
+local function check_writable(what)
+  if not op.is_writable then
+    error(what .. ": only an operation among `write` can do this", 3)
+  end
+end
+
+---Schedules a call of an operation among `write`. It runs once, after this operation has committed and the delay has
+---passed. In a sharded service it has this operation's key, or none.
+---@param seconds number  0 continues long work in a new step
+---@param name string
+---@param args? any[]  at most 1 MiB as MessagePack
+---@return string id  for `cancel`
+function methods:after(seconds, name, args)
+  check(self, "ctx:after")
+  check_writable "ctx:after"
+  local id = self:id()
+  local fault = deferred.after(op, id, seconds, name, args or {})
+  return fault and error("ctx:after: " .. fault, 2) or id
+end
+
+---Queues a call of a function among `effects`. After this operation has committed, the leader runs it as a task, at
+---least once, and retries it if it fails.
+---@param name string
+---@param args? any[]  at most 1 MiB as MessagePack
+---@param options? lunode.service.effect_options
+---@return string id  the first argument of each attempt; for `cancel`, too
+function methods:effect(name, args, options)
+  check(self, "ctx:effect")
+  check_writable "ctx:effect"
+  suggest.check("ctx:effect", options or {}, { "attempts", "done", "timeout" }, 2)
+  local id = deferred.unique(self:id())
+  local fault = deferred.effect(op, id, name, args or {}, options or {})
+  return fault and error("ctx:effect: " .. fault, 2) or id
+end
+
+---Cancels a scheduled call, or an effect's further attempts and its `done`. In a sharded service it finds those of
+---this operation's key, and those without a key.
+---@param id string  from `after` or `effect`
+---@return boolean was_pending  false: it has completed, or was cancelled before
+function methods:cancel(id)
+  check(self, "ctx:cancel")
+  check_writable "ctx:cancel"
+  if type(id) ~= "string" then
+    error(("ctx:cancel: the id that ctx:after or ctx:effect returned is needed, got %s"):format(type(id)), 2)
+  end
+  return deferred.cancel(op, id)
 end
 
 ---The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As

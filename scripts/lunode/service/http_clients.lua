@@ -44,7 +44,7 @@ local function caller_of(request)
 end
 
 local function writes(member, name, args)
-  return member:definition().write[name] ~= nil or name == transaction.NAME
+  return member:definition().write[name] ~= nil or name == transaction.NAME or name == "service.failures"
     or name == users.CHANGE and not acl.only_reads(args)
 end
 

@@ -9,7 +9,7 @@
 -- that is behind, the last entry's time and what has passed since, a tenth less: so the time comes back to the clocks,
 -- and neither another leader nor a clock that is set back makes a lease last for hours.
 --
--- Rows beside those of rows.lua, requests.lua, users.lua and keyed.lua:
+-- Rows beside those of rows.lua, requests.lua, deferred.lua, users.lua and keyed.lua:
 --
 --   "c"          → the code
 --   "n"          → time:i64be of the last entry; from the first write set on also ids:i64be version:u8 spread:u8
@@ -17,6 +17,7 @@
 --   "t" name     → how often the timer has run
 
 local codes = require "lunode.service.code"
+local deferred = require "lunode.service.deferred"
 local effects = require "lunode.raft.effects"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.keyed"
@@ -57,6 +58,8 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 ---@field on_applied? fun(term: integer, number: integer)  a write set
 ---@field on_timer? fun(name: string)  it has run
 ---@field on_code? fun(id: integer, version: integer, refusal: string?)  it runs from now on; or why it does not
+---@field on_deferred? fun(due: integer)  a job has written deferred work
+---@field on_due? fun(due: integer)  deferred work from this time on has been committed
 ---@field legacy_calls? lunode.service.legacy_calls  waits for the outcomes of entries of format 1
 
 ---@param options lunode.service.machine_options
@@ -181,6 +184,7 @@ function methods:adopt(row, value)
     self.store:put(rows.mark(row, expiry), "")
   else
     requests.adopt(self.store, row, value)
+    deferred.adopt(self.store, row, value)
   end
 end
 
@@ -215,6 +219,9 @@ local function apply_groups(self, name, args)
     self.groups:attach()
   end
   (self.groups or error(M.IN_GROUPS, 0)):apply(name, args)
+  if name ~= "rows" then -- slots may have changed hands, with their deferred work
+    self:notify("on_due", 0)
+  end
 end
 
 local function drop_parts(self)
@@ -251,6 +258,9 @@ local function apply_effects(self, given)
   end
   for _, name in ipairs(given.timers or {}) do
     self:notify("on_timer", name)
+  end
+  if given.due then
+    self:notify("on_due", given.due)
   end
   if given.resharded then
     self.store:delete_range(rows.PREFIX, "e")

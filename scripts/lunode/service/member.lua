@@ -22,6 +22,7 @@ local restored = require "lunode.service.restored"
 local routing = require "lunode.service.routing"
 local rpc = require "lunode.rpc"
 local rpc_methods = require "lunode.service.rpc_methods"
+local schedulers = require "lunode.service.scheduler"
 local suggest = require "lunode.options.suggest"
 local sweeper = require "lunode.service.sweeper"
 local task = require "lunode.task"
@@ -73,6 +74,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field forwarding lunode.service.forwarding
 ---@field legacy_calls lunode.service.legacy_calls
 ---@field writer lunode.service.writer
+---@field scheduler lunode.service.scheduler
 ---@field executor lunode.service.executor
 ---@field limits lunode.service.limits?
 ---@field key_window number  seconds
@@ -222,6 +224,7 @@ local function role_changed(self, role, term, leader)
   end
   retry_now(self)
   self.timers:role_changed(role == "leader")
+  self.scheduler:role_changed(role == "leader")
 end
 
 ---A connection to another member stands, or is lost.
@@ -318,10 +321,17 @@ local function new(options)
     ending = nil, failed = nil, closed = false,
   }, metatable)
   self.timers, self.gate, self.legacy_calls = timers.new(self), gates.new(self), legacy_calls.new(self)
+  self.scheduler = schedulers.new(self)
   self.machine = machines.new {
     legacy_calls = self.legacy_calls,
     on_applied = function(term, number)
       self.writer:was_applied(term, number)
+    end,
+    on_deferred = function(due)
+      self.scheduler:announce(due)
+    end,
+    on_due = function(due)
+      self.scheduler:was_announced(due)
     end,
     on_timer = function(name)
       self.timers:was_run(name)
@@ -498,6 +508,7 @@ function methods:close()
   end
   self.closed, self.epoch = true, self.epoch + 1
   self.timers:role_changed(false)
+  self.scheduler:role_changed(false)
   self.gate:close()
   local err = errors.definite("ECLOSING", "this member has ended: ask another one")
   self.writer:close(err)

@@ -3,6 +3,7 @@
 
 local access = require "lunode.service.access"
 local errors = require "lunode.rpc.errors"
+local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
 local machines = require "lunode.service.machine"
 local requests = require "lunode.service.requests"
@@ -34,6 +35,8 @@ end
 local function builtin(writer, name)
   if name == transaction.NAME then
     return transaction.handler(writer.machine.code.definition, writer.member.executor.op)
+  elseif name == failures.NAME then
+    return failures.handler(writer.member.executor.op)
   elseif name == users.CHANGE then
     writer:effects().users = true
     return function(_, ...)

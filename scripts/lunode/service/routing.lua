@@ -5,6 +5,7 @@ local access = require "lunode.service.access"
 local acl = require "lunode.service.acl"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
+local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
 local suggest = require "lunode.options.suggest"
@@ -81,10 +82,11 @@ local function queue_of(member, name)
     return member.calls
   elseif definition.read[name] then
     return member.reads
-  elseif name ~= transaction.NAME then
+  elseif name ~= transaction.NAME and name ~= failures.NAME then
     return nil, unknown(member, name)
   elseif not machine.has_write_sets then
-    return nil, errors.definite("ENOMETHOD", "there are no transactions until all members are upgraded")
+    return nil, errors.definite("ENOMETHOD", ("there %s until all members are upgraded"):format(
+      name == transaction.NAME and "are no transactions" or "is no " .. name))
   end
   return member.calls
 end

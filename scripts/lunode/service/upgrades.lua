@@ -7,6 +7,7 @@
 --   {"code", {id, version, {operation, …}, where clients reach it}}
 --   {"reload"}                                  {"reload", what is wrong with its file, if anything}
 
+local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
 local facts = require "lunode.raft.facts"
 local legacy = require "lunode.service.legacy.calls"
@@ -90,7 +91,8 @@ local function switch(job, writer)
   if migrate then
     executor:scale(FOR_MIGRATION)
     executor.op.is_resharding = is_resharded
-    local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
+    local _, _, err = writer:execute(deferred.migration(executor.op, definition, migrate), { n = 1, machine.version },
+      nil, true)
     executor.op.is_resharding, refusal = false, err and err.message
     executor:scale(1)
   end

@@ -16,7 +16,7 @@ local ROW, BEHIND = "u", "v"
 local DEFAULT = "default"
 
 -- What members are asked beside operations, and only some may.
-local ADMIN = { [M.CHANGE] = true, ["service.raft"] = true }
+local ADMIN = { [M.CHANGE] = true, ["service.raft"] = true, ["service.failures"] = true }
 
 ---@class lunode.service.users
 ---@field private store lunode.store_handle

@@ -1,5 +1,6 @@
 -- Whether new code may take over the rows of a service, and what it has to run first. Changes nothing.
 
+local deferred = require "lunode.service.deferred"
 local rows = require "lunode.service.rows"
 
 local M = {}
@@ -9,7 +10,7 @@ local WAS_WHOLE = M.WAS_WHOLE .. "raise `version`, and have `migrate` put each r
 local WAS_SPREAD = "it does not say `spread = true` any more, and what was stored so far is kept by key"
 
 local function has_rows(view)
-  return view:scan("\0", "\x40")() ~= nil or view:scan(rows.PREFIX, "e")() ~= nil
+  return view:scan("\0", "\x40")() ~= nil or view:scan(rows.PREFIX, "e")() ~= nil or deferred.has_unsharded(view)
 end
 
 ---@param machine lunode.service.machine

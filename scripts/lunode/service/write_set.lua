@@ -27,6 +27,7 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 ---@class lunode.service.effects
 ---@field users? boolean  rows of users have changed
 ---@field timers? string[]  timers that have run
+---@field due? integer  the earliest time of the deferred work that it adds
 ---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
 ---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
 ---@field refused? { id: integer, version: integer, message: string }  new code could not take over

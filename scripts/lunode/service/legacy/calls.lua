@@ -38,6 +38,15 @@ function M.timer(name, number)
   return encode { "timer", name, number } .. encode(nil)
 end
 
+local LATER_METHODS = { after = true, cancel = true, effect = true }
+
+-- The recorded error must be the same on members of the previous release, so only the reply can give the reason.
+local function explain(err)
+  local method = err and err.message:match "attempt to call a nil value %(method '(%a+)'%)"
+  return LATER_METHODS[method] and errors.definite(err.code,
+    ("%s; ctx:%s is not available until all members are upgraded"):format(err.message, method)) or err
+end
+
 local function finish(self, number, outcome)
   local attempt = self.attempts[number]
   if not attempt then
@@ -48,7 +57,7 @@ local function finish(self, number, outcome)
     others[#others + 1] = other ~= number and other or nil
   end
   self.attempts[number], self.by_id[call.request.id] = nil, others[1] and others or nil
-  call.mark, call.bytes, call.err, call.refusal = outcome.mark, outcome.bytes, outcome.err, outcome.refusal
+  call.mark, call.bytes, call.err, call.refusal = outcome.mark, outcome.bytes, explain(outcome.err), outcome.refusal
   self.member.calls:settle(call)
 end
 

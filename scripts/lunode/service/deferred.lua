@@ -1,0 +1,333 @@
+-- Deferred work: the rows that ctx:after and ctx:effect add to an operation's write set. Runs nothing (scheduler.lua).
+--
+--   owner id             → due:i64be, then the rest of the record as a MessagePack map
+--   owner                = slot:u16be "s" length:u16be key    so it moves with its slot; NO_SLOT and "" without a key
+--
+-- Each group has its own indexes, whose rows (marks) have no value. `name` is length:u8 id owner.
+--
+--   "a" due:i64be name   a scheduled call
+--   "j" due:i64be name   the next attempt of an effect
+--   "b" name             either of them has failed
+--
+-- A mark may be stale: its record was cancelled, or has left with its slot. It is deleted when it is due. Deleting it
+-- earlier would leave tombstones ahead of the scheduler, which every search for the next mark would have to cross.
+
+local keyed = require "lunode.service.keyed"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local requests = require "lunode.service.requests"
+local suggest = require "lunode.options.suggest"
+local write_set = require "lunode.service.write_set"
+
+local M = {}
+
+M.CALLS, M.EFFECTS, M.FAILED = "a", "j", "b"
+M.MAX_BYTES = 1 << 20 -- of the arguments, and of an effect's result
+local MAX_ARGUMENTS = 1000
+local MAX_DELAY = 100 * 365 * 86400 -- seconds
+local ATTEMPTS, TIMEOUT = 20, 30 -- defaults of an effect; the timeout is in seconds
+local OWNER, DUE, POSITION = ">I2c1s2", ">i8", ">c1i8"
+local UNSHARDED = OWNER:pack(requests.NO_SLOT, "s", "")
+
+---A scheduled call or an effect.
+---@class lunode.service.deferred
+---@field id string
+---@field key string?  whose rows its operation sees, in a sharded service
+---@field due integer  milliseconds of the service's time
+---@field name string  of the operation, or of the effect
+---@field args string  a MessagePack array
+---@field effect? lunode.service.effect_options  with the defaults filled in; nil: it is a scheduled call
+---@field tries? integer  the attempts of an effect that have failed
+---@field error? string  why the last attempt failed
+---@field has_failed? boolean  it does not run until it is retried; `due` is when it failed
+
+---@class lunode.service.effect_options
+---@field done? string  an operation among `write`: runs once, with the effect's arguments followed by its result
+---@field attempts? integer  after which the effect has failed (default 20)
+---@field timeout? number  seconds for one attempt (default 30)
+
+---@class (partial) lunode.service.operation
+---@field definition lunode.service?  of the new code, while its `migrate` runs
+
+---@alias lunode.service.view lunode.store_handle|lunode.service.pending
+
+-- ---------------------------------------------------------------- rows
+
+local function owner_of(key)
+  return key and OWNER:pack(keyed.slot(key), "s", key) or UNSHARDED
+end
+
+---The first possible mark of a time in an index.
+---@param index string
+---@param due integer
+---@return string
+function M.position(index, due)
+  return POSITION:pack(index, due)
+end
+
+---@param record lunode.service.deferred
+---@return string
+function M.mark(record)
+  local head = record.has_failed and M.FAILED or M.position(record.effect and M.EFFECTS or M.CALLS, record.due)
+  return head .. ("s1"):pack(record.id) .. owner_of(record.key)
+end
+
+---@param mark string  of a scheduled call or an effect
+---@return integer
+function M.due_of(mark)
+  return (DUE:unpack(mark, 2))
+end
+
+---@param mark string
+---@return string row
+function M.row_of(mark)
+  local id, at = ("s1"):unpack(mark, mark:sub(1, 1) == M.FAILED and 2 or POSITION:packsize() + 1)
+  return mark:sub(at) .. id
+end
+
+---Whether a row is a record.
+---@param row string
+---@return boolean
+function M.is_record(row)
+  return row < "\x41" and row:sub(3, 3) == "s"
+end
+
+---@param row string
+---@param value string
+---@return lunode.service.deferred
+function M.decode(row, value)
+  local slot, _, key, id_at = OWNER:unpack(row)
+  local due, at = DUE:unpack(value)
+  local record = assert(msgpack.decode(value, at, write_set.LARGE))
+  record.id, record.key, record.due = row:sub(id_at), slot ~= requests.NO_SLOT and key or nil, due
+  return record
+end
+
+---Raises if the store cannot be read.
+---@param view lunode.service.view
+---@param row string
+---@return lunode.service.deferred?
+function M.get(view, row)
+  local value, err = view:get(row)
+  if err then
+    error("the store has failed: " .. err, 0)
+  end
+  return value and M.decode(row, value) or nil
+end
+
+---The record of a mark, unless the mark is stale.
+---@param view lunode.service.view
+---@param mark string
+---@return lunode.service.deferred?
+function M.find(view, mark)
+  local record = M.get(view, M.row_of(mark))
+  return record and M.mark(record) == mark and record or nil
+end
+
+---Whether this group may run or change a record: its slot is neither arriving nor leaving.
+---@param machine lunode.service.machine
+---@param record lunode.service.deferred
+---@return boolean
+function M.is_served(machine, record)
+  return not record.key or machine:has(record.key)
+end
+
+---Writes a record and its mark. REQUIRES: called in a job of the writer.
+---@param machine lunode.service.machine
+---@param pending lunode.service.view
+---@param record lunode.service.deferred
+function M.put(machine, pending, record)
+  if not record.has_failed then
+    machine:notify("on_deferred", record.due)
+  end
+  pending:put(owner_of(record.key) .. record.id, DUE:pack(record.due) .. msgpack.encode {
+    name = record.name, args = record.args, effect = record.effect, tries = record.tries, error = record.error,
+    has_failed = record.has_failed,
+  })
+  pending:put(M.mark(record), "")
+end
+
+---Deletes a record and its mark.
+---@param pending lunode.service.view
+---@param record lunode.service.deferred
+function M.delete(pending, record)
+  pending:delete(owner_of(record.key) .. record.id)
+  pending:delete(M.mark(record))
+end
+
+---Indexes a row that has come with a slot, if it is a record.
+---@param store lunode.store_handle
+---@param row string
+---@param value string
+function M.adopt(store, row, value)
+  if M.is_record(row) then
+    store:put(M.mark(M.decode(row, value)), "")
+  end
+end
+
+---@param record lunode.service.deferred
+---@return table args  with `n`
+function M.arguments(record)
+  return require("lunode.service.machine").arguments(record.args)
+end
+
+-- ---------------------------------------------------------------- the methods of ctx: each returns what is wrong
+
+---The time of an operation.
+---@param op lunode.service.operation
+---@return integer milliseconds
+function M.time_of(op)
+  return math.floor(op.now * 1000 + 0.5)
+end
+
+local function current_key(op)
+  return op.machine.is_spread and op.prefix and (">s2"):unpack(op.prefix, 4) or nil
+end
+
+local function pack(args)
+  local count = type(args) == "table" and (args.n or #args) or -1
+  if math.type(count) ~= "integer" or count < 0 or count == 0 and not args.n and next(args) ~= nil then
+    return nil, "the arguments must be a list, as in { id }"
+  elseif count > MAX_ARGUMENTS then
+    return nil, ("at most %d arguments are allowed; pass a list as one argument"):format(MAX_ARGUMENTS)
+  end
+  local packed = msgpack.encode_within(M.MAX_BYTES, msgpack.array(table.move(args, 1, count, 1, { n = count })))
+  if not packed then
+    return nil, ("the arguments have more than %d bytes; store the data in a row, and pass its key"):format(M.MAX_BYTES)
+  end
+  return packed
+end
+
+-- The key with which an operation will run; or what is wrong.
+local function key_of(op, name, args)
+  local definition = op.definition or op.machine.code.definition
+  if not definition.write[name] then
+    return nil, ("there is no operation %s among `write`%s"):format(name,
+      suggest.hint(tostring(name), suggest.names(definition.write)))
+  elseif not op.machine.is_spread then
+    return nil
+  end
+  local key, err = keyed.key(definition.keys[name], name, args)
+  if key and key ~= current_key(op) then
+    return nil, ("%s has the key %s, which is not this operation's; give both the same {tag}, or call it from an "
+      .. "effect"):format(name, key)
+  end
+  return key, err and err.message
+end
+
+---@param op lunode.service.operation
+---@param id string
+---@param seconds any
+---@param name any
+---@param args any
+---@return string? fault
+function M.after(op, id, seconds, name, args)
+  if type(seconds) ~= "number" or not (seconds >= 0 and seconds <= MAX_DELAY) then
+    return ("the delay must be from 0 to %d seconds, got %s"):format(MAX_DELAY, seconds)
+  end
+  local packed, fault = pack(args)
+  if not packed then
+    return fault
+  end
+  local record = { id = id, due = M.time_of(op) + math.ceil(seconds * 1000), name = name, args = packed }
+  record.key, fault = key_of(op, name, args)
+  return fault or M.put(op.machine, op.rows, record)
+end
+
+---An id that no other service has, nor this one after a restore: other services deduplicate by it.
+---@param id string  from ctx:id
+---@return string
+function M.unique(id)
+  return ("%s-%016x"):format(id, loop.random(math.mininteger, math.maxinteger))
+end
+
+---@param op lunode.service.operation
+---@param id string
+---@param name any
+---@param args any
+---@param options lunode.service.effect_options
+---@return string? fault
+function M.effect(op, id, name, args, options)
+  local effects = (op.definition or op.machine.code.definition).effects
+  local effect = { done = options.done, attempts = options.attempts or ATTEMPTS, timeout = options.timeout or TIMEOUT }
+  local packed, fault = pack(args)
+  if not effects[name] then
+    return ("there is no function %s among `effects`%s"):format(name,
+      suggest.hint(tostring(name), suggest.names(effects)))
+  elseif math.type(effect.attempts) ~= "integer" or effect.attempts < 1 then
+    return ("attempts must be an integer from 1, got %s"):format(effect.attempts)
+  elseif type(effect.timeout) ~= "number" or not (effect.timeout > 0 and effect.timeout <= MAX_DELAY) then
+    return ("timeout must be above 0 and at most %d seconds, got %s"):format(MAX_DELAY, effect.timeout)
+  elseif not packed then
+    return fault
+  end
+  local record = { id = id, key = current_key(op), due = M.time_of(op), name = name, args = packed, effect = effect }
+  if effect.done ~= nil then
+    record.key, fault = key_of(op, effect.done, args)
+  end
+  return fault or M.put(op.machine, op.rows, record)
+end
+
+---@param op lunode.service.operation
+---@param id string
+---@return boolean was_pending
+function M.cancel(op, id)
+  for _, row in ipairs { owner_of(current_key(op)) .. id, op.machine.is_spread and UNSHARDED .. id or nil } do
+    local value, err = op.rows:get(row)
+    op.failure = op.failure or err
+    if value then
+      local record = M.decode(row, value)
+      op.rows:delete(row)
+      if record.has_failed then
+        op.rows:delete(M.mark(record))
+      end
+      return true
+    end
+  end
+  return false
+end
+
+-- ---------------------------------------------------------------- migrations
+
+---@param view lunode.service.view
+---@return boolean
+function M.has_unsharded(view)
+  return view:scan(UNSHARDED, keyed.behind(UNSHARDED))() ~= nil
+end
+
+-- Moves each record to the key that its operation has in the new code.
+local function reshard(op, definition)
+  for row, value in op.rows:scan(UNSHARDED, keyed.behind(UNSHARDED)) do
+    local record = M.decode(row, value)
+    local name = record.effect and record.effect.done or not record.effect and record.name
+    local key, err = keyed.key(definition.keys[name], name --[[@as string]], M.arguments(record))
+    if err then
+      error(("the pending call %s has no key: %s"):format(record.id, err.message), 0)
+    elseif key then
+      M.delete(op.rows, record)
+      record.key = key
+      M.put(op.machine, op.rows, record)
+    end
+  end
+end
+
+---Wraps `migrate`: the work that it defers belongs to the new code, and pending work follows its rows to their keys.
+---@param op lunode.service.operation
+---@param definition lunode.service  of the new code
+---@param migrate function
+---@return function
+function M.migration(op, definition, migrate)
+  return function(...)
+    local _ <close> = setmetatable({}, { __close = function()
+      op.definition = nil
+    end })
+    op.definition = definition
+    local result, message, code = migrate(...)
+    if op.is_resharding then
+      reshard(op, definition)
+    end
+    return result, message, code
+  end
+end
+
+return M

@@ -1,0 +1,62 @@
+-- examples/orders.lua with examples/payments.lua, while the members of both fail.
+
+local service = require "lunode.service"
+
+local ORDERS, SECONDS = 24, 8
+
+describe("examples/orders.lua", function()
+  sim_it("charges each paid order once, and lets the others expire", { seeds = 2, full = 100 }, function(world)
+    local members = { "n1", "n2", "n3", "bank" }
+    local bank = service.simulate(world, "examples/payments.lua", { "bank" })
+    local shop, files = service.simulate(world, "examples/orders.lua")
+    for name, text in pairs(files) do
+      files[name] = text:gsub('"127%.0%.0%.1:7100"', ("%q"):format(bank[1]))
+    end
+    local function run(name, fn)
+      local has_ended = false
+      world:node(name, function()
+        local services, task = require "lunode.service", require "lunode.task"
+        task.spawn(function()
+          local orders <close> = services.connect(shop, { timeout = 120 })
+          local payments <close> = services.connect(bank, { timeout = 120 })
+          fn(orders, payments, task.sleep)
+          has_ended = true
+        end)
+      end)
+      assert(world:run_until(function() return has_ended end, 600))
+    end
+    run("setup", function(_, payments) assert(payments:deposit("good", 100000)) end)
+
+    world:swarm { duration = 10, intensity = 4, kinds = { "split", "reset", "kill", "crash" }, nodes = members }
+    local expected, spent = {}, 0
+    run("customer", function(orders, _, sleep)
+      for n = 1, ORDERS do
+        local card = ({ "good", "good", "empty" })[n % 4]
+        assert(orders:place(n, n, SECONDS))
+        local state, err
+        if card then
+          state, err = orders:pay(n, card)
+          assert(state or err.message == "this order is expired", err and err.message)
+        end
+        expected[n] = state and card == "good" and "paid" or "expired"
+        spent = spent + (expected[n] == "paid" and n or 0)
+        sleep(0.3)
+      end
+    end)
+
+    local states, balance = {}, nil
+    run("auditor", function(orders, payments, sleep)
+      sleep(SECONDS)
+      for n = 1, ORDERS do
+        repeat
+          states[n] = assert(orders:get(n)).state
+          sleep(states[n] == expected[n] and 0 or 1)
+        until states[n] == "paid" or states[n] == "expired"
+      end
+      balance = payments:balance "good"
+    end)
+    assert.same(expected, states)
+    assert.is_true(spent > 0)
+    assert.equal(100000 - spent, balance)
+  end)
+end)
