@@ -29,7 +29,7 @@ local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1
 ---@field package inbox table<integer, string>  the payload and the kind of each unread message
 ---@field package read integer  entries that have been taken from the inbox
 ---@field package written integer  entries that have been put into it
----@field package unread integer  bytes in the inbox
+---@field package unread integer  bytes that have been put into it since it was last empty
 ---@field package receiver table|false  the task that waits for a message
 ---@field package timer lunode.timer  for pings, and then for CLOSE_TIMEOUT
 ---@field package heard boolean  the peer has sent something since the last ping
@@ -232,14 +232,14 @@ function methods:receive()
   local inbox, at = self.inbox, self.read
   local message, kind = inbox[at + 1], inbox[at + 2]
   inbox[at + 1], inbox[at + 2] = nil, nil
-  self.read, self.unread = at + 2, self.unread - #message - MESSAGE_COST
-  if self.read == self.written then
-    self.inbox, self.read, self.written = at > 0 and {} or inbox, 0, 0
+  self.read = at + 2
+  if self.read == self.written then -- refilling only now keeps the inbox an array instead of a sliding window
+    self.inbox, self.read, self.written, self.unread = at > 0 and {} or inbox, 0, 0, 0
+    decode(self)
   end
   if self.close_code and self.on_progress then
     self.on_progress()
   end
-  decode(self)
   return message, kind
 end
 
