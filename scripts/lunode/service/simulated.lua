@@ -1,5 +1,6 @@
 -- A cluster of a service in a simulated world: the script as it is, on nodes that the world's faults reach.
 
+local outcomes = require "lunode.service.simulated_outcomes"
 local sorted = require "lunode.sorted"
 local suggest = require "lunode.options.suggest"
 local text_file = require "lunode.text_file"
@@ -75,6 +76,7 @@ function M.start(world, file, members, options)
   if not text then
     error("service.simulate: " .. err, 3)
   end
+  outcomes.check(world)
   local names, files, addresses = members or 3, {}, {}
   if type(names) == "number" then
     names = names_of(names, "n")

@@ -161,6 +161,9 @@ local function add_require(node, environment, doors)
     elseif loaded[name] == nil then
       loaded[name] = true
     end
+    for _, listener in ipairs(node.world.load_listeners) do
+      loaded[name] = listener(node, name, loaded[name]) or loaded[name]
+    end
     return loaded[name], ...
   end
 

@@ -88,6 +88,7 @@ function M.new(options)
     by_address = {},
     streams = {},
     crash_listeners = {},
+    load_listeners = {},
     current = nil,
     watch = nil,
     calls = 0,
@@ -152,6 +153,13 @@ end
 ---@param fn fun(node: lunode.sim.node, how: string)
 function methods:on_crash(fn)
   self.crash_listeners[#self.crash_listeners + 1] = fn
+end
+
+---Calls `fn` whenever a node has loaded a module, so that a spec can observe or adjust it. If `fn` returns a value, the
+---node gets that instead of the module. Modules written in C are shared with the spec: replace them, do not change them.
+---@param fn fun(node: lunode.sim.node, name: string, module: any): any
+function methods:on_load(fn)
+  self.load_listeners[#self.load_listeners + 1] = fn
 end
 
 function methods:tell_crash(node, how)
