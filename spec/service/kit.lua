@@ -34,8 +34,12 @@ adjust["lunode.service.member"] = function(self, node, module)
   local start = module.start
   function module.start(read_code, options)
     options.redis_listen, options.http_listen, options.requirepass = "0.0.0.0:6379", "0.0.0.0:80", self.requirepass
-    self.members[node.name] = assert(start(read_code, options))
-    return self.members[node.name]
+    local member = assert(start(read_code, options))
+    self.members[node.name] = member
+    self.signals[node.name] = node:require("lunode.loop").signal("USR1", function()
+      node:require("lunode.task").spawn(table.remove(self.visits[node.name], 1), member)
+    end)
+    return member
   end
 end
 
@@ -51,6 +55,10 @@ adjust["lunode.service.write_set"] = function(self, _, module)
   if self.options.entry_bytes then
     module.limits = { segment = self.options.entry_bytes, fragment = 2 * self.options.entry_bytes }
   end
+end
+
+adjust["lunode.service.writer"] = function(self, _, module)
+  module.MIN_PIPELINED = self.options.is_pipelined and 1 or assert(module.MIN_PIPELINED)
 end
 
 -- Code takes no virtual time by itself. The runner reads its clock at regular steps of a handler, so each reading
@@ -70,12 +78,12 @@ end
 ---@param script string  path
 ---@param options? table  members, limits, idempotency_window as for service.simulate; requirepass;
 ---  is_released: the members know only entries of format 1, until `upgrade`; entry_bytes: of rows in one entry;
----  step_seconds: virtual time that each step of a handler takes
+---  step_seconds: virtual time that each step of a handler takes; is_pipelined: a single call runs on pending rows
 function M.start(world, script, options)
   options = options or {}
   local self = setmetatable({
-    world = world, options = options, members = {}, names = {}, is_released = {}, clients = 0,
-    requirepass = options.requirepass,
+    world = world, options = options, members = {}, names = {}, is_released = {}, clients = 0, signals = {},
+    visits = {}, requirepass = options.requirepass,
   }, metatable)
   self.addresses, self.files, self.groups = service.simulate(world, script, options.members, {
     limits = options.limits, idempotency_window = options.idempotency_window,
@@ -150,6 +158,20 @@ function methods:isolate(name)
     others[#others + 1] = other ~= name and other or nil
   end
   return self.world:partition { { name }, others }
+end
+
+---Has a member's node run `fn(member)` in a task, soon.
+function methods:inside(name, fn)
+  self.visits[name] = self.visits[name] or {}
+  table.insert(self.visits[name], fn)
+  self.world:get(name):signal "USR1"
+end
+
+---Has all members read `files` again, as `lunode reload` does. Does not wait.
+function methods:reload(name)
+  self:inside(name, function(member)
+    member.upgrades:reload(10)
+  end)
 end
 
 ---Restarts a member with the current formats.

@@ -284,7 +284,7 @@ function M.request(client, name, args, options)
     if answer then
       known = math.min(known or target.known, target.known) -- wherever it is done, that is later
       answer, err, is_lost = ask(self, target, ends, self.method, function()
-        return { name, args, id, known, options.stale or false, not options.alone, options.key, options.user }
+        return { name, args, id, known, options.stale or false, not options.alone, options.key or false, options.user }
       end)
     end
     uncertain = uncertain or is_lost

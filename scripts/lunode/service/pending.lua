@@ -151,7 +151,7 @@ end
 ---@param options? table
 ---@return fun(): string?, string?
 function methods:scan(from, to, options)
-  local step, reverse, values = self.store:scan(from, to, options), options and options.reverse, self.values
+  local step, reverse, values = self.store:scan(from, to, options), options and options.reverse and true, self.values
   local stored, stored_value, is_stored_taken = nil, nil, true
   local pending, is_pending_known, seen = nil, false, 0
   local last ---@type string?

@@ -2,6 +2,7 @@
 --
 --   slot:u16be "q" id  → a record; its time is when it expires. The slot is that of the call's key, so the record
 --                        moves with it; NO_SLOT without one. The result is MessagePack, or 0xC1 {code, message}
+--                        The id of an idempotency key is followed by a hash of its owner, i64be
 --   "o" …              → the index of the records by time
 --   "g"                → the floor, i64be: requests that were executed before this time may be forgotten
 --
@@ -22,8 +23,10 @@ M.KEY_WINDOW = 24 * 60 * 60 -- seconds for which an idempotency key is, by defau
 M.NO_SLOT = 16384
 M.LATE = "ELATE"
 M.FAILED = "\xC1" -- starts no MessagePack
+---The `user` of a request from a node of format 1, which passes on an idempotency key as a plain id.
+M.UNKNOWN_OWNER = ""
 
-local FLOOR_ROW, TIME, RECORD = "g", ">i8", ">I2c1"
+local FLOOR_ROW, TIME, RECORD, OWNER = "g", ">i8", ">I2c1", ">i8"
 local records = dedup.new("", "o")
 local SWEPT = 1000 -- records that one sweep deletes
 
@@ -62,7 +65,7 @@ end
 ---@field id string
 ---@field fingerprint integer
 
-local function recall(call, result, expiry)
+local function recall(call, result)
   if not result then
     call.err = errors.definite("EREUSED", "this idempotency key or request id was used with other arguments")
   elseif result:sub(1, 1) == M.FAILED then
@@ -71,7 +74,6 @@ local function recall(call, result, expiry)
   else
     call.bytes = result
   end
-  call.mark = not call.request.key and expiry - M.RETRY_WINDOW or nil
 end
 
 ---Looks up a call that has an id. If it must not be executed, its outcome is set.
@@ -83,16 +85,20 @@ function M.find(rows, call, key)
   local request, name = call.request, call.name
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
-  local scoped = request.key and (">i8i8B"):pack(hash.of(1, request.user, id), hash.of(2, request.user, id), 0) or id
-  local result, expiry = records:find(rows, prefix .. scoped, fingerprint)
+  local scoped = request.key and id .. OWNER:pack(hash.of(1, request.user)) or id
+  if request.user == M.UNKNOWN_OWNER and not request.key then
+    local row = rows:scan(prefix .. id, keyed.behind(prefix .. id))()
+    scoped = row and row:sub(#prefix + 1) or id
+  end
+  local result = records:find(rows, prefix .. scoped, fingerprint)
   if result == nil and key then -- from before the service was sharded
-    result, expiry = records:find(rows, UNSHARDED .. scoped, fingerprint)
+    result = records:find(rows, UNSHARDED .. scoped, fingerprint)
   end
   if result == nil and request.key then -- from before the switch to format 2
-    result, expiry = records:find(rows, prefix .. id, fingerprint)
+    result = records:find(rows, prefix .. id, fingerprint)
   end
   if result ~= nil then
-    return recall(call, result, expiry)
+    return recall(call, result)
   elseif not request.key and request.since < floor_of(rows) then
     call.err = errors.indefinite(M.LATE, ("the retry came after more than %d minutes, when the outcome of the first "
       .. "attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
@@ -116,14 +122,14 @@ function M.remember(rows, record, call, now, key_window)
   call.mark = not is_keyed and now or nil
 end
 
----Stores a record of format 1, which has no fingerprint.
+---Stores a record of format 1, which has no fingerprint. Its id may be that of an idempotency key.
 ---@param store lunode.store_handle
 ---@param slot integer
 ---@param id string
 ---@param result string
 ---@param now integer
 function M.convert(store, slot, id, result, now)
-  records:remember(put, store, prefix_of(slot) .. id, now + M.RETRY_WINDOW, dedup.ANY, result)
+  records:remember(put, store, prefix_of(slot) .. id, now + M.KEY_WINDOW * 1000, dedup.ANY, result)
 end
 
 ---Indexes a row that has come with a slot, if it is a record.

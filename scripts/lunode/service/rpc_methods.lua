@@ -5,7 +5,7 @@
 --   service.call(name, arguments, id, since, stale)     {index, value}, or {index, value, {code, message, definite}}
 --
 -- An ELATE is `definite` there if this attempt has done nothing: the client knows whether it made earlier ones. The
--- seventh argument is an idempotency key, if any, and the eighth its owner, where another group passes it on.
+-- seventh argument is an idempotency key or false, and the eighth its owner, if another group passes it on.
 --
 -- With true behind `stale`, a client goes itself to the group that has a key, where {index, nil, nil, {name, addresses,
 -- at, slot}} sends it. Nodes of other groups make themselves known with service.link, as members do (raft/auth.lua);
@@ -24,6 +24,7 @@ local executors = require "lunode.service.executor"
 local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
 local task = require "lunode.task"
+local UNKNOWN_OWNER = require("lunode.service.requests").UNKNOWN_OWNER
 
 local M = {}
 
@@ -136,6 +137,7 @@ local function start_identified(member, conn, msgid, params, caller)
     or math.type(since) ~= "integer" then
     return complete(conn, msgid, NO_CALL)
   end
+  user = key == nil and UNKNOWN_OWNER or user
   local request = {
     id = id, since = since, stale = stale == true, follows = follows == true, caller = caller, alone = follows == false,
     user = caller == access.CONSOLE and type(user) == "string" and user or nil,

@@ -1,5 +1,5 @@
--- Checks in a simulated world that a call fails with `definite = true` only if it has no effect, then or later. It wraps
--- functions of the members and of `service.connect` as nodes load them, so production code has no part in it.
+-- Checks in a simulated world that a call fails with `definite = true` only if it has no effect, then or later. It
+-- wraps functions of the members and of `service.connect` as nodes load them, so production code has no part in it.
 --
 -- A call is identified by its request id, or by its own table while it has none. Calls with an idempotency key are
 -- not checked, because another call with the same key may succeed. Neither are entries of format 1.
@@ -64,7 +64,7 @@ local function watch_replies(ledger, node, member)
   function member.submit(_, call)
     local reply = call.reply
     if not call.request.id then
-      function call.reply()
+      function call.reply(_)
         deny(ledger, node, call, call.name, call.refusal or call.err)
         deny(ledger, node, call.request.id, call.name, call.refusal or call.err)
         return reply(call)

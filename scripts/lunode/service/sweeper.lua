@@ -10,9 +10,9 @@ local INTERVAL = 1 -- seconds
 local SWEPT = 1000 -- rows that one job deletes
 
 -- The cursor skips the marks whose deletion is pending or recent: a scan would walk over each of them.
-local function sweep_rows(writer)
-  local pending, now, count = writer.pending, writer.time / 1000, 0
-  for mark in pending.store:scan(writer.cursors.rows or "x", rows.mark("", now)) do
+local function sweep_rows(writer, before)
+  local pending, count = writer.pending, 0
+  for mark in pending.store:scan(writer.cursors.rows or "x", rows.mark("", before / 1000)) do
     local row, expiry = rows.unmark(mark, writer.machine.is_spread)
     local bytes = pending:get(row)
     if bytes and rows.expiry_of(bytes) == expiry then
@@ -28,9 +28,11 @@ local function sweep_rows(writer)
 end
 
 local function run(job, writer)
-  writer.cursors.records, job.has_more = requests.sweep(writer.pending, writer.time, writer.cursors.records,
+  -- A write set in flight may add marks from its own time on. The cursors must not pass them before they are stored.
+  local before = (writer.flight[1] or writer).time
+  writer.cursors.records, job.has_more = requests.sweep(writer.pending, before, writer.cursors.records,
     writer.machine.groups ~= nil)
-  job.has_more = sweep_rows(writer) or job.has_more
+  job.has_more = sweep_rows(writer, before) or job.has_more
 end
 
 ---Starts sweeping whenever the member leads. An idle leader's sweep also makes it switch to format 2 once it may.

@@ -30,9 +30,6 @@ end
 ---@return fun(ctx: lunode.service.context, ...: any[]): any
 function M.handler(definition, op)
   return function(ctx, ...)
-    local _ <close> = setmetatable({}, { __close = function()
-      op.is_writable = true
-    end })
     local results = {}
     local err = M.each(table.pack(...), function(name, args)
       local handler = definition.write[name] or definition.read[name]

@@ -13,8 +13,10 @@ local write_set = require "lunode.service.write_set"
 
 local M = {}
 
+---Fewer jobs wait for the batch in flight, and share the next sync with those that come. Specs lower it.
+M.MIN_PIPELINED = 64
+
 local MAX_IN_FLIGHT = 4 -- batches
-local MIN_PIPELINED = 64 -- jobs; fewer wait for the batch in flight, and share the next sync with those that come
 local MAX_PENDING = 20000 -- rows; a job that scans has to sort them
 local PARTS_PER_ITERATION = 2
 local BACKOFF = 0.05 -- seconds until jobs run again after the log has refused their batch
@@ -88,10 +90,11 @@ function methods:add_all(jobs)
   table.move(jobs, 1, #jobs, #self.queue + 1, self.queue)
 end
 
----Whether the outcome of jobs from an earlier term is still unknown. Later calls must not overtake them.
+---Whether it still has jobs from an earlier term, in doubt or not yet refused. Later calls must not overtake them.
 ---@return boolean
 function methods:is_in_doubt()
-  return self.lost_at ~= nil
+  local core = self.member.driver.core
+  return self.lost_at ~= nil or core ~= nil and core.role ~= "leader" and self.queue[self.head] ~= nil
 end
 
 -- ---------------------------------------------------------------- jobs that do not commit
@@ -295,7 +298,7 @@ function methods:prepare()
   if not self.queue[self.head] then
     self.queue, self.head = {}, 1
     return false
-  elseif self.direct > 0 or #self.flight >= (#self.queue < MIN_PIPELINED and 1 or MAX_IN_FLIGHT) then
+  elseif self.direct > 0 or #self.flight >= (#self.queue < M.MIN_PIPELINED and 1 or MAX_IN_FLIGHT) then
     return false
   elseif not self.pending or not machine.has_write_sets then
     start(self, core.term)
@@ -343,7 +346,7 @@ end
 ---@return any value, string? bytes, lunode.rpc.error? err  as executor:run
 function methods:execute(handler, args, key, is_quiet)
   local executor, pending = self.member.executor, self.pending --[[@as lunode.service.pending]]
-  executor.op.prefix = self.machine:prefix(key)
+  executor.op.prefix, executor.op.is_writable = self.machine:prefix(key), true -- a transaction changes it
   pending:begin()
   local value, bytes, err = executor:run(handler, args, is_quiet)
   if err then

@@ -156,7 +156,7 @@ function methods:on_crash(fn)
 end
 
 ---Calls `fn` whenever a node has loaded a module, so that a spec can observe or adjust it. If `fn` returns a value, the
----node gets that instead of the module. Modules written in C are shared with the spec: replace them, do not change them.
+---node gets that instead. Modules written in C are shared with the spec: replace them, and do not change them.
 ---@param fn fun(node: lunode.sim.node, name: string, module: any): any
 function methods:on_load(fn)
   self.load_listeners[#self.load_listeners + 1] = fn
