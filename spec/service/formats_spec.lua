@@ -1,0 +1,93 @@
+-- Data of every released format of service entries opens whole: the samples of spec/formats/service/.
+
+local data = require "spec.support.data"
+local etcd = require "spec.support.etcd"
+local http = require "lunode.http"
+local lunode = require "spec.support.lunode"
+local msgpack = require "lunode.msgpack"
+local ports = require "lunode.test.ports"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local function assert_runs(...)
+  local code, out, err = lunode.run { ... }
+  assert.equal(0, code, out .. err)
+end
+
+local function start(dir, name, ...)
+  local node = { address = "127.0.0.1:" .. ports.free(), http = "127.0.0.1:" .. ports.free() }
+  node.words = { "run", dir .. "/shop.lua", "--data", dir .. "/" .. name, "--listen", node.address, "--http-listen",
+    node.http, ... }
+  node.process = lunode.start(node.words)
+  return node
+end
+
+local function assert_contents(node, expected, has_keys)
+  local shop <close> = service.connect({ node.address }, { timeout = 60 })
+  for key, known in pairs(expected) do
+    wait.till(function()
+      return not assert(shop:rows(key))["short-lived"]
+    end, 30, "the row to expire")
+    for round, request in ipairs(known.requests) do
+      local user <close> = service.connect({ node.address }, { user = "user" .. round, password = "pw", timeout = 60 })
+      assert.same(known.rows, user:rows(key))
+      assert.equal("EPERM", select(2, user:add(key, 1)).code)
+      if has_keys then
+        assert.equal(request.body, http.request("POST", ("http://%s/add"):format(node.http), {
+          body = ('["%s", 10]'):format(key), headers = { ["Idempotency-Key"] = request.key },
+        }).body)
+      end
+    end
+    assert.same(known.rows, shop:rows(key))
+  end
+end
+
+local function write_on(node, expected, has_timer)
+  local shop <close> = service.connect({ node.address }, { timeout = 60 })
+  for key, known in pairs(expected) do
+    assert.equal(known.rows.sum + 1, shop:add(key, 1))
+    assert.is_true(shop:id(key) > known.id)
+    known.rows = shop:rows(key)
+  end
+  local ticks = has_timer and shop:ticks()
+  wait.till(function()
+    return not has_timer or shop:ticks() > ticks
+  end, 30, "the timer")
+end
+
+for archive in data.sh("ls spec/formats/service/*/*.tar.gz"):gmatch "[^\n]+" do
+  local format, kind = archive:match "([^/]+)/([^/]+)%.tar%.gz$"
+  local names = kind == "sharded" and { "g1", "g2" } or { "data" }
+
+  it(("a service's sample %s, %s, has what was acknowledged, and takes writes"):format(format, kind), function()
+    local dir, nodes = tmp.dir(), {}
+    data.sh("tar -xzf %s -C %s", archive, dir)
+    local expected = msgpack.decode(tmp.read(dir .. "/expected.msgpack"))
+    if kind == "continuous" then
+      assert_runs("check", dir .. "/backup")
+      assert_runs("restore", dir .. "/backup", dir .. "/data")
+    end
+    local topology = kind == "sharded" and etcd.start().endpoints[1]
+    for i, name in ipairs(names) do
+      assert_runs("check", dir .. "/" .. name)
+      assert_runs("dump", dir .. "/" .. name)
+      nodes[i] = topology and start(dir, name, "--id", "n1", "--cluster-listen", "127.0.0.1:" .. ports.free(),
+        "--topology", topology, "--group", name) or start(dir, name)
+    end
+    local has_keys = format == "entries-1" -- in later formats they expire by the calendar
+    assert_contents(nodes[1], expected, has_keys)
+    write_on(nodes[1], expected, not topology)
+    for _, node in ipairs(nodes) do
+      node.process:kill "KILL"
+      node.process:wait(10)
+      node.process = lunode.start(node.words)
+    end
+    assert_contents(nodes[1], expected, has_keys)
+    for i, node in ipairs(nodes) do
+      node.process:kill "TERM"
+      assert.equal(0, node.process:wait(30), node.process:stderr())
+      assert_runs("check", dir .. "/" .. names[i])
+    end
+  end)
+end

@@ -1,0 +1,287 @@
+-- The rules of the leader's write path, each as a scenario that passes, and fails once the rule is broken on purpose.
+
+local kit = require "spec.service.kit"
+local mutation = require "spec.support.mutation"
+
+local FIELDS = [[
+  spread = SPREAD, version = VERSION, keys = { add = 1, check = 1, get = 1 },
+  migrate = function(ctx) ctx.store:put("k", 100 * ctx.store:get "k") end,
+  write = {
+    add = function(ctx, key)
+      local value = (ctx.store:get(key) or 0) + (VERSION == 1 and 1 or 100)
+      ctx.store:put(key, value)
+      return value
+    end,
+    check = function(ctx, key) return nil, tostring(ctx.store:get(key)), "ESEEN" end,
+    fill = function(ctx, value) for i = 1, 40 do ctx.store:put("row" .. i, value) end end,
+  },
+  read = {
+    get = function(ctx, key) return ctx.store:get(key) end,
+    count = function(ctx)
+      local count = 0
+      for _ in ctx.store:scan_prefix "row" do count = count + 1 end
+      return count
+    end,
+  }]]
+
+local function start(world, options)
+  options = options or {}
+  options.is_pipelined = true
+  return kit.start(world, kit.script(FIELDS, "local VERSION, SPREAD = 1, " .. tostring(options.spread)), options)
+end
+
+local function expect(violation, expected, actual)
+  if expected ~= actual then
+    error(("%s: expected %s, got %s"):format(violation, expected, actual))
+  end
+end
+
+local function wait_for_append(cluster, name)
+  cluster:till("a write set in flight", function()
+    local first = cluster.members[name].writer.flight[1]
+    return first and first.has_entry
+  end)
+end
+
+-- The leader has run an addition that never commits.
+local function strand_addition(cluster)
+  local leader, second, third = cluster:settle()
+  assert(cluster:call(leader, "add", "k") == 1)
+  local partition = cluster:isolate(leader)
+  local call = cluster:send(leader, "add", "k")
+  wait_for_append(cluster, leader)
+  return call, partition, leader, second, third
+end
+
+-- Delays what the leader's followers acknowledge, so that its write sets stay in flight.
+local function slow_down(cluster, names)
+  return cluster.world:fault { kind = "disk_latency", nodes = names, seconds = 0.2 }
+end
+
+local scenarios = {}
+
+function scenarios.stale_read(world)
+  local cluster = start(world)
+  local _, _, leader = strand_addition(cluster)
+  expect("a read saw a pending row", 1, cluster:redis(leader, { "READONLY" }, { "get", "k" })[2])
+end
+
+function scenarios.dependent_error(world)
+  local cluster = start(world)
+  local _, _, leader = strand_addition(cluster)
+  local _, err = cluster:call(leader, "check", "k")
+  expect("a reply showed a row that never committed", false, err.message == "2")
+end
+
+function scenarios.deposed_leader(world)
+  local cluster = start(world)
+  local leader, second, third = cluster:settle()
+  assert(cluster:call(leader, "add", "k") == 1)
+  local call = cluster:spawn(function()
+    local peer <close> = require("lunode.rpc").peer(leader .. ":7000")
+    peer:call("get", { "k" })
+    while not cluster.is_replaced do
+      require("lunode.task").sleep(0.01)
+    end
+    return peer:call("check", { "k" }, { timeout = 100 })
+  end)
+  world:run(0.1)
+  cluster:isolate(leader)
+  world:pause(leader)
+  assert(cluster:call(cluster:roles { second, third }, "add", "k") == 2)
+  cluster.is_replaced = true
+  world:run(0.1)
+  world:resume(leader)
+  local _, err = cluster:wait(call)
+  expect("a deposed leader answered from its old rows", false, err.message == "1")
+end
+
+-- The followers have an acknowledged write, and do not know yet that it is committed.
+function scenarios.inherited_entry(world)
+  local cluster = start(world)
+  local leader, second, third = cluster:settle()
+  local call = cluster:send(leader, "add", "k")
+  wait_for_append(cluster, leader)
+  local driver = cluster.members[leader].driver
+  cluster:till("the followers to have the entry", function()
+    local last = cluster.members[second].driver.storage.log:last()
+    return last > driver.applied and last == cluster.members[third].driver.storage.log:last()
+  end)
+  world:fault { kind = "one_way", from = { leader }, to = { second, third } }
+  assert(cluster:wait(call) == 1)
+  world:crash(leader)
+  slow_down(cluster, { second, third })
+  local calls = { cluster:send(second, "add", "k"), cluster:send(third, "add", "k") }
+  expect("a new leader overwrote an acknowledged write", 2 + 3, cluster:wait(calls[1]) + cluster:wait(calls[2]))
+end
+
+function scenarios.leads_again(world)
+  local cluster = start(world)
+  local call, partition, leader, second, third = strand_addition(cluster)
+  local successor = cluster:roles { second, third }
+  for _ = 1, 3 do
+    assert(cluster:call(successor, "add", "k"))
+  end
+  partition:stop()
+  assert(cluster:wait(call))
+  successor = cluster:settle()
+  cluster:inside(successor, function(member)
+    member.driver:transfer(leader, function() end)
+  end)
+  cluster:roles { leader }
+  expect("rows of an earlier term were still pending", 6, cluster:call(leader, "add", "k"))
+end
+
+function scenarios.users(world)
+  local cluster = start(world)
+  local leader, second, third = cluster:settle()
+  slow_down(cluster, { second, third })
+  local change = cluster:send(leader, "service.acl", "SETUSER", "default", "-add")
+  wait_for_append(cluster, leader)
+  local _, err = cluster:call(leader, "add", "k")
+  assert(cluster:wait(change) == "OK")
+  expect("a write was logged after its permission was revoked", "EPERM", err and err.code)
+end
+
+function scenarios.code(world)
+  local cluster = start(world)
+  local leader, second, third = cluster:settle()
+  assert(cluster:call(leader, "add", "k") == 1)
+  slow_down(cluster, { second, third })
+  for name in pairs(cluster.files) do
+    cluster.files[name] = kit.source(FIELDS, "local VERSION, SPREAD = 2, nil")
+  end
+  cluster:reload(leader)
+  wait_for_append(cluster, leader)
+  expect("old code ran on migrated rows", 200, cluster:call(leader, "add", "k"))
+end
+
+function scenarios.slots(world)
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  cluster.groups:order("add-group", "g1")
+  local acknowledged, is_over, writers = 0, false, {}
+  for i = 1, 2 do
+    writers[i] = cluster:spawn(function(client)
+      local task, tasks = require "lunode.task", {}
+      while not is_over do
+        tasks[#tasks + 1] = task.spawn(function()
+          assert(client:add "k")
+          acknowledged = acknowledged + 1
+        end)
+        task.sleep(0.04)
+      end
+      for _, one in ipairs(tasks) do
+        one:join()
+      end
+    end, { "g1-1:7000" })
+  end
+  cluster:till("writes", function()
+    return acknowledged > 0
+  end)
+  world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.03 }
+  cluster:move("k", "g2")
+  cluster:wait_for_moves()
+  is_over = true
+  cluster:wait(writers[1])
+  cluster:wait(writers[2])
+  expect("writes were lost with their slot", acknowledged, cluster:call("g2-1", "get", "k"))
+end
+
+-- The leader fails after the write set has reached the followers, and before it answers.
+function scenarios.retry(world)
+  local cluster = start(world)
+  local leader, second, third = cluster:settle()
+  local call = cluster:spawn(function(client)
+    return client:add "k"
+  end, { leader .. ":7000", second .. ":7000" })
+  wait_for_append(cluster, leader)
+  world:fault { kind = "one_way", from = { second, third }, to = { leader } }
+  world:run(0.1)
+  world:crash(leader)
+  expect("a retry was executed again", 1, cluster:wait(call))
+end
+
+function scenarios.parts(world)
+  local cluster = start(world, { entry_bytes = 1000 })
+  local leader, second, third = cluster:settle()
+  local before = cluster.members[leader].driver.applied
+  cluster:send(leader, "fill", ("x"):rep(300))
+  cluster:till("some of the parts", function()
+    return cluster.members[leader].driver.storage.log:last() > before + 2
+  end)
+  world:pause(leader)
+  local successor = cluster:roles { second, third }
+  assert(cluster.members[successor].driver.applied > before + 2, "the parts are committed")
+  expect("a part of a write set was visible", 0, cluster:call(successor, "count"))
+  assert(not select(2, cluster:call(successor, "fill", "y")))
+  expect("a complete write set was not visible", 40, cluster:call(successor, "count"))
+end
+
+local WRITER = "lunode.service.writer"
+
+local bugs = {
+  {
+    name = "hides pending rows from reads", scenario = scenarios.stale_read, violation = "^a read saw a pending row",
+    module = "lunode.service.reads", from = "= machine.store, false", to = "= member.writer.pending, false",
+  },
+  {
+    name = "holds an error until the rows that it has seen commit", scenario = scenarios.dependent_error,
+    violation = "^a reply showed a row that never committed", module = WRITER,
+    from = "      check_leadership(self, batch)\n    end\n    if",
+    to = "check_leadership(self, batch) refuse(batch.jobs) batch.jobs = {} end if",
+  },
+  {
+    name = "checks the leadership for calls that write nothing", scenario = scenarios.deposed_leader,
+    violation = "^a deposed leader answered", module = WRITER,
+    from = "batch.is_checking = true", to = "batch.is_complete = true self:complete() do return end",
+  },
+  {
+    name = "runs no handler before an entry of its own term is applied", scenario = scenarios.inherited_entry,
+    violation = "^a new leader overwrote", module = WRITER,
+    from = "driver.applied_term ~= core.term", to = "false",
+  },
+  {
+    name = "discards pending rows with the leadership", scenario = scenarios.leads_again,
+    violation = "^rows of an earlier term", module = WRITER,
+    from = "self.open, self.sending, self.pending = nil, nil, nil",
+    to = [[if self.pending then
+        local old, new = self.pending.values, pendings.new
+        function pendings.new(store) local p = new(store) for k, v in pairs(old) do p:put(k, v) end return p end
+      end
+      self.open, self.sending, self.pending = nil, nil, nil]],
+  },
+  {
+    name = "orders changes of users with writes", scenario = scenarios.users,
+    violation = "^a write was logged after its permission", module = "lunode.service.operations",
+    from = "writer:effects().users", to = "writer:effects(true).users",
+  },
+  {
+    name = "orders changes of code with writes", scenario = scenarios.code,
+    violation = "^old code ran on migrated rows", module = "lunode.service.upgrades",
+    from = "writer:effects()", to = "writer:effects(true)",
+  },
+  {
+    name = "orders changes of slot ownership with writes", scenario = scenarios.slots,
+    violation = "^writes were lost with their slot", module = WRITER, from = "self.direct > 0 or", to = "",
+  },
+  {
+    name = "commits the deduplication record with the writes", scenario = scenarios.retry,
+    violation = "^a retry was executed again", module = "lunode.service.operations",
+    from = "  if record then\n", to = [[  if record then -- in the next write set
+    require("lunode.loop").timer(0.5, function() writer:add { done = function() end, run = function()
+      requests.remember(writer.pending, record, call, writer.time, member.key_window)
+    end } end)
+  elseif record then
+]],
+  },
+  {
+    name = "makes a write set of several entries visible at the last", scenario = scenarios.parts,
+    violation = "^a part of a write set was visible", module = "lunode.service.machine",
+    from = "  self.has_parts = true\n", to = "  self.has_parts = true write_set.apply(self.store, body, 1)\n",
+  },
+}
+
+for _, bug in ipairs(bugs) do
+  bug.seeds = 3 -- the scenarios are directed
+end
+mutation.describe("the write path of a service", bugs)

@@ -1,0 +1,280 @@
+-- A rolling upgrade from service entries of format 1, under load. In the simulator the members are held at that format;
+-- the full run also builds the last release that wrote it.
+
+local data = require "spec.support.data"
+local etcd = require "spec.support.etcd"
+local kit = require "spec.service.kit"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local service = require "lunode.service"
+local task = require "lunode.task"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local RELEASE = "a52a55f"
+
+local function script(is_spread)
+  return kit.script("spread = " .. tostring(is_spread) .. [[, keys = { next = 1 }, timers = { tick = 0.5 },
+    write = {
+      next = function(ctx, key)
+        local count = (ctx.store:get(key) or 0) + 1
+        ctx.store:put(key, count)
+        ctx.store:put(key .. "/short-lived/" .. count, true, 0.3)
+        return { count, ctx:id() }
+      end,
+      tick = function() end,
+      clock = function() return pcall(os.time) or nil, "operations have no clock" end,
+    }]])
+end
+
+-- Calls until `load.is_over`: each call counts once, and gets a greater id.
+local function count_up(load, key, call, pause)
+  local count, id = 0, ""
+  while not load.is_over do
+    local result = assert(call(key, count + 1))
+    assert(result[1] == count + 1, ("call %d of %s returned %d"):format(count + 1, key, result[1]))
+    assert(result[2] > id, ("the id %s came after %s"):format(result[2], id))
+    count, id = result[1], result[2]
+    load[key] = count
+    pause()
+  end
+end
+
+-- Retries at the next member as an HTTP client would, and also repeats the request before, which has been answered.
+local function with_keys(hosts)
+  local at = 0
+  local function post(key, n)
+    while true do
+      at = at % #hosts + 1
+      local body, status = kit.http(hosts[at], "/next", { key }, { ["Idempotency-Key"] = key .. n })
+      if status == 200 then
+        assert(body[1] == n, ("the request with the key %s%d returned %d"):format(key, n, body[1]))
+        return body
+      end
+      require("lunode.task").sleep(0.05)
+    end
+  end
+  return function(key, n)
+    post(key, math.max(n - 1, 1))
+    return post(key, n)
+  end
+end
+
+describe("a simulated rolling upgrade", function()
+  local function start_load(cluster)
+    local load, handles = { a = 0, b = 0, c = 0 }, {}
+    for _, key in ipairs { "a", "b", "c" } do
+      handles[#handles + 1] = cluster:spawn(function(client)
+        count_up(load, key, key == "c" and with_keys(cluster.names) or function()
+          return client:next(key)
+        end, function()
+          require("lunode.task").sleep(0.15)
+        end)
+      end)
+    end
+    function load.advance()
+      local a, b, c = load.a, load.b, load.c
+      cluster:till("progress", function()
+        return load.a > a + 1 and load.b > b + 1 and load.c > c + 1
+      end)
+    end
+    function load.finish()
+      load.advance()
+      load.is_over = true
+      for _, handle in ipairs(handles) do
+        cluster:wait(handle)
+      end
+    end
+    load.advance()
+    return load
+  end
+
+  local function upgrade(cluster, load, names)
+    for _, name in ipairs(names) do
+      assert.is_false(cluster.members[names[#names]].machine.has_write_sets)
+      cluster:upgrade(name)
+      cluster:settle(names)
+      load.advance()
+    end
+    cluster:till("the switch", function()
+      return cluster.members[names[1]].machine.has_write_sets
+    end)
+  end
+
+  for _, order in ipairs { "first", "last" } do
+    sim_it("executes each call once, with the leader " .. order, { seeds = 1, full = 30 }, function(world)
+      local cluster = kit.start(world, script(false), { is_released = true })
+      local leader, second, third = cluster:settle()
+      assert.equal("operations have no clock", select(2, cluster:call(leader, "clock")).message)
+      local load = start_load(cluster)
+      upgrade(cluster, load, order == "first" and { leader, second, third } or { second, third, leader })
+      load.finish()
+      assert.is_true(cluster:call(leader, "clock"))
+    end)
+  end
+
+  sim_it("executes each call once while slots move", { seeds = 1, full = 30 }, function(world)
+    local cluster = kit.start(world, script(true), { is_released = true, members = { g1 = 2, g2 = 1 } })
+    cluster.groups:order("add-group", "g1")
+    local load = start_load(cluster)
+    cluster:move("a", "g2")
+    cluster:wait_for_moves()
+    upgrade(cluster, load, { "g1-1", "g1-2" })
+    cluster:move("c", "g2") -- waits until both groups have the same format
+    upgrade(cluster, load, { "g2-1" })
+    cluster:wait_for_moves()
+    load.finish()
+  end)
+
+  -- The released node passes on a request's id, and neither its idempotency key nor its user.
+  sim_it("recognizes a key that comes again through a released group", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, script(true), { members = { g1 = 1, g2 = 1 } })
+    cluster.groups:order("add-group", "g1")
+    assert.equal(1, cluster:http(cluster:roles { "g1-1" }, "/next", { "a" }, { ["Idempotency-Key"] = "k" })[1])
+    local answer
+    cluster:inside("g2-1", function(member)
+      local peer <close> = require("lunode.rpc").peer "g1-1:7000"
+      answer = assert(require("lunode.service.client").ask(peer, member.groups.as, "service.pass", {
+        "next", { "a" }, require("lunode.service.requests").id_of("next", "k"), member.machine.time, false, true,
+      }))
+    end)
+    assert.equal(1, cluster:till("the answer", function()
+      return answer
+    end)[2][1])
+  end)
+
+  sim_it("remembers an idempotency key from before for a day", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, script(false), { is_released = true, members = 1 })
+    local function post()
+      return cluster:http(cluster:settle(), "/next", { "a" }, { ["Idempotency-Key"] = "k" })[1]
+    end
+    assert.equal(1, post())
+    cluster:upgrade "n1"
+    assert.equal(1, post())
+    world:jump_clock("n1", 23 * 3600)
+    world:run(2)
+    assert.equal(1, post())
+    world:jump_clock("n1", 2 * 3600)
+    world:run(2)
+    assert.equal(2, post())
+  end)
+end)
+
+if os.getenv "LUNODE_FULL" ~= "1" then
+  return
+end
+
+-- Returns the binary of the release, which is built once and kept under build/.
+local function build_release()
+  local dir = "build/" .. RELEASE
+  local bin = os.getenv "LUNODE_RELEASED_BIN" or dir .. "/build/bin/lunode"
+  if data.exists(bin) then
+    return bin
+  elseif process.run { "git", "cat-file", "-e", RELEASE .. "^{commit}" } ~= 0 then
+    return nil
+  end
+  data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, RELEASE, dir)
+  data.sh("cmake -S %s -B %s -G Ninja -DBUILD_TESTING=OFF && ninja -C %s lunode", dir, dir .. "/build", dir .. "/build")
+  return bin
+end
+
+describe("a rolling upgrade from " .. RELEASE, function()
+  local released = build_release()
+  if not released then
+    return pending(("needs the commit %s, and this checkout has no such history"):format(RELEASE))
+  end
+
+  local function start_group(file, count, ...)
+    local dir, nodes, founders = tmp.dir(), {}, {}
+    for i = 1, count do
+      founders[i] = ("n%d=127.0.0.1:%d"):format(i, ports.free())
+    end
+    for i = 1, count do
+      local node = { address = "127.0.0.1:" .. ports.free(), http = "127.0.0.1:" .. ports.free() }
+      node.dir = dir .. "/" .. i
+      node.words = {
+        released, "run", file, "--data", node.dir, "--listen", node.address, "--http-listen", node.http,
+        "--id", "n" .. i, "--cluster-listen", founders[i]:match "=(.*)", "--cluster-init", table.concat(founders, ","),
+        ...,
+      }
+      nodes[i], node.process = node, process.start(node.words)
+    end
+    return nodes
+  end
+
+  local function order(node, ...)
+    local code, out, err = lunode.run { "cluster", seconds = 60, env = { LUNODE_NODE = node.address }, ... }
+    assert.equal(0, code, out .. err)
+  end
+
+  local function upgrade_under_load(nodes, signal, afterwards)
+    local load, tasks, addresses, hosts = { a = 0, b = 0, c = 0, d = 0 }, {}, {}, {}
+    for i, node in ipairs(nodes) do
+      addresses[i], hosts[i] = node.address, node.http
+    end
+    local client <close> = service.connect(addresses, { timeout = 60 })
+    for key in ("abcd"):gmatch "." do
+      tasks[key] = task.spawn(count_up, load, key, key >= "c" and with_keys(hosts) or function()
+        return client:next(key)
+      end, function()
+        task.sleep(0.005)
+      end)
+    end
+    local function advance()
+      require("lunode.test.body").extend()
+      for key in ("abcd"):gmatch "." do
+        local before = load[key]
+        wait.till(function()
+          return load[key] > before + 10
+        end, 60, "progress of " .. key)
+      end
+    end
+    for _, node in ipairs(nodes) do
+      advance()
+      node.process:kill(signal)
+      node.process:wait(30)
+      node.words[1] = lunode.bin
+      node.process = process.start(node.words)
+      order(node, "wait")
+    end
+    wait.till(function()
+      return client:clock()
+    end, 60, "the switch to format 2")
+    afterwards()
+    advance()
+    load.is_over = true
+    for _, one in pairs(tasks) do
+      one:join()
+    end
+    for _, node in ipairs(nodes) do
+      order(node, "verify")
+    end
+  end
+
+  for position, signal in pairs { [1] = "KILL", [3] = "TERM" } do
+    it("executes each call once, with the leader " .. (position == 1 and "first" or "last"), function()
+      local nodes = start_group(script(false), 3)
+      order(nodes[1], "wait")
+      for i, node in ipairs(nodes) do
+        if select(2, process.run { released, "attach", node.dir, "-e", "status().role" }):find "leader" then
+          nodes[i], nodes[position] = nodes[position], node
+          break
+        end
+      end
+      upgrade_under_load(nodes, signal, function() end)
+    end)
+  end
+
+  it("executes each call once in a sharded service", function()
+    local file, topology = script(true), etcd.start().endpoints[1]
+    local nodes = start_group(file, 3, "--topology", topology, "--group", "g1")
+    nodes[4] = start_group(file, 1, "--topology", topology, "--group", "g2")[1]
+    order(nodes[1], "wait")
+    order(nodes[1], "add-group", "g1", "--yes")
+    order(nodes[1], "add-group", "g2", "--yes")
+    upgrade_under_load(nodes, "TERM", function()
+      order(nodes[1], "remove-group", "g2", "--yes")
+    end)
+  end)
+end)
