@@ -141,7 +141,7 @@ end
 local tags = {}
 
 function tags.class(block, rest)
-  local name, parent, text = rest:match("^([%w_.]+)%s*:?%s*([%w_.]*)%s*(.*)$")
+  local name, parent, text = rest:gsub("^%(partial%)%s*", ""):match("^([%w_.]+)%s*:?%s*([%w_.]*)%s*(.*)$")
   block.class, block.parent = name, parent ~= "" and parent or nil
   if text ~= "" then
     add_text(block, text)

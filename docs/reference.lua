@@ -114,7 +114,7 @@ end
 
 -- All of one file of a module: its public functions into `functions`, its classes with their methods into `classes`.
 local function collect(path, main, exported, functions, classes)
-  local base = path:match("([%w_]+)%.lua$")
+  local base = path:match("([%w_]+)/init%.lua$") or path:match("([%w_]+)%.lua$")
   local owners = {}
   for _, section in ipairs(annotations.parse(read(path)).sections) do
     for _, item in ipairs(section.items) do
