@@ -163,6 +163,18 @@ describe("a cluster of nodes", function()
     end
   end)
 
+  it("stores the same reply of ONCE on all members, whatever protocol its client speaks", function()
+    cluster()
+    local client = client_of "n1"
+    client:call("ZADD", "z", 1, "a", 2, "b")
+    for id, words in ipairs { { "ZPOPMIN", "z", 2 }, { "EVAL", "return { map = { a = 1 } }", 0 } } do
+      client:call("HELLO", 3)
+      client:call("ONCE", id, table.unpack(words))
+      client:call("HELLO", 2)
+      assert.same(client_of("n2"):call("ONCE", id, table.unpack(words)), client:call("ONCE", id, table.unpack(words)))
+    end
+  end)
+
   it("has transactions, collections and expiry on any member", function()
     local id = others(cluster())[1]
     local client = client_of(id)

@@ -235,7 +235,7 @@ function methods:run(one, words, keys, read_only, brief)
   local reads = read_only or one.read_only
   local asks = reads or self.executor.watched or ctx.as ~= nil or self.executor.groups ~= false
   self.database = db.number
-  local seed, protocol = seed_of(self, writing), session and session.protocol or 2
+  local seed, protocol = seed_of(self, writing), session and ctx:protocol() or 2
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)
   slices = slices and not slices.is_hold and slices
   local ok, reply, failed, left = true, nil, nil, nil

@@ -196,8 +196,8 @@ local function zrange(ctx, args, by, reverse)
   if found then
     return found
   end
-  local db, scores, session = ctx.db, options.scores, ctx.session
-  local protocol = session and session.protocol
+  local db, scores = ctx.db, options.scores
+  local protocol = ctx.session and ctx:protocol()
   local select = selection(options.by, args[2], args[3], options.reverse, options.offset, options.limit, scores,
     protocol)
   local c = db.collections:read(args[1], ZSET)

@@ -138,6 +138,9 @@ end
 ---@return 2|3
 function methods:protocol()
   local session = self.session
+  if self.keeps and self.node.cluster and self:is_logged() then -- all members store it, and only one has the client
+    return 2
+  end
   return session and session.protocol or 2
 end
 
