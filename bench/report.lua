@@ -13,6 +13,13 @@ local benchmarks = {
     names = { lunode = "lunode", openssl = "OpenSSL, epoll" },
     reach = function() return 1.15 end,
   },
+  service = {
+    title = "10,000 counters, connections x calls in flight; of three members, the CPU of the leader",
+    names = { lunode = "lunode", tarantool = "Tarantool", resp = "lunode, RESP", leader = "leader of three" },
+    reach = function(workload, peer)
+      return peer == "tarantool" and (workload == "write, 16 x 1" and 0.8 or 1.0) or nil
+    end,
+  },
   http = {
     title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
     names = { lunode = "lunode", nginx = "nginx, LuaJIT" },

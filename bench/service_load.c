@@ -55,7 +55,7 @@ static size_t put_request(char *to, uint32_t id, unsigned key) {
         return (size_t)sprintf(to, "\x94%c\xce%c%c%c%c\xa3%s\x91\xa9page%05u", 0, a, b, c, d,
                                operation, key);
     /* A length, {0: IPROTO_CALL, 1: id}, {0x22: operation, 0x21: [key]} */
-    return (size_t)sprintf(to, "\x1c\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3%s\x21\x91\xa9page%05u",
+    return (size_t)sprintf(to, "\x1b\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3%s\x21\x91\xa9page%05u",
                            0, a, b, c, d, operation, key);
 }
 
