@@ -102,6 +102,19 @@ describe("a node with --aclfile", function()
     assert.same({ "default", "eve", "zoe" }, node:client():call("ACL", "USERS"))
   end)
 
+  it("does not take a password with which it would refuse to start", function()
+    local dir = tmp.dir()
+    local file, password = tmp.write(dir .. "/users.acl", "user default on >one +@all\n"), dir .. "/password"
+    local node = lunode.kv { "--aclfile", file, "--requirepass-file", tmp.write(password, "one"), patient = false }
+    redis.wait_ready(node.host, node.port, node.process, "one")
+    tmp.write(password, "two")
+    assert.matches("another password than requirepass.*not applied: requirepass", reload(node))
+    assert.same({ ok = "OK" }, node:client():call("AUTH", "one"))
+    tmp.write(file, "user default on >two +@all\n")
+    assert.not_matches("not applied", reload(node))
+    assert.same({ ok = "OK" }, node:client():call("AUTH", "two"))
+  end)
+
   it("logs a change of users that a reload makes, and the writes after it", function()
     local dir = tmp.dir()
     local file, password = tmp.write(dir .. "/users.acl", "user ann on nopass\n"), tmp.write(dir .. "/password", "one")

@@ -345,11 +345,21 @@ local function parameter(name)
   end
 end
 
+local function configured_users(file, password)
+  return require("lunode.acl.file").configured(file, require "lunode.kv.acl_check", password)
+end
+
+-- A password that conflicts with the configured users would keep the node from starting again.
+local function change_password(node, password, settings)
+  local file = node.aclfile or users_of(settings)
+  return password and file and select(2, configured_users(file, password)) or parameter "requirepass"(node, password)
+end
+
 local function replace_users(node, path, text)
   local file = { path = path, read = function()
     return text
   end }
-  local words, err = require("lunode.acl.file").configured(file, require "lunode.kv.acl_check", node.requirepass)
+  local words, err = configured_users(file, node.requirepass)
   if words then
     node.acl:replace(words)
   end
@@ -358,7 +368,7 @@ end
 
 local CHANGES = {
   sync = parameter "appendfsync", maxclients = parameter "maxclients", protected = parameter "protected-mode",
-  maxmemory_clients = parameter "maxmemory-clients", requirepass = parameter "requirepass",
+  maxmemory_clients = parameter "maxmemory-clients", requirepass = change_password,
   users = function(node, text, settings)
     if node.aclfile then
       return "the users come from --aclfile: give one of them"
