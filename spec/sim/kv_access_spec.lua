@@ -76,6 +76,21 @@ describe("a password that ACL SETUSER has set", function()
     assert.is_true(cluster.states[name].replaced > 0)
   end)
 
+  sim_it("is enforced by a member that loses its leader while it catches up", { seeds = 1, full = 20 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3)
+    local name = follower_of(cluster)
+    cluster:run(2)
+    world:kill(name)
+    for i = 1, 50 do
+      ask(world, cluster:leader(), { "SET", "k" .. i, ("x"):rep(20000) })
+    end
+    ask(world, cluster:leader(), PROTECT)
+    world:fault { kind = "bandwidth", nodes = { name }, bandwidth = 100000 }
+    world:restart(name)
+    world:run(4)
+    assert.matches("^LOADING", ask(world, name, { "CONFIG", "GET", "dir" })[1].err)
+  end)
+
   sim_it("is enforced by a server that joins", { seeds = 1, full = 20 }, function(world)
     local cluster = cluster_kit.cluster(world, 1)
     ask(world, cluster:leader(), PROTECT)

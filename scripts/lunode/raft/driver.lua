@@ -114,6 +114,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field failed string?
 ---@field divergence string?  why its data differs from that of the other members
 ---@field is_full fun(self): boolean  whether its disk soon takes no more entries
+---@field lacks integer  an index that the leader has reported as committed; above `applied` while the member catches up
 ---@field is_behind fun(self): boolean  whether it lags far behind the leader
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.driver" }

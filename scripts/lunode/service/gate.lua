@@ -26,7 +26,8 @@ M.CLOSED = errors.definite("ENOLEADER", "this member does not know the users yet
 ---@field member lunode.service.member
 ---@field opened lunode.task.event
 ---@field words string[]?  the users of the file: name, rules, …
----@field last_change integer?  the index of the last entry in the log that changes users
+---@field last_change integer  the index of the last entry in the log that changes users
+---@field scanned integer  the last log index that was searched for such entries
 ---@field tasks lunode.task[]
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.gate" }
@@ -35,7 +36,7 @@ local metatable = { __index = methods, __name = "lunode.service.gate" }
 ---@return lunode.service.gate
 function M.new(member)
   return setmetatable({
-    member = member, is_open = false, opened = task.event(), words = nil, last_change = nil, tasks = {},
+    member = member, is_open = false, opened = task.event(), words = nil, last_change = 0, scanned = 0, tasks = {},
   }, metatable)
 end
 
@@ -47,11 +48,10 @@ end
 
 local function is_log_applied(self)
   local driver = self.member.driver
-  if not self.last_change then
-    self.last_change = 0
-    for index, payload, kind in driver.storage.log:entries(driver.applied + 1, driver.storage.log:last()) do
-      self.last_change = kind == core.COMMAND and changes_users(payload) and index or self.last_change
-    end
+  local log = driver.storage.log
+  for index, payload, kind in log:entries(math.max(self.scanned, driver.applied) + 1, log:last()) do
+    self.scanned = index
+    self.last_change = kind == core.COMMAND and changes_users(payload) and index or self.last_change
   end
   return driver.applied >= self.last_change
 end
@@ -86,6 +86,19 @@ function methods:knows_own_users()
   return self.is_open or is_log_applied(self) and not wanted_change(self)
 end
 
+---Whether clients may be judged by the users here. A member that has a leader, or has heard of committed entries that it
+---lacks, has to catch up first: on a slow link it loses the leader again and again.
+---@return boolean
+function methods:may_use_own_users()
+  local driver = self.member.driver
+  local is_catching_up = driver.core and (driver.core.leader or driver.lacks > driver.applied)
+  if not self.is_open and is_catching_up and not driver:is_full() then
+    self.scanned = 0 -- the leader may replace entries
+    return false
+  end
+  return self:knows_own_users()
+end
+
 local function change(self, args)
   args.n = #args
   local outcome, err = self.member:change_users(args)
@@ -102,7 +115,7 @@ local function open(self)
   local alone_at = loop.now() + member.patience -- without a leader it still serves stale reads
   while true do
     local is_current = readiness.confirm(member.driver, member.patience)
-    if member.machine.code_id and (is_current or loop.now() >= alone_at and self:knows_own_users()) then
+    if member.machine.code_id and (is_current or loop.now() >= alone_at and self:may_use_own_users()) then
       local args = wanted_change(self)
       if args and not self.words then
         logger.warn "the user default had another password than requirepass, or none; it gets that of requirepass"

@@ -86,10 +86,10 @@ function M.view(member, id)
       return tables(member)
     end,
     has_password = function()
-      return not member.gate:knows_own_users() or access.refusal(member, {}, users.CHANGE) ~= nil
+      return not member.gate:may_use_own_users() or access.refusal(member, {}, users.CHANGE) ~= nil
     end,
     admits = function(user, password)
-      return member.gate:knows_own_users()
+      return member.gate:may_use_own_users()
         and not access.refusal(member, { user = user, password = password }, users.CHANGE)
     end,
   }

@@ -83,9 +83,9 @@ local function may_fall_back(self)
     return false
   elseif not core then
     return driver.founding ~= nil
-  elseif core.leader and not node.lasting and not driver:is_full() then
+  elseif (core.leader or driver.lacks > driver.applied) and not node.lasting and not driver:is_full() then
     self.scanned = 0 -- the leader may replace entries
-    return false -- it is catching up
+    return false -- it is catching up, even if it loses the leader now and then on a slow link
   end
   return not has_unapplied_change(self, driver)
 end
