@@ -202,6 +202,9 @@ local CALLS = {
   { "calls", "Operations that clients have called here" },
   { "calls_failed", "Those that have raised, and are undone" },
   { "calls_refused", "Those that did not run, or of which nobody knows whether they did" },
+  { "waiter_wakeups", "Calls that were parked by ctx:wait and have run again" },
+  { "watch_changes", "Changes that were sent to watchers" },
+  { "watch_log_reads", "Requests of watchers that had fallen behind, and were answered from the log" },
 }
 
 local function collect(member, writer)
@@ -212,6 +215,8 @@ local function collect(member, writer)
     writer:put("lunode_service_" .. calls[1] .. "_total", "counter", calls[2], of_member[calls[1]])
   end
   member.scheduler:collect(writer)
+  writer:put("lunode_service_waiters", "gauge", "Calls that ctx:wait has parked on this member", of_member.waiters)
+  writer:put("lunode_service_watchers", "gauge", "Watchers that wait for a change", of_member.watchers)
   for _, name in ipairs(suggest.names(own)) do
     writer:put(prefix .. "_" .. name, "gauge", name:gsub("_", " "), own[name])
   end

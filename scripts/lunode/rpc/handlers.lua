@@ -15,6 +15,7 @@ local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local nested = require "lunode.rpc.nested"
 local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
 
 local pcall, xpcall, unpack = pcall, xpcall, table.unpack
 local now, current, null = loop.clock, scheduler.current, msgpack.null
@@ -174,6 +175,34 @@ function M.complete(conn, id, err, result, is_small)
   if conn.queue.first or gate.waiting.first then
     pump(conn)
   end
+end
+
+---A direct handler's request will take long: it does not count against the concurrency limits until `unpark`.
+---@param conn lunode.rpc.connection
+---@param id integer?
+---@param holder { cancel: fun(holder: any) }  is cancelled if the caller cancels the request, or disconnects
+---@return integer ticket
+function M.park(conn, id, holder)
+  local gate = conn.gate
+  conn.parked = conn.parked or {}
+  if not id or conn.parked[id] then
+    conn.notices = conn.notices - 1
+    id = conn.notices
+  end
+  conn.parked[id], conn.active, gate.active = holder, conn.active - 1, gate.active - 1
+  if conn.queue.first or gate.waiting.first then
+    loop.defer(function()
+      pump(conn)
+    end)
+  end
+  return id
+end
+
+---REQUIRES: `complete` follows.
+---@param conn lunode.rpc.connection
+---@param ticket integer
+function M.unpark(conn, ticket)
+  conn.parked[ticket], conn.active, conn.gate.active = nil, conn.active + 1, conn.gate.active + 1
 end
 
 -- ---------------------------------------------------------------- tasks that run handlers
@@ -443,6 +472,8 @@ function M.cancel(conn, id)
   local ctx = conn.running.entries[id]
   if ctx then
     return cancel_one(ctx, "the caller has cancelled")
+  elseif conn.parked and conn.parked[id] then
+    return conn.parked[id]:cancel()
   end
   local item = conn.queue.first
   while item do
@@ -464,6 +495,9 @@ function M.abandon_all(conn, why)
   conn.queue = { first = false, last = false, count = 0, start = 0 }
   for _, ctx in ipairs(conn.running:clear()) do
     cancel_one(ctx, why)
+  end
+  for _, ticket in ipairs(conn.parked and sorted.keys(conn.parked) or {}) do
+    M.cancel(conn, ticket)
   end
 end
 

@@ -57,6 +57,7 @@ local NO_ARGS = msgpack.array {}
 ---@field running lunode.rpc.deadlines  handlers that wait, by msgid; those of notifications by negative numbers
 ---@field outgoing table<integer, lunode.rpc.stream>  of our calls
 ---@field incoming table<integer, lunode.rpc.stream>  of our handlers
+---@field parked table<integer, table>|false  requests of direct handlers that wait: see handlers.park
 ---@field full boolean          the queue is above its high watermark
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.connection" }
@@ -364,6 +365,7 @@ function M.new(conn, settings)
     in_flight = 0,
     running = false,
     notices = 0, -- notifications handled so far: their keys in `running`
+    parked = false,
     active = 0, -- handlers
     concurrency = settings.options.concurrency,
     queue = { first = false, last = false, count = 0, start = 0 }, -- requests that wait for one to end

@@ -34,7 +34,9 @@ end
 -- An operation that is nowhere yet is hardly meant.
 local function check_names(member, given)
   local definition = member:definition()
-  local known = { [users.CHANGE] = true, ["service.raft"] = true, ["service.failures"] = true }
+  local known = {
+    [users.CHANGE] = true, ["service.raft"] = true, ["service.failures"] = true, [users.WATCH] = true,
+  }
   for _, name in ipairs(definition.operations) do
     known[name:lower()], known[(definition.name .. "." .. name):lower()] = true, true
   end

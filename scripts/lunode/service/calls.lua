@@ -34,6 +34,8 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few 
 ---@field is_uncertain? boolean  an earlier attempt may have been executed
 ---@field is_routed? boolean  it has been to the group that serves its key
 ---@field moved? table  the group that its client is to ask
+---@field repeats? boolean  its client repeats it after EWAIT (wait.lua)
+---@field is_abandoned? boolean  its client has left
 ---@field is_internal? boolean  a step of a client's call, which is not counted
 
 ---Whether another attempt may get over a refusal.
@@ -42,6 +44,10 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few 
 ---@param patience number  seconds, from the first refusal
 ---@return boolean
 function M.may_retry(call, err, patience)
+  local wait = call.request.wait
+  if wait and wait:was_interrupted() then
+    call.deadline = nil
+  end
   call.deadline = call.deadline or loop.now() + patience
   return TRANSIENT[err.code] == true and loop.now() < call.deadline
 end

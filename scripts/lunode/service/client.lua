@@ -12,15 +12,19 @@ local sorted = require "lunode.sorted"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local users = require "lunode.service.users"
+local waits = require "lunode.service.wait"
+local watches = require "lunode.service.watch"
 
 local M = {}
 
 local ATTEMPT = 5 -- seconds that one member has; a leader is found sooner
 local PAUSE = 0.05 -- between two attempts
+local MAX_IN_FLIGHT = 1 << 17 -- calls on one connection; those that wait stay for long
 local LATE = "ELATE"
 -- Errors that no other member, and no later attempt, gets over.
 local FINAL = {
   EAUTH = true, EINVAL = true, ENOAUTH = true, EMSGSIZE = true, ENOMETHOD = true, ENOSPC = true, EPERM = true,
+  ECURSOR = true, ENOTSUP = true, EWAIT = true,
 }
 
 ---@class lunode.service.client_options
@@ -58,10 +62,13 @@ local OWN = {}
 ---@field groups table<string, lunode.service.target>  by name
 ---@field owners table<integer, lunode.service.target>  by slot
 ---@field keys table<string, integer[]>?  of operations, where the service is spread
+---@field has_watch boolean?  the service declares `watch`
 ---@field as table         who asks
 ---@field tls? true|lunode.tls_options
 ---@field timeout number
 ---@field method string    by which operations are called
+
+local watch
 
 -- An operation by its name, as a method; kept, so that it is made once.
 function metatable.__index(self, name)
@@ -73,6 +80,8 @@ function metatable.__index(self, name)
   local function method(client, ...)
     if client ~= self then
       error(("call it with a colon, as in jobs:%s(…)"):format(name), 2)
+    elseif name == "watch" then -- it is no reserved name: older services may have such an operation
+      return watch(client, ...)
     end
     return methods.call(client, name, table.pack(...))
   end
@@ -90,7 +99,7 @@ end
 local function target_of(self, addresses)
   local peers = {}
   for i, address in ipairs(addresses) do
-    peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls })
+    peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls, max_in_flight = MAX_IN_FLIGHT })
   end
   return { text = table.concat(addresses, ","), peers = peers, at = 1, known = nil, is_stale = false }
 end
@@ -185,19 +194,19 @@ end
 
 -- Asks one member after the other until one answers, or the time is over; or, where others may know better, until none
 -- of these has. Returns also whether one may have done it without an answer.
-local function ask(self, target, ends, method, args_of)
+local function ask(self, target, ends, method, args_of, wait)
   local uncertain, attempts = false, 0
   while true do
     local at, left = target.at, ends - loop.now()
     attempts = attempts + 1
     local answer, err = M.ask(target.peers[at], self.as, method, args_of(), {
-      timeout = math.max(math.min(left, ATTEMPT), 0.001),
+      timeout = math.max(math.min(left, ATTEMPT + (wait and wait:left() or 0)), 0.001),
     })
     if not err then
       return answer, nil, uncertain
     end
     uncertain = uncertain or not err.definite
-    if target.at == at then -- else another call has found one already
+    if target.at == at and err.code ~= waits.CODE then -- else another call has found one already
       target.at = at % #target.peers + 1
     end
     if FINAL[err.code] or loop.now() + PAUSE >= ends or target ~= self.home and attempts >= #target.peers then
@@ -215,7 +224,7 @@ local function greet(self, target, ends)
     return nil, errors.definite(err.code, err.message)
   end
   target.known, target.is_stale = math.max(target.known or 0, hello[3]), false
-  self.keys = hello[4]
+  self.keys, self.has_watch = hello[4] or nil, hello[5] == true
   return true
 end
 
@@ -263,7 +272,8 @@ end
 ---@param name string
 ---@param args any[]
 ---@param options table  timeout; stale, id, since, key, user, alone as in lunode.service.request; target: the group
----  that has it, as far as is known; is_uncertain: an earlier attempt may have been executed
+---  that has it, as far as is known; is_uncertain: an earlier attempt may have been executed; wait: its deadline;
+---  own_group: of a member that forwards it
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err
 function M.request(client, name, args, options)
@@ -276,6 +286,8 @@ function M.request(client, name, args, options)
   local home = self.home or target
   local known, uncertain, moves = options.since, options.is_uncertain or false, 0
   args = msgpack.array(args)
+  local wait = options.wait
+  ends = ends + (wait and wait:left() or 0)
   while true do
     local answer, err, is_lost = true, nil, false
     if not target.known or target.is_stale then
@@ -284,11 +296,17 @@ function M.request(client, name, args, options)
     if answer then
       known = math.min(known or target.known, target.known) -- wherever it is done, that is later
       answer, err, is_lost = ask(self, target, ends, self.method, function()
-        return { name, args, id, known, options.stale or false, not options.alone, options.key or false, options.user }
-      end)
+        return {
+          name, args, id, known, options.stale or false, not options.alone, options.key or false,
+          options.user or wait and false, wait and wait:left(),
+        }
+      end, wait)
     end
     uncertain = uncertain or is_lost
-    if not answer then
+    if not answer and err.code == waits.CODE and self.home then -- a member repeats for its own clients
+      wait = waits.of(err)
+      ends = wait.ends + options.timeout
+    elseif not answer then
       if target == home or FINAL[err.code] or loop.now() + PAUSE >= ends then
         return nil, (uncertain and errors.indefinite or errors.definite)(err.code, err.message)
       end
@@ -297,7 +315,9 @@ function M.request(client, name, args, options)
       target.known = math.max(target.known or 0, answer[1])
       local moved = answer[4]
       err = answer[3] ~= nil and answer[3] ~= msgpack.null and errors.from_wire(answer[3]) or nil
-      if moved then
+      if moved and moved.name == options.own_group then -- a member cannot be its own client
+        return nil, (uncertain and errors.indefinite or errors.definite)(keyed.MOVED, "the key has moved")
+      elseif moved then
         moves = moves + 1
         if moves > 1 then
           if loop.now() + PAUSE >= ends then
@@ -322,10 +342,57 @@ function M.request(client, name, args, options)
   end
 end
 
+---Asks for the next batch of a watch, on one member after the other.
+---@param client lunode.service.client
+---@param args any[]  of service.watch
+---@param group table?  where another group is, for a member that relays
+---@return lunode.service.changes?
+---@return lunode.rpc.error? err
+function M.poll(client, args, group)
+  local self, attempts, ends = client[OWN], 0, nil
+  local target = group and group_of(self, group) or self.home
+  while true do
+    local at = target.at
+    local batch, err = M.ask(target.peers[at], self.as, "service.watch", args, { timeout = watches.IDLE + ATTEMPT })
+    attempts, ends = attempts + 1, ends or loop.now() + (group and 0 or self.timeout)
+    if not err or FINAL[err.code] or self.is_closed or attempts >= #target.peers and loop.now() >= ends then
+      return batch, err
+    end
+    target.at = target.at == at and at % #target.peers + 1 or target.at
+    if attempts % #target.peers == 0 then
+      task.sleep(PAUSE)
+    end
+  end
+end
+
+function watch(client, ...)
+  local self = client[OWN]
+  if not self.has_watch then
+    local ok, err = greet(self, self.home, loop.now() + self.timeout)
+    if not ok then
+      return nil, err
+    end
+  end
+  if self.has_watch then
+    return watches.open(function(args)
+      return M.poll(client, args)
+    end, ...)
+  end
+  local result, err = methods.call(client, "watch", table.pack(...))
+  if err and err.code == "ENOMETHOD" then
+    err = errors.definite(err.code, "the service declares nothing in `watch`, or its members are not upgraded yet")
+  end
+  if err then
+    return nil, err
+  end
+  return result
+end
+
 ---Closes its connections. Calls under way fail.
 function methods:close()
   local own = self[OWN]
   local targets = { own.home }
+  own.is_closed = true
   for _, name in ipairs(sorted.keys(own.groups)) do
     targets[#targets + 1] = own.groups[name]
   end

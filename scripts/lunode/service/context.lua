@@ -3,7 +3,9 @@
 local deferred = require "lunode.service.deferred"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
+local prefixes = require "lunode.service.prefixes"
 local rows = require "lunode.service.rows"
+local wait = require "lunode.service.wait"
 local suggest = require "lunode.options.suggest"
 
 local setmetatable = setmetatable
@@ -129,6 +131,25 @@ function methods:cancel(id)
     error(("ctx:cancel: the id that ctx:after or ctx:effect returned is needed, got %s"):format(type(id)), 2)
   end
   return deferred.cancel(op, id)
+end
+
+---Ends the handler, undoes its writes, and runs it again when a row under the prefix has changed:
+---`return ctx:wait("ready/", 30)`. If the handler still waits after the timeout, the call's result is nil.
+---@param prefix string
+---@param seconds number  from 0 to 300, counted from the call's first wait
+function methods:wait(prefix, seconds)
+  check(self, "ctx:wait")
+  if type(prefix) ~= "string" or #prefix > prefixes.MAX_LENGTH then
+    error({ code = "EINVAL", message = ("ctx:wait: the prefix must be a string of at most %d bytes"):format(
+      prefixes.MAX_LENGTH) })
+  elseif type(seconds) ~= "number" or not (seconds >= 0 and seconds <= wait.MAX_SECONDS) then
+    error({ code = "EINVAL", message = ("ctx:wait: the timeout must be from 0 to %d seconds, got %s"):format(
+      wait.MAX_SECONDS, tostring(seconds)) })
+  elseif not op.machine.has_write_sets then
+    error(wait.UNSUPPORTED)
+  end
+  op.wait_prefix, op.wait_seconds = prefix, seconds
+  error(wait.SIGNAL)
 end
 
 ---The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As

@@ -1,11 +1,12 @@
 -- Write calls between a follower and the leader: both ends of the exchange, in batches. Retries nothing itself.
 --
---   {"calls", term, {number, name, arguments, id, since, key, user, checked}, …}
+--   {"calls", term, {number, name, arguments, id, since, key, user, checked, wait}, …}
 --   {"calls", index, {number, mark, result, code, message, definite, is_refusal}, …}
 --
 -- Arguments and results are MessagePack strings, and what is missing is false. `key` and `user` are an idempotency key
 -- and its owner; `checked` is the user whose password the follower has checked. The follower answers its client once it
--- has applied `index`, so that the client finds its write there.
+-- has applied `index`, so that the client finds its write there. `wait` is the time that the call may be parked
+-- (wait.lua); it is absent in a first attempt.
 
 local access = require "lunode.service.access"
 local errors = require "lunode.rpc.errors"
@@ -62,13 +63,19 @@ function methods:send(list, leader)
   local driver, items = self.member.driver, {}
   local term = driver.core.term
   for i, call in ipairs(list) do
-    local request = call.request
+    local request, wait = call.request, call.request.wait
     self.number = self.number + 1
     self.asked[self.number] = { call = call, to = leader, term = term }
     items[i] = {
       self.number, call.name, call.packed, request.id, request.since, request.key or false, request.user or false,
-      request.caller ~= access.CONSOLE and access.name_of(request.caller),
+      request.caller ~= access.CONSOLE and access.name_of(request.caller), wait and wait:left(),
     }
+    if wait then
+      local message = { "unwait", self.number }
+      function wait.on_cancel()
+        driver:tell(leader, message)
+      end
+    end
   end
   send_items(term, items, function(message)
     if not driver:tell(leader, message) then
@@ -127,23 +134,26 @@ local as_job = { __index = { run = operations.write, done = add_answer, order = 
 
 ---@param what any[]
 ---@param answer fun(what: any)
-function methods:was_told(_, what, answer)
+function methods:was_told(from, what, answer)
   local member, asker = self.member, { forwarding = self, answer = answer, items = {} }
   local core = member.driver.core
   for i = 3, #what do
-    local number, name, packed, id, since, key, user, checked = table.unpack(what[i])
+    local number, name, packed, id, since, key, user, checked, wait = table.unpack(what[i])
     local caller = checked and access.as_checked(checked) or access.CONSOLE
     local ok, args = pcall(machines.arguments, packed)
     local call = setmetatable({
       name = name, args = args, packed = packed, number = number, asker = asker,
       request = { id = id, since = since, key = key or nil, user = user or nil, caller = caller },
     }, as_job)
+    if wait then
+      member.waiting:adopt(from, call, wait)
+    end
     if ok and core.role == "leader" and core.term == what[2] then
       member.writer:add(call)
     else
       call.refusal = ok and errors.definite("ENOTLEADER", "not the leader")
         or errors.definite("EINVAL", "the arguments cannot be decoded: " .. args)
-      add_answer(call)
+      call:done()
     end
   end
 end

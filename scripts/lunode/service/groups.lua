@@ -280,10 +280,25 @@ end
 
 -- Has another group do it.
 local function pass_on(self, target, name, args, request, is_uncertain)
-  return clients.request(self.client, name, args, {
+  local wait, options = request.wait, {
     id = request.id, since = request.since, stale = request.stale, alone = request.alone, target = target,
     key = request.key, user = request.user, timeout = self.member.patience, is_uncertain = is_uncertain,
-  })
+    wait = request.wait, own_group = self.name,
+  }
+  if wait then
+    return wait:run(clients.request, self.client, name, args, options)
+  end
+  return clients.request(self.client, name, args, options)
+end
+
+---Asks another group for the next batch of a watch. In a task.
+---@param group string
+---@param prefix string
+---@param options table  of service.watch
+---@return lunode.service.changes?
+---@return lunode.rpc.error? err
+function methods:watch(group, prefix, options)
+  return clients.poll(self.client, { prefix, options }, target_of(self, group))
 end
 
 ---Whether there are slots, and this group knows the users of those who have them.
@@ -316,6 +331,7 @@ end
 function methods:run(key, name, args, request, way, is_uncertain)
   local slot, ends = keyed.slot(key), loop.now() + self.member.patience
   while true do
+    local started = loop.now()
     if self.ownership.served[slot] then
       local outcome, err = way()
       is_uncertain = is_uncertain or err ~= nil and not err.definite
@@ -332,7 +348,14 @@ function methods:run(key, name, args, request, way, is_uncertain)
         target.slot = slot
         return { index = self.member.machine.time, moved = target }
       end
-      return pass_on(self, target, name, args, request, is_uncertain)
+      local outcome, err = pass_on(self, target, name, args, request, is_uncertain)
+      if not (err and err.code == keyed.MOVED) then -- else the key has come here meanwhile
+        return outcome, err
+      end
+      is_uncertain = not err.definite
+    end
+    if request.wait and loop.now() > started + 1 then -- it was parked
+      ends = loop.now() + self.member.patience
     elseif loop.now() >= ends then
       return nil, (is_uncertain and errors.indefinite or errors.definite)("ENOLEADER",
         ("no group serves slot %d now, in which %s is"):format(slot, key))

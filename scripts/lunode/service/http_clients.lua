@@ -3,6 +3,7 @@
 --   POST /OPERATION                 a list of arguments as its body; any operation
 --   GET  /                          what there is
 --   GET  /OPERATION/ARGUMENT/…      texts; only operations that read. With ?stale, what this member has is enough
+--   GET  /service.watch?prefix=…    server-sent events: watch_protocols.lua
 --
 -- The answer is the result as JSON, or {"code", "message", "definite"} with a status from 400 on. A request with a
 -- header Idempotency-Key is done once for its user (requests.lua). Where the service wants a password, it comes with
@@ -17,6 +18,8 @@ local json = require "lunode.json"
 local suggest = require "lunode.options.suggest"
 local transaction = require "lunode.service.transaction"
 local users = require "lunode.service.users"
+local wait = require "lunode.service.wait"
+local watch_protocols = require "lunode.service.watch_protocols"
 
 local M = {}
 
@@ -26,6 +29,7 @@ local STATUS = {
   EPERM = 403,
 }
 
+local MAX_CONNECTIONS = 16384 -- each watcher and each call that waits holds one
 local CHALLENGE = { ["WWW-Authenticate"] = 'Basic realm="lunode"' }
 
 -- JSON takes only UTF-8, and an error may quote any bytes.
@@ -97,6 +101,9 @@ local function routes_of(member)
         write = suggest.names(definition.write), read = suggest.names(definition.read),
       }
     end,
+    ["GET /service.watch"] = function(request)
+      return watch_protocols.serve_events(member, request, caller_of(request), refuse)
+    end,
     ["GET /:operation"] = get,
     ["GET /:operation/*arguments"] = get,
     ["POST /:operation"] = function(request)
@@ -125,7 +132,9 @@ end
 ---@return lunode.http.server?
 ---@return string? err, lunode.code? code
 function M.serve(member, address, tls)
-  return http.listen(address, routes_of(member), { tls = tls })
+  return http.listen(address, routes_of(member), {
+    tls = tls, max_connections = MAX_CONNECTIONS, handler_timeout = wait.MAX_SECONDS + 60,
+  })
 end
 
 return M

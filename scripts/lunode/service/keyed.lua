@@ -103,6 +103,17 @@ function M.prefix(key)
   return PREFIX:pack(slots.of(key), "d", key)
 end
 
+---Where the key that handlers see starts in a row of the store.
+---@param row string
+---@param is_spread boolean
+---@return integer?  nil: it is one of the framework's rows
+function M.key_position(row, is_spread)
+  if not is_spread then
+    return row:sub(1, 1) == "d" and 2 or nil
+  end
+  return row:byte() < 0x40 and row:sub(3, 3) == "d" and 6 + (">I2"):unpack(row, 4) or nil
+end
+
 ---What comes behind all rows that begin so.
 ---@param prefix string
 ---@return string

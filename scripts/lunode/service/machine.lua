@@ -16,6 +16,7 @@
 --   "p" n:u32be  → a staged part of a write set: is_continued:u8, then its body
 --   "t" name     → how often the timer has run
 
+local changes = require "lunode.service.changes"
 local codes = require "lunode.service.code"
 local deferred = require "lunode.service.deferred"
 local effects = require "lunode.raft.effects"
@@ -55,7 +56,9 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 
 ---@class lunode.service.machine_options
 ---@field is_copy? boolean  nobody is served: a copy of a member gets what its log has
----@field on_applied? fun(term: integer, number: integer)  a write set
+---@field on_applied? fun(term: integer, number: integer, index: integer)  a write set
+---@field on_rows? fun(rows: any[])  a segment of a write set is in the store: row, value, row, …
+---@field on_slots? fun()  the slots that this group serves may have changed
 ---@field on_timer? fun(name: string)  it has run
 ---@field on_code? fun(id: integer, version: integer, refusal: string?)  it runs from now on; or why it does not
 ---@field on_deferred? fun(due: integer)  a job has written deferred work
@@ -245,7 +248,7 @@ local function apply_parts(self, count)
     local part = assert(self.store:get(PART:pack("p", n)))
     fragments[#fragments + 1] = part:sub(2)
     if part:byte() == 0 then
-      write_set.apply(self.store, table.concat(fragments), 1)
+      self:notify("on_rows", write_set.apply(self.store, table.concat(fragments), 1))
       fragments = {}
     end
     coroutine.yield()
@@ -288,11 +291,11 @@ local function apply_writes(self, entry, head, body)
   self.legacy, self.has_write_sets, self.ids = nil, true, head[4]
   apply_parts(self, head[3])
   drop_parts(self)
-  write_set.apply(self.store, entry.bytes, body)
+  self:notify("on_rows", write_set.apply(self.store, entry.bytes, body))
   if head[5] then
     apply_effects(self, head[5])
   end
-  self:notify("on_applied", entry.term, head[2])
+  self:notify("on_applied", entry.term, head[2], entry.index)
   return true
 end
 
@@ -311,7 +314,12 @@ local function start(self, entry)
     if self.legacy then
       self.legacy:sweep()
     end
-    apply_groups(self, head[2], M.arguments(entry.bytes, body))
+    local args = M.arguments(entry.bytes, body)
+    if self.has_write_sets then
+      changes.note_handover(self.store, entry.index, head[2], args)
+    end
+    apply_groups(self, head[2], args)
+    self:notify "on_slots"
   else
     use_legacy(self):apply(entry, head, body)
   end

@@ -30,6 +30,9 @@ local timers = require "lunode.service.timers"
 local upgrades = require "lunode.service.upgrades"
 local users = require "lunode.service.users"
 local versions = require "lunode.service.versions"
+local waiters = require "lunode.service.waiters"
+local waiting = require "lunode.service.waiting"
+local watchers = require "lunode.service.watchers"
 local write_set = require "lunode.service.write_set"
 local writers = require "lunode.service.writer"
 
@@ -71,6 +74,9 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field gate lunode.service.gate
 ---@field calls lunode.service.calls
 ---@field reads lunode.service.reads
+---@field waiters lunode.service.waiters
+---@field waiting lunode.service.waiting
+---@field watchers lunode.service.watchers
 ---@field forwarding lunode.service.forwarding
 ---@field legacy_calls lunode.service.legacy_calls
 ---@field writer lunode.service.writer
@@ -113,6 +119,7 @@ end
 ---@field since? integer  with `id`: see requests.lua
 ---@field key? string     an idempotency key; `id` is then requests.id_of it
 ---@field user? string    with `key`: its owner
+---@field wait? lunode.service.wait  its handler has used ctx:wait
 ---@field has_own_id? boolean  this member has given it the id
 ---@field stale? boolean  of an operation that reads: what is here is enough
 ---@field caller lunode.service.caller  who asks
@@ -151,6 +158,11 @@ function methods:finish(call)
     return call:reply()
   elseif refusal and refusal.code == keyed.MOVED and not call.is_routed then
     return routing.follow(self, call)
+  elseif refusal and refusal.code == "EWAIT" then
+    if not call.repeats then
+      return self.waiting:repeat_call(call)
+    end
+    count.done = count.done - 1 -- its next attempt is counted
   elseif refusal then
     count.refused = count.refused + 1
   elseif call.err then
@@ -174,10 +186,16 @@ end
 ---@return lunode.rpc.error? err  why there is none; what the operation itself has raised is in the outcome
 function methods:invoke(name, args, request)
   local done = task.event()
-  self:submit { name = name, args = args, request = request, reply = function(call)
-    done:resolve(call)
+  local call = { name = name, args = args, request = request, reply = function()
+    done:resolve()
   end }
-  return routing.outcome_of(self, done:wait())
+  self:submit(call)
+  local ok, interrupt = pcall(done.wait, done)
+  if not ok then
+    waiting.abandon(call)
+    error(interrupt, 0)
+  end
+  return routing.outcome_of(self, call)
 end
 
 ---Changes users, in a task.
@@ -216,6 +234,9 @@ end
 
 local function role_changed(self, role, term, leader)
   self.writer:role_changed(role, term)
+  if not leader then -- this member may be cut off from the changes that they wait for
+    self.waiters:release "reads"
+  end
   self.upgrades:look() -- before anything else is proposed
   if leader then
     lose_attempts(self, "another member leads now", function(to, sent_in)
@@ -322,9 +343,23 @@ local function new(options)
   }, metatable)
   self.timers, self.gate, self.legacy_calls = timers.new(self), gates.new(self), legacy_calls.new(self)
   self.scheduler = schedulers.new(self)
+  self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self), watchers.new(self)
+  local function ask_again(only_moved)
+    self.waiters:release("reads", only_moved)
+    self.waiters:release("writes", only_moved)
+    self.watchers:reset(only_moved)
+  end
   self.machine = machines.new {
     legacy_calls = self.legacy_calls,
-    on_applied = function(term, number)
+    on_rows = function(rows)
+      self.waiters:was_written(rows)
+      self.watchers:was_written(rows)
+    end,
+    on_slots = function()
+      ask_again(true)
+    end,
+    on_applied = function(term, number, index)
+      self.watchers:was_applied(index)
       self.writer:was_applied(term, number)
     end,
     on_deferred = function(due)
@@ -339,11 +374,13 @@ local function new(options)
     on_code = function(...)
       self.epoch = self.epoch + 1
       self.upgrades:was_switched(...)
+      ask_again()
       self.timers:renew()
     end,
   }
   function self.machine.users.on_change()
     self.users_changed_at, self.epoch = self.order, self.epoch + 1
+    ask_again()
   end
   self.calls, self.reads, self.forwarding = calls.new(self), reads.new(self), forwarding.new(self)
   self.writer, self.pump = writers.new(self), pumps.new(self, options.limits)
@@ -419,6 +456,7 @@ function M.start(read_code, options)
   talk:add(self.admin, "admin")
   talk:add(self.upgrades, "code", "reload")
   talk:add(self.forwarding, "calls")
+  talk:add(self.waiting, "unwait")
   talk:add(self.legacy_calls, "call")
   talk:add(self)
   self.pump:start()
@@ -488,6 +526,8 @@ function methods:stop()
     return
   end
   self.ending, self.epoch = task.event(), self.epoch + 1
+  self.waiting:cancel(self)
+  self.watchers:close()
   for _, server in ipairs(self.servers) do
     (server.stop_listening or server.close)(server)
   end
@@ -507,6 +547,8 @@ function methods:close()
     return
   end
   self.closed, self.epoch = true, self.epoch + 1
+  self.waiting:cancel(self)
+  self.watchers:close()
   self.timers:role_changed(false)
   self.scheduler:role_changed(false)
   self.gate:close()

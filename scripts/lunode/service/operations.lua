@@ -12,6 +12,8 @@ local users = require "lunode.service.users"
 
 local M = {}
 
+local PARKED = { is_internal = true, reply = function() end } ---@type any  takes the place of a read that waits
+
 -- Returns the call's key; or nil and why it cannot run here.
 local function admit(member, call)
   local machine = member.machine
@@ -47,6 +49,7 @@ end
 
 ---@param call lunode.service.call
 ---@param writer lunode.service.writer
+---@return "parked"?  the call waits, and is no part of the batch
 function M.write(call, writer)
   local member, record = writer.member, nil
   if call.is_repeated then -- the handler may have changed its arguments
@@ -72,6 +75,12 @@ function M.write(call, writer)
     return
   end
   call.value, call.bytes, call.err = writer:execute(handler, call.args, key)
+  if call.err and call.err.code == "EWAIT" then
+    if member.waiters:add("writes", call, key) then
+      return "parked"
+    end
+    record = not call.refusal and record or nil
+  end
   if record then
     requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, member.key_window)
   end
@@ -82,9 +91,8 @@ end
 ---@param member lunode.service.member
 function M.read(call, member)
   local machine, executor = member.machine, member.executor
-  local code, refusal = machine.code, nil
+  local code, key, refusal = machine.code, nil, nil
   if call.order <= member.users_changed_at or machine.is_spread or not code then
-    local key
     key, refusal = admit(member, call)
     executor.op.prefix = machine:prefix(key)
   end
@@ -94,6 +102,9 @@ function M.read(call, member)
     return
   end
   call.value, call.bytes, call.err = executor:run(handler, call.args)
+  if call.err and call.err.code == "EWAIT" and member.waiters:add("reads", call, key) then
+    member.reads.ready[member.reads.head] = PARKED
+  end
 end
 
 return M

@@ -389,6 +389,7 @@ function M.serve(member, address, tls)
     on_end = function(conn)
       local state = self.connections[conn]
       state.has_ended = true
+      member.waiting:cancel(state)
       if state.first == state.next and not state.held then
         conn:close()
       end
@@ -398,6 +399,7 @@ function M.serve(member, address, tls)
     end,
     on_close = function(conn)
       self.connections[conn].held = nil
+      member.waiting:cancel(self.connections[conn])
       self.connections[conn] = nil
     end,
   })

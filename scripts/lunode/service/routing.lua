@@ -115,6 +115,7 @@ local function run_sharded(member, call)
     return nil, err
   end
   local request = member.calls:identify(call.request) -- wherever it is done, it is one request
+  call.request = request -- also when it is repeated in order to wait
   local function run_here()
     return M.run_here(member, queue, name, table.move(args, 1, args.n, 1, { n = args.n }), request)
   end

@@ -36,6 +36,8 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field failure string|false  the store could not be read, which is not the handler's fault
 ---@field machine lunode.service.machine
 ---@field ids integer  the number of ids that have been returned
+---@field wait_prefix string?  as ctx:wait got it
+---@field wait_seconds number?
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
 local op = { ctx = false, store = false }
 
@@ -87,6 +89,13 @@ end
 ---@return number? seconds  since the epoch
 function M.expiry_of(bytes)
   return bytes:byte() == EXPIRES and select(2, HEAD:unpack(bytes)) or nil
+end
+
+---A stored value without its expiry.
+---@param bytes string
+---@return string packed  MessagePack
+function M.packed_of(bytes)
+  return bytes:byte() == EXPIRES and bytes:sub(HEAD:packsize() + 1) or bytes
 end
 
 ---The index row that has a row deleted when it expires.

@@ -5,7 +5,8 @@
 --   service.call(name, arguments, id, since, stale)     {index, value}, or {index, value, {code, message, definite}}
 --
 -- An ELATE is `definite` there if this attempt has done nothing: the client knows whether it made earlier ones. The
--- seventh argument is an idempotency key or false, and the eighth its owner, if another group passes it on.
+-- seventh argument is an idempotency key or false, and the eighth its owner, if another group passes it on. The ninth
+-- is the time that the call may wait (wait.lua). For service.watch see watch_protocols.lua.
 --
 -- With true behind `stale`, a client goes itself to the group that has a key, where {index, nil, nil, {name, addresses,
 -- at, slot}} sends it. Nodes of other groups make themselves known with service.link, as members do (raft/auth.lua);
@@ -24,6 +25,8 @@ local executors = require "lunode.service.executor"
 local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
 local task = require "lunode.task"
+local wait = require "lunode.service.wait"
+local watch_protocols = require "lunode.service.watch_protocols"
 local UNKNOWN_OWNER = require("lunode.service.requests").UNKNOWN_OWNER
 
 local M = {}
@@ -132,7 +135,7 @@ local function start_once(member, conn, msgid, params, request)
 end
 
 local function start_identified(member, conn, msgid, params, caller)
-  local name, args, id, since, stale, follows, key, user = table.unpack(params, 1, 8)
+  local name, args, id, since, stale, follows, key, user, seconds = table.unpack(params, 1, 9)
   if type(name) ~= "string" or type(args) ~= "table" or type(id) ~= "string" or #id ~= 16
     or math.type(since) ~= "integer" then
     return complete(conn, msgid, NO_CALL)
@@ -142,9 +145,10 @@ local function start_identified(member, conn, msgid, params, caller)
     id = id, since = since, stale = stale == true, follows = follows == true, caller = caller, alone = follows == false,
     user = caller == access.CONSOLE and type(user) == "string" and user or nil,
   }
-  member:submit {
-    name = name, args = unpack_args(args), request = type(key) == "string" and member:with_key(request, name, key)
-      or request,
+  local call = {
+    repeats = true, name = name, args = unpack_args(args),
+    conn = conn, msgid = msgid,
+    request = type(key) == "string" and member:with_key(request, name, key) or request,
     reply = function(call)
       complete(conn, msgid, call.refusal, msgpack.array {
         n = call.moved and 4 or 3, call.mark or member.machine:mark(member.driver.applied),
@@ -152,6 +156,10 @@ local function start_identified(member, conn, msgid, params, caller)
       })
     end,
   }
+  if type(seconds) == "number" and seconds == seconds then
+    member.waiting:begin(call, wait.new(seconds))
+  end
+  member:submit(call)
 end
 
 ---@param member lunode.service.member
@@ -192,7 +200,7 @@ function M.new(member)
     local definition = member:definition()
     return {
       definition.name, definition.version, member.machine:mark(member.driver.applied),
-      definition.spread and definition.keys or nil,
+      definition.spread and definition.keys or definition.watch and false, definition.watch and true,
     }
   end
   list["service.link"] = function(ctx, frame)
@@ -229,6 +237,9 @@ function M.new(member)
   end)
   list["service.call"] = handlers.direct(function(conn, msgid, _, params)
     start_identified(member, conn, msgid, params, request_on(conn).caller)
+  end)
+  list["service.watch"] = handlers.direct(function(conn, msgid, _, params)
+    watch_protocols.start_rpc(member, conn, msgid, params, request_on(conn))
   end)
   list["service.pass"] = handlers.direct(function(conn, msgid, _, params)
     if not request_on(conn).is_node then

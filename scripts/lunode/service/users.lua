@@ -12,6 +12,8 @@ local M = {}
 
 M.CATEGORIES = { "read", "write", "admin" }
 M.CHANGE = "service.acl" -- what changes users, in the log: as no operation can be called
+M.WATCH = "service.watch"
+local WATCH_KEYS = { 1, 2 }
 local ROW, BEHIND = "u", "v"
 local DEFAULT = "default"
 
@@ -142,7 +144,8 @@ function M.fault(user, definition, name, args)
   end
   local short = name:lower()
   return check.fault(user, fault_of, {
-    name = short, long_name = definition.name:lower() .. "." .. short, keys = definition.keys[name],
+    name = short, long_name = definition.name:lower() .. "." .. short,
+    keys = name == M.WATCH and WATCH_KEYS or definition.keys[name],
     category = ADMIN[name] and "admin" or definition.write[name] and "write" or "read",
   }, args)
 end

@@ -4,11 +4,13 @@
 --   head     = {"writes", number, parts, ids, effects?}               body: a segment
 --            | {"part", n, is_continued}                              body: a segment, or a fragment of one
 --   segment  = {row, value, row, value, …}                            a value of false deletes the row
+--                                                                     a watched row may occur several times
 --
 -- Heads and segments are MessagePack. `number` identifies the write set within its term, and `ids` counts the ids that
 -- ctx:id has returned. A large write set is preceded by `parts` entries, which members only stage; the rows of all of
 -- them become visible when the "writes" entry is applied.
 
+local history = require "lunode.service.history"
 local msgpack = require "lunode.msgpack"
 
 local encode = msgpack.encode
@@ -38,6 +40,7 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 ---@field ids integer
 ---@field effects lunode.service.effects?
 ---@field keys string[]  the rows that it writes
+---@field history any[]?  the versions of its watched rows (history.lua)
 
 ---Encodes a write set one entry at a time, so that a large one does not block the loop.
 ---@param set lunode.service.write_set
@@ -46,12 +49,19 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 function M.entries(set, values)
   local keys, stamp, done, parts = set.keys, M.TIME:pack(set.time), 0, 0
   local segment, at = "", 1
+  local versions
+  if set.history and set.history[1] then
+    keys, versions = history.expand(set.history, keys, values)
+  end
   local function next_segment()
     local rows, count, free = {}, 0, M.limits.segment
     while free > 0 and done < #keys do
       done = done + 1
       local key = keys[done]
       local value = values[key]
+      if versions and versions[done] ~= nil then
+        value = versions[done]
+      end
       if value ~= nil then -- nil: a put that failed, and whose error the handler caught
         rows[count + 1], rows[count + 2], count = key, value, count + 2
         free = free - #key - (value and #value or 0) - ROW_OVERHEAD
@@ -88,6 +98,7 @@ end
 ---@param store lunode.store_handle
 ---@param bytes string
 ---@param at integer
+---@return any[] rows  row, value, row, …
 function M.apply(store, bytes, at)
   local rows, put = assert(msgpack.decode(bytes, at, M.LARGE)), store.put
   for i = 1, #rows, 2 do
@@ -98,6 +109,7 @@ function M.apply(store, bytes, at)
       store:delete(rows[i])
     end
   end
+  return rows
 end
 
 return M

@@ -6,6 +6,7 @@
 -- A job ends exactly once. If it has a definite refusal, none of its writes is in the log or ever will be.
 
 local errors = require "lunode.rpc.errors"
+local history = require "lunode.service.history"
 local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
 local pendings = require "lunode.service.pending"
@@ -20,10 +21,12 @@ local MAX_IN_FLIGHT = 4 -- batches
 local MAX_PENDING = 20000 -- rows; a job that scans has to sort them
 local PARTS_PER_ITERATION = 2
 local BACKOFF = 0.05 -- seconds until jobs run again after the log has refused their batch
+local function nothing() end
+local PARKED = { run = nothing, done = nothing, frees = true } -- takes the place of a call that waits
 local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 
 ---@class lunode.service.job
----@field run? fun(job: any, writer: lunode.service.writer)  in the executor; again if its batch is lost
+---@field run? fun(job: any, writer: lunode.service.writer): "parked"?  in the executor; again if its batch is lost
 ---@field entry? string  instead of `run`: a payload that is appended as it is, in order with the write sets
 ---@field legacy? string  instead of `run` while the log has format 1
 ---@field name? string  of the operation that it calls
@@ -116,6 +119,7 @@ end
 -- REQUIRES: none of these batches is in the log, or ever will be.
 local function requeue(self, first)
   self.member.executor:abort()
+  self.member.waiters:release "writes"
   local batches, jobs = table.move(self.flight, first, #self.flight, 1, {}), {}
   batches[#batches + 1] = self.sending
   batches[#batches + 1] = self.open
@@ -320,6 +324,10 @@ function methods:run()
     term = self.term, number = self.number, time = self.time, ids = self.ids, effects = nil, keys = {}, jobs = jobs,
     pending = pending, has_entry = false, is_complete = false, is_checking = false,
   }
+  local code = self.machine.code
+  if code and (code.definition.watch or pending.history) then
+    history.begin(pending, code.definition)
+  end
   op.rows, op.is_writable, op.now, op.ids, op.has_seen_time = pending, true, self.time / 1000, self.ids, false
   local full, head, count, keys = self.full, self.head, 0, pending.keys
   local job = queue[head]
@@ -327,8 +335,8 @@ function methods:run()
     if full or job.refusal then
       job.refusal = full and not frees(self, job) and full or nil
     end
-    if not job.refusal then
-      job:run(self)
+    if not job.refusal and job:run(self) == "parked" then
+      job = PARKED
     end
     head, count = head + 1, count + 1
     jobs[count], self.head, job = job, head, queue[head]
@@ -424,7 +432,7 @@ function methods:flush()
     local rest = take_queue(self)
     self.open, self.queue = nil, rest
     if batch.has_entry then
-      batch.keys = batch.pending:seal()
+      batch.keys, batch.history = batch.pending:seal(), batch.pending.history
       batch.next_entry, self.sending = write_set.entries(batch, batch.pending.values), batch
     else
       self.flight[#self.flight + 1] = batch

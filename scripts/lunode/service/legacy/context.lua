@@ -71,6 +71,11 @@ function methods:id()
   return ("%012x%04x"):format(self.index, self.ids)
 end
 
+-- The released version has no such method, so the call fails there, too.
+function methods.wait()
+  error(require("lunode.service.wait").UNSUPPORTED)
+end
+
 ---The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As
 ---long as it is at one, `ctx.store` has the rows of that.
 ---@return fun(): string?

@@ -1,0 +1,285 @@
+-- Reads the changes of watched rows from the Raft log, which is the only history that a watch needs. A cursor is a
+-- position in it, and means the same on every member of a group:
+--
+--   index-time[-group]     after that entry; `time` is the service's, and exposes a cursor from before a restore
+--   mNUMBER-group          after the entry at which the group took over the slots of that migration
+--
+-- A key's history continues in another group's log when its slot moves. These rows link the two:
+--
+--   0xFF "watch/gone" index:u64be   → first:u16 last:u16 number:u64 length:u8 group
+--   0xFF "watch/took" index:u64be   → number:u64
+
+local effects = require "lunode.raft.effects"
+local errors = require "lunode.rpc.errors"
+local keyed = require "lunode.service.keyed"
+local msgpack = require "lunode.msgpack"
+local raft = require "lunode.raft.core"
+local rows = require "lunode.service.rows"
+local transitions = require "lunode.groups.transitions"
+local write_set = require "lunode.service.write_set"
+
+local M = {}
+
+M.limits = { batch = 8 << 20 } -- bytes of a snapshot, and of the changes of one write set; specs lower it
+M.ROW_OVERHEAD = 64
+local STEP_BYTES, STEP_ENTRIES = 1 << 20, 2000 -- of the log that one request reads
+local GONE, TOOK, INDEX, HANDOVER = "\xFFwatch/gone", "\xFFwatch/took", ">I8", ">I2I2I8s1"
+local KEPT = 1 << 26 -- entries after which a handover is forgotten; no log is that long
+local KINDS = { writes = true, part = true, groups = true } -- of entries of format 2
+local PAYLOAD = effects.HEAD:packsize() + 1
+
+---What a watcher gets at a time. Its encodings are cached in it, because many watchers share it.
+---@class lunode.service.change_batch
+---@field cursor string
+---@field index integer?
+---@field rows any[]  key, value as MessagePack or false, key, …
+---@field bytes integer
+---@field is_snapshot boolean?
+---@field message table?
+---@field event string?
+
+---@param reason string
+---@return lunode.rpc.error
+function M.unusable(reason)
+  return errors.definite("ECURSOR", ("the watch cannot continue from this cursor: %s; watch again without one, to get "
+    .. "a new snapshot"):format(reason))
+end
+
+-- ---------------------------------------------------------------- cursors
+
+---@param machine lunode.service.machine
+---@param index integer
+---@param time? integer  (default: that of the last entry)
+---@return string
+function M.cursor(machine, index, time)
+  return ("%d-%d%s"):format(index, time or machine.time, machine.groups and "-" .. machine.groups.name or "")
+end
+
+---@class lunode.service.cursor
+---@field index integer?
+---@field time integer?
+---@field migration integer?
+---@field group string?
+
+---@param text string
+---@return lunode.service.cursor?
+function M.parse(text)
+  local index, time, group = text:match "^(%d+)%-(%d+)%-?(.*)$"
+  local migration
+  if not index then
+    migration, group = text:match "^m(%d+)%-(.+)$"
+  end
+  local cursor = {
+    index = math.tointeger(tonumber(index)), time = math.tointeger(tonumber(time)),
+    migration = math.tointeger(tonumber(migration)), group = group ~= "" and group or nil,
+  }
+  return (cursor.index and cursor.time or cursor.migration) and cursor or nil
+end
+
+---The index of a cursor of this group. REQUIRES: the member has applied all that was committed when it was asked.
+---@param member lunode.service.member
+---@param cursor lunode.service.cursor
+---@return integer? index
+---@return lunode.rpc.error? err
+function M.locate(member, cursor)
+  local log, index = member.driver.storage.log, cursor.index
+  if not index then
+    for row, value in member.machine.store:scan(TOOK, keyed.behind(TOOK), { reverse = true }) do
+      if INDEX:unpack(value) == cursor.migration then
+        return (INDEX:unpack(row, #TOOK + 1))
+      end
+    end
+    return nil, M.unusable "it is too old"
+  end
+  local is_foreign = index > member.driver.applied
+  if not is_foreign and index >= log:first() and index <= log:last() then
+    for _, payload, kind in log:entries(index, index) do
+      is_foreign = kind == raft.COMMAND and write_set.TIME:unpack(payload, PAYLOAD) > cursor.time
+    end
+  end
+  if is_foreign then
+    return nil, M.unusable "it is from another cluster, or from before a restore"
+  end
+  return index
+end
+
+-- ---------------------------------------------------------------- slots that move
+
+local function put_handover(store, kind, index, value)
+  if index > KEPT then
+    store:delete_range(kind, kind .. INDEX:pack(index - KEPT))
+  end
+  store:put(kind .. INDEX:pack(index), value)
+end
+
+---Records that slots change hands. REQUIRES: called before the entry is applied.
+---@param store lunode.store_handle
+---@param index integer
+---@param name string  of a transition (lunode.groups.transitions)
+---@param args any[]
+function M.note_handover(store, index, name, args)
+  if name == "gone" then
+    local copy = transitions.leaving(store, args[1])
+    if copy.number == math.tointeger(args[2]) and copy.first <= copy.last then
+      put_handover(store, GONE, index, HANDOVER:pack(copy.first, copy.last, copy.number, copy.to))
+    end
+  elseif name == "take" then
+    local copy = transitions.copy(store)
+    if copy.number == math.tointeger(args[1]) and copy.n == math.tointeger(args[2]) and copy.first <= copy.last then
+      put_handover(store, TOOK, index, INDEX:pack(copy.number))
+    end
+  end
+end
+
+---When a key first left this group after an entry.
+---@param store lunode.store_handle
+---@param key string
+---@param after integer
+---@return integer? index
+---@return string? cursor  at which its history continues
+function M.departure(store, key, after)
+  local slot = keyed.slot(key)
+  for row, value in store:scan(GONE .. INDEX:pack(after + 1), keyed.behind(GONE)) do
+    local first, last, number, group = HANDOVER:unpack(value)
+    if slot >= first and slot <= last then
+      return INDEX:unpack(row, #GONE + 1), ("m%d-%s"):format(number, group)
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- batches
+
+---@param batch lunode.service.change_batch
+---@param key string
+---@param value string|false  as it is stored
+function M.add(batch, key, value)
+  local list = batch.rows
+  list[#list + 1] = key
+  list[#list + 1] = value and rows.packed_of(value)
+  batch.bytes = batch.bytes + M.ROW_OVERHEAD + #key + (value and #value or 0)
+end
+
+---A batch as clients get it.
+---@param batch lunode.service.change_batch
+---@param options table  of msgpack.decode
+---@return lunode.service.changes
+function M.decode(batch, options)
+  local list, changes = batch.rows, {}
+  for i = 1, #list, 2 do
+    local change = { key = list[i] }
+    if list[i + 1] then
+      change.value = msgpack.decode(list[i + 1], 1, options)
+    end
+    changes[#changes + 1] = change
+  end
+  return { cursor = batch.cursor, snapshot = batch.is_snapshot or false, changes = changes }
+end
+
+---@param member lunode.service.member
+---@param prefix string  of the rows in the store
+---@param first integer  where a row's key starts
+---@return lunode.service.change_batch?
+---@return lunode.rpc.error? err
+function M.snapshot(member, prefix, first)
+  local machine, index = member.machine, member.driver.applied
+  local batch = { cursor = M.cursor(machine, index), index = index, rows = {}, bytes = 0, is_snapshot = true }
+  local now = machine:now() / 1000
+  for row, value in machine.store:scan(prefix, keyed.behind(prefix)) do
+    if (rows.expiry_of(value) or math.huge) > now then
+      M.add(batch, row:sub(first), value)
+    end
+    if batch.bytes > M.limits.batch then
+      return nil, errors.definite("EMSGSIZE", ("the rows under this prefix have more than %d bytes, which is the limit "
+        .. "of a snapshot; watch longer prefixes"):format(M.limits.batch))
+    end
+  end
+  return batch
+end
+
+local function add_segment(batch, prefix, first, bytes, at)
+  local list = batch.bytes <= M.limits.batch and bytes:find(prefix, at, true)
+    and assert(msgpack.decode(bytes, at, write_set.LARGE)) or {}
+  for i = 1, #list, 2 do
+    if list[i]:sub(1, #prefix) == prefix then
+      M.add(batch, list[i]:sub(first), list[i + 1])
+    end
+  end
+end
+
+-- The parts of a write set may lie before the cursor: a cursor can name any entry.
+local function add_parts(batch, prefix, first, log, index, count)
+  local indexes, fragments = {}, {}
+  while count > 0 do
+    index = index - 1
+    if index < log:first() then
+      return false
+    end
+    for _, payload, kind in log:entries(index, index) do
+      if kind == raft.COMMAND and select(2, write_set.open(payload, PAYLOAD))[1] == "part" then
+        indexes[count], count = index, count - 1
+      end
+    end
+  end
+  for _, at in ipairs(indexes) do
+    for _, payload in log:entries(at, at) do
+      local _, head, body = write_set.open(payload, PAYLOAD)
+      fragments[#fragments + 1] = payload:sub(body)
+      if not head[3] then
+        add_segment(batch, prefix, first, table.concat(fragments), 1)
+        fragments = {}
+      end
+    end
+  end
+  return true
+end
+
+---The changes of the entries after `after`, up to `last` or as far as one request reads.
+---@param member lunode.service.member
+---@param prefix string
+---@param first integer
+---@param after integer
+---@param last integer  above `after`, and applied
+---@return lunode.service.change_batch?
+---@return lunode.rpc.error? err
+function M.read(member, prefix, first, after, last)
+  local log, bytes, time = member.driver.storage.log, 0, nil
+  local batch = { cursor = "", index = after, rows = {}, bytes = 0 }
+  if after + 1 < log:first() then
+    return nil, M.unusable "it is too old, and the log has been compacted"
+  end
+  for index, payload, kind in log:entries(after + 1, math.min(last, after + STEP_ENTRIES)) do
+    local own, head, body = { rows = {}, bytes = 0 }, nil, 0
+    time = nil
+    if kind == raft.COMMAND then
+      time, head, body = write_set.open(payload, PAYLOAD)
+    end
+    if head and not KINDS[head[1]] then
+      return nil, M.unusable "it is from before the upgrade"
+    elseif head and head[1] == "writes" then
+      if not add_parts(own, prefix, first, log, index, head[3]) then
+        return nil, M.unusable "it is too old, and the log has been compacted"
+      end
+      add_segment(own, prefix, first, payload, body)
+    end
+    if own.bytes > M.limits.batch and batch.rows[1] then
+      time = nil
+      break -- the watcher first gets what precedes it
+    elseif own.bytes > M.limits.batch then
+      return nil, M.unusable(("one commit has changed more than %d bytes under the prefix"):format(M.limits.batch))
+    elseif head and head[1] == "writes" and head[5] and head[5].resharded then
+      return nil, M.unusable "the service has been sharded since"
+    end
+    table.move(own.rows, 1, #own.rows, #batch.rows + 1, batch.rows)
+    batch.index, batch.bytes, bytes = index, batch.bytes + own.bytes, bytes + #payload + own.bytes
+    if bytes >= STEP_BYTES then
+      break
+    end
+  end
+  if batch.index == after then
+    return nil, errors.definite("EAGAIN", "this member's log does not have the entries yet")
+  end
+  batch.cursor = M.cursor(member.machine, batch.index, time)
+  return batch
+end
+
+return M
