@@ -81,7 +81,7 @@ describe("a node of one of many groups", function()
       }
       world:crash "g2-1"
       for _, words in ipairs(changes) do
-        assert.matches("^CLUSTERDOWN", kv_kit.ask_at(world, first, words)[1].err, words[1])
+        assert.matches("^CLUSTERDOWN Only some shards have", kv_kit.ask_at(world, first, words)[1].err, words[1])
       end
       world:restart "g2-1"
       kit.wait(world, groups)

@@ -9,8 +9,6 @@ local slot = require "lunode.slot"
 
 local M = {}
 
-local MINUS = ("-"):byte()
-
 -- ---------------------------------------------------------------- replies become one
 
 ---The elements of an array, as they are.
@@ -222,12 +220,8 @@ function methods:add(place, bytes)
   if self.left > 0 then
     return
   end
-  for _, reply in ipairs(self.replies) do
-    if reply:byte() == MINUS then
-      return self.router:finish(self.call, reply)
-    end
-  end
-  self.router:finish(self.call, self.way.combine(self.replies, self.parts))
+  local failure = errands.failure(self.call.entry, self.replies)
+  self.router:finish(self.call, failure or self.way.combine(self.replies, self.parts))
 end
 
 ---Sends a command's parts.

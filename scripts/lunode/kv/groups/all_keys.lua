@@ -18,7 +18,6 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local LAST = keys.SLOTS - 1
-local MINUS = ("-"):byte()
 local UNSTEADY = resp.encode(resp.error("CLUSTERDOWN The command has not reached all slots: some are changing hands, "
   .. "or have no owner"))
 
@@ -89,11 +88,11 @@ local function find_gap(ranges)
 end
 
 local function conclude(router, way, call, answers)
-  local replies, ranges = {}, {}
+  local replies, ranges, failure = {}, {}, errands.failure(call.entry, answers)
+  if failure then
+    return router:finish(call, failure)
+  end
   for i, bytes in ipairs(answers) do
-    if bytes:byte() == MINUS then
-      return router:finish(call, bytes)
-    end
     local slots, at = resp.split(bytes, #"*2\r\n" + 1)
     local own = ownerships.ranges((resp.decode(slots)))
     table.move(own, 1, #own, #ranges + 1, ranges)

@@ -45,4 +45,26 @@ function M.offer(router, group, entry, args)
   send(router, group, entry, args, ignore, 2, BRIEFLY)
 end
 
+local NOT_EXECUTED = { CLUSTERDOWN = "has no leader or is behind", MISCONF = "has a full disk" }
+
+---The error for a command that several shards have answered, if any has failed. A refusal says that nothing was
+---executed, which is untrue for a write that another shard has accepted.
+---@param entry lunode.kv.entry
+---@param replies string[]
+---@return string? bytes
+function M.failure(entry, replies)
+  local failure, has_effect = nil, false
+  for _, bytes in ipairs(replies) do
+    local code = bytes:match "^%-(%u*)"
+    failure = failure or code and bytes
+    has_effect = has_effect or not code
+  end
+  local code = failure and failure:match "^%-(%u*)"
+  if entry.write and has_effect and NOT_EXECUTED[code] then
+    return ("-%s Only some shards have executed the command, because another one %s; send it again\r\n")
+      :format(code, NOT_EXECUTED[code])
+  end
+  return failure
+end
+
 return M
