@@ -225,7 +225,8 @@ end
 ---@param file string  the script
 ---@param members? integer|string[]|table<string, integer>  how many, n1, n2, …, or their names (default 3); or how many
 ---  each of many groups has, as in { g1 = 3, g2 = 3 }: g1-1, g1-2, …
----@param options? { limits: lunode.service.limits?, idempotency_window: number? }  as for `service.start`
+---@param options? { limits: lunode.service.limits?, idempotency_window: number?, election_timeout: number? }  as for
+---  `service.start` and its `cluster`. A longer election timeout means fewer heartbeats, so idle time is cheaper
 ---@return string[] addresses  for `service.connect`, in a node of the same world
 ---@return table<string, string> files  each member's text of the script: what is put there, it reads when it starts
 ---@return lunode.service.simulated_groups? groups  has slots moved: groups:order("add-group", "g1")

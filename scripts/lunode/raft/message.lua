@@ -92,6 +92,17 @@ local function entries_fault(message)
   end
 end
 
+-- The names of each type's fields as a list: every message is checked, and a list is faster to walk than a map.
+local names_of = {}
+for kind, fields in pairs(M.fields) do
+  local names = {}
+  for name in pairs(fields) do
+    names[#names + 1] = name
+  end
+  table.sort(names)
+  names_of[kind] = names
+end
+
 local of_an_entry = { prev_term = true, log_term = true, last_term = true }
 
 ---@param message any  as a peer sent it
@@ -111,8 +122,10 @@ function M.fault(message, to)
   elseif not index(message.term) or message.term == 0 then
     return "its term is out of range"
   end
-  for name, valid in pairs(fields) do
-    if not valid(message[name]) then
+  local names = names_of[message.type]
+  for i = 1, #names do
+    local name = names[i]
+    if not fields[name](message[name]) then
       return ("its %s is not valid"):format(name)
     elseif of_an_entry[name] and message[name] > message.term then
       return "it speaks of an entry of a term that is still to come"

@@ -123,6 +123,9 @@ end
 ---Gives up transfers that do not get on: the peer has another one under way, or no room.
 ---@param patience number  seconds; 0: all, as this member leads no more
 function methods:tick(patience)
+  if next(self.transfers) == nil then
+    return
+  end
   local stuck = {}
   for to, transfer in pairs(self.transfers) do
     if loop.now() - transfer.moved >= patience then

@@ -47,7 +47,9 @@ local function start(world, file, files, text, names, options, groups)
   for _, name in ipairs(names) do
     world:node(name, main, { file, files, name, {
       dir = "data", listen = "0.0.0.0" .. CLIENTS, id = name,
-      cluster = { listen = "0.0.0.0" .. MEMBERS, init = init, groups = groups },
+      cluster = {
+        listen = "0.0.0.0" .. MEMBERS, init = init, groups = groups, election_timeout = options.election_timeout,
+      },
       limits = options.limits, idempotency_window = options.idempotency_window,
     }, HOST }, { pure = PURE, env = {} })
   end
@@ -65,13 +67,17 @@ end
 ---@param world lunode.sim.world
 ---@param file string
 ---@param members? integer|string[]|table<string, integer>
----@param options? { limits: lunode.service.limits?, idempotency_window: number? }
+---@param options? { limits: lunode.service.limits?, idempotency_window: number?, election_timeout: number? }
 ---@return string[] addresses
 ---@return table<string, string> files
 ---@return lunode.service.simulated_groups?
 function M.start(world, file, members, options)
   options = options or {}
-  suggest.check("service.simulate", options, { "idempotency_window", "limits" }, 3)
+  suggest.check("service.simulate", options, { "election_timeout", "idempotency_window", "limits" }, 3)
+  local timeout = options.election_timeout
+  if timeout ~= nil and not (type(timeout) == "number" and timeout >= 0.05 and timeout <= 60) then
+    error(("service.simulate: election_timeout must be seconds from 0.05 to 60, got %s"):format(tostring(timeout)), 3)
+  end
   local text, err = text_file.read(file)
   if not text then
     error("service.simulate: " .. err, 3)

@@ -4,6 +4,8 @@
 -- Objects get an ordinal when they get a metatable, when they are coroutines, or when somebody prints them: all of
 -- that happens in the same order in each run. Two keys that have none cannot be put in order: that raises.
 
+local getmetatable, next, rawget, type = getmetatable, next, rawget, type
+
 local M = {}
 
 local methods = {}
@@ -30,7 +32,7 @@ local function refuse(self, kind)
 end
 
 -- All keys of a table in their order: numbers, strings, booleans, objects by ordinal.
-local function sorted_keys(self, t)
+local function sort_keys(self, t)
   local numbers, strings, objects = {}, {}, nil
   local has_true, has_false, nameless = false, false, nil
   local ordinals = self.ordinals
@@ -75,6 +77,36 @@ local function sorted_keys(self, t)
   return keys
 end
 
+-- Most tables that code iterates over are records with a few recurring sets of keys, so their sorted keys are cached.
+-- The cache is a trie over string keys in the order of Lua's own `next`. It affects only speed.
+local MAX_SHAPE_KEYS, MAX_SHAPE_NODES = 16, 20000
+local KEYS = {} -- the key of a trie node's sorted list
+local shapes, shape_nodes = {}, 0
+
+-- The caller must not change the list.
+local function sorted_keys(self, t)
+  local shape, count = shapes, 0
+  for key in next, t do
+    local child = shape[key]
+    if not child then
+      if count == MAX_SHAPE_KEYS or type(key) ~= "string" or #key > 40 then
+        return sort_keys(self, t)
+      elseif shape_nodes == MAX_SHAPE_NODES then
+        shapes, shape_nodes = {}, 0
+      end
+      child = {}
+      shape[key], shape_nodes = child, shape_nodes + 1
+    end
+    shape, count = child, count + 1
+  end
+  local keys = shape[KEYS]
+  if not keys then
+    keys = sort_keys(self, t)
+    shape[KEYS] = keys
+  end
+  return keys
+end
+
 local function check_table(t, name, level)
   if type(t) ~= "table" then
     error(("bad argument #1 to '%s' (table expected, got %s)"):format(name, t == nil and "nil" or type(t)), level + 1)
@@ -101,6 +133,9 @@ local function make_pairs(self)
 
   return function(t)
     local meta = getmetatable(t)
+    if meta == nil and type(t) == "table" then
+      return iterate(t)
+    end
     local custom = type(meta) == "table" and rawget(meta, "__pairs")
     if custom then
       local a, b, c = custom(t)
