@@ -1,65 +1,66 @@
--- A job queue: a job is leased to a worker, and comes back if that does not acknowledge it in time. After MOST leases
--- it is a dead letter.
+-- A job queue. A worker claims a job, and may wait for one. The job is leased to it, and comes back unless the worker
+-- acknowledges it in time. After MAX_TRIES leases it is a dead letter.
 --
---   lunode run examples/jobs.lua --data jobs
+--   lunode run examples/jobs.lua --data jobs --http-listen 127.0.0.1:8080
+--   curl 127.0.0.1:8080/claim -d '["mail", 30, 60]'       a lease of 30 s; waits for up to 60 s
+--   curl 127.0.0.1:8080/enqueue -d '["mail", "hello"]'
 --
--- Rows: ready/QUEUE/ID and dead/QUEUE/ID → job; leased/DUE/ID → job, in the order of when the leases end;
--- lease/ID → DUE, to find that.
+-- Rows: ready/QUEUE/ID, dead/QUEUE/ID and leased/ID → job
 local service = require "lunode.service"
 
-local LEASE, MOST = 30, 5 -- seconds, times
+local LEASE, MAX_TRIES = 30, 5 -- seconds, leases
 
 local function check(value, what)
   return type(value) == "string" and value ~= "" and not value:find "/" and value
-    or error({ code = "EINVAL", message = what .. " must be a text without a slash" })
+    or error({ code = "EINVAL", message = what .. " must be a string without a slash" })
 end
 
--- Puts a job back, or aside when it has been tried often enough.
-local function release(store, id, job)
-  local state = job.tries < MOST and "ready/" or "dead/"
-  store:put(state .. job.queue .. "/" .. id, job)
-end
-
--- The job that a worker has; it has it no more.
-local function take(store, id)
-  local due = store:get("lease/" .. check(id, "the id"))
-  if not due then
-    error { code = "ENOLEASE", message = "this job is not leased: the time was over, or it is done" }
-  end
-  local row = "leased/" .. due .. "/" .. id
-  local job = store:get(row)
-  store:delete(row)
-  store:delete("lease/" .. id)
+-- Ends a lease, and returns its job.
+local function take(ctx, id)
+  local job = ctx.store:get("leased/" .. check(id, "the id"))
+    or error { code = "ENOLEASE", message = "this job is not leased: its lease has expired, or it is done" }
+  ctx.store:delete("leased/" .. id)
+  ctx:cancel(job.expiry)
+  job.expiry = nil
   return job
+end
+
+local function retry(ctx, id)
+  local job = take(ctx, id)
+  ctx.store:put((job.tries < MAX_TRIES and "ready/" or "dead/") .. job.queue .. "/" .. id, job)
 end
 
 return service.define {
   name = "jobs",
-  keys = { enqueue = 1, claim = 1, stats = 1 }, -- so that a user may have queues of its own
+  version = 2,
+  migrate = function(ctx) -- version 1 kept its leases in other rows: their jobs come back
+    for row, job in ctx.store:scan("lease/", "leased0") do
+      ctx.store:delete(row)
+      if type(job) == "table" then ctx.store:put("ready/" .. job.queue .. "/" .. row:match "[^/]+$", job) end
+    end
+  end,
+  keys = { enqueue = 1, claim = 1, stats = 1 }, -- so that an ACL can give a user its own queues
   write = {
     enqueue = function(ctx, queue, payload)
       local id = ctx:id()
       ctx.store:put("ready/" .. check(queue, "the queue") .. "/" .. id, { queue = queue, payload = payload, tries = 0 })
       return id
     end,
-    claim = function(ctx, queue, seconds)
-      local key, job = ctx.store:scan_prefix("ready/" .. check(queue, "the queue") .. "/")()
-      if not key then return nil end
-      local id, due = key:match "[^/]+$", ("%014.3f"):format(ctx.now + (seconds or LEASE))
-      job.tries = job.tries + 1
-      ctx.store:delete(key)
-      ctx.store:put("leased/" .. due .. "/" .. id, job)
-      ctx.store:put("lease/" .. id, due)
+    -- Returns nil if no job arrives within `timeout` seconds (default 0).
+    claim = function(ctx, queue, lease, timeout)
+      local prefix = "ready/" .. check(queue, "the queue") .. "/"
+      local row, job = ctx.store:scan_prefix(prefix)()
+      if not row then
+        return ctx:wait(prefix, tonumber(timeout) or timeout or 0) -- Redis clients send numbers as strings
+      end
+      local id = row:sub(#prefix + 1)
+      job.tries, job.expiry = job.tries + 1, ctx:after(tonumber(lease) or lease or LEASE, "retry", { id })
+      ctx.store:delete(row)
+      ctx.store:put("leased/" .. id, job)
       return { id = id, payload = job.payload, tries = job.tries }
     end,
-    ack = function(ctx, id) return take(ctx.store, id) ~= nil end,
-    retry = function(ctx, id) release(ctx.store, id, take(ctx.store, id)) end,
-    expire = function(ctx)
-      for key in ctx.store:scan("leased/", "leased/" .. ("%014.3f"):format(ctx.now)) do
-        local id = key:match "[^/]+$"
-        release(ctx.store, id, take(ctx.store, id))
-      end
-    end,
+    ack = function(ctx, id) return take(ctx, id) ~= nil end,
+    retry = retry,
   },
   read = {
     stats = function(ctx, queue)
@@ -72,5 +73,4 @@ return service.define {
       return count
     end,
   },
-  timers = { expire = 1.0 },
 }

@@ -1,25 +1,29 @@
 -- examples/jobs.lua under every fault of the swarm: each job is done once, or is a dead letter in the end.
+local mailbox = require "spec.support.mailbox"
 local service = require "lunode.service"
 
 sim_it("examples/jobs.lua loses no job, and does none twice", { seeds = 5, full = 100 }, function(world)
-  local addresses, done, dead = service.simulate(world, "examples/jobs.lua"), 0, 0
-  world:node("worker", function()
-    local jobs, task = require("lunode.service").connect(addresses, { timeout = 300 }), require "lunode.task"
-    task.spawn(function()
-      for i = 1, 30 do assert(jobs:enqueue("mail", i)) end
+  local addresses, acked, done, dead = service.simulate(world, "examples/jobs.lua"), {}, 0, 0
+  for _ = 1, 2 do -- the workers start first, and block until there is a job
+    mailbox.spawn(world, addresses, function(jobs)
       while done + dead < 30 do
-        local job = jobs:claim("mail", 2)
-        if job and job.payload % 3 > 0 and jobs:ack(job.id) then done = done + 1 end -- others fail each time
-        dead = assert(jobs:stats "mail").dead
-        task.sleep(0.1)
+        local job = jobs:claim("mail", 2, 5)
+        if job and job.payload % 3 > 0 and jobs:ack(job.id) then -- the other jobs fail each time
+          assert(not acked[job.payload], "a job was acknowledged twice")
+          acked[job.payload], done = true, done + 1
+        end
+        dead = math.max(dead, assert(jobs:stats "mail").dead)
       end
-      jobs:close()
     end)
+  end
+  mailbox.spawn(world, addresses, function(jobs, task)
+    for i = 1, 30 do
+      assert(jobs:enqueue("mail", i))
+      task.sleep(0.3)
+    end
   end)
-  world:swarm { duration = 20, nodes = { "n1", "n2", "n3" } }
-  repeat
-    world:run(2)
-    for _, node in ipairs(world.nodes) do if node.exit_code == 1 then world:restart(node) end end -- its disk had failed
-  until done + dead >= 30 or world.now > 300
+  mailbox.swarm(world, { "n1", "n2", "n3" }, function()
+    return done + dead >= 30
+  end)
   assert.is_true(done + dead == 30 and dead >= 10, ("%d done, %d dead letters"):format(done, dead))
 end)

@@ -26,6 +26,7 @@ local M = {}
 ---  what users may do is asked of these, too
 ---@field spread? boolean  its rows are kept by key, so that many groups of members can share them (--topology): an
 ---  operation sees the rows of its own key alone
+---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
 ---@field figures? fun(ctx: lunode.service.context): table<string, number>  its own, beside those of its members
 ---@field panels? string[]  operations among `read` whose results are tables on the page of `--http`: they are called
 ---  without arguments, and return a list of records, or names with values
@@ -45,13 +46,14 @@ local M = {}
 ---@field frees table<string, boolean>
 ---@field keys table<string, integer[]>
 ---@field panels string[]
+---@field watch string[]?  never empty
 ---@field spread boolean
 ---@field operations string[]   names, sorted
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "migrate", "name", "panels", "read", "spread", "timers", "version",
-  "write",
+  "watch", "write",
 }
 
 -- Each of these returns what is wrong, or nothing.
@@ -71,7 +73,7 @@ local function fault_of_head(given)
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, kind in ipairs { "write", "read", "effects", "timers", "frees", "keys", "panels" } do
+  for _, kind in ipairs { "write", "read", "effects", "timers", "frees", "keys", "panels", "watch" } do
     if given[kind] ~= nil and type(given[kind]) ~= "table" then
       return ("%s must be a table, got a %s"):format(kind, type(given[kind]))
     end
@@ -115,6 +117,17 @@ local function fault_of_panels(panels, read)
     if not read[name] then
       return ("panels: there is no operation %s among `read`"):format(tostring(name))
     end
+  end
+end
+
+local function fault_of_watch(prefixes, write, read)
+  for at, prefix in pairs(prefixes) do -- the result does not depend on the order
+    if math.type(at) ~= "integer" or type(prefix) ~= "string" then
+      return 'watch must be a list of prefixes, as in { "flag/" }'
+    end
+  end
+  if prefixes[1] and (write.watch or read.watch) then
+    return "a service with `watch` cannot have an operation of that name: clients have such a method"
   end
 end
 
@@ -167,7 +180,7 @@ function M.define(definition)
   fault = fault or fault_of_operations(write, "write") or fault_of_operations(read, "read")
     or fault_of_operations(definition.effects or {}, "effects")
     or fault_of_timers(timers, write) or fault_of_frees(definition.frees or {}, write)
-    or fault_of_panels(definition.panels or {}, read)
+    or fault_of_panels(definition.panels or {}, read) or fault_of_watch(definition.watch or {}, write, read)
   local keys
   if not fault then
     keys, fault = keys_of(definition.keys or {}, write, read)
@@ -183,6 +196,7 @@ function M.define(definition)
     migrate = definition.migrate, figures = definition.figures, check = definition.check,
     effects = definition.effects or {},
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
+    watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.spread == true, operations = operations,
   }, metatable)
 end
