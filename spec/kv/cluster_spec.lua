@@ -175,6 +175,15 @@ describe("a cluster of nodes", function()
     end
   end)
 
+  it("stores the same function on all members when a RESP3 client loads it", function()
+    cluster()
+    local client = client_of "n1"
+    client:call("HELLO", 3)
+    client:call("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)")
+    client_of("n2"):call("GET", "k") -- it has applied the write then
+    assert.equal(assert(nodes.n2.db.store:get "\xFFfunction/one"), nodes.n1.db.store:get "\xFFfunction/one")
+  end)
+
   it("has transactions, collections and expiry on any member", function()
     local id = others(cluster())[1]
     local client = client_of(id)

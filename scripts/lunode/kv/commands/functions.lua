@@ -83,7 +83,11 @@ command.command("FUNCTION", {
 -- Runs a library, to see which functions it registers. Raises what is wrong with it.
 local function examine(ctx, text)
   local name = function_rows.header(text)
-  local runner = runners.of(ctx)
+  local runner, session = runners.of(ctx), ctx.session
+  local _ <close> = setmetatable({}, { __close = function()
+    ctx.session = session
+  end })
+  ctx.session = nil -- the reply is stored, so it must not be in this client's protocol
   local reply = runner:run(runner.cache:compile_library(text, "", true), { "", "0" }, 0, true)
   if errors.code(reply) then
     error(reply, 0)
