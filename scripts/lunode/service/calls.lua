@@ -181,7 +181,9 @@ function methods:dispatch()
       sent[#sent + 1] = call
     end
   end
-  if sent[1] and has_write_sets then
+  if not leader then
+    return
+  elseif has_write_sets then
     return member.forwarding:send(sent, leader)
   end
   for _, call in ipairs(sent) do

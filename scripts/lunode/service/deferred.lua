@@ -274,7 +274,7 @@ end
 function M.cancel(op, id)
   for _, row in ipairs { owner_of(current_key(op)) .. id, op.machine.is_spread and UNSHARDED .. id or nil } do
     local value, err = op.rows:get(row)
-    op.failure = op.failure or err
+    op.failure = op.failure or err or false
     if value then
       local record = M.decode(row, value)
       op.rows:delete(row)

@@ -173,7 +173,7 @@ end
 ---@param view? lunode.service.pending  (default: the committed rows)
 ---@return integer
 function methods:count(name, view)
-  return math.tointeger(tonumber((view or self.store):get("t" .. name) or "0"))
+  return math.tointeger(tonumber((view or self.store):get("t" .. name) or "0")) --[[@as integer]]
 end
 
 ---A row has come with a slot.

@@ -2,15 +2,19 @@
 -- on this member's committed rows.
 
 local calls = require "lunode.service.calls"
+local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
 local operations = require "lunode.service.operations"
 
 local M = {}
 
+local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader: ask another one")
+
 ---@class lunode.service.reads
 ---@field member lunode.service.member
 ---@field waiting lunode.service.call[]  for a read index
+---@field asked { calls: lunode.service.call[], deadline: number }[]  for which one was asked, oldest first
 ---@field ready lunode.service.call[]
 ---@field head integer  the next one of `ready`; those before it have run
 ---@field resumes_at number
@@ -20,7 +24,7 @@ local metatable = { __index = methods, __name = "lunode.service.reads" }
 ---@param member lunode.service.member
 ---@return lunode.service.reads
 function M.new(member)
-  return setmetatable({ member = member, waiting = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
+  return setmetatable({ member = member, waiting = {}, asked = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
 end
 
 ---@param call lunode.service.call
@@ -60,22 +64,45 @@ local function retry(self, list, err)
   end
 end
 
+local function ask(self, list)
+  local question = { calls = list, deadline = loop.now() + self.member.patience }
+  self.asked[#self.asked + 1] = question
+  self.member.driver:read(function(ok, err)
+    local asked = question.calls
+    question.calls = {}
+    if not ok then
+      return retry(self, asked, err)
+    end
+    make_ready(self, asked)
+    self.member:wake()
+  end)
+end
+
+-- The driver waits without a deadline for entries that this member cannot apply, as on a full disk.
+local function expire(self)
+  local asked = self.asked
+  while asked[1] and (not asked[1].calls[1] or loop.now() >= asked[1].deadline) do
+    local question = table.remove(asked, 1)
+    local list = question.calls
+    question.calls = {}
+    for _, call in ipairs(list) do
+      call.refusal = BEHIND
+      self.member:finish(call)
+    end
+  end
+end
+
 ---Asks for a read index.
 ---@return boolean may_run  calls are ready
 function methods:prepare()
+  expire(self)
   local list, driver = self.waiting, self.member.driver
   if list[1] and loop.now() >= self.resumes_at then
     self.waiting = {}
     if is_only_voter(driver) then
       make_ready(self, list)
     else
-      driver:read(function(ok, err)
-        if not ok then
-          return retry(self, list, err)
-        end
-        make_ready(self, list)
-        self.member:wake()
-      end)
+      ask(self, list)
     end
   end
   return self.ready[self.head] ~= nil
