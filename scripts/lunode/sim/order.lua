@@ -151,26 +151,23 @@ end
 
 -- `next` walks the keys as they were at its first step, as long as it is asked for one after the other.
 local function make_next(self)
-  local walked, keys, places
+  local last -- { t, keys, places }; replaced as a whole, because a service's handler may be suspended in here
 
   return function(t, key)
     check_table(t, "next", 2)
-    if key == nil then
-      if next(t) == nil then
-        return nil
+    local walk = last
+    if key == nil and next(t) == nil then
+      return nil
+    elseif key == nil or not (walk and walk.t == t and walk.places[key]) then
+      walk = { t = t, keys = sorted_keys(self, t), places = {} }
+      for i, other in ipairs(walk.keys) do
+        walk.places[other] = i
       end
-      walked, keys, places = t, sorted_keys(self, t), {}
-      for i = 1, #keys do
-        places[keys[i]] = i
-      end
-    elseif walked ~= t or not places[key] then
-      walked, keys, places = t, sorted_keys(self, t), {}
-      for i = 1, #keys do
-        places[keys[i]] = i
-      end
-      if not places[key] then
-        error("invalid key to 'next'", 2)
-      end
+      last = walk
+    end
+    local keys, places = walk.keys, walk.places
+    if key ~= nil and not places[key] then
+      error("invalid key to 'next'", 2)
     end
     local i = key == nil and 1 or places[key] + 1
     while keys[i] ~= nil do
@@ -180,7 +177,7 @@ local function make_next(self)
       end
       i = i + 1
     end
-    walked, keys, places = nil, nil, nil
+    last = nil
     return nil
   end
 end
