@@ -151,10 +151,10 @@ function methods:settle(names)
   return self:roles(names)
 end
 
----Cuts a member off from the other members. Clients still reach all.
-function methods:isolate(name)
+---Cuts a member off from these members (default: all). Clients still reach all.
+function methods:isolate(name, names)
   local others = {}
-  for _, other in ipairs(self.names) do
+  for _, other in ipairs(names or self.names) do
     others[#others + 1] = other ~= name and other or nil
   end
   return self.world:partition { { name }, others }

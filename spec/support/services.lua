@@ -18,7 +18,7 @@ local M = {}
 ---Starts members of a service.
 ---@param script string
 ---@param count? integer  (default 3)
----@param ... string      further options for each
+---@param ... string|fun(i: integer): string[]  further options for each
 ---@return spec.services
 function M.start(script, count, ...)
   local dir, members, more = tmp.dir(), {}, { ... }
@@ -34,7 +34,11 @@ function M.start(script, count, ...)
       lunode.bin, "run", script, "--data", self.data(i), "--listen", self.addresses[i],
       "--id", "n" .. i, "--cluster-listen", members[i]:match "=(.*)", "--cluster-init", table.concat(members, ","),
     }
-    self.nodes[i] = process.start(table.move(more, 1, #more, #words + 1, words))
+    for _, option in ipairs(more) do
+      local own = type(option) == "function" and option(i) or { option }
+      table.move(own, 1, #own, #words + 1, words)
+    end
+    self.nodes[i] = process.start(words)
   end
   function self.kill(i)
     self.nodes[i]:kill "KILL"
