@@ -1,4 +1,4 @@
--- docs/guide/service.md and docs/guide/etcd.md: the scripts are put into files, the commands run one after the other in
+-- The guide's pages about services: the scripts are put into files, the commands run one after the other in
 -- one shell, and print what the page says.
 
 local lunode = require "spec.support.lunode"
@@ -8,7 +8,7 @@ local tmp = require "lunode.test.tmp"
 
 local BIN = lunode.bin:gsub("/[^/]*$", "")
 
-for _, name in ipairs { "docs/guide/service.md", "docs/guide/etcd.md" } do
+for _, name in ipairs { "docs/guide/service.md", "docs/guide/etcd.md", "docs/guide/workflows.md" } do
   describe(name, function()
     it("does what it says", function()
       -- Its ports, on an address of this machine that nobody else uses.

@@ -68,10 +68,11 @@ local function perform(job, record, fn)
     return
   end
   local args = deferred.arguments(record)
-  local ok, result, err, code = pcall(task.with_timeout, record.effect.timeout, fn, record.id,
-    table.unpack(args, 1, args.n))
-  if not ok and task.is_interrupt(result) then
-    error(result, 0)
+  -- In a task of its own, so that the attempt ends in time whatever the effect does with its cancellation.
+  local child <close> = task.spawn(pcall, fn, record.id, table.unpack(args, 1, args.n))
+  local ok, result, err, code = child:join(record.effect.timeout)
+  if ok == nil then
+    job.error = describe(result, err)
   elseif not ok or result == nil and err ~= nil then
     local has_text, text = pcall(describe, ok and err or result, code)
     job.error = has_text and text or "it failed with an error value that cannot be converted to a string"
@@ -125,9 +126,7 @@ local function attempt(self, mark, record, fn)
   end }
   self.count.started = self.count.started + 1
   perform(job, record, fn)
-  if self.tasks[mark] ~= task.current() then -- the effect has caught its cancellation
-    return
-  elseif job.error then
+  if job.error then
     self.count.failed = self.count.failed + 1
     logger.warn("attempt %d of the effect %s (%s) has failed: %s", (record.tries or 0) + 1, record.name, record.id,
       job.error)

@@ -20,8 +20,8 @@ local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between membe
 local MAX_TEXT = 4096 -- bytes of an error's message
 local ENVELOPE = 2 -- arrays around a result in a reply
 local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
-local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait or call other nodes. Store what is to "
-  .. "be done in a row, and let a client do it"
+local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait or call other nodes. Use ctx:after to "
+  .. "continue later, and ctx:effect for I/O"
 
 ---Limits of one operation. They apply on the member that runs it; `migrate` has ten times as much.
 ---@class lunode.service.limits

@@ -14,7 +14,8 @@ local loop = require "lunode.loop"
 
 local M = {}
 
-local CALLS, EFFECTS = deferred.CALLS, deferred.EFFECTS
+local CALLS, EFFECTS, FAILED = deferred.CALLS, deferred.EFFECTS, deferred.FAILED
+local INDEXES = { CALLS, EFFECTS, FAILED }
 local BATCH = 1000 -- marks of each index that one job takes
 local MAX_SLEEP = 10 -- seconds; the clock may be set forward meanwhile
 local PAUSE = 1 -- seconds after a refusal, as on a full disk
@@ -37,8 +38,8 @@ local metatable = { __index = methods, __name = "lunode.service.scheduler" }
 function M.new(member)
   local self = setmetatable({
     member = member, attempts = nil, count = { calls = 0 }, leads = false,
-    cursors = { [CALLS] = CALLS, [EFFECTS] = EFFECTS }, announced = math.maxinteger, wakes_at = math.maxinteger,
-    has_job = false, timer = nil,
+    cursors = { [CALLS] = CALLS, [EFFECTS] = EFFECTS, [FAILED] = FAILED }, announced = math.maxinteger,
+    wakes_at = math.maxinteger, has_job = false, timer = nil,
   }, metatable)
   self.attempts = attempts.new(self)
   return self
@@ -92,7 +93,8 @@ end
 local function each_due(self, job, index, take)
   local writer, count = self.member.writer, 0
   local pending = writer.pending --[[@as lunode.service.pending]]
-  for mark in pending.store:scan(self.cursors[index], deferred.position(index, writer.time + 1)) do
+  local past = index == FAILED and keyed.behind(FAILED) or deferred.position(index, writer.time + 1)
+  for mark in pending.store:scan(self.cursors[index], past) do
     local record = deferred.find(pending, mark)
     job.cursors[index], count = mark .. "\0", count + 1
     if not record then
@@ -124,6 +126,9 @@ local function run(job, writer)
     deferred.delete(writer.pending, record)
     self:call(job, record)
   end)
+  if writer.machine.groups then -- deletes the marks of failures that have left with their slots
+    each_due(self, job, FAILED, function() end)
+  end
 end
 
 -- ---------------------------------------------------------------- the timer
@@ -145,6 +150,7 @@ local function rewind(self, due)
     local position = deferred.position(index, due)
     self.cursors[index] = position < self.cursors[index] and position or self.cursors[index]
   end
+  self.cursors[FAILED] = due == 0 and FAILED or self.cursors[FAILED]
 end
 
 local function done(job)
@@ -154,7 +160,7 @@ local function done(job)
     return self.leads and sleep(self, PAUSE)
   end
   self:report(job)
-  for _, index in ipairs { CALLS, EFFECTS } do
+  for _, index in ipairs(INDEXES) do
     self.cursors[index] = job.cursors[index] or self.cursors[index]
   end
   rewind(self, self.announced)
@@ -178,10 +184,11 @@ function look(self)
   if not self.leads or self.has_job then
     return
   end
-  local now = self.member.machine:now()
+  local machine = self.member.machine
+  local now = machine:now()
   self.wakes_at = math.min(next_due(self, CALLS, now),
     self.attempts:free() > 0 and next_due(self, EFFECTS, now) or math.maxinteger)
-  if self.wakes_at <= now then
+  if self.wakes_at <= now or machine.groups and machine.store:scan(self.cursors[FAILED], keyed.behind(FAILED))() then
     self.has_job = true
     self.member.writer:add { scheduler = self, run = run, done = done }
   elseif self.wakes_at < math.maxinteger then
