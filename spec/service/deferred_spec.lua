@@ -1,5 +1,6 @@
 -- Scheduled calls (ctx:after) and effects (ctx:effect), in simulated worlds.
 
+local kit = require "spec.service.kit"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
 
@@ -193,6 +194,14 @@ describe("an effect", function()
       assert.same({ ids[1], ids[2] }, log)
     end)
 
+  sim_it("has failed if it cancels its own task", { seeds = 1 }, function(world)
+    assert.matches("^ECANCELED", clients(world, (service.simulate(world, SCRIPT, 1)))(function(c, sleep)
+      c:queue("k", "quit", { attempts = 1 })
+      sleep(1)
+      return failures(c, "LIST")[1].error
+    end))
+  end)
+
   sim_it("waits while 256 others run", { seeds = 1 }, function(world)
     assert.same({ 256, 300 }, clients(world, (service.simulate(world, SCRIPT, 1)))(function(c, sleep)
       c:flood("k", 300)
@@ -205,6 +214,42 @@ describe("an effect", function()
 end)
 
 describe("deferred work", function()
+  sim_it("is refused with the reason until all members are upgraded", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[write = { try = function(ctx)
+      local ok, result = pcall(function() return ctx:after(3600, "try") end) -- an uncaught error would fail the world
+      return ok or nil, result
+    end }]], { is_released = true, members = 1 })
+    cluster:settle()
+    assert.matches("ctx:after is not available until all members are upgraded",
+      select(2, cluster:call("n1", "try")).message)
+    assert.matches("until all members are upgraded", select(2, cluster:call("n1", "service.failures")).message)
+    cluster:upgrade "n1"
+    world:run(5)
+    assert.is_true(cluster:call("n1", "try"))
+  end)
+
+  sim_it("waits while the disk is full", { seeds = 1 }, function(world)
+    local run = clients(world, (service.simulate(world, SCRIPT, 1)))
+    local id = run(function(c)
+      c:schedule("k", 6, "note", "called")
+      return c:queue("k", "slow", DONE, 5)
+    end)
+    local fault = world:fault { kind = "disk_enospc", nodes = { "n1" } }
+    assert.same({ "ENOSPC", {} }, run(function(c, sleep)
+      local err
+      for _ = 1, 10 do -- the log may have reserved some space
+        err = err or select(2, c:note("filler", "x"))
+      end
+      sleep(10)
+      return { err and err.code, (c:log "k") }
+    end))
+    fault:stop()
+    world:run(10)
+    local log = run(function(c) return notes(c, "k") end)
+    table.sort(log)
+    assert.same({ id, "called" }, log)
+  end)
+
   sim_it("is done once while slots move, and leaders are killed and cut off", { seeds = 1, full = 50 }, function(world)
     local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 3, g2 = 1 })
     local run, keys, expected = clients(world, addresses), { "a", "b", "c" }, {}

@@ -82,6 +82,10 @@ return service.define {
       task.sleep(seconds)
       return id
     end,
+    quit = function()
+      task.current():cancel()
+      task.sleep(1)
+    end,
     odd = function() return print end,
   },
 }

@@ -311,21 +311,14 @@ local function reshard(op, definition)
   end
 end
 
----Wraps `migrate`: the work that it defers belongs to the new code, and pending work follows its rows to their keys.
+---Wraps the `migrate` that makes a service sharded, so that pending work follows the rows to their keys.
 ---@param op lunode.service.operation
----@param definition lunode.service  of the new code
 ---@param migrate function
 ---@return function
-function M.migration(op, definition, migrate)
+function M.resharding(op, migrate)
   return function(...)
-    local _ <close> = setmetatable({}, { __close = function()
-      op.definition = nil
-    end })
-    op.definition = definition
     local result, message, code = migrate(...)
-    if op.is_resharding then
-      reshard(op, definition)
-    end
+    reshard(op, op.definition)
     return result, message, code
   end
 end

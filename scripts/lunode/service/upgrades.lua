@@ -90,10 +90,10 @@ local function switch(job, writer)
   local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition)
   if migrate then
     executor:scale(FOR_MIGRATION)
-    executor.op.is_resharding = is_resharded
-    local _, _, err = writer:execute(deferred.migration(executor.op, definition, migrate), { n = 1, machine.version },
-      nil, true)
-    executor.op.is_resharding, refusal = false, err and err.message
+    executor.op.is_resharding, executor.op.definition = is_resharded, definition
+    migrate = is_resharded and deferred.resharding(executor.op, migrate) or migrate
+    local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
+    executor.op.is_resharding, executor.op.definition, refusal = false, nil, err and err.message
     executor:scale(1)
   end
   local effects = writer:effects()
