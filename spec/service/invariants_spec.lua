@@ -5,7 +5,9 @@ local mutation = require "spec.support.mutation"
 
 local FIELDS = [[
   spread = SPREAD, version = VERSION, keys = { add = 1, check = 1, get = 1 },
-  migrate = function(ctx) ctx.store:put("k", 100 * ctx.store:get "k") end,
+  migrate = function(ctx)
+    for key in SPREAD and ctx:keys() or ("k"):gmatch "." do ctx.store:put(key, 100 * ctx.store:get(key)) end
+  end,
   write = {
     add = function(ctx, key)
       local value = (ctx.store:get(key) or 0) + (VERSION == 1 and 1 or 100)
@@ -187,6 +189,31 @@ function scenarios.slots(world)
   expect("writes were lost with their slot", acknowledged, cluster:call("g2-1", "get", "k"))
 end
 
+-- New code comes while a slot is being handed over, and the handover then fails.
+function scenarios.migration(world)
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  cluster.groups:order("add-group", "g1")
+  assert(cluster:call(cluster:roles { "g1-1" }, "add", "k") == 1)
+  world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.3 }
+  cluster:move("k", "g2")
+  cluster:till("the handover", function()
+    return cluster.members["g1-1"].groups.ownership:state(require("lunode.slot").of "k") == "leaving"
+  end)
+  world:crash "g2-1"
+  for name in pairs(cluster.files) do
+    cluster.files[name] = kit.source(FIELDS, "local VERSION, SPREAD = 2, true")
+  end
+  cluster:reload "g1-1"
+  world:run(1.5)
+  world:heal()
+  world:restart "g2-1"
+  cluster:wait_for_moves()
+  cluster:till("the new code", function()
+    return cluster.members["g2-1"].machine.version == 2
+  end)
+  expect("a migration missed a slot", 100, cluster:call("g2-1", "get", "k"))
+end
+
 -- The leader fails after the write set has reached the followers, and before it answers.
 function scenarios.retry(world)
   local cluster = start(world)
@@ -263,6 +290,11 @@ local bugs = {
   {
     name = "orders changes of slot ownership with writes", scenario = scenarios.slots,
     violation = "^writes were lost with their slot", module = WRITER, from = "self.direct > 0 or", to = "",
+  },
+  {
+    name = "orders migrations with the handover of slots", scenario = scenarios.migration,
+    violation = "^a migration missed a slot", module = "lunode.service.upgrades",
+    from = "if migrate and machine.groups and", to = "if false and",
   },
   {
     name = "commits the deduplication record with the writes", scenario = scenarios.retry,

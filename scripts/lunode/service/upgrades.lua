@@ -14,6 +14,7 @@ local legacy = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
+local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.service.versions"
 
 local M = {}
@@ -88,7 +89,9 @@ local function switch(job, writer)
   end
   local definition = code.definition
   local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition)
-  if migrate then
+  if migrate and machine.groups and transitions.all_leaving(machine.store)[1] then
+    return -- `migrate` would not see the slots that are being handed over, and they may stay. `look` tries again
+  elseif migrate then
     executor:scale(FOR_MIGRATION)
     executor.op.is_resharding, executor.op.definition = is_resharded, definition
     migrate = is_resharded and deferred.resharding(executor.op, migrate) or migrate
