@@ -101,21 +101,6 @@ describe("a simulated handler", function()
     end)
   end
 
-  sim_it("is run again by the next leader, if the leadership changes while it is suspended", { seeds = 1, full = 20 },
-    function(world)
-      local cluster = kit.start(world, script(), { step_seconds = 0.001 })
-      local leader, second = cluster:settle()
-      local slow = cluster:send(leader, "spin", 100000)
-      world:run(0.1)
-      assert.is_true(cluster.members[leader].executor.is_suspended)
-      cluster:inside(leader, function(member)
-        member.driver:transfer(second, function() end)
-      end)
-      assert.equal(100000, cluster:wait(slow))
-      assert.equal(second, (cluster:settle()))
-      assert.equal(100000, cluster:call(leader, "get", "spun"))
-    end)
-
   sim_it("has the limits that service.simulate is given", { seeds = 1 }, function(world)
     local cluster = kit.start(world, script(), { members = 1, limits = { instructions = 50000, memory = 1 << 20 } })
     cluster:run(function(client)

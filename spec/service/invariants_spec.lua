@@ -9,8 +9,9 @@ local FIELDS = [[
     for key in SPREAD and ctx:keys() or ("k"):gmatch "." do ctx.store:put(key, 100 * ctx.store:get(key)) end
   end,
   write = {
-    add = function(ctx, key)
+    add = function(ctx, key, steps)
       local value = (ctx.store:get(key) or 0) + (VERSION == 1 and 1 or 100)
+      for _ = 1, steps or 0 do end
       ctx.store:put(key, value)
       return value
     end,
@@ -132,6 +133,23 @@ function scenarios.leads_again(world)
   end)
   cluster:roles { leader }
   expect("rows of an earlier term were still pending", 6, cluster:call(leader, "add", "k"))
+end
+
+function scenarios.suspended_across_terms(world)
+  local cluster = start(world, { step_seconds = 0.001 })
+  local leader, second = cluster:settle()
+  local call = cluster:send(leader, "add", "k", 50000)
+  cluster:till("a suspended handler", function()
+    return cluster.members[leader].executor.is_suspended
+  end)
+  cluster:inside(leader, function(member)
+    member.driver:transfer(second, function() end)
+  end)
+  cluster:roles { second }
+  assert(cluster:call(second, "add", "k") == 1)
+  local value = cluster:wait(call)
+  assert(not cluster.members[leader].failed, cluster.members[leader].failed)
+  expect("a write set was computed in another term", 2, value)
 end
 
 function scenarios.users(world)
@@ -276,6 +294,11 @@ local bugs = {
         function pendings.new(store) local p = new(store) for k, v in pairs(old) do p:put(k, v) end return p end
       end
       self.open, self.sending, self.pending = nil, nil, nil]],
+  },
+  {
+    name = "appends a write set only in the term that computed it", scenario = scenarios.suspended_across_terms,
+    violation = "a write set belongs to its term", module = WRITER,
+    from = "requeue(self, kept + 1)", to = "",
   },
   {
     name = "orders changes of users with writes", scenario = scenarios.users,

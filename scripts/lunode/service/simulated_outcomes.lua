@@ -40,7 +40,7 @@ local function watch_writer(ledger, node, member, cluster)
   local execute, was_applied = writer.execute, writer.was_applied
   function writer.execute(...)
     local value, bytes, err = execute(...)
-    local call, batch = writer.queue[writer.head], batch_of(writer.term, writer.number)
+    local call, batch = writer.queue[writer.head], batch_of(writer.open.term, writer.open.number)
     if call.request and not err then
       ledger.batches[batch] = ledger.batches[batch] or {}
       table.insert(ledger.batches[batch], call.request.id or call)
