@@ -99,7 +99,10 @@ end
 local function record(self)
   local node = self.node
   node.db:save_counts()
-  self.replica:record(self.batch, self.time, node.executor.seed)
+  local ok, err = pcall(self.replica.record, self.replica, self.batch, self.time, node.executor.seed)
+  if not ok then -- the commands have run, and their replies must not leave without a log entry
+    node:fail(tostring(err))
+  end
   node.executor.room, self.state, self.is_open = 0, "new", false
 end
 
