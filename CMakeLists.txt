@@ -300,6 +300,7 @@ set(BINDING_SOURCES
     bindings/msgpack.c
     bindings/msgpack_value.c
     bindings/nearby.c
+    bindings/probe.c
     bindings/program.c
     bindings/ranks.c
     bindings/resp.c
@@ -414,6 +415,7 @@ target_link_options(lunode_module PRIVATE -Wl,-z,nodelete)
 # The build tree looks like an installation, so that the binary finds the scripts by the same rule.
 file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/share/lua/5.4)
 file(CREATE_LINK ${CMAKE_SOURCE_DIR}/scripts/lunode ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode SYMBOLIC)
+file(CREATE_LINK ${CMAKE_SOURCE_DIR}/docs/reference.md ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode_reference.md SYMBOLIC)
 
 # Which build it is. A new commit configures anew.
 set(BUILD "${LUNODE_BUILD}")
@@ -595,6 +597,8 @@ install(TARGETS lunode_edit lunode_mac LIBRARY DESTINATION lib/lua/5.4/lunode CO
 install(DIRECTORY scripts/lunode DESTINATION ${CMAKE_INSTALL_DATADIR}/lua/5.4 COMPONENT runtime
         FILES_MATCHING REGEX "\\.(lua|html|css|js)$")
 install(FILES ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode_build.lua DESTINATION ${CMAKE_INSTALL_DATADIR}/lua/5.4 COMPONENT runtime)
+# The prompt's help() reads it, so it does not depend on the documentation being installed.
+install(FILES docs/reference.md DESTINATION ${CMAKE_INSTALL_DATADIR}/lua/5.4 RENAME lunode_reference.md COMPONENT runtime)
 install(FILES bindings/lunode.meta.lua DESTINATION ${CMAKE_INSTALL_DATADIR}/lunode/types COMPONENT runtime)
 install(DIRECTORY ${CMAKE_BINARY_DIR}/types/lunode DESTINATION ${CMAKE_INSTALL_DATADIR}/lunode/types COMPONENT runtime)
 

@@ -8,6 +8,7 @@
  * all the same, each instruction raises, until it has unwound. What a hook cannot see: one long
  * call of C's (string.rep, a pattern that backtracks), and the message handler of an xpcall. */
 #include "lua_loop.h"
+#include "probe.h"
 
 #include <signal.h>
 #include <time.h>
@@ -56,7 +57,12 @@ static int64_t taken_in(struct budget *b, int64_t turn) {
 }
 
 static void on_count(lua_State *L, lua_Debug *ar) {
-    (void)ar;
+    if (ar->event != LUA_HOOKCOUNT) {
+        if (!ln_probe_mask) /* it has stopped */
+            ln_budget_add_probe(L);
+        ln_probe_event(L, ar);
+        return;
+    }
     struct budget *b = push_budget(L);
     lua_pop(L, 1);
     int64_t turn = ln_loop_turn(b->loop);
@@ -88,9 +94,14 @@ static void on_count(lua_State *L, lua_Debug *ar) {
     lua_error(L);
 }
 
+void ln_budget_add_probe(lua_State *L) {
+    if (lua_gethook(L) == on_count)
+        lua_sethook(L, on_count, LUA_MASKCOUNT | ln_probe_mask, lua_gethookcount(L));
+}
+
 static int budget_arm(lua_State *L) {
     (void)push_budget(L);
-    lua_sethook(L, on_count, LUA_MASKCOUNT, COUNT);
+    lua_sethook(L, on_count, LUA_MASKCOUNT | ln_probe_mask, COUNT);
     return 0;
 }
 
@@ -108,7 +119,7 @@ static int budget_call(lua_State *L) {
     lua_insert(L, 1);
     lua_Hook hook = lua_gethook(L);
     int mask = lua_gethookmask(L), count = lua_gethookcount(L);
-    lua_sethook(L, on_count, LUA_MASKCOUNT, COUNT);
+    lua_sethook(L, on_count, LUA_MASKCOUNT | ln_probe_mask, COUNT);
     int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 1);
     lua_sethook(L, hook, mask, count);
     lua_pushboolean(L, status == LUA_OK);

@@ -74,6 +74,7 @@ int luaopen_lunode_log(lua_State *L);
 int luaopen_lunode_loop(lua_State *L);
 int luaopen_lunode_msgpack(lua_State *L);
 int luaopen_lunode_nearby(lua_State *L);
+int luaopen_lunode_probe(lua_State *L);
 int luaopen_lunode_program(lua_State *L);
 int luaopen_lunode_ranks(lua_State *L);
 int luaopen_lunode_resp(lua_State *L);

@@ -32,6 +32,7 @@ static const luaL_Reg modules[] = {
     {"lunode.loop", luaopen_lunode_loop},
     {"lunode.msgpack", luaopen_lunode_msgpack},
     {"lunode.nearby", luaopen_lunode_nearby},
+    {"lunode.probe", luaopen_lunode_probe},
     {"lunode.program", luaopen_lunode_program},
     {"lunode.ranks", luaopen_lunode_ranks},
     {"lunode.resp", luaopen_lunode_resp},

@@ -2523,6 +2523,33 @@ local limit = {}
 ---@return any ...  what fn returned; or its error, the traceback, and "instructions" or "bytes" where it has passed that limit
 function limit.call(instructions, bytes, fn, ...) end
 
+-- ---------------------------------------------------------------- lunode.probe
+
+---Counts executed lines and samples call stacks, for `lunode test --coverage` and the prompt's `profile`. It sees the
+---attached coroutines, those that they create afterwards, and all calls under limits.
+---@class lunode.probe
+local probe = {}
+
+---Starts counting the lines of chunks that were loaded from files, and attaches the running coroutine.
+function probe.start_coverage() end
+
+---Stops counting.
+---@return table<string, table<integer, integer>> hits  by the chunk's name without its "@", and by line
+function probe.stop_coverage() end
+
+---Starts sampling the stack by processor time. Uses SIGPROF. Raises if it is sampling already.
+function probe.start_sampling() end
+
+---Stops sampling. Returns nothing if it is not sampling.
+---@return string samples  one per line, with tabs between its fields: the number of ticks, then the name, source and first line of each function, innermost first
+---@return number tick  seconds
+---@return integer dropped  ticks that are missing, because the samples had reached 32 MiB
+function probe.stop_sampling() end
+
+---Includes a coroutine in the counting or sampling that is in progress, unless it has a hook of debug.sethook.
+---@param thread thread
+function probe.attach(thread) end
+
 -- ---------------------------------------------------------------- lunode.runner
 
 ---Runs Lua code in time slices, and calls functions under limits. A long call is suspended wherever it is, even in a
@@ -2562,6 +2589,14 @@ function runner_object:limit(instructions, bytes, seconds) end
 ---@return boolean ok
 ---@return any ...  what fn returned; or its error, the traceback of a string, and "instructions", "bytes" or "seconds" if it has exceeded that limit
 function runner_object:call(fn, ...) end
+
+---Measures the calls that follow by the real clock, including the time for which they are suspended. If `tallies[fn]`
+---is a table, its elements 1 to 4 become the number of calls, the number of failed calls, their total seconds, and the
+---seconds of the longest. A call has failed if it raises, exceeds a limit, or returns nil and a second value.
+---@param tallies table<function, number[]|false>  may have an `__index`
+---@param slow_seconds number
+---@param on_slow fun(tally: number[], seconds: number, has_failed: boolean)  after a call that took at least that long
+function runner_object:measure(tallies, slow_seconds, on_slow) end
 
 ---Whether the slice is over, so that the body should return.
 ---@return boolean
@@ -2678,6 +2713,7 @@ return {
   mac = mac,
   file_io = file_io,
   http_parser = http_parser,
+  probe = probe,
   program = program,
   json = json,
   msgpack = msgpack,

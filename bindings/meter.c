@@ -1,19 +1,24 @@
 #include "meter.h"
 
+#include "probe.h"
+
 #include <stdint.h>
 
 _Thread_local struct ln_meter *ln_meter;
 
 static void on_count(lua_State *L, lua_Debug *ar) {
-    (void)ar;
+    if (ln_probe_mask) /* count events too: a sample must be taken before the code is suspended */
+        ln_probe_event(L, ar);
+    if (ar->event != LUA_HOOKCOUNT)
+        return;
     if (ln_meter)
         ln_meter->count_instructions(ln_meter, L, lua_gethookcount(L));
     else /* a coroutine that has outlived the metered call */
-        lua_sethook(L, NULL, 0, 0);
+        ln_probe_reset_hook(L);
 }
 
 void ln_meter_hook(lua_State *L, int batch) {
-    lua_sethook(L, on_count, LUA_MASKCOUNT, batch);
+    lua_sethook(L, on_count, LUA_MASKCOUNT | ln_probe_mask, batch);
 }
 
 void ln_meter_spend(lua_State *L, size_t steps) {

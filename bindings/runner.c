@@ -8,6 +8,7 @@
 #include "fiber.h"
 #include "loop.h"
 #include "meter.h"
+#include "probe.h"
 
 #include <string.h>
 #include <time.h>
@@ -21,7 +22,8 @@ enum {
 };
 static const lua_Number SLICE_SECONDS = 0.01;
 
-enum { BODY = 1, CLOCK, THREAD, USER_VALUES = THREAD };
+enum { BODY = 1, CLOCK, TALLIES, ON_SLOW, THREAD, USER_VALUES = THREAD };
+enum { CALLS = 1, FAILURES, SECONDS, MAX_SECONDS }; /* the elements of a tally */
 
 static const char runner_tag = 0;
 
@@ -32,6 +34,8 @@ struct runner {
     lua_State *thread;      /* the body's */
     int status;             /* how the body has ended */
     bool running, calling;
+    bool measuring;
+    lua_Number slow_seconds;
 
     int clock; /* a reference in the registry, while it is running */
     lua_Integer slice_left;
@@ -158,13 +162,73 @@ static bool is_memory_error(lua_State *L) {
     return lua_type(L, -1) == LUA_TSTRING && strstr(lua_tostring(L, -1), "not enough memory");
 }
 
+static lua_Number monotonic_time(void) {
+    struct timespec ts;
+    (void)clock_gettime(CLOCK_MONOTONIC, &ts);
+    return (lua_Number)ts.tv_sec + (lua_Number)ts.tv_nsec / (lua_Number)LN_SECOND;
+}
+
+static lua_Number get_element(lua_State *L, int element) {
+    lua_rawgeti(L, -1, element);
+    lua_Number value = lua_tonumber(L, -1);
+    lua_pop(L, 1);
+    return value;
+}
+
+static void add_to_element(lua_State *L, int element, lua_Number amount) {
+    lua_pushnumber(L, get_element(L, element) + amount);
+    lua_rawseti(L, -2, element);
+}
+
+/* Adds a call to the tally of its function. The runner is at index 1, the function at 2. */
+static void measure(lua_State *L, const struct runner *r, lua_Number seconds, bool has_failed) {
+    int top = lua_gettop(L);
+    lua_getiuservalue(L, 1, TALLIES);
+    lua_pushvalue(L, 2);
+    if (lua_gettable(L, -2) == LUA_TTABLE) {
+        add_to_element(L, CALLS, 1);
+        add_to_element(L, SECONDS, seconds);
+        if (has_failed)
+            add_to_element(L, FAILURES, 1);
+        if (seconds > get_element(L, MAX_SECONDS)) {
+            lua_pushnumber(L, seconds);
+            lua_rawseti(L, -2, MAX_SECONDS);
+        }
+        if (seconds >= r->slow_seconds) {
+            lua_getiuservalue(L, 1, ON_SLOW);
+            lua_insert(L, -2);
+            lua_pushnumber(L, seconds);
+            lua_pushboolean(L, has_failed);
+            lua_call(L, 3, 0);
+        }
+    }
+    lua_settop(L, top);
+}
+
+static int runner_measure(lua_State *L) {
+    struct runner *r = check_runner(L);
+    luaL_checktype(L, 2, LUA_TTABLE);
+    luaL_checktype(L, 4, LUA_TFUNCTION);
+    r->slow_seconds = luaL_checknumber(L, 3);
+    lua_settop(L, 4);
+    lua_setiuservalue(L, 1, ON_SLOW);
+    lua_pop(L, 1);
+    lua_setiuservalue(L, 1, TALLIES);
+    r->measuring = true;
+    return 0;
+}
+
 static int runner_call(lua_State *L) {
     struct runner *r = check_runner(L);
     if (L != r->thread || r->calling)
         return luaL_error(L, "runner:call is only for the body of the runner, and does not nest");
     luaL_checktype(L, 2, LUA_TFUNCTION);
+    /* The stack: the runner, the function, the message handler, the function, its arguments. */
     lua_pushcfunction(L, keep_traceback);
-    lua_replace(L, 1);
+    lua_pushvalue(L, 2);
+    lua_rotate(L, 3, 2);
+    bool is_measured = r->measuring;
+    lua_Number started = is_measured ? monotonic_time() : 0;
     r->left = r->limits;
     r->resumed = 0;
     r->exceeded = NULL;
@@ -172,20 +236,24 @@ static int runner_call(lua_State *L) {
     r->calling = true;
     ln_meter_hook(L, BATCH);
     start_counting(L, r);
-    int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 1);
+    int status = lua_pcall(L, lua_gettop(L) - 4, LUA_MULTRET, 3);
     stop_counting(L, r);
-    lua_sethook(L, NULL, 0, 0);
+    ln_probe_reset_hook(L);
     r->calling = false;
     r->slice_left -= BATCH;
 
     if (status != LUA_OK && !r->exceeded && r->refused && is_memory_error(L))
         r->exceeded = "bytes";
-    luaL_checkstack(L, 4, NULL);
-    lua_pushboolean(L, status == LUA_OK && !r->exceeded);
-    lua_replace(L, 1);
-    if (lua_toboolean(L, 1))
-        return lua_gettop(L);
-    lua_settop(L, 2);
+    luaL_checkstack(L, 6, NULL);
+    bool ok = status == LUA_OK && !r->exceeded;
+    if (is_measured)
+        measure(L, r, monotonic_time() - started,
+                !ok || (lua_isnil(L, 4) && !lua_isnoneornil(L, 5)));
+    lua_pushboolean(L, ok);
+    lua_replace(L, 3);
+    if (ok)
+        return lua_gettop(L) - 2;
+    lua_settop(L, 4);
     lua_rawgetp(L, LUA_REGISTRYINDEX, &runner_tag);
     lua_pushnil(L);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &runner_tag);
@@ -270,15 +338,19 @@ static int runner_new(lua_State *L) {
     lua_setiuservalue(L, 1, CLOCK);
     lua_setiuservalue(L, 1, BODY);
     r->thread = lua_newthread(L);
-    lua_sethook(r->thread, NULL, 0, 0); /* a new thread inherits the hook */
+    ln_probe_reset_hook(r->thread); /* a new thread inherits the hook */
     lua_setiuservalue(L, 1, THREAD);
     int rc = ln_fiber_open(&r->fiber, run_body, r);
     return rc == LN_OK ? 1 : luaL_error(L, "cannot create a runner: %s", ln_status_text(rc));
 }
 
-static const luaL_Reg methods[] = {{"call", runner_call},     {"limit", runner_limit},
-                                   {"is_due", runner_is_due}, {"resume", runner_resume},
-                                   {"close", runner_close},   {NULL, NULL}};
+static const luaL_Reg methods[] = {{"call", runner_call},
+                                   {"limit", runner_limit},
+                                   {"is_due", runner_is_due},
+                                   {"resume", runner_resume},
+                                   {"close", runner_close},
+                                   {"measure", runner_measure},
+                                   {NULL, NULL}};
 
 static const luaL_Reg functions[] = {{"new", runner_new}, {"guard", ln_meter_guard}, {NULL, NULL}};
 

@@ -8,6 +8,7 @@
  * never comes to a hook: after GRACE times the budget the process ends, with one line that says
  * where. */
 #include "common.h"
+#include "probe.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -72,7 +73,7 @@ static int raise_reason(lua_State *L) {
 static void on_hook(lua_State *L, lua_Debug *ar) {
     (void)ar;
     if (dog.reason == NONE) {
-        lua_sethook(L, NULL, 0, 0);
+        ln_probe_reset_hook(L);
         return;
     }
     keep_traceback(L);
@@ -175,7 +176,7 @@ static void leave(lua_State *thread) {
     if (dog.top > 0 && dog.threads[dog.top - 1] == thread)
         dog.top--;
     if (dog.reason != NONE)
-        lua_sethook(thread, NULL, 0, 0);
+        ln_probe_reset_hook(thread);
 }
 
 static const char *const reasons[] = {

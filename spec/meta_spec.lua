@@ -77,6 +77,7 @@ describe("lunode.meta.lua", function()
     "mac",
     "msgpack",
     "nearby",
+    "probe",
     "program",
     "ranks",
     "resp",
