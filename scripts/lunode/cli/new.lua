@@ -8,7 +8,8 @@ M.help = [[
 usage: lunode new service NAME
 
 Makes the directory NAME, and in it a service of twenty lines, a spec that runs three members of it in a simulated
-world where everything fails, and a README that says how to go on.
+world where everything fails, a .busted file with which the `busted` command runs that spec, and a README that says how
+to go on.
 
 options:
   --help  this text
@@ -61,11 +62,26 @@ sim_it("NAME adds each number once, whatever fails", { seeds = 10 }, function(wo
 end)
 ]]
 
+local BUSTED = [[
+-- Lets the `busted` command run lunode specs. It takes the modules of the lunode on PATH.
+local function ask(field)
+  local pipe = assert(io.popen("PATH=$PATH:" .. BIN .. " lunode repl -e 'print(package." .. field .. ")'"))
+  local value = pipe:read "*l"
+  pipe:close()
+  return value or error("lunode was not found; add its directory to PATH", 0)
+end
+
+return {
+  _all = { lua = "lua5.4", lpath = ask "path", cpath = ask "cpath", helper = "lunode.test.busted", ROOT = { "." } },
+}
+]]
+
 local README = [[
 # NAME
 
 ```sh
 lunode test NAME_spec.lua            # three members, in worlds where everything fails
+busted                               # the same with busted's own command
 lunode run NAME.lua --watch          # one, here, with its data in ./data; takes what you save
 lunode attach                        # a prompt in it: NAME:add("a", 1)
 lunode run NAME.lua --help           # as a cluster, with clients of the Redis protocol, …
@@ -74,11 +90,18 @@ lunode run NAME.lua --help           # as a cluster, with clients of the Redis p
 The guide of lunode, docs/guide/service.md, has the rest.
 ]]
 
-local function write(path, text, name)
+-- The directory of this binary is the fallback, for a lunode that is not on PATH.
+local function busted_file()
+  local pipe <close> = assert(io.popen 'dirname -- "$(readlink -f /proc/$PPID/exe)"')
+  local directory = ("%q"):format(require("lunode.test.tmp").quote(pipe:read "l"))
+  return (BUSTED:gsub("BIN", { BIN = directory }))
+end
+
+local function write(path, text)
   local file, err = io.open(path, "w")
   local ok = file ~= nil
   if file then
-    ok, err = file:write((text:gsub("NAME", name)))
+    ok, err = file:write(text)
     file:close()
   end
   return ok and true or nil, err
@@ -106,8 +129,11 @@ function M.main(words)
   local ok, err = os.execute("mkdir -- " .. name), nil -- a name of letters alone
   for file, text in pairs { [name .. ".lua"] = SCRIPT, [name .. "_spec.lua"] = SPEC, ["README.md"] = README } do
     if ok then
-      ok, err = write(name .. "/" .. file, text, name)
+      ok, err = write(name .. "/" .. file, (text:gsub("NAME", name)))
     end
+  end
+  if ok then
+    ok, err = write(name .. "/.busted", busted_file())
   end
   if not ok then
     return files.complain(err or ("the directory %s could not be made"):format(name))

@@ -24,6 +24,7 @@ options:
   --rewrite          keep new golden texts
   --tap              results in the Test Anything Protocol
   --junit FILE       results as JUnit's XML, too
+  --coverage[=FILE]  line coverage, simulated nodes included: a summary, and LCOV in FILE (default lcov.info)
   --help             this text
 
 examples:
@@ -87,6 +88,7 @@ local OPTIONS = {
   rewrite = { flag = true },
   tap = { flag = true },
   junit = { parse = path, accepts = "the name of a file" },
+  coverage = { parse = path, accepts = "the name of a file", optional = true },
 }
 
 local function refuse(format, ...)
@@ -177,7 +179,25 @@ local function run_child(dir)
   return 0
 end
 
+local function write_coverage(total, settings)
+  local coverage, records = require "lunode.test.coverage", {}
+  for i, result in ipairs(total.files) do
+    records[i] = result.coverage
+  end
+  local files, target = coverage.merge(records), settings.coverage == true and "lcov.info" or settings.coverage
+  require("lunode.test.tmp").write(target, coverage.lcov(files))
+  local prefix = settings.tap and "# " or ""
+  print(("%sline coverage, written to %s:"):format(prefix, target))
+  for _, line in ipairs(coverage.summary(files)) do
+    print(prefix .. line)
+  end
+end
+
 local function finish(total, interrupted, settings, report)
+  local is_covered, coverage_err = true, nil
+  if settings.coverage and not interrupted then
+    is_covered, coverage_err = pcall(write_coverage, total, settings)
+  end
   report:finish(total)
   if settings.junit then
     local ok, err = require("lunode.test.junit").write(total, settings.junit)
@@ -186,7 +206,10 @@ local function finish(total, interrupted, settings, report)
       return 1
     end
   end
-  if interrupted then
+  if not is_covered then
+    complain("--coverage: " .. tostring(coverage_err):gsub("^%S+%.lua:%d+: ", ""))
+    return 1
+  elseif interrupted then
     complain "interrupted"
     return 130
   elseif total.passed + total.failed + total.skipped == 0 then
@@ -224,6 +247,7 @@ local function run(settings, paths)
     keep = settings.keep,
     trace = settings.trace,
     trace_html = settings["trace-html"],
+    coverage = settings.coverage ~= nil,
   }, report)
   if not ok then
     complain("the run has ended early: " .. tostring(total))

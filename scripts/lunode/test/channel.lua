@@ -4,6 +4,7 @@
 --   { kind = "test", name, status = "passed"|"failed"|"skipped", seconds, message, place }
 --   { kind = "trouble", name, message }           a failure outside of any test
 --   { kind = "note", text }                       what a long test is about, nil at its end
+--   { kind = "coverage", path, lines }            executions of a source file's lines, by line
 --   { kind = "done" }                             the file was run to its end
 --
 -- A file, as it neither blocks its writer nor needs the loop, which is the spec's; and what was written before the

@@ -5,6 +5,8 @@ local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local diff = require "lunode.test.diff"
 local guard = require "lunode.test.guard"
+local msgpack = require "lunode.msgpack"
+local options_of_run = require "lunode.test.options"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -26,6 +28,7 @@ local HOSTED = {
 ---@field timeout number   seconds for each test
 ---@field filter? string   Lua pattern: only tests with it in their full names
 ---@field shuffle? integer  seed of the order
+---@field coverage? boolean
 
 -- ---------------------------------------------------------------- busted
 
@@ -216,8 +219,33 @@ local function add_globals()
   end
 end
 
+---Gives the stock `busted` command what specs have here: bodies that are tasks, the globals, and the checks after each
+---test and file. busted reports the results itself.
+---@param core table  busted's
+function M.extend(core)
+  busted = core
+  text_file.install()
+  wrap_safe()
+  add_globals()
+  busted.api.before_each(guard.begin_test)
+  busted.api.after_each(function()
+    guard.end_test()
+  end)
+  busted.subscribe({ "file", "start" }, function(file)
+    body.file = file.name
+    options_of_run.set { file = file.name }
+    guard.begin_file()
+    return nil, true
+  end)
+  busted.subscribe({ "file", "end" }, function()
+    body.run(guard.end_file, {})
+    return nil, true
+  end)
+end
+
 ---@param options lunode.test.file_options
 function M.run(options)
+  local stop_coverage = options.coverage and require("lunode.test.coverage").record()
   io.stdout:setvbuf "line"
   text_file.install()
   body.timeout, body.file = options.timeout, options.file
@@ -230,6 +258,11 @@ function M.run(options)
   guard.begin_file()
   require "busted.execute"(busted)(1, { seed = options.shuffle })
   end_file(signal)
+  if stop_coverage then
+    for path, lines in pairs(stop_coverage()) do
+      channel.emit { kind = "coverage", path = path, lines = msgpack.map(lines) }
+    end
+  end
   channel.emit { kind = "done" }
 end
 

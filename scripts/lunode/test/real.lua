@@ -42,6 +42,10 @@ local function add(self, name, source, args)
 end
 
 local function executable()
+  if not package.preload["lunode.loop"] then -- a stock Lua runs the specs
+    local module = assert(package.searchpath("lunode.cli", package.path))
+    return (module:gsub("share/lua/5%.4/lunode/cli%.lua$", "bin/lunode"))
+  end
   local pipe = assert(io.popen("readlink -f /proc/$PPID/exe", "r"))
   local path = pipe:read "l"
   pipe:close()

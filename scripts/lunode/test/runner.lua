@@ -32,6 +32,7 @@ local KILL_AFTER = 3
 ---@field file string
 ---@field tests lunode.test.result[]      in the order they ran
 ---@field troubles lunode.test.result[]   failures outside of tests
+---@field coverage lunode.test.hits
 ---@field passed integer
 ---@field failed integer   troubles included
 ---@field skipped integer
@@ -48,6 +49,7 @@ local KILL_AFTER = 3
 ---@field keep? integer[]   sim_it: these faults only
 ---@field trace? boolean
 ---@field trace_html? string
+---@field coverage? boolean
 
 local function executable()
   local pipe = assert(io.popen("readlink -f /proc/$PPID/exe", "r"))
@@ -68,7 +70,9 @@ local function new_run(runner, file, slot)
     runner = runner,
     file = file,
     slot = slot, -- no other one that runs now has it: 1, 2, … jobs
-    result = { file = file, tests = {}, troubles = {}, passed = 0, failed = 0, skipped = 0, seconds = 0 },
+    result = {
+      file = file, tests = {}, troubles = {}, coverage = {}, passed = 0, failed = 0, skipped = 0, seconds = 0,
+    },
     begun = loop.now(),
     heard = patience.now(), -- when it last gave a sign of life
     signalled = false,
@@ -95,6 +99,7 @@ function methods:start()
     keep = options.keep and msgpack.array(options.keep),
     trace = options.trace,
     trace_html = options.trace_html,
+    coverage = options.coverage,
   }))
   self.reader = channel.reader(dir .. "/events")
   -- What it makes for the time of a test goes with our directory, also when it is killed. A spec that runs as root may
@@ -142,6 +147,10 @@ end
 
 function take.note(self, event)
   self.note = event.text
+end
+
+function take.coverage(self, event)
+  self.result.coverage[event.path] = event.lines
 end
 
 function take.done(self)
