@@ -42,6 +42,12 @@ describe("an installation", function()
     assert.equal(prefix .. "/bin/../share/lua/5.4/lunode/cli.lua\n", out)
   end)
 
+  it("has the reference for the prompt's help", function()
+    local code, out, err = process.run { prefix .. "/bin/lunode", "repl", "-e", "help(task.sleep)", cwd = "/" }
+    assert.same({ 0, "" }, { code, err })
+    assert.matches("^task.sleep%(seconds%)\n", out)
+  end)
+
   it("has what few need where its binary finds it", function()
     installed("/lib/lua/5.4/lunode/edit.so", "/lib/lua/5.4/lunode/mac.so")
     local code, out, err = process.run {

@@ -28,6 +28,8 @@ at the prompt:
   tcp "HOST:PORT"     a raw connection: t:send(bytes), t:read(), t:line()
   peers()             all of them, with state and latency
   broadcast(fn)       calls fn(peer) for each, at the same time; returns the answers by name, then the errors
+  help(), help(x)     what is at hand; the reference for a function, module or object
+  tasks(), connections(), profile(seconds)  what the process is doing
   show(value)         prints more of a value
   Tab                 completes; Ctrl-C interrupts, Ctrl-D leaves
 

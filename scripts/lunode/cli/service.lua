@@ -4,6 +4,7 @@
 local access = require "lunode.service.access"
 local cluster_options = require "lunode.cli.cluster_options"
 local contexts = require "lunode.service.context"
+local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.figures"
 local followed = require "lunode.service.followed"
 local http = require "lunode.cli.http"
@@ -12,9 +13,14 @@ local node_options = require "lunode.cli.node_options"
 local nodes = require "lunode.cli.node"
 local options = require "lunode.cli.options"
 local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
 local topology_options = require "lunode.cli.topology_options"
+local usages = require "lunode.service.usage"
 
 local M = {}
+
+---@class (partial) lunode.service.member
+---@field usage lunode.service.usage
 
 local FOR_REDIS_CLUSTER = { announce = true, redirect = true, ["redirect-port"] = true } -- for clients of that
 
@@ -124,33 +130,72 @@ end
 
 -- ---------------------------------------------------------------- the console
 
+-- As a client's `call`.
+local function call(member, caller, name, args, given)
+  given, args = given or {}, args or {}
+  if type(name) ~= "string" or type(args) ~= "table" or type(given) ~= "table" then
+    error('call takes a name, a list of arguments and options, as in call("get", { "a" }, { stale = true })', 0)
+  end
+  suggest.check("call", given, { "key", "stale", "timeout" }, 2)
+  local request, count = { caller = caller, stale = given.stale == true }, args.n or #args
+  if given.key ~= nil and (type(given.key) ~= "string" or given.key == "") then
+    error("call: key must be a string that is not empty", 0)
+  elseif given.key then
+    request = member:with_key(request, name, given.key)
+  end
+  local function invoke()
+    return member:invoke(name, table.move(args, 1, count, 1, { n = count }), request)
+  end
+  local outcome, err
+  if given.timeout then
+    outcome, err = task.with_timeout(given.timeout, invoke)
+  else
+    outcome, err = invoke()
+  end
+  if not outcome then
+    return nil, type(err) == "string" and errors.indefinite("ETIMEDOUT", err) or err
+  elseif outcome.err then
+    return nil, outcome.err
+  end
+  return outcome.value
+end
+
+local function signature(member, name)
+  local definition = member:definition()
+  local handler, names = definition.write[name] or definition.read[name], {}
+  for i = 2, handler and debug.getinfo(handler, "u").nparams or 0 do -- the first is ctx
+    names[i - 1] = debug.getlocal(handler, i)
+  end
+  return handler and ("%s(%s)"):format(name, table.concat(names, ", "))
+end
+
 -- Its operations as functions, as the prompt completes them.
 local function operations_of(member, caller)
   return setmetatable({}, {
     __name = member:definition().name,
+    __help = function()
+      local lines = { "call(name, arguments?, { key?, stale?, timeout? }?)" }
+      for i, name in ipairs(member:definition().operations) do
+        lines[i + 1] = signature(member, name)
+      end
+      return "methods:\n  " .. table.concat(lines, "\n  ")
+    end,
     __index = function(_, name)
       return function(self, ...)
         if type(self) ~= "table" then
           error(("call it with a colon, as in %s:%s(…)"):format(member:definition().name, name), 2)
         end
-        local outcome, err = member:invoke(name, table.pack(...), { caller = caller })
-        err = err or outcome.err
-        if err then
-          return nil, err
+        if name == "call" and not signature(member, name) then
+          return call(member, caller, ...)
         end
-        return outcome.value
+        return call(member, caller, name, table.pack(...))
       end
     end,
     __complete = function()
       return member:definition().operations
     end,
     __arguments = function(_, name)
-      local definition = member:definition()
-      local handler, names = definition.write[name] or definition.read[name], {}
-      for i = 2, handler and debug.getinfo(handler, "u").nparams or 0 do -- the first is ctx
-        names[i - 1] = debug.getlocal(handler, i)
-      end
-      return handler and ("%s(%s)"):format(name, table.concat(names, ", "))
+      return signature(member, name)
     end,
   })
 end
@@ -158,7 +203,16 @@ end
 local function console(member)
   local name = member:definition().name
   return {
-    [name:gsub("-", "_")] = operations_of(member, access.CONSOLE),
+    operations = function()
+      return require("lunode.cli.service_tools").operations(member.usage)
+    end,
+    slowlog = function(seconds)
+      return require("lunode.cli.service_tools").slowlog(member.usage, seconds)
+    end,
+    repair = function(fn, given)
+      return require("lunode.cli.service_tools").repair(member, fn, given)
+    end,
+    [name:gsub("-", "_")] = operations_of(member, access.CONSOLE), -- after these, so that it may have their names
     as = function(user) -- the same, as a user may do it
       return operations_of(member, access.as(member, user))
     end,
@@ -215,6 +269,7 @@ local function collect(member, writer)
     writer:put("lunode_service_" .. calls[1] .. "_total", "counter", calls[2], of_member[calls[1]])
   end
   member.scheduler:collect(writer)
+  member.usage:collect(writer)
   writer:put("lunode_service_waiters", "gauge", "Calls that ctx:wait has parked on this member", of_member.waiters)
   writer:put("lunode_service_watchers", "gauge", "Watchers that wait for a change", of_member.watchers)
   for _, name in ipairs(suggest.names(own)) do
@@ -271,8 +326,9 @@ function M.main(read_code, definition, file, words)
           seconds = settings.operation_seconds,
         },
       })
-      if member and settings.watch then
-        member:watch(true)
+      if member then
+        member.usage = usages.new(member)
+        member:watch(settings.watch)
       end
       return member, not member and err .. (code == "EFOREIGN" and settings.cluster
         and FOREIGN:format(settings.data, settings.id) or "") or nil

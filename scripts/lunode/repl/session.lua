@@ -79,7 +79,7 @@ end
 
 local function is_ours(line)
   return line:find "^\t%[C%]: in " or line == "\t(...tail calls...)" or line:find "/lunode/repl/"
-    or line:find "/lunode/task/"
+    or line:find "/lunode/task/" or line:find "/lunode/cli/service"
 end
 
 -- Where a traceback says no more than the message: what is below is the prompt's.
@@ -105,16 +105,22 @@ local function describe(err)
   return inspect.escape(message, "\n\t")
 end
 
-local function is_printed(value)
+local function metafield(value, name)
   local meta = type(value) == "table" and debug.getmetatable(value)
-  return type(meta) == "table" and rawget(meta, "__printed") == true
+  return type(meta) == "table" and rawget(meta, name)
+end
+
+-- A listing (lunode.repl.listing) has a text of its own.
+local function as_text(values, options)
+  local text_of = values.n == 1 and metafield(values[1], "__text")
+  return text_of and text_of() or inspect.results(values, options)
 end
 
 local function render(values, format)
-  if values.n == 0 or not format.json and is_printed(values[1]) then
+  if values.n == 0 or not format.json and metafield(values[1], "__printed") == true then
     return ""
   elseif not format.json then
-    return inspect.results(values, { width = format.width, color = format.color })
+    return as_text(values, { width = format.width, color = format.color })
   end
   local json = require "lunode.repl.json"
   local lines = {}
@@ -232,7 +238,7 @@ local function watch(self, what, seconds, times)
   local before, rows = nil, 0
   for i = 1, times or math.maxinteger do
     local columns = self.columns and self.columns()
-    local text = inspect.results(table.pack(chunk()), { width = columns })
+    local text = as_text(table.pack(chunk()), { width = columns })
     if text ~= before then
       self.print((rows > 0 and ("\27[%dA\27[J"):format(rows) or "") .. text .. "\n")
       before, rows = text, columns and rows_of(text, columns) or 0
@@ -279,7 +285,20 @@ function M.new(objects, options)
     env = nil, print = options.print, seconds = options.seconds, columns = options.columns,
   }, metatable)
   local proxy = guarded_loop()
-  local given = {
+  local given
+  given = {
+    help = function(topic)
+      self.print(require("lunode.repl.help").text(given, topic) .. "\n")
+    end,
+    tasks = function()
+      return require("lunode.repl.activity").tasks()
+    end,
+    connections = function()
+      return require("lunode.repl.activity").connections()
+    end,
+    profile = function(seconds, path)
+      return require("lunode.repl.profile").take(seconds, path, self.seconds)
+    end,
     loop = proxy,
     task = task,
     print = function(...)
@@ -301,6 +320,11 @@ function M.new(objects, options)
   }
   for name, value in pairs(objects) do
     given[name] = value
+  end
+  for _, name in ipairs { "help", "tasks", "connections", "profile" } do
+    if not objects[name] and rawget(_G, name) ~= nil then -- a script's global of the same name stays visible
+      given[name] = nil
+    end
   end
   self.env = setmetatable({}, { __index = setmetatable(given, { __index = _G }) })
   return self

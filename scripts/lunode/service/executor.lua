@@ -40,6 +40,8 @@ local EXCEEDED = {
 ---@field op lunode.service.operation  what the next handler sees; its caller sets the rows, prefix and time
 ---@field is_suspended boolean  in the middle of a handler: the rows must not change
 ---@field runner lunode.runner_object
+---@field args table|false  of the handler that is running
+---@field private measuring any[]?  the arguments of `measure`
 ---@field private body fun()
 ---@field private limits { instructions: integer, bytes: integer, seconds: number }
 ---@field private times integer
@@ -54,6 +56,7 @@ function M.new(machine, limits, body)
   limits = limits or {}
   local self = setmetatable({
     op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body, times = 1,
+    args = false, measuring = nil,
     limits = {
       instructions = limits.instructions or M.DEFAULTS.instructions, bytes = limits.memory or M.DEFAULTS.memory,
       seconds = limits.seconds or M.DEFAULTS.seconds,
@@ -69,6 +72,13 @@ function methods:scale(times)
   local limits = self.limits
   self.times = times
   self.runner:limit(times * limits.instructions, times * limits.bytes, times * limits.seconds)
+end
+
+---Measures the handlers that follow; see `runner:measure`.
+---@param ... any
+function methods:measure(...)
+  self.measuring = { ... }
+  self.runner:measure(...)
 end
 
 ---Runs the body for one time slice.
@@ -90,6 +100,9 @@ function methods:abort()
     self.runner:close()
     self.runner, self.is_suspended, self.op = runners.new(self.body, loop.clock), false, contexts.new(self.op.machine)
     self:scale(1)
+    if self.measuring then
+      self.runner:measure(unpack(self.measuring))
+    end
   end
 end
 
@@ -137,8 +150,9 @@ end
 ---@return lunode.rpc.error? err
 function methods:run(handler, args, is_quiet)
   local op = self.op
+  self.args = args
   local ok, result, message, code = self.runner:call(handler, begin(), unpack(args, 1, args.n))
-  op.ctx, op.store = false, false
+  op.ctx, op.store, self.args = false, false, false
   if op.failure then
     error("the store has failed: " .. op.failure, 0)
   elseif not ok and code then

@@ -42,6 +42,10 @@ M.methods = {}
 local metatable = { __index = M.methods, __name = "lunode.task" }
 M.metatable = metatable
 
+-- The tasks that have not ended, with their numbers, for the prompt's tasks(). One that nothing can wake is collected.
+local live, made = setmetatable({}, { __mode = "k" }), 0
+M.live = live
+
 -- ---------------------------------------------------------------- interrupts
 
 local interrupt_metatable = {
@@ -470,7 +474,7 @@ function settle(task, alive, err)
   if task.timed or task.list then
     forget_wait(task)
   end
-  task.thread, task.timer, task.scope = false, false, false
+  task.thread, task.timer, task.scope, live[task] = false, false, false, nil
   if task.state == "failed" and not task.first then
     loop.report(M.failure_text(task))
   end
@@ -491,7 +495,7 @@ local function make(fn, ...)
   if not ok then
     error(err, 4)
   end
-  return setmetatable({
+  local task = setmetatable({
     thread = thread,
     state = "ready",
     value = START, -- what park returns
@@ -509,6 +513,9 @@ local function make(fn, ...)
     cancelled = false, -- the interrupt
     hosted = false, -- who made it resumes it
   }, metatable)
+  made = made + 1
+  live[task] = made
+  return task
 end
 
 ---Makes a task that starts with the next drain.

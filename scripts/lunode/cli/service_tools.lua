@@ -1,0 +1,94 @@
+-- operations(), slowlog() and repair() in the console of a service: checks their arguments and formats their results.
+
+local inspect = require "lunode.repl.inspect"
+local listing = require "lunode.repl.listing"
+local logger = require "lunode.logger"
+local repair = require "lunode.service.repair"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+local function milliseconds(seconds)
+  return ("%.3f ms"):format(1000 * seconds)
+end
+
+local function date(seconds)
+  return os.date("!%Y-%m-%dT%H:%M:%SZ", math.floor(math.min(seconds, 1 << 40)))
+end
+
+local function one_line(value)
+  local text = inspect.inspect(value, { depth = 3, items = 10, bytes = 100, size = 300 })
+  return (text:gsub(",\n%s*}", " }"):gsub("\n%s*", " "))
+end
+
+---@param usage lunode.service.usage
+---@return table[]
+function M.operations(usage)
+  return listing.new(usage:operations(), function(operations)
+    return listing.columns(operations, { "OPERATION", "CALLS", "FAILURES", "TOTAL", "MEAN", "MAX" }, function(o)
+      return {
+        o.name, o.calls, o.failures, milliseconds(o.seconds), milliseconds(o.seconds / math.max(o.calls, 1)),
+        milliseconds(o.max_seconds),
+      }
+    end)
+  end)
+end
+
+---@param usage lunode.service.usage
+---@param seconds? number  the new threshold
+---@return lunode.service.slow_call[]
+function M.slowlog(usage, seconds)
+  if seconds ~= nil then
+    if type(seconds) ~= "number" or seconds ~= seconds or seconds < 0 then
+      error(("slowlog: the threshold must be seconds from 0, got %s"):format(tostring(seconds)), 0)
+    end
+    usage:set_threshold(seconds)
+  end
+  return listing.new(table.move(usage.slow_calls, 1, #usage.slow_calls, 1, {}), function(calls)
+    return ("threshold: %s\n"):format(milliseconds(usage.slow_seconds))
+      .. listing.columns(calls, { "TIME", "DURATION", "RESULT", "OPERATION", "ARGUMENTS" }, function(call)
+        return {
+          date(call.time), milliseconds(call.seconds),
+          call.failed and "failed" or "ok", call.operation, one_line(call.arguments),
+        }
+      end)
+  end)
+end
+
+---@param result lunode.service.repair_result
+local function format_repair(result)
+  local text = listing.columns(result.rows, { "KEY", "BEFORE", "AFTER" }, function(row)
+    return {
+      (row.shard_key and one_line(row.shard_key) .. " " or "") .. one_line(row.key), one_line(row.before),
+      one_line(row.after) .. (row.expires and ", expires " .. date(row.expires) or ""),
+    }
+  end)
+  local value = result.value ~= nil and ("result: %s\n"):format(one_line(result.value)) or ""
+  return ("%s\n%s%s: %d row%s%s%s"):format(text, value,
+    result.committed and "committed" or "dry run", #result.rows, #result.rows == 1 and "" or "s",
+    result.internal_rows > 0 and (" and %d internal"):format(result.internal_rows) or "",
+    result.committed and "" or "; repair(fn, { commit = true }) writes")
+end
+
+---@param member lunode.service.member
+---@param fn fun(ctx: lunode.service.context): any
+---@param options? { commit: boolean?, key: string|number? }
+---@return lunode.service.repair_result
+function M.repair(member, fn, options)
+  options = options or {}
+  if type(fn) ~= "function" or type(options) ~= "table" or type(options.commit or false) ~= "boolean" then
+    error("repair: call it as repair(function(ctx) … end) or repair(function(ctx) … end, { commit = true })", 0)
+  end
+  suggest.check("repair", options, { "commit", "key" }, 2)
+  local result, err = repair.run(member, fn, options)
+  if not result then
+    assert(err)
+    error(("repair: %s (%s)"):format(err.message, (err.definite or not options.commit) and "nothing was written"
+      or "it may have been committed: check with a dry run"), 0)
+  elseif result.committed then
+    logger.warn("console: a repair has written %d rows", #result.rows + result.internal_rows)
+  end
+  return listing.new(result, format_repair)
+end
+
+return M

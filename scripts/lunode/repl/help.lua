@@ -1,0 +1,192 @@
+-- The prompt's help(): a list of what is at hand, and entries of the reference, which is installed beside the modules.
+
+local sorted = require "lunode.sorted"
+local suggest = require "lunode.options.suggest"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+-- What prompts have beside the modules. A session lists those that it has.
+local COMMANDS = {
+  { "help", "help(x)", "describes a function, module or object, or its name: help(task.sleep), help \"conn:write\"" },
+  { "show", "show(value, limits?)", "prints more of a value; limits: depth, items, bytes" },
+  { "watch", "watch(code, seconds?, times?)", "evaluates an expression or a function repeatedly" },
+  { "tasks", "tasks()", "the tasks of this process: what each waits for, and its stack trace" },
+  { "connections", "connections()", "the connections of this process: addresses, state, bytes" },
+  { "profile", "profile(seconds?, file?)", "the functions that use the processor; writes folded stacks to the file" },
+  { "redis", 'redis "HOST:PORT"', "connects to a Redis server; its commands are methods" },
+  { "peer", 'peer "HOST:PORT"', "connects to a MessagePack-RPC server: n:call(method, …)" },
+  { "tcp", 'tcp "HOST:PORT"', "opens a raw connection: t:send(bytes), t:read(), t:line()" },
+  { "peers", "peers()", "the connections that these three have opened, with state and latency" },
+  { "broadcast", "broadcast(fn)", "calls fn(peer, name) for all peers concurrently" },
+  { "command", 'command("SET", "key", "value")', "runs a command as a client does" },
+  { "sessions", "sessions()", "the clients of this node" },
+  { "as", "as(user)", "makes calls with the permissions of a user" },
+  { "acl", 'acl("LIST")', "runs an ACL subcommand" },
+  { "status", "status()", "this member's Raft state" },
+  { "figures", "figures()", "this member's metrics" },
+  { "failures", "failures()", "the scheduled calls and effects that have failed" },
+  { "operations", "operations()", "calls, failures and execution time of each operation on this member" },
+  { "slowlog", "slowlog(seconds?)", "the latest slow calls on this member; sets the threshold" },
+  { "repair", "repair(fn, { commit?, key? })", "shows the rows that fn(ctx) changes; commit = true writes them" },
+}
+
+---@class lunode.repl.help_entry
+---@field name string  "lunode.task", "task.sleep", "conn:write"
+---@field level integer  of its heading: 2 for modules, 3 for types, 4 for functions
+---@field title string
+---@field lines string[]
+
+---@return lunode.repl.help_entry[]
+local function read_reference()
+  local path = package.searchpath("lunode_reference", (package.path:gsub("%.lua%f[;\0]", ".md")))
+  if not path then
+    error("help: lunode_reference.md is missing beside lunode's modules; reinstall lunode", 0)
+  end
+  local entries = {}
+  for line in assert(text_file.read(path)):gmatch "([^\n]*)\n" do
+    local marks, title = line:match "^(###?#?) `?(.-)`?$"
+    if marks then
+      entries[#entries + 1] = { name = title:match "^[^(]*", level = #marks, title = title, lines = {} }
+    elseif entries[1] then
+      table.insert(entries[#entries].lines, line)
+    end
+  end
+  return entries
+end
+
+local function names_in(entry)
+  return entry.name:gmatch "[^, ]+" -- a heading may name several modules
+end
+
+-- A module or a type comes with the titles of its functions.
+local function describe(entries, index)
+  local entry = entries[index]
+  local text = table.concat(entry.lines, "\n"):gsub("%[([^\n]-)%]%([^()%s]*[#.][^()%s]*%)", "%1")
+  local parts = { entry.title, text:match "^%s*(.-)%s*$" }
+  local members = {}
+  for i = index + 1, #entries do
+    if entries[i].level <= entry.level then
+      break
+    end
+    members[#members + 1] = ("  "):rep(entries[i].level - entry.level) .. entries[i].title
+  end
+  parts[#parts + 1] = members[1] and table.concat(members, "\n") or nil
+  return (table.concat(parts, "\n\n"):gsub("\n\n\n+", "\n\n"))
+end
+
+local function key_of(container, value)
+  for key, candidate in next, type(container) == "table" and container or {} do
+    if rawequal(candidate, value) and type(key) == "string" then
+      return key
+    end
+  end
+end
+
+local function type_name(value)
+  local meta = debug.getmetatable(value)
+  local name = meta and rawget(meta, "__name")
+  return type(name) == "string" and name or nil
+end
+
+-- The names under which the reference may have a value.
+local function names_of(value)
+  local names = { key_of(package.loaded, value) }
+  names[#names + 1] = type_name(value)
+  for _, module in ipairs(type(value) == "function" and sorted.keys(package.loaded) or {}) do
+    local key = module:find "^lunode%." and key_of(package.loaded[module], value)
+    names[#names + 1] = key and ("%s.%s"):format(module:match "[^.]+$", key) or nil
+  end
+  for name, meta in next, type(value) == "function" and debug.getregistry() or {} do
+    local key = type(name) == "string" and name:find "^lunode%." and type(meta) == "table"
+      and key_of(rawget(meta, "__index"), value)
+    names[#names + 1] = key and ("%s:%s"):format(name:match "[^.]+$", key) or nil
+  end
+  return names
+end
+
+local function look_up(entries, names)
+  for _, wanted in ipairs(names) do
+    local found = {}
+    for index, entry in ipairs(entries) do
+      for name in names_in(entry) do
+        if name == wanted or name == "lunode." .. wanted or "lunode." .. name == wanted then
+          found[#found + 1] = describe(entries, index)
+        end
+      end
+    end
+    if found[1] then
+      return table.concat(found, "\n\n")
+    end
+  end
+end
+
+local function signature(fn)
+  local info, parameters = debug.getinfo(fn, "Su"), {}
+  for i = 1, info.nparams do
+    parameters[i] = debug.getlocal(fn, i)
+  end
+  parameters[#parameters + 1] = info.isvararg and "…" or nil
+  return info.what == "C" and "a C function that is not in the reference"
+    or ("function(%s), defined at %s:%d"):format(table.concat(parameters, ", "), info.short_src, info.linedefined)
+end
+
+local function search(entries, word)
+  local titles, names = {}, {}
+  for _, entry in ipairs(entries) do
+    names[#names + 1] = entry.name
+    titles[#titles + 1] = entry.name:find(word, 1, true) and "  " .. entry.title or nil
+  end
+  if not titles[1] then
+    local hint = suggest.hint(word, names):match "^; did you mean.*" or '; help "lunode" lists the modules'
+    error(("help: the reference has no entry %q%s"):format(word, hint), 0)
+  end
+  return ("entries with %q in their names:\n%s"):format(word, table.concat(titles, "\n"))
+end
+
+local function overview(given)
+  local lines, others, is_listed = {}, {}, {}
+  for _, command in ipairs(COMMANDS) do
+    is_listed[command[1]] = true
+    lines[#lines + 1] = given[command[1]] and ("%-31s %s"):format(command[2], command[3]) or nil
+  end
+  for _, name in ipairs(sorted.keys(given)) do
+    others[#others + 1] = not is_listed[name] and name or nil
+  end
+  return ("%s\n\nalso defined: %s\nhelp \"lunode\" lists the modules."):format(table.concat(lines, "\n"),
+    table.concat(others, ", "))
+end
+
+---@param given table<string, any>  what the session has beside the globals
+---@param topic? any  a value, or its name
+---@return string
+function M.text(given, topic)
+  if topic == nil then
+    return overview(given)
+  end
+  for _, command in ipairs(COMMANDS) do
+    if given[command[1]] and (topic == command[1] or rawequal(topic, given[command[1]])) then
+      return ("%s\n\n%s"):format(command[2], command[3])
+    end
+  end
+  local entries = read_reference()
+  if topic == "lunode" then
+    local modules = {}
+    for _, entry in ipairs(entries) do
+      modules[#modules + 1] = entry.level == 2 and entry.name:find "^lunode" and entry.name or nil
+    end
+    return table.concat(modules, "\n")
+  elseif type(topic) == "string" then
+    return look_up(entries, { topic }) or search(entries, topic)
+  end
+  local names = names_of(topic)
+  local key = key_of(given.loop, topic) -- the session wraps some of the loop's functions
+  names[#names + 1] = key and "loop." .. key or nil
+  local meta = debug.getmetatable(topic)
+  local describe_itself = meta and rawget(meta, "__help")
+  return describe_itself and describe_itself(topic) or look_up(entries, names)
+    or type(topic) == "function" and signature(topic)
+    or ("a %s that is not in the reference; show(x) prints it"):format(type_name(topic) or type(topic))
+end
+
+return M
