@@ -13,6 +13,10 @@ local M = {}
 ---@field version? integer  of the rows, 1 … 255 (default 1): where it is raised, `migrate` runs
 ---@field migrate? fun(ctx: lunode.service.context, from: integer)  makes of the rows of version `from` what this one
 ---  expects: once, on the leader, before anything else of this version runs
+---@field migrate_row? fun(key: string, value: any, from: integer, shard_key: string?): any  converts one row of version
+---  `from`, in the background and when it is read. Returns the new value, or changes `value` in place
+---@field serve? fun(node: lunode.service.node)  runs as a task on each member, and opens listeners. What it opens is
+---  closed when the code is replaced or the member stops
 ---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  run on the leader, which logs their writes.
 ---  What one returns is its result; where it raises, or returns nil and a message, nothing of what it wrote is kept,
 ---  and its caller gets the error
@@ -41,6 +45,8 @@ local M = {}
 ---@field timers table<string, number>
 ---@field effects table<string, function>
 ---@field migrate? function
+---@field migrate_row? function
+---@field serve? function
 ---@field figures? function
 ---@field check? function
 ---@field frees table<string, boolean>
@@ -52,8 +58,8 @@ local M = {}
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
-  "check", "effects", "figures", "frees", "keys", "migrate", "name", "panels", "read", "spread", "timers", "version",
-  "watch", "write",
+  "check", "effects", "figures", "frees", "keys", "migrate", "migrate_row", "name", "panels", "read", "serve", "spread",
+  "timers", "version", "watch", "write",
 }
 
 -- Each of these returns what is wrong, or nothing.
@@ -68,7 +74,7 @@ local function fault_of_head(given)
   if given.spread ~= nil and type(given.spread) ~= "boolean" then
     return ("spread must be true or false, got a %s"):format(type(given.spread))
   end
-  for _, what in ipairs { "migrate", "figures", "check" } do
+  for _, what in ipairs { "migrate", "migrate_row", "figures", "check", "serve" } do
     if given[what] ~= nil and type(given[what]) ~= "function" then
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
@@ -195,6 +201,7 @@ function M.define(definition)
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     migrate = definition.migrate, figures = definition.figures, check = definition.check,
     effects = definition.effects or {},
+    migrate_row = definition.migrate_row, serve = definition.serve,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.spread == true, operations = operations,

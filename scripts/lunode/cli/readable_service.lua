@@ -95,6 +95,14 @@ function kinds.g(_, bytes)
   return ("requests from before %.3f may be forgotten"):format((">i8"):unpack(bytes) / 1000)
 end
 
+function kinds.m(row, bytes)
+  if row ~= "" then
+    return ("migration: %q was written by the new version"):format(row)
+  end
+  local from, count, at = (">Bi8"):unpack(bytes)
+  return ("migration from version %d: %d rows are converted, up to %q"):format(from, count, bytes:sub(at))
+end
+
 function kinds.o(mark)
   return ("a request is forgotten at %.3f"):format((">i8"):unpack(mark) / 1000)
 end

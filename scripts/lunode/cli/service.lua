@@ -5,6 +5,7 @@ local access = require "lunode.service.access"
 local cluster_options = require "lunode.cli.cluster_options"
 local contexts = require "lunode.service.context"
 local errors = require "lunode.rpc.errors"
+local cors = require "lunode.http.cors"
 local figures = require "lunode.service.figures"
 local followed = require "lunode.service.followed"
 local http = require "lunode.cli.http"
@@ -50,6 +51,16 @@ local OWN = {
     help = "address for clients that speak HTTP with JSON, as in `curl -d '[ARGUMENT,…]' HOST:PORT/OPERATION`",
     accepts = "HOST:PORT, as in 127.0.0.1:8080",
     parse = options.address,
+  },
+  {
+    name = "http-origins",
+    value = "ORIGIN,…",
+    help = "origins of the web pages that may use --http-listen (CORS), or * for all (default: none)",
+    accepts = "* or origins in lower case without a path, as in https://app.example.com,http://localhost:5173",
+    parse = function(text)
+      local origins = text == "*" and text or options.names(text)
+      return origins and pcall(cors.new, { origins = origins }) and origins or nil
+    end,
   },
   {
     name = "watch",
@@ -269,6 +280,8 @@ local function collect(member, writer)
     writer:put("lunode_service_" .. calls[1] .. "_total", "counter", calls[2], of_member[calls[1]])
   end
   member.scheduler:collect(writer)
+  member.serving:collect(writer)
+  member.migrator:collect(writer)
   member.usage:collect(writer)
   writer:put("lunode_service_waiters", "gauge", "Calls that ctx:wait has parked on this member", of_member.waiters)
   writer:put("lunode_service_watchers", "gauge", "Watchers that wait for a change", of_member.watchers)
@@ -313,6 +326,7 @@ function M.main(read_code, definition, file, words)
     end,
     start = function(settings)
       local fault = topology_options.read(settings, definition.name)
+        or settings.http_origins and not settings.http_listen and "--http-origins needs --http-listen"
       if fault then
         return nil, ("%s (see `lunode run %s --help`)"):format(fault, file), options.EXIT_USAGE
       end
@@ -321,6 +335,7 @@ function M.main(read_code, definition, file, words)
         http_listen = text_of(settings.http_listen), id = settings.id, cluster = settings.cluster,
         engine = settings.engine, requirepass = settings.requirepass, tls = settings.tls,
         aclfile = node_options.aclfile(settings.aclfile), idempotency_window = settings.idempotency_window,
+        http_origins = settings.http_origins,
         limits = {
           instructions = settings.operation_instructions, memory = settings.operation_memory,
           seconds = settings.operation_seconds,

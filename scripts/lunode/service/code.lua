@@ -5,6 +5,7 @@ local globals = require "lunode.service.globals"
 local hash = require "lunode.hash"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
+local resources = require "lunode.service.resources"
 
 local M = {}
 
@@ -16,6 +17,7 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field packed string  all of it, as it is in the log
 ---@field id integer     the same for the same text
 ---@field definition lunode.service
+---@field resources lunode.service.resources  what it has opened outside of `serve`
 
 ---Finds the text of a script that a service requires; nil: it is none of the service's own. The simulator replaces it.
 ---@param name string
@@ -26,7 +28,7 @@ end
 
 -- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
 -- this member's files then.
-local function run(file, text, scripts, find)
+local function run(file, text, scripts, find, opened)
   local loaded, own, texts = {}, nil, {}
   for _, script in ipairs(scripts) do
     texts[script[1]] = script[2]
@@ -42,7 +44,7 @@ local function run(file, text, scripts, find)
       scripts[#scripts + 1] = texts[name] and { name, texts[name] }
     end
     if not texts[name] then
-      return require(name)
+      return opened:require(name)
     end
     local chunk, err = compile(texts[name], name:gsub("%.", "/") .. ".lua")
     local value = (chunk or error(err, 0))(name)
@@ -58,8 +60,8 @@ end
 
 local last -- what was loaded last: the log often brings what the file had, and no script runs twice for that
 
-local function make(file, text, scripts, find)
-  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find)
+local function evaluate(file, text, scripts, find, opened)
+  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find, opened)
   if passed then
     return nil, ("%s does not end: it was ended as it ran, before it returned a service"):format(file)
   elseif not ok then
@@ -74,8 +76,16 @@ local function make(file, text, scripts, find)
   if #packed > MOST then
     return nil, ("%s and what it requires have %d bytes, of %d at most"):format(file, #packed, MOST)
   end
-  last = { file = file, packed = packed, id = hash.of(0, packed), definition = result }
+  last = { file = file, packed = packed, id = hash.of(0, packed), definition = result, resources = opened }
   return last
+end
+
+local function make(file, text, scripts, find)
+  local opened = resources.new()
+  opened.is_loading = true
+  local code, err = evaluate(file, text, scripts, find, opened)
+  opened:was_loaded(code and code.definition.name)
+  return code, err
 end
 
 ---Loads the code of a service, beside any other that runs.

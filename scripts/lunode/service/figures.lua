@@ -15,6 +15,7 @@ function M.of_member(member)
     service = definition.name, version = definition.version, id = member.driver.id, role = status.role,
     leader = status.leader or "", term = status.term or 0, committed = status.commit or 0, applied = status.applied,
     calls = count.done, calls_failed = count.failed, calls_refused = count.refused, calls_active = member.active,
+    migrated_rows = member.migrator:progress(),
     waiters = member.waiters.count, waiter_wakeups = member.waiters.wakeups, watchers = member.watchers.count,
     watch_changes = member.watchers.delivered, watch_log_reads = member.watchers.log_reads,
     seconds = math.floor(loop.now() - member.started), memory = math.floor(collectgarbage "count" * 1024),

@@ -26,6 +26,7 @@ local PAUSE = 0.01 -- seconds between two looks at who has a slot that is just c
 local NO_SLOTS = "no group has any keys yet: `lunode cluster add-group %s` gives it all of them"
 local NO_USERS = "group %s is new, and has not reached the others yet"
 local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
+local MIGRATING = 512 -- added, too, while some rows are of the version before
 local CHECKED = { BEGIN = true, NEXT = true, LEAVE = true } -- where both have to have the same version of the rows
 
 ---@class lunode.service.groups: lunode.groups.place
@@ -215,6 +216,7 @@ end
 local function version_of(self)
   local machine = self.member.machine
   return self.member:definition().version + (machine.has_write_sets and WITH_WRITE_SETS or 0)
+    + (machine.is_migrating and MIGRATING or 0)
 end
 
 function methods:ask_node(address, words)
@@ -245,6 +247,9 @@ function methods:answer(version, what, group, ...)
     local leader = self:own_leader()
     error({ code = "ENOTLEADER", message = "another member leads", definite = true,
       leader = leader and self.member.upgrades:client_of(leader) }, 0)
+  elseif CHECKED[what] and (version | own) & MIGRATING ~= 0 then
+    error(errors.definite("EVERSION", ("slots move between %s and %s once both have finished migrating their rows")
+      :format(group, self.name)), 0)
   elseif CHECKED[what] and version // WITH_WRITE_SETS ~= own // WITH_WRITE_SETS then
     error(errors.definite("EVERSION", ("slots move between %s and %s once all members of both are upgraded"):format(
       group, self.name)), 0)

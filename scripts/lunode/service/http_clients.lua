@@ -12,6 +12,7 @@
 local access = require "lunode.service.access"
 local acl = require "lunode.service.acl"
 local authorization = require "lunode.http.authorization"
+local cors = require "lunode.http.cors"
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http"
 local json = require "lunode.json"
@@ -73,7 +74,7 @@ local function invoke(member, name, args, request)
   return text, 200, { ["Content-Type"] = "application/json" }
 end
 
-local function routes_of(member)
+local function routes_of(member, allowed)
   local function get(request)
     local name, args = request.params.operation, {}
     for part in request.path:match "^/*[^/]*(.*)":gmatch "[^/]+" do -- an escaped slash separates nothing
@@ -107,8 +108,9 @@ local function routes_of(member)
     ["GET /:operation"] = get,
     ["GET /:operation/*arguments"] = get,
     ["POST /:operation"] = function(request)
-      if request.headers.origin then -- any page in the browser of somebody on this machine could send it
-        return refuse(errors.definite("EINVAL", "pages of other sites may not call operations"), 403)
+      local origin = request.headers.origin
+      if origin and not (allowed and allowed:allows(origin)) then -- browsers send it without asking first
+        return refuse(errors.definite("EINVAL", "pages of other sites may not call operations (--http-origins)"), 403)
       end
       local body = request:body()
       local args, err = json.decode(body == "" and "[]" or body)
@@ -129,11 +131,13 @@ end
 ---@param member lunode.service.member
 ---@param address string
 ---@param tls lunode.tls_options?
+---@param origins string[]|"*"|nil  of the pages that may call
 ---@return lunode.http.server?
 ---@return string? err, lunode.code? code
-function M.serve(member, address, tls)
-  return http.listen(address, routes_of(member), {
-    tls = tls, max_connections = MAX_CONNECTIONS, handler_timeout = wait.MAX_SECONDS + 60,
+function M.serve(member, address, tls, origins)
+  local permitted = origins and { origins = origins }
+  return http.listen(address, routes_of(member, permitted and cors.new(permitted)), {
+    tls = tls, cors = permitted, max_connections = MAX_CONNECTIONS, handler_timeout = wait.MAX_SECONDS + 60,
   })
 end
 

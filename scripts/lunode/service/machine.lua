@@ -9,7 +9,7 @@
 -- that is behind, the last entry's time and what has passed since, a tenth less: so the time comes back to the clocks,
 -- and neither another leader nor a clock that is set back makes a lease last for hours.
 --
--- Rows beside those of rows.lua, requests.lua, deferred.lua, users.lua and keyed.lua:
+-- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, users.lua and keyed.lua:
 --
 --   "c"          → the code
 --   "n"          → time:i64be of the last entry; from the first write set on also ids:i64be version:u8 spread:u8
@@ -23,6 +23,7 @@ local effects = require "lunode.raft.effects"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
+local migration = require "lunode.service.migration"
 local msgpack = require "lunode.msgpack"
 local requests = require "lunode.service.requests"
 local rows = require "lunode.service.rows"
@@ -43,6 +44,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field code_failure string?  why that code cannot be loaded here
 ---@field version integer?  of the rows
 ---@field is_spread boolean
+---@field is_migrating boolean  some rows may be of an earlier version (migration.lua)
 ---@field has_write_sets boolean  the log has switched to format 2
 ---@field time integer  of the last entry, in milliseconds
 ---@field ids integer  how many ctx:id has returned
@@ -71,7 +73,7 @@ function M.new(options)
   return setmetatable({
     options = options, store = nil, code = nil, code_id = nil, code_failure = nil, version = nil, is_spread = false,
     has_write_sets = false, time = 0, seen = 0.0, ids = 0, users = users.new(), groups = nil,
-    applying = nil, has_parts = false, legacy = nil,
+    applying = nil, has_parts = false, is_migrating = false, legacy = nil,
   }, metatable)
 end
 
@@ -107,7 +109,7 @@ function methods:attach(store)
   self.store, self.time, self.seen = store, TIME:unpack(state), loop.now()
   self.applying, self.legacy, self.has_parts = nil, nil, store:scan("p", "q")() ~= nil
   self.users:attach(store)
-  self.has_write_sets = #state > TIME:packsize()
+  self.has_write_sets, self.is_migrating = #state > TIME:packsize(), migration.state(store) ~= nil
   if self.has_write_sets then
     local _, spread
     _, self.ids, self.version, spread = STATE:unpack(state)
@@ -268,6 +270,10 @@ local function apply_effects(self, given)
   if given.resharded then
     self.store:delete_range(rows.PREFIX, "e")
   end
+  if given.migrated then
+    self.store:delete_range(migration.ROW, migration.PAST)
+  end
+  self.is_migrating = migration.state(self.store) ~= nil
   if given.code then
     local before, version = self.code_id, self.version
     self.version, self.is_spread = given.code.version, given.code.spread

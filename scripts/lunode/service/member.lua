@@ -14,6 +14,7 @@ local legacy_calls = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
+local migrators = require "lunode.service.migrator"
 local places = require "lunode.node.member"
 local pumps = require "lunode.service.pump"
 local reads = require "lunode.service.reads"
@@ -23,6 +24,7 @@ local routing = require "lunode.service.routing"
 local rpc = require "lunode.rpc"
 local rpc_methods = require "lunode.service.rpc_methods"
 local schedulers = require "lunode.service.scheduler"
+local serving = require "lunode.service.serving"
 local suggest = require "lunode.options.suggest"
 local sweeper = require "lunode.service.sweeper"
 local task = require "lunode.task"
@@ -49,6 +51,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field listen string   "HOST:PORT", for clients; port 0 lets the kernel choose
 ---@field redis_listen? string  "HOST:PORT", for clients that speak the Redis protocol
 ---@field http_listen? string   "HOST:PORT", for clients that speak HTTP with JSON
+---@field http_origins? string[]|"*"  origins of the web pages that may use `http_listen` (default: none)
 ---@field id? string      of a member of a cluster
 ---@field cluster? lunode.node.cluster_options  without it, this is all there is of the service
 ---@field engine? string  what keeps the data: "leveldb" (default), "rocksdb" or "memory"
@@ -81,6 +84,8 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field legacy_calls lunode.service.legacy_calls
 ---@field writer lunode.service.writer
 ---@field scheduler lunode.service.scheduler
+---@field serving lunode.service.serving
+---@field migrator lunode.service.migrator
 ---@field executor lunode.service.executor
 ---@field limits lunode.service.limits?
 ---@field key_window number  seconds
@@ -343,6 +348,7 @@ local function new(options)
   }, metatable)
   self.timers, self.gate, self.legacy_calls = timers.new(self), gates.new(self), legacy_calls.new(self)
   self.scheduler = schedulers.new(self)
+  self.serving, self.migrator = serving.new(self), migrators.new(self)
   self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self), watchers.new(self)
   local function ask_again(only_moved)
     self.waiters:release("reads", only_moved)
@@ -374,6 +380,7 @@ local function new(options)
     on_code = function(...)
       self.epoch = self.epoch + 1
       self.upgrades:was_switched(...)
+      self.serving:look_soon()
       ask_again()
       self.timers:renew()
     end,
@@ -401,7 +408,8 @@ local function open_servers(self, options)
     err, code = add(require("lunode.service.redis_clients").serve(self, options.redis_listen, options.tls))
   end
   if not err and options.http_listen then
-    err, code = add(require("lunode.service.http_clients").serve(self, options.http_listen, options.tls))
+    err, code = add(require("lunode.service.http_clients").serve(self, options.http_listen, options.tls,
+      options.http_origins))
   end
   return err, code
 end
@@ -463,7 +471,10 @@ function M.start(read_code, options)
   self.sweeping = sweeper.start(self)
   self.heart = loop.timer(LOOK, function()
     self.upgrades:look()
+    self.serving:look()
+    self.migrator:look()
   end, LOOK)
+  self.serving:look_soon()
   err = self.gate:start()
   if err then
     self:close()
@@ -525,6 +536,9 @@ function methods:stop()
   if self.ending or self.closed then
     return
   end
+  if not self.serving:stop(function() self:stop() end) then -- its requests in progress still call operations
+    return
+  end
   self.ending, self.epoch = task.event(), self.epoch + 1
   self.waiting:cancel(self)
   self.watchers:close()
@@ -551,6 +565,8 @@ function methods:close()
   self.watchers:close()
   self.timers:role_changed(false)
   self.scheduler:role_changed(false)
+  self.serving:stop()
+  self.migrator:close()
   self.gate:close()
   local err = errors.definite("ECLOSING", "this member has ended: ask another one")
   self.writer:close(err)

@@ -8,7 +8,9 @@
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
 local keyed = require "lunode.service.keyed"
+local migration = require "lunode.service.migration"
 local msgpack = require "lunode.msgpack"
+local suggest = require "lunode.options.suggest"
 local write_set = require "lunode.service.write_set"
 
 local decode, encode, type = msgpack.decode, msgpack.encode, type
@@ -40,10 +42,11 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field wait_seconds number?
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
 local op = { ctx = false, store = false }
+local is_migrating = false -- it changes only between two time slices
 
 ---@param operation lunode.service.operation
 function M.enter(operation)
-  op = operation
+  op, is_migrating = operation, operation.machine and operation.machine.is_migrating
 end
 
 ---@class lunode.service.store
@@ -121,6 +124,9 @@ end
 function methods:get(key)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:get")
   local bytes, err = op.rows:get(prefix .. key)
+  if is_migrating and bytes then
+    bytes = migration.read(op.machine, op.rows, prefix .. key, bytes)
+  end
   if bytes and #bytes <= TINY then
     return (decode(bytes))
   elseif bytes then
@@ -152,6 +158,9 @@ function methods:put(key, value, seconds)
     bytes = HEAD:pack(EXPIRES, expiry) .. bytes
     op.rows:put(M.mark(row, expiry), "")
   end
+  if is_migrating then
+    migration.note_write(op.rows, row)
+  end
   op.rows:put(row, bytes)
 end
 
@@ -173,13 +182,22 @@ function M.is_exhaustion(err)
   return (err:find("not enough memory", 1, true) or err:find("stack overflow", 1, true)) ~= nil
 end
 
+local REVERSE = { reverse = true }
+
 local function walk(prefix, from, to, options)
-  local step, first, ctx = op.rows:scan(from, to, options), #prefix + 1, op.ctx
+  local left = type(options) == "table" and options.limit or math.huge
+  if options then
+    suggest.check("store:scan", options, { "limit", "reverse" }, 2)
+    if options.limit ~= nil and not (type(options.limit) == "number" and left >= 0 and math.tointeger(left)) then
+      error(("store:scan: the limit must be an integer from 0, got %s"):format(tostring(options.limit)), 2)
+    end
+  end
+  local step, first, ctx = op.rows:scan(from, to, options and options.reverse and REVERSE or nil), #prefix + 1, op.ctx
   return function()
     if op.ctx ~= ctx then
       error("store:scan: " .. M.FINISHED, 2)
     end
-    while true do
+    while left > 0 do
       local ok, key, bytes = pcall(step)
       if not ok and M.is_exhaustion(key) then
         error(key, 0)
@@ -188,8 +206,9 @@ local function walk(prefix, from, to, options)
       elseif not key then
         return nil
       end
-      local value, seconds = value_of(bytes)
+      local value, seconds = value_of(is_migrating and migration.read(op.machine, op.rows, key, bytes) or bytes)
       if value ~= nil then
+        left = left - 1
         return key:sub(first), value, seconds
       end
     end
@@ -199,7 +218,7 @@ end
 ---Walks the rows in order: `for key, value in ctx.store:scan(from, to) do`. Writing meanwhile is allowed.
 ---@param from? string  first key, inclusive (default: the first one)
 ---@param to? string    end, exclusive (default: no end)
----@param options? {reverse?: boolean}  reverse: from the last row to the first
+---@param options? {reverse?: boolean, limit?: integer}  reverse: from the last row to the first; limit: rows at most
 ---@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
 function methods:scan(from, to, options)
   local prefix = prefix_of(self, from or "", "store:scan")
@@ -209,7 +228,7 @@ end
 
 ---Walks the rows whose keys begin so, in order.
 ---@param prefix string
----@param options? {reverse?: boolean}
+---@param options? {reverse?: boolean, limit?: integer}
 ---@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
 function methods:scan_prefix(prefix, options)
   local own = prefix_of(self, prefix, "store:scan_prefix")

@@ -31,7 +31,11 @@ local function main(file, files, name, options, host)
   local function stop()
     member:stop()
   end
-  local signals = { loop.signal("TERM", stop), loop.signal("INT", stop) }
+  local function reload()
+    local _, err = member.upgrades:read()
+    return err and logger.error("the old code stays: %s", err)
+  end
+  local signals = { loop.signal("TERM", stop), loop.signal("INT", stop), loop.signal("HUP", reload) }
   loop.run()
   for _, signal in ipairs(signals) do
     signal:close()

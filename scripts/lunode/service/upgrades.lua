@@ -9,10 +9,13 @@
 
 local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.executor"
 local facts = require "lunode.raft.facts"
 local legacy = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local migration = require "lunode.service.migration"
+local staged = require "lunode.service.staged"
 local task = require "lunode.task"
 local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.service.versions"
@@ -81,8 +84,16 @@ local function is_agreed(self)
   return #differing == 0 and same >= self.driver.core.config.quorum
 end
 
+local function drop_staged(job)
+  if job.staged then
+    job.staged:close()
+    job.staged = nil
+  end
+end
+
 -- The job that makes new code take over, once it has migrated the rows; if that fails, the old code stays.
 local function switch(job, writer)
+  drop_staged(job)
   local code, machine, executor = job.code, writer.machine, writer.member.executor
   if code.id == machine.code_id then
     return -- another leader was first
@@ -92,11 +103,15 @@ local function switch(job, writer)
   if migrate and machine.groups and transitions.all_leaving(machine.store)[1] then
     return -- `migrate` would not see the slots that are being handed over, and they may stay. `look` tries again
   elseif migrate then
+    local memory = (writer.member.limits or {}).memory or executors.DEFAULTS.memory
+    job.staged = staged.new(writer.pending, FOR_MIGRATION * memory)
+    executor.op.rows = job.staged
     executor:scale(FOR_MIGRATION)
     executor.op.is_resharding, executor.op.definition = is_resharded, definition
     migrate = is_resharded and deferred.resharding(executor.op, migrate) or migrate
     local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
     executor.op.is_resharding, executor.op.definition, refusal = false, nil, err and err.message
+    executor.op.rows, writer.open.more = writer.pending, not err and job.staged:writes() or nil
     executor:scale(1)
   end
   local effects = writer:effects()
@@ -104,6 +119,7 @@ local function switch(job, writer)
     effects.refused = { id = code.id, version = definition.version, message = refusal }
   else
     writer.pending:put("c", code.packed)
+    migration.start(machine, writer.pending, definition)
     effects.code, effects.resharded = { version = definition.version, spread = definition.spread }, is_resharded or nil
   end
 end
@@ -114,14 +130,16 @@ function methods:look()
   self.facts:tick()
   local core, running = self.driver.core, self.machine.code_id
   if self.proposed or not core or core.role ~= "leader" or running == self.own.id
-    or self.refused[self.own.id] or running and not is_agreed(self) then
+    or self.refused[self.own.id] or running and not is_agreed(self)
+    or migration.is_too_early(self.machine, self.own.definition) then
     return
   end
   self.proposed = true
   self.writer:add {
     code = self.own, run = switch, legacy = legacy.code(self.own), frees = true,
-    done = function()
+    done = function(job)
       self.proposed = false
+      drop_staged(job)
     end,
   }
 end
@@ -151,6 +169,8 @@ function methods:reload(seconds)
   local code, err = self:read()
   if not code then
     return nil, errors.definite("ECODE", err)
+  elseif migration.is_too_early(self.machine, code.definition) then
+    return nil, errors.indefinite("ENOTSUP", "there is no migrate_row until all members are upgraded; it runs then")
   end
   self.faults, self.refused[code.id] = {}, nil
   for _, id in ipairs(ids(self)) do

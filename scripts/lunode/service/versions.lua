@@ -1,6 +1,7 @@
 -- Whether new code may take over the rows of a service, and what it has to run first. Changes nothing.
 
 local deferred = require "lunode.service.deferred"
+local migration = require "lunode.service.migration"
 local rows = require "lunode.service.rows"
 
 local M = {}
@@ -30,7 +31,8 @@ function M.plan(machine, view, definition)
     return ("the rows are of version %d, and it has version %d; to go back to what it does, give it version %d")
       :format(from, to, from)
   end
-  return nil, migrate, is_other and definition.spread
+  local refusal = migration.refusal(machine, definition)
+  return refusal, not refusal and migrate or nil, is_other and definition.spread
 end
 
 return M

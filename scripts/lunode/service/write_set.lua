@@ -32,6 +32,7 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 ---@field due? integer  the earliest time of the deferred work that it adds
 ---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
 ---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
+---@field migrated? boolean  an online migration has converted its last row; its marks are deleted
 ---@field refused? { id: integer, version: integer, message: string }  new code could not take over
 
 ---@class lunode.service.write_set
@@ -40,6 +41,7 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 ---@field ids integer
 ---@field effects lunode.service.effects?
 ---@field keys string[]  the rows that it writes
+---@field more? fun(): string?, string|false|nil  further rows and their values, which come after those of `keys`
 ---@field history any[]?  the versions of its watched rows (history.lua)
 
 ---Encodes a write set one entry at a time, so that a large one does not block the loop.
@@ -48,7 +50,7 @@ local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a membe
 ---@return fun(): string, boolean  a payload, and whether it is the last one
 function M.entries(set, values)
   local keys, stamp, done, parts = set.keys, M.TIME:pack(set.time), 0, 0
-  local segment, at = "", 1
+  local segment, at, more = "", 1, set.more
   local versions
   if set.history and set.history[1] then
     keys, versions = history.expand(set.history, keys, values)
@@ -67,13 +69,22 @@ function M.entries(set, values)
         free = free - #key - (value and #value or 0) - ROW_OVERHEAD
       end
     end
+    while free > 0 and more do
+      local key, value = more()
+      if key then
+        rows[count + 1], rows[count + 2], count = key, value, count + 2
+        free = free - #key - (value and #value or 0) - ROW_OVERHEAD
+      else
+        more = nil
+      end
+    end
     return encode(rows)
   end
   return function()
     local fragment = M.limits.fragment
     if at > #segment then
       segment, at = next_segment(), 1
-      if done == #keys and #segment <= fragment then
+      if done == #keys and not more and #segment <= fragment then
         return stamp .. encode { "writes", set.number, parts, set.ids, set.effects } .. segment, true
       end
     end

@@ -1,0 +1,141 @@
+-- Online migration: which rows are still of the earlier version, and their conversion by `migrate_row`. Handlers
+-- convert the rows that they read; migrator.lua rewrites all of them in the order of their keys.
+--
+--   "m"      → from:u8 rows:i64be cursor     rows before the cursor are converted; `rows` counts them
+--   "m" row  → ""                            the row is after the cursor, and the new code has written it
+--
+-- Row "m" exists from the entry at which the new code takes over until the last row is converted.
+
+local msgpack = require "lunode.msgpack"
+local write_set = require "lunode.service.write_set"
+
+local M = {}
+
+M.ROW, M.PAST = "m", "n"
+local STATE = ">Bi8"
+local CURSOR = STATE:packsize() + 1
+local EXPIRES, HEAD = 0xC1, ">Bd" -- as in rows.lua
+local SHARDED = ">I2c1s2" -- as in keyed.lua
+
+local function get(view, row)
+  local value, err = view:get(row)
+  return value or err and error("the store has failed: " .. err, 0) or nil
+end
+
+---The value of row "m".
+---@param from integer
+---@param rows integer
+---@param cursor string
+---@return string
+function M.encode(from, rows, cursor)
+  return STATE:pack(from, rows) .. cursor
+end
+
+---@param view lunode.service.view
+---@return integer? from  nil: no migration is in progress
+---@return integer rows
+---@return string cursor
+function M.state(view)
+  local state = get(view, M.ROW)
+  if not state then
+    return nil, 0, ""
+  end
+  local from, rows = STATE:unpack(state)
+  return from, rows, state:sub(CURSOR)
+end
+
+---The key of a row as handlers know it, and the key of its shard.
+---@param row string
+---@return string key
+---@return string? shard_key
+function M.key_of(row)
+  if row:sub(1, 1) == "d" then
+    return row:sub(2)
+  end
+  local _, _, shard_key, at = SHARDED:unpack(row)
+  return row:sub(at), shard_key
+end
+
+---Converts a row that is after the cursor. Raises what `migrate_row` raises.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param from integer
+---@param row string
+---@param bytes string
+---@return string bytes
+function M.convert(machine, view, from, row, bytes)
+  local at, expiry, _ = 1, math.huge, nil
+  if bytes:byte() == EXPIRES then
+    _, expiry, at = HEAD:unpack(bytes)
+  end
+  if expiry * 1000 < machine.time or get(view, M.ROW .. row) then
+    return bytes
+  end
+  local value, key, shard_key = msgpack.decode(bytes, at, write_set.LARGE), M.key_of(row)
+  local new, message, code = machine.code.definition.migrate_row(key, value, from, shard_key)
+  if new == nil and message ~= nil then
+    error({ code = code, message = message }, 0)
+  elseif new == nil then
+    new = value
+  end
+  return bytes:sub(1, at - 1) .. msgpack.encode(new)
+end
+
+---A row as the new code must see it.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param row string
+---@param bytes string
+---@return string bytes
+function M.read(machine, view, row, bytes)
+  local from, _, cursor = M.state(view)
+  return from and row >= cursor and M.convert(machine, view, from, row, bytes) or bytes
+end
+
+---The new code writes a row, which must not be converted again.
+---@param view lunode.service.view
+---@param row string
+function M.note_write(view, row)
+  local from, _, cursor = M.state(view)
+  if from and row >= cursor then
+    view:put(M.ROW .. row, "")
+  end
+end
+
+local function is_needed(machine, definition)
+  return definition.migrate_row ~= nil and definition.version > (machine.version or definition.version)
+end
+
+---Starts a migration, if new code needs one. REQUIRES: the same write set makes that code take over.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param definition lunode.service
+function M.start(machine, view, definition)
+  if is_needed(machine, definition) then
+    view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, definition.spread and "" or "d"))
+  end
+end
+
+---Whether new code must wait for the end of a rolling upgrade. An entry of format 1 would skip its migration.
+---@param machine lunode.service.machine
+---@param definition lunode.service
+---@return boolean
+function M.is_too_early(machine, definition)
+  return not machine.has_write_sets and is_needed(machine, definition)
+end
+
+---Why new code cannot take over yet.
+---@param machine lunode.service.machine
+---@param definition lunode.service
+---@return string?
+function M.refusal(machine, definition)
+  if not machine.is_migrating then
+    return nil
+  elseif definition.version > machine.version or definition.spread ~= machine.is_spread then
+    return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
+  elseif not definition.migrate_row then
+    return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
+  end
+end
+
+return M

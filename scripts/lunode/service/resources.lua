@@ -1,0 +1,336 @@
+-- Tracks the listeners, connections, timers and tasks that a service's code opens, so that the member can close them.
+-- The code's `require` returns the I/O modules with their opening functions wrapped.
+--
+-- An object belongs to the set of the task that opens it, and to the set of the code if no task does. What other tasks
+-- open, such as effects, is not tracked.
+
+local logger = require "lunode.logger"
+local task = require "lunode.task"
+
+local M = {}
+
+M.GRACE = 2 -- seconds that requests in progress get when their set is closed
+local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
+local ENDED = { done = true, failed = true, cancelled = true }
+local MIN_PRUNED = 64
+
+---@class lunode.service.resource
+---@field object any  a weak reference: the loop holds an object while it is active
+---@field stop? fun(object: any)  ends it before the grace period
+
+---@class lunode.service.resources
+---@field name string?  of the service, once its code is loaded
+---@field is_loading boolean  the top level of the script is running
+---@field opened lunode.service.resource[]
+---@field tasks lunode.task[]  some of them may have ended
+---@field prune_at integer
+---@field compact_at integer
+---@field taken lunode.service.top_listener[]  of other code, closed to free their addresses
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.resources" }
+
+---@class lunode.service.top_listener
+---@field set lunode.service.resources
+---@field object any
+---@field stop fun(object: any)
+---@field open fun(): any, string?, string?
+
+local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.service.resources>
+local top_listeners = {} ---@type table<string, lunode.service.top_listener>  by address
+local in_use = {} ---@type lunode.service.resources[]  the sets of code that has opened something
+
+---@return lunode.service.resources
+function M.new()
+  return setmetatable({
+    name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
+    taken = {},
+  }, metatable)
+end
+
+local function close(object)
+  object:close()
+end
+
+local function add(self, stop, object, ...)
+  if #self.opened >= self.compact_at then
+    local kept = {}
+    for _, resource in ipairs(self.opened) do
+      kept[#kept + 1] = resource.object and resource or nil
+    end
+    self.opened, self.compact_at = kept, math.max(MIN_PRUNED, 2 * #kept)
+  end
+  self.opened[#self.opened + 1] = object and setmetatable({ object = object, stop = stop }, WEAK_VALUES) or nil
+  return object, ...
+end
+
+---The tasks that have not ended.
+---@return lunode.task[]
+function methods:running()
+  local list = {}
+  for _, one in ipairs(self.tasks) do
+    list[#list + 1] = not ENDED[one:status()] and one or nil
+  end
+  self.tasks, self.prune_at = list, math.max(MIN_PRUNED, 2 * #list)
+  return list
+end
+
+local function cancel(one)
+  one:cancel "the service's code is being replaced or stopped"
+end
+
+local function adopt(self, one, stop)
+  if owners[one] ~= self then
+    if #self.tasks >= self.prune_at then
+      self:running()
+    end
+    owners[one], self.tasks[#self.tasks + 1] = self, one
+    add(self, stop, one)
+  end
+  return one
+end
+
+---Starts a task that belongs to the set.
+---@param fn function
+---@param ... any
+---@return lunode.task
+function methods:spawn(fn, ...)
+  return adopt(self, task.spawn(fn, ...), cancel)
+end
+
+-- ---------------------------------------------------------------- closing
+
+local function close_all(self)
+  local opened = self.opened
+  self.opened = {}
+  for _, resource in ipairs(opened) do
+    local object = resource.object
+    if owners[object] then
+      cancel(object)
+    elseif object then -- a connection is aborted, because a peer that does not read would keep it open
+      (type(resource.object) == "userdata" and object.abort or object.close)(object)
+    end
+  end
+end
+
+local function wait_for_tasks(self)
+  local list = self:running()
+  while list[1] do
+    for _, one in ipairs(list) do
+      local ok, err = pcall(one.join, one)
+      if not ok and one:status() ~= "failed" then
+        error(err, 0) -- the grace period is over
+      elseif not ok then
+        logger.traceback(tostring(err))
+      end
+    end
+    list = self:running()
+  end
+end
+
+---Frees the addresses, stops the timers and cancels the tasks now. HTTP requests get the grace period to finish, and
+---outgoing connections stay open for them.
+---@return lunode.task  ends when all is closed
+function methods:close()
+  for address, listener in pairs(top_listeners) do -- only removes
+    top_listeners[address] = listener.set ~= self and listener or nil
+  end
+  for _, resource in ipairs(self.opened) do
+    local object = resource.object
+    if object and resource.stop then
+      resource.stop(object)
+    end
+  end
+  return task.spawn(function()
+    task.with_timeout(M.GRACE, wait_for_tasks, self)
+    close_all(self)
+    task.spawn(function() -- a cancelled task may open more while it cleans up
+      wait_for_tasks(self)
+      close_all(self)
+    end)
+  end)
+end
+
+---Closes the sets of a service's code, except for those given.
+---@param name string
+---@param running? lunode.service.resources
+---@param upcoming? lunode.service.resources
+function M.close_unused(name, running, upcoming)
+  for i = #in_use, 1, -1 do
+    local set = in_use[i]
+    if set.name == name and set ~= running and set ~= upcoming then
+      table.remove(in_use, i):close()
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- loading
+
+---The top level of the script has ended.
+---@param name string?  of its service; nil: it has failed, so the listeners that it displaced open again
+function methods:was_loaded(name)
+  local taken = self.taken
+  self.name, self.is_loading, self.taken = name or "", false, {}
+  if not name then
+    M.close_unused ""
+    for _, listener in ipairs(taken) do
+      listener.open()
+    end
+  end
+end
+
+-- Several versions of a script are loaded side by side: that of the file, and those in the log. If they listen at their
+-- top level, the one that was loaded last gets the address.
+local function listen_at_top(self, address, stop, open)
+  local before = top_listeners[address]
+  if before and before.set ~= self then
+    before.stop(before.object)
+    self.taken[#self.taken + 1] = before
+  end
+  local listener = { set = self, stop = stop }
+  function listener.open()
+    local object, err, code = add(self, stop, open())
+    listener.object, top_listeners[address] = object, object and listener or top_listeners[address]
+    return object, err, code
+  end
+  logger.warn("the script listens on %s at its top level, so each version takes the address as soon as it is read; "
+    .. "open the listener in `serve = function(node) … end` instead", address)
+  return listener.open()
+end
+
+local function listen(self, address, stop, fn, ...)
+  if self.is_loading and not address:find ":0$" then
+    local args = table.pack(...)
+    return listen_at_top(self, address, stop, function()
+      return fn(table.unpack(args, 1, args.n))
+    end)
+  end
+  local object, err, code = add(self, stop, fn(...))
+  if not object then
+    logger.warn("the service cannot listen on %s: %s", address, err)
+  end
+  return object, err, code
+end
+
+-- ---------------------------------------------------------------- the wrapped functions
+
+local function in_set(self, handler, stop)
+  return type(handler) == "function" and function(...)
+    adopt(self, task.current(), stop)
+    return handler(...)
+  end or handler
+end
+
+local function copy(given)
+  local new = {}
+  for name, value in pairs(given) do -- into another table: the order does not show
+    new[name] = value
+  end
+  return new
+end
+
+local function join(host, port)
+  return ("%s:%s"):format(tostring(host), tostring(port))
+end
+
+local function drain(server)
+  server:close(M.GRACE)
+end
+
+local function client(self, fn, ...)
+  return add(self, nil, fn(...))
+end
+
+local function callback(self, fn, ...)
+  return add(self, close, fn(...))
+end
+
+local WRAPPERS = {
+  ["lunode.etcd"] = { connect = client },
+  ["lunode.loop"] = { timer = callback, before_sleep = callback, signal = callback },
+  ["lunode.redis"] = { connect = client },
+  ["lunode.service"] = { connect = client, shards = client },
+  ["lunode.socket"] = { tcp = client },
+  ["lunode.tcp_client"] = { connect = callback },
+  ["lunode.http"] = {
+    client = client, websocket = client,
+    listen = function(self, fn, address, routes, options)
+      if type(routes) == "table" then
+        routes = copy(routes)
+        for route, handler in pairs(routes) do -- replaces each
+          routes[route] = in_set(self, handler)
+        end
+      end
+      return listen(self, tostring(address), drain, fn, address, routes, options)
+    end,
+  },
+  ["lunode.rpc"] = {
+    peer = client,
+    serve = function(self, fn, address, ...)
+      return listen(self, tostring(address), close, fn, address, ...)
+    end,
+  },
+  ["lunode.task"] = {
+    connect = client,
+    spawn = function(self, fn, ...)
+      return adopt(self, fn(...), cancel)
+    end,
+    listen = function(self, fn, host, port, options, handler)
+      return listen(self, join(host, port), close, fn, host, port, options, in_set(self, handler, cancel))
+    end,
+  },
+  ["lunode.tcp_server"] = {
+    listen = function(self, fn, host, port, options)
+      if type(options) == "table" then
+        local on_connect = options.on_connect
+        options = copy(options)
+        function options.on_connect(conn)
+          add(self, close, conn)
+          return on_connect and on_connect(conn)
+        end
+      end
+      return listen(self, join(host, port), close, fn, host, port, options)
+    end,
+  },
+  ["lunode.udp"] = {
+    bind = function(self, fn, host, port, options)
+      return listen(self, "udp " .. join(host, port), close, fn, host, port, options)
+    end,
+  },
+}
+
+local function set_of_caller(self)
+  local current = not self.is_loading and task.current()
+  if current then
+    return owners[current]
+  end
+  for _, set in ipairs(in_use) do
+    if set == self then
+      return self
+    end
+  end
+  in_use[#in_use + 1] = self
+  return self
+end
+
+---One of lunode's modules, as the code of this set gets it.
+---@param name string
+---@return any
+function methods:require(name)
+  local wrappers = WRAPPERS[name]
+  if not wrappers then
+    return require(name)
+  end
+  local module, own = require(name), {}
+  for field, wrapper in pairs(wrappers) do -- into another table: the order does not show
+    own[field] = function(...)
+      local set = set_of_caller(self)
+      if set then
+        return wrapper(set, module[field], ...)
+      end
+      return module[field](...)
+    end
+  end
+  return setmetatable(own, { __index = module, __newindex = module })
+end
+
+return M

@@ -1,0 +1,122 @@
+-- The rows that `migrate` works on: as pending.lua, but its writes are kept in a memory store instead of Lua tables.
+-- Growing a table of millions of strings stops the loop for seconds, which causes an election. They are dropped as a
+-- whole if `migrate` fails, so nothing is kept for a rollback.
+
+local stores = require "lunode.store"
+
+local M = {}
+
+-- The first byte of a value. Rows that were pending before are visible here, but belong to other write sets.
+local PUT, DELETE, EARLIER_PUT, EARLIER_DELETE = "P", "D", "p", "d"
+local ROW_OVERHEAD = 96 -- bytes
+
+---@class lunode.service.staged
+---@field store lunode.store_handle  the committed rows
+---@field own lunode.store_handle
+---@field max_bytes integer
+---@field free integer  bytes
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.staged" }
+
+---@param pending lunode.service.pending
+---@param max_bytes integer
+---@return lunode.service.staged
+function M.new(pending, max_bytes)
+  local own = assert(stores.open(nil, { engine = "memory" }))
+  for key, value in pairs(pending.values) do -- into an ordered store: the order does not show
+    own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)
+  end
+  return setmetatable({ store = pending.store, own = own, max_bytes = max_bytes, free = max_bytes }, metatable)
+end
+
+local function value_of(tagged)
+  return tagged ~= DELETE and tagged ~= EARLIER_DELETE and tagged:sub(2) or nil
+end
+
+---@param key string
+---@return string? value
+---@return string? err
+function methods:get(key)
+  local tagged = self.own:get(key)
+  if tagged then
+    return value_of(tagged)
+  end
+  return self.store:get(key)
+end
+
+---@param key string
+---@param value string?  nil deletes the row
+function methods:put(key, value)
+  local own, tagged = self.own, value and PUT .. value or DELETE
+  local before = own:get(key)
+  local free = self.free - #tagged + (before and #before or -#key - ROW_OVERHEAD)
+  if free < 0 then
+    error({ code = "ELIMIT", message = ("it was ended, as it needed more than %d bytes of memory (--operation-memory); "
+      .. "migrate_row has no such limit"):format(self.max_bytes) })
+  end
+  self.free = free
+  own:put(key, tagged)
+end
+
+---@param key string
+function methods:delete(key)
+  self:put(key, nil)
+end
+
+---Like the store's scan: each step returns the next row as it is then.
+---@param from string
+---@param to string
+---@param options? table
+---@return fun(): string?, string?
+function methods:scan(from, to, options)
+  local step, reverse, own = self.store:scan(from, to, options), options and options.reverse and true or false, self.own
+  local stored, stored_value = nil, nil
+  local is_taken = true
+  return function()
+    while true do
+      if is_taken then
+        stored, stored_value = step()
+      end
+      local key, value = stored, stored_value
+      for row, tagged in own:scan(from, to, options) do -- luacheck: ignore 512
+        if not key or row == key or (row < key) ~= reverse then
+          key, value = row, value_of(tagged)
+        end
+        break
+      end
+      is_taken = key ~= nil and key == stored
+      if not key then
+        return nil
+      elseif reverse then
+        to = key
+      else
+        from = key .. "\0"
+      end
+      if value then
+        return key, value
+      end
+    end
+  end
+end
+
+---Walks the writes, and closes the store after the last one.
+---@return fun(): string?, string|false|nil  a row, and its value or false
+function methods:writes()
+  local step = self.own:scan ""
+  return function()
+    local key, tagged
+    repeat
+      key, tagged = step()
+    until not tagged or tagged == DELETE or tagged:sub(1, 1) == PUT
+    if not key then
+      return self:close()
+    end
+    return key, value_of(tagged) or false
+  end
+end
+
+function methods:close()
+  self.own:close()
+end
+
+return M

@@ -1,0 +1,154 @@
+-- `migrate_row`: each row is converted exactly once, whatever clients and faults do meanwhile.
+
+local service = require "lunode.service"
+
+-- Version 1 stores euros, and later ones cents: a row that is converted twice, or never, has the wrong amount.
+local SCRIPT = [[
+local service = require "lunode.service"
+require("lunode.service.migrator").limits = { idle = 7, busy = 3 }
+local VERSION, BROKEN = %d, %q
+local UNIT = VERSION == 1 and 1 or 100
+return service.define {
+  name = "bank", version = VERSION, spread = %s, keys = { add = 1, get = 1, sum = 1, fill = 1, list = 1 },
+  migrate_row = BROKEN ~= "none" and function(key, value, from)
+    assert(key ~= BROKEN, "a mistake")
+    return from == 1 and value * 100 or nil
+  end or nil,
+  write = {
+    fill = function(ctx, _, count)
+      for i = 1, count do ctx.store:put(("%%03d"):format(i), UNIT, i %% 5 == 0 and 1e6 or nil) end
+    end,
+    add = function(ctx, _, key)
+      ctx.store:put(key, (ctx.store:get(key) or 0) + UNIT)
+      return ctx.store:get(key) / UNIT
+    end,
+  },
+  read = {
+    get = function(ctx, _, key) return ctx.store:get(key) / UNIT end,
+    sum = function(ctx)
+      local sum, expiring = 0, 0
+      for _, value, seconds in ctx.store:scan() do sum, expiring = sum + value, expiring + (seconds and 1 or 0) end
+      return { sum / UNIT, expiring, VERSION }
+    end,
+    list = function(ctx, _, options)
+      local keys = {}
+      for key in ctx.store:scan_prefix("0", options) do keys[#keys + 1] = key end
+      return table.concat(keys, " ")
+    end,
+  },
+}]]
+
+local function start(world, members, is_spread)
+  local addresses, files, groups = service.simulate(world, "spec/service/counter.lua", members)
+  local bank, count = { groups = groups }, 0
+  function bank.install(version, broken, is_first)
+    for name in pairs(files) do
+      files[name] = SCRIPT:format(version, broken or "", is_spread or false)
+    end
+    for _, address in ipairs(is_first and {} or addresses) do
+      world:get(address:match "[^:]*"):signal "HUP"
+    end
+  end
+  function bank.run(fn)
+    local results
+    count = count + 1
+    world:node("client" .. count, function()
+      local services, task = require "lunode.service", require "lunode.task"
+      task.spawn(function()
+        local client <close> = services.connect(addresses, { timeout = 120 })
+        results = table.pack(fn(client, task.sleep))
+      end)
+    end)
+    assert(world:run_until(function() return results end, 600))
+    return table.unpack(results, 1, results.n)
+  end
+  function bank.logged(text)
+    for _, record in ipairs(world:records()) do
+      if tostring(record.text):find(text, 1, true) then
+        return true
+      end
+    end
+  end
+  bank.install(1, nil, true)
+  return bank
+end
+
+describe("an online migration", function()
+  sim_it("converts each row once, while clients write and members fail", { seeds = 1, full = 100 }, function(world)
+    local bank = start(world, 3)
+    bank.run(function(client) client:fill("a", 900) end)
+    bank.install(2)
+    world:swarm {
+      duration = 4, intensity = 6, kinds = { "split", "reset", "kill", "crash" }, nodes = { "n1", "n2", "n3" },
+    }
+    local function key(i)
+      return ("%03d"):format(i * 379 % 990 + 1) -- some are new
+    end
+    bank.run(function(client, sleep)
+      for i = 1, 120 do
+        local sum = assert(client:add("a", key(i % 90))) and assert(client:sum "a")[1]
+        assert(sum == 900 + i, ("the sum is %s after %d calls"):format(sum, i))
+        sleep(0.02)
+      end
+    end)
+    world:run(15)
+    bank.install(3, "none") -- refused unless the migration has finished
+    world:run(3)
+    local sum = bank.run(function(client) return client:sum "a" end)
+    assert.same({ 1020, 3 }, { sum[1], sum[3] })
+  end)
+
+  sim_it("stops at a row that fails, and continues with corrected code", { seeds = 1 }, function(world)
+    world.errors = "record"
+    local bank = start(world, 1)
+    bank.run(function(client) client:fill("a", 50) end)
+    bank.install(2, "020")
+    world:run(3)
+    assert(bank.logged 'replace or delete the row: row "020": counter.lua:8: a mistake')
+    assert.same({ 1, 1, "EHANDLER", "EHANDLER" }, bank.run(function(client)
+      return { client:get("a", "019"), client:get("a", "021"), select(2, client:get("a", "020")).code,
+        select(2, client:sum "a").code }
+    end))
+    for text, code in pairs { ["reload when that has"] = { 3, "" }, ["keep `migrate_row`"] = { 2, "none" } } do
+      bank.install(code[1], code[2])
+      world:run(1)
+      assert(bank.logged(text))
+    end
+    bank.install(2)
+    world:run(2)
+    assert(bank.logged "the migration to version 2 has finished: 50 rows")
+    assert.same({ 50, 10, 2 }, bank.run(function(client) return client:sum "a" end))
+  end)
+
+  sim_it("runs in each group, and slots move after it", { seeds = 1, full = 20 }, function(world)
+    local bank, keys = start(world, { g1 = 1, g2 = 1 }, true), { "a", "b", "c", "d" }
+    bank.groups:order("add-group", "g1")
+    bank.groups:order("move", "0-8191", "g2")
+    assert(world:run_until(function() return bank.groups:are_settled() end, 60))
+    bank.run(function(client)
+      for _, key in ipairs(keys) do client:fill(key, 50) end
+    end)
+    bank.install(2, "020")
+    world:run(2)
+    bank.groups:order("move", "0-8191", "g1")
+    assert.is_falsy(world:run_until(function() return bank.groups:are_settled() end, 10))
+    bank.install(2)
+    assert(world:run_until(function() return bank.groups:are_settled() end, 120))
+    for _, key in ipairs(keys) do
+      assert.same({ 50, 10, 2 }, bank.run(function(client) return client:sum(key) end))
+    end
+  end)
+end)
+
+describe("a scan with a limit", function()
+  sim_it("ends after that many rows, in either direction", { seeds = 1 }, function(world)
+    world.errors = "record"
+    local bank = start(world, 1)
+    assert.same({ "001 002", "004 003 002", "", "001 002 003 004", "EHANDLER", "EHANDLER" }, bank.run(function(c)
+      c:fill("a", 4)
+      return { c:list("a", { limit = 2 }), c:list("a", { limit = 3, reverse = true }), c:list("a", { limit = 0 }),
+        c:list("a", { limit = 9.0 }), select(2, c:list("a", { limit = -1 })).code,
+        select(2, c:list("a", { limit = "2" })).code }
+    end))
+  end)
+end)

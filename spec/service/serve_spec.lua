@@ -1,0 +1,163 @@
+-- `serve`: listeners of a service's own, and their end.
+
+local http = require "lunode.http"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local SCRIPT = "spec/service/listening.lua"
+
+local count = 0
+
+-- Runs a task on a node of its own. `get` returns the body of a response, decoded if it is JSON.
+local function run(world, fn)
+  local has_ended = false
+  count = count + 1
+  world:node("client" .. count, function()
+    local web, json, task = require "lunode.http", require "lunode.json", require "lunode.task"
+    task.spawn(function()
+      fn(function(target)
+        local response, _, code = web.get("http://" .. target, { timeout = 30 })
+        return response and (json.decode(response.body) or response.body) or code
+      end, task, require)
+      has_ended = true
+    end)
+  end)
+  return function()
+    assert(world:run_until(function() return has_ended end, 120))
+  end
+end
+
+describe("serve", function()
+  sim_it("calls and watches on each member of each group, also as a user", { seeds = 1, full = 20 }, function(world)
+    local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 3, g2 = 1 })
+    groups:order("add-group", "g1")
+    groups:order("move", "0-8191", "g2")
+    assert(world:run_until(function() return groups:are_settled() end, 60))
+    local seen = {}
+    run(world, function(get, task, require)
+      local client <close> = require("lunode.service").connect(addresses)
+      assert(client:call("service.acl", { "setuser", "ann", "on", ">secret", "+get", "~a" }))
+      for _, name in ipairs { "g1-1", "g1-2", "g1-3", "g2-1" } do
+        local watching = task.spawn(get, name .. "/next/b")
+        task.sleep(1)
+        seen[#seen + 1] = { get(name .. "/add/a").value, get(name .. "/add/b").value, watching:join()[1].value,
+          get(name .. "/add/c?once=x").value, get(name .. "/as/ann/secret/a").value,
+          get(name .. "/as/ann/secret/b").code, get(name .. "/as/ann/wrong/a").code }
+      end
+    end)()
+    for i = 1, 4 do
+      assert.same({ i, i, i, 1, i, "EPERM", "EAUTH" }, seen[i])
+    end
+  end)
+
+  sim_it("is replaced with the code, and finishes its requests at SIGTERM", { seeds = 2, full = 20 }, function(world)
+    local _, files = service.simulate(world, SCRIPT)
+    world:run(3)
+    local seen = {}
+    local function greetings(get, task, require)
+      local answer = task.event()
+      local socket <close> = assert(require("lunode.udp").bind("0.0.0.0", 0, {
+        on_message = function(_, data) answer:resolve(data) end,
+      }))
+      local streams = { assert(task.connect("n1", 81)), assert(task.connect("n1", 82)) }
+      assert(socket:send("?", (streams[1]:peer()), 83))
+      seen[#seen + 1] = table.concat({ get "n1/", streams[1]:read(), streams[2]:read(), answer:wait(5) }, " ")
+      local forever = task.spawn(get, "n1/forever")
+      streams[1]:read()
+      streams[2]:read()
+      seen[#seen + 1] = type(forever:join())
+    end
+    local first = run(world, greetings)
+    world:run(1)
+    for name, text in pairs(files) do
+      files[name] = text:gsub('EDITION = "first"', 'EDITION = "second"')
+    end
+    for _, name in ipairs { "n1", "n2", "n3" } do
+      world:get(name):signal "HUP"
+    end
+    first()
+    local second, late = run(world, greetings), run(world, function(get)
+      seen.late = get("n1/add/a?delay=1").value
+    end)
+    world:run(0.5)
+    world:get("n1"):signal "TERM"
+    second()
+    late()
+    assert.same({ "first n1 first first first", "string", "second n1 second second second", "string", late = 1 }, seen)
+    world:run(10)
+    assert.equal(0, world:get("n1").exit_code)
+  end)
+
+  sim_it("runs again after a failure, while the member serves its clients", { seeds = 1 }, function(world)
+    local addresses, files = service.simulate(world, SCRIPT, 1)
+    files.n1 = files.n1:gsub('EDITION = "first"', 'EDITION = "failing"')
+    local seen = {}
+    run(world, function(get, task, require)
+      local client <close> = require("lunode.service").connect(addresses)
+      seen = { client:add("a", 5), (get "n1/") }
+      task.sleep(10)
+      seen[3] = get "n1/"
+    end)()
+    assert.same({ 5, "ECONNREFUSED", "failing n1" }, seen)
+  end)
+end)
+
+describe("lunode run", function()
+  local function start(dir, ...)
+    return lunode.start { "run", dir .. "/s.lua", "--data", dir .. "/data", "--listen", "127.0.0.1:0", ... }
+  end
+
+  local function await(url, body)
+    wait.till(function()
+      local response = http.get(url)
+      return response and response.body == body
+    end)
+  end
+
+  it("hands a listener at the top level of a script to the next version, and closes it at SIGTERM", function()
+    local dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
+    local function save(body, rest)
+      tmp.write(dir .. "/s.lua", ([[local service = require "lunode.service"
+        assert(require("lunode.http").listen(%q, { ["GET /"] = function() return %q end }))
+        %s return service.define { name = "s" }]]):format(address, body, rest or ""))
+    end
+    save "one"
+    local node = start(dir)
+    await("http://" .. address, "one")
+    wait.till(function() return node:stderr():find "runs from now on" end)
+    assert.matches("open the listener in `serve", node:stderr(), 1, true)
+    save("broken", "error 'a mistake'")
+    assert.equal(1, (process.run { lunode.bin, "reload", dir .. "/data" }))
+    await("http://" .. address, "one")
+    save "two"
+    assert.equal(0, (process.run { lunode.bin, "reload", dir .. "/data" }))
+    await("http://" .. address, "two")
+    node:kill "TERM"
+    assert.equal(0, node:wait(30))
+    save "three"
+    start(dir)
+    await("http://" .. address, "three")
+  end)
+
+  it("lets the pages of --http-origins call operations, and no others", function()
+    local dir, address, app = tmp.dir(), "127.0.0.1:" .. ports.free(), "https://app.example"
+    tmp.write(dir .. "/s.lua", [[return require("lunode.service").define { name = "s", write = {
+      ping = function() return "pong" end } }]])
+    local node = start(dir, "--http-listen", address, "--http-origins", app .. "/")
+    assert.equal(2, node:wait(30))
+    start(dir, "--http-listen", address, "--http-origins", "http://localhost:5173," .. app)
+    wait.till(function() return http.get("http://" .. address) end)
+    local function ask(method, origin)
+      local response = assert(http.request(method, "http://" .. address .. "/ping", {
+        headers = { Origin = origin, ["Access-Control-Request-Method"] = "POST" },
+      }))
+      return { response.status, response.headers["access-control-allow-origin"] }
+    end
+    assert.same({ { 204, app }, { 200, app }, { 403 }, { 403 } },
+      { ask("OPTIONS", app), ask("POST", app), ask("OPTIONS", app .. ".org"), ask("POST", app .. ".org") })
+  end)
+end)
