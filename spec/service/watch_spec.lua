@@ -179,6 +179,26 @@ describe("a watch on one member", function()
     end
   end)
 
+  it("queues little for a client of server-sent events that does not read, and loses nothing", function()
+    local response <close> = assert(http.get(("http://%s/service.watch?prefix=box/"):format(web), {
+      stream = true, max_body = 1 << 30,
+    }))
+    local count = 0
+    repeat -- until the kernel's buffers are full, and the member stops following for this client
+      client:fill("k", "box/", 1, 1 << 19)
+      count = count + 1
+      wait.turns(5)
+    until member:figures().watch_changes < count - 2 or count == 200
+    assert.is_true(count < 200)
+    client:put("k", "box/~", 1)
+    for piece in response:chunks() do
+      if piece:find "~" then
+        break
+      end
+    end
+    assert.equal(count + 1, member:figures().watch_changes)
+  end)
+
   it("leaves the name to a service that has an operation `watch`", function()
     local file = tmp.write(tmp.dir() .. "/old.lua",
       'return require("lunode.service").define { name = "old", read = { watch = function(_, n) return n + 1 end } }')

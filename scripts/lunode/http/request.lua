@@ -6,6 +6,7 @@ local json = require "lunode.json"
 local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
 local task = require "lunode.task"
+local task_streams = require "lunode.task.stream"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
@@ -421,6 +422,25 @@ function M.switch(request, upgrade, headers)
   request.begun = true
   request:pass_over()
   write(request, lines)
+end
+
+---Sends the head of a 200 response that lasts until the connection closes, and ends the handler. From then on the
+---connection belongs to callbacks, which need much less memory than a task; the server does not close it.
+---@param request lunode.http.request
+---@param headers table<string, string>
+---@param start fun(conn: lunode.conn)  is called unless the client has left
+---@param on_room fun()  as for the stream's `detach`
+---@param on_left fun()
+function M.detach(request, headers, start, on_room, on_left)
+  local lines = { "HTTP/1.1 200 OK\r\nConnection: close\r\nDate: ", wire.date(loop.time()), "\r\n" }
+  wire.add_headers(lines, headers)
+  local conn = task_streams.detach(request.reader.stream, on_room, on_left)
+  request.begun = true
+  if conn then
+    conn:write(table.concat(lines) .. "\r\n")
+    start(conn)
+  end
+  refuse(nil, "the connection is detached")
 end
 
 ---Drops the connection, so that the client cannot take half a response for a whole one.

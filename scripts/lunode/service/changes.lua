@@ -36,6 +36,7 @@ local PAYLOAD = effects.HEAD:packsize() + 1
 ---@field bytes integer
 ---@field is_snapshot boolean?
 ---@field message table?
+---@field packed string?
 ---@field event string?
 
 ---@param reason string

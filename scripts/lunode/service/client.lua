@@ -4,6 +4,7 @@
 -- Where the service is spread over groups, a member says which one has a key; the client remembers that.
 
 local errors = require "lunode.rpc.errors"
+local handlers = require "lunode.rpc.handlers"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -62,6 +63,7 @@ local OWN = {}
 ---@field groups table<string, lunode.service.target>  by name
 ---@field owners table<integer, lunode.service.target>  by slot
 ---@field keys table<string, integer[]>?  of operations, where the service is spread
+---@field pushed table<integer, function>  take the batches that precede the answers to service.watch
 ---@field has_watch boolean?  the service declares `watch`
 ---@field as table         who asks
 ---@field tls? true|lunode.tls_options
@@ -92,14 +94,20 @@ end
 local function new_client(as, tls, timeout)
   return setmetatable({ [OWN] = {
     home = nil, groups = {}, owners = {}, keys = nil, as = as, tls = tls, timeout = timeout or 10,
-    method = "service.call", origin = loop.random(math.mininteger, math.maxinteger), number = 0,
+    method = "service.call", origin = loop.random(math.mininteger, math.maxinteger), number = 0, pushed = {},
   } }, metatable)
 end
 
 local function target_of(self, addresses)
   local peers = {}
+  local served = { ["service.changes"] = handlers.direct(function(conn, msgid, _, params)
+    if self.pushed[params[1]] then
+      self.pushed[params[1]](params[2])
+    end
+    handlers.complete(conn, msgid)
+  end) }
   for i, address in ipairs(addresses) do
-    peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls, max_in_flight = MAX_IN_FLIGHT })
+    peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls, max_in_flight = MAX_IN_FLIGHT, methods = served })
   end
   return { text = table.concat(addresses, ","), peers = peers, at = 1, known = nil, is_stale = false }
 end
@@ -346,14 +354,21 @@ end
 ---@param client lunode.service.client
 ---@param args any[]  of service.watch
 ---@param group table?  where another group is, for a member that relays
+---@param on_push? fun(batch: lunode.service.changes)  takes batches before the last, and moves `after` in the arguments
 ---@return lunode.service.changes?
 ---@return lunode.rpc.error? err
-function M.poll(client, args, group)
+function M.poll(client, args, group, on_push)
   local self, attempts, ends = client[OWN], 0, nil
   local target = group and group_of(self, group) or self.home
   while true do
-    local at = target.at
+    self.number = self.number + 1
+    local at, number, after = target.at, self.number, args[2].after
+    self.pushed[number], args[2].push = on_push, on_push and number -- what an earlier attempt still brings is dropped
     local batch, err = M.ask(target.peers[at], self.as, "service.watch", args, { timeout = watches.IDLE + ATTEMPT })
+    self.pushed[number] = nil
+    if args[2].after ~= after then -- this member was working
+      attempts, ends = 0, nil
+    end
     attempts, ends = attempts + 1, ends or loop.now() + (group and 0 or self.timeout)
     if not err or FINAL[err.code] or self.is_closed or attempts >= #target.peers and loop.now() >= ends then
       return batch, err
@@ -374,8 +389,8 @@ function watch(client, ...)
     end
   end
   if self.has_watch then
-    return watches.open(function(args)
-      return M.poll(client, args)
+    return watches.open(function(args, on_push)
+      return M.poll(client, args, nil, on_push)
     end, ...)
   end
   local result, err = methods.call(client, "watch", table.pack(...))

@@ -1,6 +1,7 @@
 -- A watch as a client has it: the cursor, and requests for the batch after it on whichever member answers.
 
 local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -19,30 +20,56 @@ M.IDLE = 15 -- seconds after which a request gets an empty batch with a newer cu
 ---The result of `client:watch(prefix, options)`. `for batch in watch do` raises the errors that `next` returns.
 ---@class lunode.service.watch
 ---@field cursor string?  of the last batch that was returned
----@field private ask fun(args: any[]): lunode.service.changes?, lunode.rpc.error?
+---@field private poll lunode.service.poll
 ---@field private prefix string
----@field private key any
----@field private first lunode.service.changes?
+---@field private options table  of service.watch; `after` is the cursor of the last batch that has arrived
+---@field private inbox lunode.service.changes[]  bounded, because a request is sent only when it is empty
+---@field private arrived lunode.task.event?
+---@field private is_asking boolean
+---@field private err lunode.rpc.error?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.watch" }
+
+---@alias lunode.service.poll fun(args: any[], on_push: function?): lunode.service.changes?, lunode.rpc.error?
+
+local function receive(self, batch)
+  if batch then
+    self.options.after, self.inbox[#self.inbox + 1] = batch.cursor, batch
+  end
+  if self.arrived then
+    self.arrived:resolve()
+    self.arrived = nil
+  end
+end
+
+local function ask(self)
+  local batch, err = self.poll({ self.prefix, self.options }, function(pushed)
+    receive(self, pushed)
+  end)
+  self.is_asking, self.err = false, err
+  receive(self, batch)
+end
 
 ---Waits for the next batch. It continues on another member if one fails. After an error it can be called again.
 ---@return lunode.service.changes? batch
 ---@return lunode.rpc.error? err  "ECURSOR": the changes after the cursor are no longer known
 function methods:next()
-  local batch = self.first
-  self.first = nil
   while true do
+    local batch, err = table.remove(self.inbox, 1), self.err
     if batch then
       self.cursor = batch.cursor
       if batch.snapshot or batch.changes[1] then
         return batch
       end
-    end
-    local err
-    batch, err = self.ask({ self.prefix, { after = self.cursor, key = self.key } })
-    if not batch then
+    elseif err then
+      self.err = nil
       return nil, err
+    elseif not self.is_asking then
+      self.is_asking = true
+      task.spawn(ask, self)
+    else
+      self.arrived = self.arrived or task.event()
+      self.arrived:wait()
     end
   end
 end
@@ -52,19 +79,22 @@ function metatable:__call()
   return batch or error(err, 0)
 end
 
----@param ask fun(args: any[]): lunode.service.changes?, lunode.rpc.error?
+---@param poll lunode.service.poll
 ---@param prefix string
 ---@param options? lunode.service.watch_options
 ---@return lunode.service.watch? watch
 ---@return lunode.rpc.error? err
-function M.open(ask, prefix, options)
+function M.open(poll, prefix, options)
   options = options or {}
   suggest.check("client:watch", options, { "after", "key" }, 3)
-  local first, err = ask({ prefix, { after = options.after, key = options.key, wait = false } })
+  local first, err = poll { prefix, { after = options.after, key = options.key, wait = false } }
   if not first then
     return nil, err
   end
-  local self = { cursor = options.after, ask = ask, prefix = prefix, key = options.key, first = first }
+  local self = {
+    cursor = options.after, poll = poll, prefix = prefix, options = { after = first.cursor, key = options.key },
+    inbox = { first }, arrived = nil, is_asking = false, err = nil,
+  }
   setmetatable(self, metatable)
   return self
 end

@@ -1,7 +1,8 @@
 -- How clients watch. Over RPC they ask for one batch at a time, and the answer waits until there is one:
 --
---   service.watch(prefix, {after, key, wait})   →   {cursor, snapshot, changes = {{key, value}, …}}
+--   service.watch(prefix, {after, key, wait, push})   →   {cursor, snapshot, changes = {{key, value}, …}}
 --
+-- With an integer as `push`, up to 64 KiB of batches precede the answer as notifications service.changes(push, batch).
 -- Over HTTP the batches are server-sent events:
 --
 --   GET /service.watch?prefix=…&after=…&key=…
@@ -11,17 +12,21 @@ local changes = require "lunode.service.changes"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local json = require "lunode.json"
+local msgpack = require "lunode.msgpack"
+local requests = require "lunode.http.request"
 local task = require "lunode.task"
 local write_set = require "lunode.service.write_set"
 
 local M = {}
 
 local KEEP_BIN = { bin = true, max_values = 1 << 26 }
-local OPTIONS = { after = true, key = true, wait = true }
-local BAD_OPTIONS = errors.definite("EINVAL", "service.watch takes a prefix, and a map with after, key or wait")
+local OPTIONS = { after = true, key = true, wait = true, push = true }
+local BAD_OPTIONS = errors.definite("EINVAL", "service.watch takes a prefix, and a map with after, key, wait or push")
 local STATUS = { EINVAL = 400, EAUTH = 401, ENOAUTH = 401, EPERM = 403, ECURSOR = 410, EMSGSIZE = 413, ERESULT = 500 }
 local HEADERS = { ["Content-Type"] = "text/event-stream", ["Cache-Control"] = "no-store" }
-local null = require("lunode.msgpack").null
+local WINDOW = 64 << 10 -- bytes that are sent to a watcher before it has to ask again, or to have read them
+local NOTIFICATION = "\x93\x02" .. msgpack.encode "service.changes" .. "\x92"
+local null = msgpack.null
 
 -- ---------------------------------------------------------------- RPC
 
@@ -33,7 +38,19 @@ local function reply_rpc(watcher, batch, err)
   handlers.complete(watcher.conn, watcher.msgid, err, batch and batch.message)
 end
 
-local function cancel_rpc(watcher)
+local function push_rpc(watcher, batch)
+  if not batch.packed then
+    local ok, packed = pcall(msgpack.encode, { changes.decode(batch, KEEP_BIN) }) -- as deep as in the notification
+    if not ok then
+      return false
+    end
+    batch.packed = packed:sub(2)
+  end
+  watcher.room = watcher.room - #batch.packed
+  return watcher.room >= 0 and not watcher.conn.full and watcher.conn.conn:write(watcher.head .. batch.packed) ~= nil
+end
+
+local function cancel(watcher)
   watcher.watchers:cancel(watcher)
 end
 
@@ -54,23 +71,19 @@ function M.start_rpc(member, conn, msgid, params, request)
       options[name] = nil
     end
   end
+  local is_pushed = math.type(options.push) == "integer"
   local watcher = {
     prefix = params[1], after = options.after, key = options.key, is_eager = options.wait == false,
     caller = request.is_node and access.CONSOLE or request.caller, is_relayed = request.is_node, reply = reply_rpc,
-    cancel = cancel_rpc, watchers = member.watchers, conn = conn, msgid = msgid, ticket = false, since = 0,
-    list = false, prev = false, next = false,
+    cancel = cancel, watchers = member.watchers, conn = conn, msgid = msgid, ticket = false, since = 0,
+    list = false, prev = false, next = false, room = WINDOW, push = is_pushed and push_rpc,
+    head = is_pushed and NOTIFICATION .. msgpack.encode(options.push),
   }
   watcher.ticket = handlers.park(conn, msgid, watcher)
   member.watchers:request(watcher)
 end
 
 -- ---------------------------------------------------------------- server-sent events
-
-local function reply_event(watcher, batch, err)
-  watcher.done:resolve(batch, err)
-end
-
-local as_subscription = { __close = cancel_rpc }
 
 local function event_of(batch)
   if not batch.is_snapshot and not batch.rows[1] then -- moves the client's Last-Event-ID, and keeps proxies awake
@@ -83,45 +96,78 @@ local function event_of(batch)
   return ("id: %s\ndata: %s\n\n"):format(batch.cursor, text)
 end
 
-local function next_event(watcher)
-  watcher.done = task.event()
-  watcher.watchers:request(watcher)
-  local batch, err = watcher.done:wait()
-  if batch and not batch.event then
+-- Returns the error of a batch that cannot be sent.
+local function encode_event(batch)
+  local err
+  if not batch.event then
     batch.event, err = event_of(batch)
   end
-  if err then
-    return nil, err
-  end
-  watcher.after, watcher.is_eager = batch.cursor, false
-  return batch.event
+  return err
 end
 
----Answers GET /service.watch. In the request's task.
+local function push_event(watcher, batch)
+  if watcher.is_full or not batch.event and encode_event(batch) then
+    return false
+  end
+  watcher.is_full = not watcher.conn:write(batch.event)
+  return true
+end
+
+local function ask_again(watcher)
+  watcher.is_paused = watcher.is_full
+  if not watcher.is_full and not watcher.is_cancelled then
+    watcher.watchers:request(watcher)
+  end
+end
+
+local function reply_event(watcher, batch, err)
+  local conn = watcher.conn
+  err = err or encode_event(batch)
+  if watcher.is_cancelled then
+    return
+  elseif err then
+    conn:write(("event: failure\ndata: %s\n\n"):format(json.encode((watcher.refuse(err, 503)))))
+    return conn:close()
+  end
+  watcher.after, watcher.is_full = batch.cursor, not conn:write(batch.event)
+  ask_again(watcher)
+end
+
+---Answers GET /service.watch. In the request's task, which ends when the stream starts.
 ---@param member lunode.service.member
 ---@param request lunode.http.request
 ---@param caller lunode.service.caller
 ---@param refuse fun(err: lunode.rpc.error, status: integer): table, integer, table?
----@return any body, integer status, table? headers
+---@return any body, integer? status, table? headers
 function M.serve_events(member, request, caller, refuse)
-  local query = request.query
-  local watcher = setmetatable({
+  local query, done = request.query, task.event()
+  local watcher = {
     prefix = query.prefix, after = request.headers["last-event-id"] or query.after, key = query.key, caller = caller,
-    is_eager = true, reply = reply_event, watchers = member.watchers,
-  }, as_subscription)
-  local event, err = next_event(watcher)
+    is_eager = true, watchers = member.watchers, refuse = refuse, reply = function(_, batch, err)
+      done:resolve(batch, err)
+    end,
+  }
+  member.watchers:request(watcher)
+  local batch, err = done:wait()
+  err = err or encode_event(batch)
   if err then
     return refuse(err, STATUS[err.code] or 503)
+  elseif request.method == "HEAD" then
+    return "", 200, HEADERS
   end
-  return function(write)
-    local _ <close> = watcher
-    while event do
-      write(event)
-      event = nil -- a snapshot is not kept while the watcher is idle
-      event, err = next_event(watcher)
+  requests.detach(request, HEADERS, function(conn)
+    conn:set { high = WINDOW, low = WINDOW // 4 }
+    watcher.conn, watcher.is_eager, watcher.reply, watcher.push = conn, false, reply_event, push_event
+    watcher:reply(batch)
+  end, function()
+    watcher.is_full = false
+    if watcher.is_paused then
+      ask_again(watcher)
     end
-    write(("event: failure\ndata: %s\n\n"):format(json.encode((refuse(assert(err), 503)))))
-  end, 200, HEADERS
+  end, function()
+    cancel(watcher)
+    watcher.conn:abort()
+  end)
 end
 
 return M

@@ -1,5 +1,5 @@
--- Answers requests for the changes under a prefix after a cursor, and parks them while there are none. A watcher asks
--- again when it has taken a batch, so the member holds no queue for it, and a slow one only falls behind.
+-- Answers requests for the changes under a prefix after a cursor, and parks them while there are none. A parked
+-- watcher gets new batches while it has room, and then asks again. So a slow one has no queue, and only falls behind.
 --
 -- Watchers of one prefix share a topic, which has the latest batches in memory. Older ones come from the log
 -- (changes.lua), and those of another group's log from a member of that group.
@@ -37,6 +37,7 @@ local NO_LEADER = errors.definite("ENOLEADER", "this member has no leader, so it
 ---@field is_relayed boolean?  another group asks
 ---@field is_eager boolean?  it is answered at once, also if nothing has changed
 ---@field reply fun(watcher: any, batch: lunode.service.change_batch?, err: lunode.rpc.error?)
+---@field push? fun(watcher: any, batch: lunode.service.change_batch): boolean  takes a batch, and stays parked
 ---@field since number?  when it was parked
 ---@field relay lunode.service.wait?
 ---@field is_cancelled boolean?
@@ -221,8 +222,20 @@ local function publish(self, topic, batch)
     local oldest = table.remove(recent, 1)
     topic.since, topic.bytes, self.bytes = oldest.index, topic.bytes - oldest.bytes, self.bytes - oldest.bytes
   end
-  for _, watcher in ipairs(take_all(topic)) do
-    answer(self, watcher, batch)
+  remember(self, batch.cursor, batch.index)
+  local watcher, others, count = topic.first, {}, #batch.rows // 2
+  while watcher do
+    local following = watcher.next
+    if watcher.push and watcher:push(batch) then
+      watcher.after, self.delivered = batch.cursor, self.delivered + count
+    else
+      list.remove(watcher)
+      others[#others + 1] = watcher
+    end
+    watcher = following
+  end
+  for _, other in ipairs(others) do
+    answer(self, other, batch)
   end
 end
 

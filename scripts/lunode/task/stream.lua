@@ -28,6 +28,7 @@ local LINE_LIMIT = 64 * 1024
 ---@field private ended boolean        the peer sends no more
 ---@field private on_left fun()|false  is called when it does not, or the connection has closed
 ---@field private on_data fun()|false  is called when bytes have been buffered that no task waits for
+---@field private on_room fun()?      see `M.detach`
 ---@field private gone boolean         the connection has closed
 ---@field private shut boolean         we have closed it
 ---@field private err string|false     why it has closed, where that was not in good order
@@ -117,6 +118,9 @@ end
 
 local function on_writable(conn)
   wake_writer(conn.data)
+  if conn.data.on_room then
+    conn.data.on_room()
+  end
 end
 
 local function on_end(conn)
@@ -468,6 +472,26 @@ function methods:abort()
 end
 
 ---At the end of its block: `close`, or `abort` where the block ends by an error.
+local function nothing() end
+local detached = {
+  __index = { read = nothing, shutdown = nothing, close = nothing, abort = nothing }, __close = nothing,
+}
+
+---Gives the connection to callbacks, so that it needs no task. The stream has ended, and closing it has no effect.
+---@param stream lunode.task.stream
+---@param on_room fun()  the queue has drained after `conn:write` had returned false
+---@param on_left fun()  the peer has ended the connection, or it has closed; possibly both
+---@return lunode.conn? conn  nil: it has closed, or the peer has ended it
+function M.detach(stream, on_room, on_left)
+  if not more_may_come(stream) then
+    return nil
+  end
+  setmetatable(stream, detached)
+  local heir = M.new(1) -- it reads no more than it needs to notice the end
+  heir.conn, heir.on_room, heir.on_left, stream.conn.data = stream.conn, on_room, on_left, heir
+  return heir.conn
+end
+
 function metatable:__close(err)
   if err ~= nil then
     self:abort()
