@@ -8,7 +8,9 @@ local tmp = require "lunode.test.tmp"
 
 local BIN = lunode.bin:gsub("/[^/]*$", "")
 
-for _, name in ipairs { "docs/guide/service.md", "docs/guide/etcd.md", "docs/guide/workflows.md" } do
+for _, name in ipairs {
+  "docs/guide/service.md", "docs/guide/etcd.md", "docs/guide/watch.md", "docs/guide/workflows.md",
+} do
   describe(name, function()
     it("does what it says", function()
       -- Its ports, on an address of this machine that nobody else uses.
