@@ -2,6 +2,7 @@
 
 local kit = require "spec.service.kit"
 local mutation = require "spec.support.mutation"
+local tmp = require "lunode.test.tmp"
 
 local FIELDS = [[
   spread = SPREAD, version = VERSION, keys = { add = 1, check = 1, get = 1 },
@@ -20,17 +21,24 @@ local FIELDS = [[
   },
   read = {
     get = function(ctx, key) return ctx.store:get(key) end,
-    count = function(ctx)
-      local count = 0
-      for _ in ctx.store:scan_prefix "row" do count = count + 1 end
-      return count
-    end,
-  }]]
+    count = count,
+  },
+  figures = function(ctx) return { rows = count(ctx) } end]]
+
+local function source(version, is_spread)
+  return kit.source(FIELDS, ([[
+    local VERSION, SPREAD = %d, %s
+    local function count(ctx)
+      local rows = 0
+      for _ in ctx.store:scan_prefix "row" do rows = rows + 1 end
+      return rows
+    end]]):format(version, is_spread))
+end
 
 local function start(world, options)
   options = options or {}
   options.is_pipelined = true
-  return kit.start(world, kit.script(FIELDS, "local VERSION, SPREAD = 1, " .. tostring(options.spread)), options)
+  return kit.start(world, tmp.write(tmp.dir() .. "/script.lua", source(1, options.spread)), options)
 end
 
 local function expect(violation, expected, actual)
@@ -169,7 +177,7 @@ function scenarios.code(world)
   assert(cluster:call(leader, "add", "k") == 1)
   slow_down(cluster, { second, third })
   for name in pairs(cluster.files) do
-    cluster.files[name] = kit.source(FIELDS, "local VERSION, SPREAD = 2, nil")
+    cluster.files[name] = source(2, nil)
   end
   cluster:reload(leader)
   wait_for_append(cluster, leader)
@@ -219,7 +227,7 @@ function scenarios.migration(world)
   end)
   world:crash "g2-1"
   for name in pairs(cluster.files) do
-    cluster.files[name] = kit.source(FIELDS, "local VERSION, SPREAD = 2, true")
+    cluster.files[name] = source(2, true)
   end
   cluster:reload "g1-1"
   world:run(1.5)
@@ -260,6 +268,27 @@ function scenarios.parts(world)
   expect("a part of a write set was visible", 0, cluster:call(successor, "count"))
   assert(not select(2, cluster:call(successor, "fill", "y")))
   expect("a complete write set was not visible", 40, cluster:call(successor, "count"))
+end
+
+-- The parts are applied in separate loop iterations.
+function scenarios.half_applied(world)
+  local cluster = start(world, { members = 1, entry_bytes = 1000 })
+  local name, counts, is_over = cluster:settle(), {}, false
+  cluster:inside(name, function(member)
+    local hook = require("lunode.loop").before_sleep(function()
+      counts[require("lunode.service.figures").of_service(member).rows or 0] = true
+    end)
+    repeat
+      require("lunode.task").sleep(0.01)
+    until is_over
+    hook:close()
+  end)
+  assert(not select(2, cluster:call(name, "fill", ("x"):rep(300))))
+  world:run(0.05)
+  is_over = true
+  assert(counts[0] and counts[40])
+  counts[0], counts[40] = nil, nil
+  expect("metrics showed a part of a write set", nil, (next(counts)))
 end
 
 local WRITER = "lunode.service.writer"
@@ -333,6 +362,11 @@ local bugs = {
     name = "makes a write set of several entries visible at the last", scenario = scenarios.parts,
     violation = "^a part of a write set was visible", module = "lunode.service.machine",
     from = "  self.has_parts = true\n", to = "  self.has_parts = true write_set.apply(self.store, body, 1)\n",
+  },
+  {
+    name = "hides a write set from metrics while its parts are applied", scenario = scenarios.half_applied,
+    violation = "^metrics showed a part", module = "lunode.service.executor",
+    from = "if machine.applying then", to = "if false then",
   },
 }
 

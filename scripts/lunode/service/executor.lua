@@ -196,6 +196,9 @@ end
 ---@return any result
 ---@return lunode.rpc.error? err
 function M.observe(machine, limits, fn, times)
+  if machine.applying then
+    return nil, errors.definite("EAGAIN", "a large write set is being applied; try again")
+  end
   local self, value, bytes, err
   self = M.new(machine, limits, function()
     value, bytes, err = self:run(fn, { n = 0 }, true)
