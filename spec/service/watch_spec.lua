@@ -3,6 +3,7 @@
 local changes = require "lunode.service.changes"
 local http = require "lunode.http"
 local json = require "lunode.json"
+local kit = require "spec.service.kit"
 local mailbox = require "spec.support.mailbox"
 local rpc = require "lunode.rpc"
 local service = require "lunode.service"
@@ -284,5 +285,45 @@ describe("a watch in a cluster", function()
     world:partition { { "n1" }, { "n2", "n3" } }
     count(world, { addresses[2], addresses[3] })
     mailbox.await(world, watcher)
+  end)
+
+  sim_it("refuses a cursor whose entries have been compacted", { seeds = 1 }, function(world)
+    world:on_load(function(_, name, module)
+      local open = name == "lunode.node.member" and module.open
+      if open then
+        function module.open(given, talk, options)
+          given.log_keep, options.segment_size = 1, 4096
+          return open(given, talk, options)
+        end
+      end
+    end)
+    local addresses = mailbox.simulate(world, 1)
+    local cursor = mailbox.run(world, addresses, function(client)
+      local first = assert(client:watch "box/"):next()
+      for _ = 1, 50 do
+        client:fill("k", "box/", 1, 1000)
+      end
+      return first.cursor
+    end)
+    world:get("n1"):signal "TERM" -- it flushes the store, so the log may go
+    world:run(5)
+    world:restart "n1"
+    world:run(5)
+    local err = mailbox.run(world, addresses, function(client)
+      return select(2, client:watch("box/", { after = cursor }))
+    end)
+    assert.equal("ECURSOR", err.code)
+    assert.matches("too old.*watch again without one", err.message)
+  end)
+
+  sim_it("is refused, as ctx:wait is, until all members are upgraded", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, mailbox.SCRIPT, { is_released = true, members = 1 })
+    cluster:settle()
+    for _, call in ipairs { { "service.watch", "box/" }, { "take", "k", "box/", 0 }, { "peek", "k", "box/", 0 } } do
+      assert.matches("until all members are upgraded", select(2, cluster:call("n1", table.unpack(call))).message)
+    end
+    cluster:upgrade "n1"
+    world:run(5)
+    assert.is_true(cluster:call("n1", "service.watch", "box/").snapshot)
   end)
 end)
