@@ -5,7 +5,7 @@
 --   curl 127.0.0.1:8080/claim -d '["mail", 30, 60]'       a lease of 30 s; waits for up to 60 s
 --   curl 127.0.0.1:8080/enqueue -d '["mail", "hello"]'
 --
--- Rows: ready/QUEUE/ID, dead/QUEUE/ID and leased/ID → job
+-- Rows: ready/QUEUE/POSITION, dead/QUEUE/POSITION and leased/ID → job; head/QUEUE → the row that was claimed last
 local service = require "lunode.service"
 
 local LEASE, MAX_TRIES = 30, 5 -- seconds, leases
@@ -21,13 +21,12 @@ local function take(ctx, id)
     or error { code = "ENOLEASE", message = "this job is not leased: its lease has expired, or it is done" }
   ctx.store:delete("leased/" .. id)
   ctx:cancel(job.expiry)
-  job.expiry = nil
   return job
 end
 
 local function retry(ctx, id)
   local job = take(ctx, id)
-  ctx.store:put((job.tries < MAX_TRIES and "ready/" or "dead/") .. job.queue .. "/" .. id, job)
+  ctx.store:put((job.tries < MAX_TRIES and "ready/" or "dead/") .. job.queue .. "/" .. ctx:id(), job)
 end
 
 return service.define {
@@ -49,15 +48,17 @@ return service.define {
     -- Returns nil if no job arrives within `timeout` seconds (default 0).
     claim = function(ctx, queue, lease, timeout)
       local prefix = "ready/" .. check(queue, "the queue") .. "/"
-      local row, job = ctx.store:scan_prefix(prefix)()
+      -- The scan starts at the head, because it would have to step over each deleted row before it.
+      local row, job = ctx.store:scan(ctx.store:get("head/" .. queue) or prefix, prefix .. "~")()
       if not row then
         return ctx:wait(prefix, tonumber(timeout) or timeout or 0) -- Redis clients send numbers as strings
       end
-      local id = row:sub(#prefix + 1)
-      job.tries, job.expiry = job.tries + 1, ctx:after(tonumber(lease) or lease or LEASE, "retry", { id })
+      job.id, job.tries = job.id or row:sub(#prefix + 1), job.tries + 1
+      job.expiry = ctx:after(tonumber(lease) or lease or LEASE, "retry", { job.id })
       ctx.store:delete(row)
-      ctx.store:put("leased/" .. id, job)
-      return { id = id, payload = job.payload, tries = job.tries }
+      ctx.store:put("head/" .. queue, row)
+      ctx.store:put("leased/" .. job.id, job)
+      return { id = job.id, payload = job.payload, tries = job.tries }
     end,
     ack = function(ctx, id) return take(ctx, id) ~= nil end,
     retry = retry,

@@ -76,6 +76,9 @@ end
 ---Undoes the writes since `begin`.
 function methods:rollback()
   local values, owners, keys, undo = self.values, self.owners, self.keys, self.undo
+  if #keys == self.mark and self.undo_length == 0 then -- as for most calls that wait: the index stays valid
+    return
+  end
   local new = {}
   for i = #keys, self.mark + 1, -1 do
     new[keys[i]] = true
