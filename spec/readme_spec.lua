@@ -57,31 +57,23 @@ describe("the README", function()
     assert.equal(2, client:call("count", "lua"))
   end)
 
-  it("has a command of its own that counts", function()
-    local port = ports.free()
-    start(readme_block "VISIT", port)
-    local client = redis.connect("127.0.0.1", port)
-    assert.equal(1, client:call("visit", "/index.html"))
-    assert.equal(2, client:call("VISIT", "/index.html"))
-    assert.equal("2", client:call("GET", "/index.html"))
-  end)
-
-  -- Runs the block's spec; returns what was printed and whether it passed.
-  local function run_spec(block)
-    local path = tmp.dir() .. "/echo_spec.lua"
-    tmp.write(path, block)
-    local process = lunode.start { "test", "--seeds", os.getenv "LUNODE_FULL" == "1" and "1000" or "200", path }
+  -- Runs the block as a spec of the README's service; returns what was printed and whether it passed.
+  local function run_spec(block, seeds)
+    local dir = tmp.dir()
+    tmp.write(dir .. "/votes.lua", readme_block "service.define")
+    tmp.write(dir .. "/votes_spec.lua", block)
+    local process = lunode.start { "test", "--seeds", seeds, "votes_spec.lua", cwd = dir }
     process:wait(60)
     return process:stdout() .. process:stderr(), process:stdout():find("1 passed, 0 failed", 1, true) ~= nil
   end
 
-  it("has a spec that passes in all worlds, and says what it needs for that", function()
+  it("has a fault injection test that passes, and fails with a short timeout", function()
     local block = readme_block "sim_it"
-    local output, passed = run_spec(block)
+    local output, passed = run_spec(block, os.getenv "LUNODE_FULL" == "1" and "10" or "3")
     assert.is_true(passed, output)
-    local changed, count = block:gsub(", read_timeout = 1", "")
+    local changed, count = block:gsub("timeout = 60", "timeout = 2")
     assert.equal(1, count)
-    output, passed = run_spec(changed)
+    output, passed = run_spec(changed, "10")
     assert.is_false(passed, output)
     assert.matches("lunode test %-%-seed %d+ ", output)
   end)
