@@ -140,6 +140,54 @@ describe("an online migration", function()
   end)
 end)
 
+describe("the rows of migrate", function()
+  it("behave as a table does, also when they are written during a scan, and yield only their own writes", function()
+    local random = require("spec.support.prng").new(1)
+    for _ = 1, 40 do
+      local store <close> = assert(require("lunode.store").open(nil, { engine = "memory" }))
+      local pending, model, written = require("lunode.service.pending").new(store), {}, {}
+      local function write(view)
+        local key, value = string.char(random:int(97, 112)), ({ "", "x", "D" })[random:int(1, 4)]
+        view[value and "put" or "delete"](view, key, value)
+        model[key] = value
+        return key, value or false
+      end
+      for i = 1, 14 do
+        write(i <= 10 and store or pending)
+      end
+      local staged = require("lunode.service.staged").new(pending, 1 << 20)
+      for _, direction in ipairs { 1, -1 } do
+        local at, step = direction == 1 and 97 or 112, staged:scan("b", "p", { reverse = direction == -1 })
+        repeat
+          local key, value = write(staged)
+          written[key] = value
+          assert.equal(model[key], staged:get(key))
+          repeat
+            at = at + direction
+          until at <= 97 or at >= 112 or model[string.char(at)]
+          key = at > 97 and at < 112 and string.char(at) or nil
+          assert.same({ key, model[key] }, { step() })
+        until not key
+      end
+      local writes = {}
+      for key, value in staged:writes() do
+        writes[key] = value
+      end
+      assert.same(written, writes)
+    end
+  end)
+
+  sim_it("are bounded by the memory limit", { seeds = 1 }, function(world)
+    local _, files = service.simulate(world, "spec/service/counter.lua", 1, { limits = { memory = 1 << 20 } })
+    world:run(2)
+    files.n1 = files.n1:gsub("service%.define {", [[%0 version = 9, migrate = function(ctx)
+      for i = 1, 200 do ctx.store:put("k" .. i, ("x"):rep(1 << 16)) end end,]])
+    world:get("n1"):signal "HUP"
+    world:run(2)
+    assert.matches("nothing has changed: it was ended, as it needed more than 10485760 bytes", world:trace(), 1, true)
+  end)
+end)
+
 describe("a scan with a limit", function()
   sim_it("ends after that many rows, in either direction", { seeds = 1 }, function(world)
     world.errors = "record"

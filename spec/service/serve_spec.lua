@@ -143,6 +143,33 @@ describe("lunode run", function()
     await("http://" .. address, "three")
   end)
 
+  it("reports a failing serve and a stuck migration in its metrics", function()
+    local dir, page = tmp.dir(), "127.0.0.1:" .. ports.free()
+    local function save(fields)
+      tmp.write(dir .. "/s.lua", ([[return require("lunode.service").define { name = "s", %s }]]):format(fields))
+    end
+    local function await_metrics(...)
+      for _, line in ipairs { ... } do
+        wait.till(function()
+          local response = http.get("http://" .. page .. "/metrics")
+          return response and response.body:find("\nlunode_service_" .. line .. "\n", 1, true)
+        end, 30, line)
+      end
+    end
+    save [[serve = function(node) assert(node:call "fill") error "a mistake" end,
+      write = { fill = function(ctx) for i = 1, 9 do ctx.store:put("k" .. i, i) end return true end }]]
+    local node = start(dir, "--http", page)
+    wait.till(function() return node:stderr():find "serve has failed.*a mistake" end, 30)
+    await_metrics("serve_up 0", "migration_active 0")
+    save [[version = 2, serve = function() end, migrate_row = function(_, value) assert(value ~= 7) end]]
+    assert.equal(0, (lunode.run { "reload", dir .. "/data" }))
+    await_metrics("serve_up 1", "migration_active 1", "migration_rows 6", "migration_stuck 1")
+    node:kill "TERM"
+    assert.equal(0, node:wait(30))
+    assert.equal(0, (lunode.run { "check", dir .. "/data" }))
+    assert.matches("migration from version 1: 6 rows", select(2, lunode.run { "dump", dir .. "/data" }), 1, true)
+  end)
+
   it("lets the pages of --http-origins call operations, and no others", function()
     local dir, address, app = tmp.dir(), "127.0.0.1:" .. ports.free(), "https://app.example"
     tmp.write(dir .. "/s.lua", [[return require("lunode.service").define { name = "s", write = {
