@@ -17,7 +17,12 @@ describe("the busted command", function()
   end)
 
   local function busted(...)
-    local env = { PATH = lunode.bin:match "^(.*)/" .. ":" .. os.getenv "PATH", LUNODE_FULL = false }
+    local _, libraries = process.run { "ldd", lunode.bin }
+    local env = {
+      PATH = lunode.bin:match "^(.*)/" .. ":" .. os.getenv "PATH", LUNODE_FULL = false,
+      -- A stock Lua can load the modules of a debug build only after the sanitizer's library.
+      LD_PRELOAD = libraries:match "libasan[^ ]* => (/%S+)" or false, ASAN_OPTIONS = "detect_leaks=0",
+    }
     local code, out, err = process.run { cwd = dir, seconds = 120, env = env, "busted", ... }
     return code, out .. err
   end
