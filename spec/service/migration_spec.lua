@@ -1,5 +1,6 @@
 -- `migrate_row`: each row is converted exactly once, whatever clients and faults do meanwhile.
 
+local kit = require "spec.service.kit"
 local service = require "lunode.service"
 
 -- Version 1 stores euros, and later ones cents: a row that is converted twice, or never, has the wrong amount.
@@ -137,6 +138,28 @@ describe("an online migration", function()
     for _, key in ipairs(keys) do
       assert.same({ 50, 10, 2 }, bank.run(function(client) return client:sum(key) end))
     end
+  end)
+end)
+
+describe("during a rolling upgrade", function()
+  sim_it("migrate_row and serve wait until all members are upgraded", { seeds = 1 }, function(world)
+    local fields = [[write = { set = function(ctx) ctx.store:put("k", 1) end },
+      read = { get = function(ctx) return ctx.store:get "k" end }, serve = function() print "serving" end]]
+    local cluster = kit.start(world, kit.script(fields), { is_released = true, members = 1 })
+    cluster:settle()
+    cluster:call("n1", "set")
+    cluster.files.n1 = kit.source(fields .. ", version = 2, migrate_row = function(_, value) return value + 1 end")
+    local refusal
+    cluster:inside("n1", function(member) refusal = select(2, member.upgrades:reload(10)) end)
+    world:run(10)
+    assert.matches("no migrate_row until all members are upgraded", refusal.message)
+    assert.matches("serve does not run until all members are upgraded", world:trace())
+    assert.not_matches("serving", world:trace())
+    assert.equal(1, cluster:call("n1", "get"))
+    cluster:upgrade "n1"
+    world:run(5)
+    assert.matches("serving", world:trace())
+    assert.equal(2, cluster:call("n1", "get"))
   end)
 end)
 

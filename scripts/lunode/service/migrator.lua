@@ -9,9 +9,12 @@ local rows = require "lunode.service.rows"
 
 local M = {}
 
----Rows of a step without clients, and with them. Specs lower them.
+---Rows of a step without clients, and at least with them. Specs lower them.
 M.limits = { idle = 500, busy = 50 }
 local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
+-- While clients call, a step takes one row for each such part of the last step's latency. A row costs about a tenth of
+-- it, so a step adds little to a commit, and slow disks or networks do not hold the migration back.
+local SECONDS_PER_ROW = 100e-6
 local PAUSE = 0.002 -- seconds between two steps while clients call
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
@@ -27,6 +30,7 @@ local NO_ARGUMENTS = { n = 0 }
 ---@field resumes_at number
 ---@field order integer  the member's count of calls at the last step
 ---@field busy_until number
+---@field latency number  of the last step, in seconds
 ---@field reports_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.migrator" }
@@ -36,7 +40,7 @@ local metatable = { __index = methods, __name = "lunode.service.migrator" }
 function M.new(member)
   return setmetatable({
     member = member, is_running = false, timer = nil, max_rows = math.huge, failure = nil, failed_code = nil,
-    resumes_at = 0, order = 0, busy_until = 0, reports_at = 0,
+    resumes_at = 0, order = 0, busy_until = 0, latency = 0, reports_at = 0,
   }, metatable)
 end
 
@@ -142,10 +146,12 @@ function methods:look()
   elseif member.order ~= self.order then
     self.order, self.busy_until = member.order, now + BUSY
   end
+  local share = now < self.busy_until and math.max(M.limits.busy, math.floor(self.latency / SECONDS_PER_ROW))
   self.is_running = true
   member.writer:add {
-    run = run, rows = math.min(self.max_rows, now < self.busy_until and M.limits.busy or M.limits.idle),
+    run = run, rows = math.min(self.max_rows, M.limits.idle, share or math.huge),
     done = function(job)
+      self.latency = loop.now() - now
       was_done(self, job)
     end,
   }
