@@ -95,6 +95,49 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
+  sim_it("stays refused while that member is down, also after the others restart", { seeds = 3 }, function(world)
+    local cluster = kit.cluster(world, 3, { prepare = prepare })
+    cluster:leader()
+    world:run(2)
+    world:kill "n3"
+    for _, name in ipairs { "n1", "n2" } do
+      cluster.states[name].knows, cluster.states[name].is_built_in = true, true
+      world:crash(name)
+      world:restart(name)
+    end
+    world:run(3)
+    for _, name in ipairs { "n1", "n2" } do
+      local reply, set = ask(world, name, { "DOUBLE", "k" }, { "SET", "k", "1" })
+      assert.same({ ("ERR the member n3 %s"):format(YET), "OK" }, { reply.err, set.ok })
+    end
+    world:restart "n3"
+    cluster:agree()
+    all_alive(cluster)
+  end)
+
+  sim_it("waits for a member that has never reported, while the log has the old format", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 3, {
+      prepare = function(state)
+        local driver = require "lunode.raft.driver"
+        local open = driver.open
+        function driver.open(options)
+          options.format = 3
+          return open(options)
+        end
+        state.knows = true
+        prepare(state)
+      end,
+    })
+    local leader = cluster:leader()
+    world:run(2)
+    assert.equal("OK", ask(world, leader, { "RAFT", "ADD", "n4", "n4:7001" }).ok)
+    local reply, set = ask(world, leader, { "DOUBLE", "k" }, { "SET", "k", "1" })
+    assert.matches("^TRYAGAIN the member n4 has not reported whether it knows 'double'", reply.err)
+    assert.equal("OK", set.ok)
+    assert.equal("OK", ask(world, leader, { "RAFT", "REMOVE", "n4" }).ok)
+    assert.equal("11", ask(world, leader, { "DOUBLE", "k" }))
+  end)
+
   sim_it("is taken once all have got it while they run", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     for i, name in ipairs(cluster.names) do

@@ -11,6 +11,7 @@
 --   "founded"                     the founders' disks, by id, when all know of all: see founding.lua
 --   "joined"                      that it has become a voter after it had asked for that
 --   "diverged"                    why this member's data are known to differ from the others': see integrity.lua
+--   "commands/" id                the commands that the peer has reported last: see kv/cluster/vocabulary.lua
 --   "disk/" id                    the peer's disk, as it was met first
 --   "chunk/" name "/" n:u32be     the pieces of snapshots, n from 1 on
 --
@@ -376,6 +377,23 @@ end
 function methods:keep_joined(fn)
   write_and_sync(self, function()
     self.store:put("joined", "")
+  end, fn)
+end
+
+---The command names that a peer has reported last, as MessagePack.
+---@param id string
+---@return string?
+function methods:commands_of(id)
+  return (self.store:get("commands/" .. id))
+end
+
+---Stores them; `fn(err)` is called when they are durable.
+---@param id string
+---@param names string
+---@param fn fun(err: string?)
+function methods:keep_commands(id, names, fn)
+  write_and_sync(self, function()
+    self.store:put("commands/" .. id, names)
   end, fn)
 end
 

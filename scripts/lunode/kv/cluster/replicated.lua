@@ -179,7 +179,7 @@ end
 ---@param args string[]
 ---@return lunode.resp.raw?
 function methods:log_refusal(entry, args)
-  return self.node.vocabulary:refusal(entry) or reach.refusal(self.node.db, entry, args)
+  return self.node.vocabulary:refusal(entry, self) or reach.refusal(self.node.db, entry, args)
 end
 
 ---Whether all members support recordings and databases.

@@ -2,12 +2,14 @@
 -- know a command that is there has to stop. So one waits until all know it: while members are upgraded one after the
 -- other, or get a script that adds commands. Runs none.
 --
--- Each member tells each other one its commands (raft/facts.lua). One that has not told since this one started counts
--- as knowing all: it was in the cluster before.
+-- Each member tells each other one its commands (raft/facts.lua). The last report is stored, so it still counts after
+-- a restart while that member is down. A member that has never reported counts as knowing the built-in commands. Custom
+-- commands wait for it while the log has no recordings, because it would have to run them itself.
 local command = require "lunode.kv.command"
 local facts = require "lunode.raft.facts"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
+local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -22,6 +24,14 @@ local metatable = { __index = methods, __name = "lunode.kv.vocabulary" }
 local function names()
   local list, own = command.logged_names(), log_commands.own_names()
   return table.move(own, 1, #own, #list + 1, list)
+end
+
+local function set_of(list)
+  local set = {}
+  for _, name in ipairs(list) do
+    set[name] = true
+  end
+  return set
 end
 
 ---@param member lunode.raft.driver
@@ -59,12 +69,25 @@ function methods:was_told(from, what, answer)
     logger.warn("kv: %s tells its commands in a form that cannot be read", from)
     return
   end
-  local set = {}
-  for _, name in ipairs(list) do
-    set[name] = true
+  local storage, encoded = self.member.storage, msgpack.encode(list)
+  if storage:commands_of(from) ~= encoded then
+    storage:keep_commands(from, encoded, function(err)
+      if err and not self.member.closed then
+        logger.warn("kv: cannot store which commands %s supports, so a restart forgets them: %s", from, err)
+      end
+    end)
   end
   self.known = {}
-  self.facts:was_told(from, set, answer)
+  self.facts:was_told(from, set_of(list), answer)
+end
+
+local function commands_of(self, id)
+  local told = self.facts.told
+  local stored = not told[id] and self.member.storage:commands_of(id)
+  if stored then
+    told[id] = set_of(msgpack.decode(stored))
+  end
+  return told[id]
 end
 
 ---@param from string
@@ -80,16 +103,20 @@ end
 
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry table
+---@param writes table  the node's write path
 ---@return lunode.resp.raw?
-function methods:refusal(entry)
+function methods:refusal(entry, writes)
   if self.known[entry] then
     return nil
   end
   local name = name_of(entry)
   for _, id in ipairs(self.member.core and self.member.core.config.ids or {}) do
-    local set = self.facts.told[id]
+    local set = commands_of(self, id)
     if set and not set[name] then
       return resp.error(("ERR the member %s does not know '%s' yet: it is of another version, or lacks a script")
+        :format(id, entry.name))
+    elseif not set and id ~= self.member.id and not command.built_in(entry) and not writes:has_current_format() then
+      return resp.error(("TRYAGAIN the member %s has not reported whether it knows '%s': start it, or remove it")
         :format(id, entry.name))
     end
   end
