@@ -11,6 +11,7 @@ local MARK = "\1"
 
 -- Each number is one; blanks do not count, as columns are as wide as what is in them.
 local function normal(text)
+  text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT ")
   return (text:gsub("cluster %x+", "cluster #"):gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " "))
 end
 

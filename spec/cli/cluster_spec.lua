@@ -208,6 +208,39 @@ end)
 
 -- ---------------------------------------------------------------- looking after one
 
+describe("a cluster of one", function()
+  it("shows the version and the commit of a member", function()
+    local c = start(1)
+    c:ok("n1", "wait")
+    local version, commit = select(2, lunode.run { "version" }):match "^lunode (%S+) .* commit (%x*)"
+    local member = require("lunode.json").decode(c:ok("n1", "status", "--format", "json")).members[1]
+    assert.same({ version, commit }, { member.version, member["git-commit"] })
+    assert.matches(("VERSION +COMMIT +STATE\n.* %s +%s%%-? +ok\n"):format(version, commit), c:ok("n1", "status"))
+  end)
+
+  it("never adds a server under a wildcard address", function()
+    local c = start(1)
+    c:ok("n1", "wait")
+    local port = ports.free()
+    local function words(...)
+      return {
+        "--id", "n2", "--data", c.dir .. "/n2", "--cluster-secret-file", c.secret,
+        "--cluster-listen", "0.0.0.0:" .. port, "--join", "127.0.0.1:" .. c.ports.n1, ...
+      }
+    end
+    local code, _, err = lunode.run { "kv", "--listen", "127.0.0.1:0", table.unpack(words()) }
+    assert.equal(1, code)
+    assert.matches("0.0.0.0:%d+ is a wildcard address.*give %-%-cluster%-address", err)
+    for _, host in ipairs { "0.0.0.0", "[::]" } do
+      code, _, err = c:run("n1", "add", "n2", host .. ":" .. port)
+      assert.equal(1, code)
+      assert.matches("is a wildcard address", err)
+    end
+    lunode.kv(words("--cluster-address", "127.0.0.1:" .. port))
+    c:ok("n1", "wait", "n2")
+  end)
+end)
+
 describe("lunode cluster, beside three members with a secret and a password", function()
   it("shows, adds, promotes, demotes, removes and transfers, through whichever member", function()
     local c = start(3, { password = "pass" })

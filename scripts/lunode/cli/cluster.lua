@@ -30,7 +30,7 @@ usage: lunode cluster status [OPTION…]
 Looks after a cluster of `lunode kv` nodes, or of nodes of a service (`lunode run`). Any of them can be asked; changes
 are made by the leader.
 
-  status    shows the members: who leads, how far each is, when it was last heard
+  status    shows the members: who leads, how far each is, when it was last heard, its version and commit
   add       adds a server as a learner, by its id and its cluster address (or start that one with --join)
   promote   makes a learner a voter, once it has caught up
   demote    makes a voter a learner, which gets all data and counts for nothing

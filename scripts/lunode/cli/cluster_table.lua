@@ -5,7 +5,8 @@ local M = {}
 -- Title, field of a member, on the right?
 local COLUMNS = {
   { "ID", "id" }, { "ROLE", "role" }, { "ADDRESS", "address" }, { "CLIENTS", "client" }, { "TERM", "term", true },
-  { "APPLIED", "applied", true }, { "LAG", "lag", true }, { "CONTACT", "contact", true }, { "STATE", "state" },
+  { "APPLIED", "applied", true }, { "LAG", "lag", true }, { "CONTACT", "contact", true },
+  { "VERSION", "version" }, { "COMMIT", "git-commit" }, { "STATE", "state" },
 }
 
 ---A time that has passed, in a few characters.
@@ -54,7 +55,7 @@ local function cell_of(member, field)
   elseif field == "applied" or field == "lag" or field == "term" then
     return member.state == "unreachable" and field == "term" and "-" or ("%d"):format(member[field])
   end
-  local text = tostring(member[field])
+  local text = tostring(member[field] or "")
   return text ~= "" and text or "-"
 end
 

@@ -1,6 +1,7 @@
 -- What the nodes of a cluster say of it. All are asked at once, those that were given and those that they name: one of
 -- them may be cut off from the others, or removed, and not know it.
 
+local admin = require "lunode.raft.admin"
 local task = require "lunode.task"
 
 local M = {}
@@ -72,6 +73,18 @@ local function says_otherwise(status, best)
   end
 end
 
+-- A node of 0.1.0 does not pass on the members' commits, but the other nodes do.
+local function commit_of(member, answers)
+  for _, answer in ipairs(answers) do
+    for _, other in ipairs(answer.status and answer.status.members or {}) do
+      if other.id == member.id and other.version == member.version and other["git-commit"] then
+        return other["git-commit"]
+      end
+    end
+  end
+  return admin.release_commit(member.version)
+end
+
 ---@param nodes { address: string, host: string, port: integer }[]  at least one
 ---@param ask fun(node: table, seconds: number?): any, string?  sends RAFT STATUS
 ---@param parse fun(address: string): table?
@@ -93,6 +106,9 @@ function M.get(nodes, ask, parse)
     return nil, err
   end
   local status = best.status
+  for _, member in ipairs(status.members) do
+    member["git-commit"] = member["git-commit"] or commit_of(member, answers)
+  end
   status.disagreeing = {}
   for _, answer in ipairs(answers) do
     status.disagreeing[#status.disagreeing + 1] = answer.status and says_otherwise(answer.status, status) or nil

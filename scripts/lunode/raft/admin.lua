@@ -8,6 +8,7 @@
 --   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
 
 local integrity = require "lunode.raft.integrity"
+local join = require "lunode.raft.join"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
@@ -25,6 +26,16 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
 
 local WILDCARDS = { ["0.0.0.0"] = true, ["::"] = true, [""] = true }
+
+local has_build, build = pcall(require, "lunode_build") -- CMake writes it
+local GIT_COMMIT = has_build and build:match "commit (%x+)$" or ""
+
+---The commit of a member that does not report one. Only one release of 0.1.0 answers status requests.
+---@param reported any  the member's version
+---@return string  "" if it is not known
+function M.release_commit(reported)
+  return reported == "0.1.0" and "a52a55f" or ""
+end
 
 ---Where clients reach a member: where it listens for them; on all addresses, at that where the members reach it.
 ---@param host string
@@ -129,6 +140,7 @@ local function own_status(admin)
     id = member.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, full = member.core ~= nil and member:is_full(), peers = {},
+    git_commit = GIT_COMMIT,
     page = member.page, diverged = member.divergence ~= nil, rebuild = admin.integrity.rebuild.state,
   }
   for i, peer in ipairs(status.role == "leader" and status.peers or {}) do
@@ -153,6 +165,11 @@ local function change_here(admin, change, fn)
     member:transfer(change.id, finish)
   elseif change.kind == "rebuild" then
     admin.integrity:begin_rebuild(change.id, change.address, fn)
+  elseif change.kind == "add" and join.is_wildcard(change.address) then
+    loop.defer(function()
+      fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
+        :format(change.address, change.id), true)
+    end)
   else
     member:change(change, finish)
   end
@@ -288,6 +305,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "last-contact-ms", leads and 0 or peer and math.floor((tonumber(peer.silent_for) or 0) * 1000) or -1,
     "state", state_of(own, peer, lag, leads), "version", own and tostring(own.version) or "",
     "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
+    "git-commit", own and tostring(own.git_commit or M.release_commit(own.version)) or "",
   }
 end
 

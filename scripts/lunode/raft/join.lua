@@ -21,12 +21,23 @@ local AGAIN = 0.5 -- seconds
 local PATIENCE = 5 -- seconds, for an answer
 local MAX_ANSWER = 4096 -- bytes
 
+local WILDCARD = "%s is a wildcard address, which other machines cannot connect to; give --cluster-address HOST:PORT"
+
+---Whether an address stands for all interfaces, as 0.0.0.0:7001 and [::]:7001 do.
+---@param address string?
+---@return boolean
+function M.is_wildcard(address)
+  return address ~= nil and address:find "^%[?[0.:]+%]?:%d+$" ~= nil
+end
+
 -- ---------------------------------------------------------------- who is asked
 
 -- What the leader makes of it.
 local function change_for(driver, id, address)
   local member = driver.core.config.members[id]
-  if not member then
+  if not member and M.is_wildcard(address) then
+    return nil, "refused", WILDCARD:format(address)
+  elseif not member then
     return { kind = "add", id = id, address = address }
   elseif member.address ~= address then
     return nil, "refused", ("%s is a member already, at %s, and not at %s: choose another id"):format(id,
@@ -175,6 +186,14 @@ end
 ---@return lunode.raft.joiner?
 function M.start(driver, address)
   if not address or driver.storage:has_joined() then
+    return nil
+  end
+  -- A server that is a member already must still restart. Any other stops here, as an older leader would add it.
+  local own = driver.transport.options.address
+  if M.is_wildcard(own) and not driver.core.config.members[driver.id] then
+    loop.defer(function()
+      driver:fail("cannot join the cluster: " .. WILDCARD:format(own))
+    end)
     return nil
   end
   local self = setmetatable({
