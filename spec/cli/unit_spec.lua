@@ -17,9 +17,9 @@ local function has_systemd()
 end
 
 -- The unit as it is installed, with the binary that is tested.
-local function unit()
-  local path = tmp.dir() .. "/lunode@.service"
-  return tmp.write(path, (assert(tmp.read "share/lunode@.service.in"):gsub("@CMAKE_INSTALL_FULL_BINDIR@/lunode",
+local function unit(name)
+  local path = tmp.dir() .. "/" .. name
+  return tmp.write(path, (assert(tmp.read("share/" .. name .. ".in")):gsub("@CMAKE_INSTALL_FULL_BINDIR@/lunode",
     (lunode.bin:gsub("%%", "%%%%")))))
 end
 
@@ -62,10 +62,36 @@ describe("the unit lunode@.service", function()
     if not has_systemd() then
       return pending "there is no systemd-analyze"
     end
-    local path = unit()
-    assert.same({ 0, "" }, { run("systemd-analyze", "verify", "--man=no", (path:gsub("@", "@main"))) })
-    local _, report = run("systemd-analyze", "security", "--offline=true", path)
-    assert.is_true(tonumber(report:match "exposure level for %S+ ([%d.]+)") < 2.5, report)
+    for _, name in ipairs { "lunode@.service", "lunode-backup@.service" } do
+      local path = unit(name)
+      assert.same({ 0, "" }, { run("systemd-analyze", "verify", "--man=no", (path:gsub("@", "@main"))) })
+      local _, report = run("systemd-analyze", "security", "--offline=true", path)
+      assert.is_true(tonumber(report:match "exposure level for %S+ ([%d.]+)") < 2.5, report)
+    end
+  end)
+
+  it("fails a reload if a credential was added, changed or removed since the start", function()
+    local copies, store = tmp.dir(), tmp.dir()
+    local function check()
+      return run("share/check-credentials", "main", copies, store .. "/none", store)
+    end
+    for option in tmp.read("share/lunode@.service.in"):gmatch "\nLoadCredential=([^:]+)" do
+      local function assert_refused()
+        local code, text = check()
+        assert.equal(1, code)
+        assert.truthy(text:find(option .. " has changed", 1, true), text)
+        assert.truthy(text:find("systemctl restart lunode@main", 1, true), text)
+      end
+      local source = tmp.write(store .. "/lunode.main." .. option, "old")
+      assert_refused()
+      tmp.write(copies .. "/" .. option, "old")
+      assert.same({ 0, "" }, { check() })
+      tmp.write(source, "new")
+      assert_refused()
+      os.remove(source)
+      assert_refused()
+      tmp.write(source, "old")
+    end
   end)
 
   it("lets a node do all that it does, as nobody who can write elsewhere", function()

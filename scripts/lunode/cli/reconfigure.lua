@@ -184,6 +184,12 @@ local function reload(self)
   if self.settings.load then
     logger.info "SIGHUP: the scripts of --load are not read again; that takes a restart"
   end
+  local copies = os.getenv "CREDENTIALS_DIRECTORY"
+  for _, path in ipairs(copies and paths_of(read) or {}) do
+    if path:sub(1, #copies + 1) == copies .. "/" then
+      logger.warn("SIGHUP: %s is a copy that systemd made at the start; a changed credential takes a restart", path)
+    end
+  end
   if self.kind.renew then
     err = select(2, pcall(self.kind.renew, self.node, read))
     if err then
