@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(lunode VERSION 0.1.0 LANGUAGES C DESCRIPTION "The Lua-scriptable network node")
+project(lunode VERSION 0.2.0 LANGUAGES C DESCRIPTION "The Lua-scriptable network node")
 
 option(LUNODE_WERROR "Treat warnings as errors" OFF)
 option(LUNODE_SANITIZE "Build with ASan and UBSan" OFF)
@@ -17,36 +17,83 @@ set(CMAKE_RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
 include(GNUInstallDirs)
 set(LUNODE_BUILD "" CACHE STRING "What `lunode version` tells beside the version (default: the commit)")
 find_package(PkgConfig REQUIRED)
-pkg_check_modules(LUA REQUIRED lua5.4)
+find_package(Threads REQUIRED)
+
+# ---- dependencies: one run names all that are missing
+
+set(MISSING "")
+
+# require_module(PREFIX NAME…): finds a library by the first of its pkg-config names that this system uses.
+macro(require_module prefix)
+  pkg_search_module(${prefix} QUIET IMPORTED_TARGET ${ARGN})
+  if(NOT ${prefix}_FOUND)
+    string(JOIN " or " names ${ARGN})
+    list(APPEND MISSING "the pkg-config module ${names}")
+  endif()
+endmacro()
+
+# require_archive(VARIABLE PREFIX NAME): finds the static form of a library that require_module has looked for.
+macro(require_archive variable prefix name)
+  list(TRANSFORM ${prefix}_LIBRARIES REPLACE "^(.*lua.*)$" "lib\\1.a" OUTPUT_VARIABLE archives)
+  list(FILTER archives INCLUDE REGEX "\\.a$")
+  find_library(${variable} NAMES ${name} ${archives} HINTS ${${prefix}_LIBRARY_DIRS})
+  if(NOT ${variable})
+    list(APPEND MISSING "the static library ${name}")
+  endif()
+endmacro()
+
 # The binary has Lua inside (its calls cost less than a shared library's) and exports it to C modules that scripts
 # require; these are not linked to a liblua of their own.
-find_library(LUA_STATIC_LIBRARY liblua5.4.a REQUIRED)
+require_module(LUA lua5.4 lua-5.4 lua54)
+require_archive(LUA_STATIC_LIBRARY LUA liblua5.4.a)
 # Scripts of clients are of Lua 5.1.
-pkg_check_modules(LUA51 REQUIRED lua5.1)
-find_library(LUA51_STATIC_LIBRARY liblua5.1.a REQUIRED)
-find_library(LUA51_CJSON_LIBRARY liblua5.1-cjson.a REQUIRED)
-find_library(LUA51_BITOP_LIBRARY liblua5.1-bitop.a REQUIRED)
-find_package(Threads REQUIRED)
-pkg_check_modules(MPACK REQUIRED IMPORTED_TARGET mpack)
-pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
-pkg_check_modules(OPENSSL REQUIRED libssl)
+require_module(LUA51 lua5.1 lua-5.1 lua51)
+require_archive(LUA51_STATIC_LIBRARY LUA51 liblua5.1.a)
+require_module(CJSON51 lua5.1-cjson)
+require_archive(LUA51_CJSON_LIBRARY CJSON51 liblua5.1-cjson.a)
+require_module(BITOP51 lua5.1-bitop)
+require_archive(LUA51_BITOP_LIBRARY BITOP51 liblua5.1-bitop.a)
+require_module(MPACK mpack)
+require_module(XXHASH libxxhash)
+require_module(OPENSSL libssl)
+require_module(YAJL yajl)
+require_module(ZLIB zlib)
+require_module(EDIT libedit)
+require_module(SODIUM libsodium)
+
+# Debian 12 has no llhttp library, only the sources that Node.js is built from.
+pkg_search_module(LLHTTP QUIET IMPORTED_TARGET libllhttp>=9)
+if(NOT LLHTTP_FOUND)
+  find_path(LLHTTP_HEADER_DIR llhttp.h PATHS /usr/share/include/llhttp)
+  find_path(LLHTTP_SOURCE_DIR llhttp.c PATHS /usr/share/llhttp)
+  if(NOT LLHTTP_HEADER_DIR OR NOT LLHTTP_SOURCE_DIR)
+    list(APPEND MISSING "the pkg-config module libllhttp, version 9 or later")
+  endif()
+endif()
+
+# Only some distributions give LevelDB a pkg-config module, and its CMake package would ask for a C++ compiler.
+pkg_search_module(LEVELDB QUIET leveldb)
+find_path(LEVELDB_INCLUDE_DIR leveldb/c.h HINTS ${LEVELDB_INCLUDE_DIRS})
+find_library(LEVELDB_LIBRARY leveldb HINTS ${LEVELDB_LIBRARY_DIRS})
+if(NOT LEVELDB_INCLUDE_DIR OR NOT LEVELDB_LIBRARY)
+  list(APPEND MISSING "LevelDB, with its header leveldb/c.h")
+endif()
+
+if(MISSING)
+  list(JOIN MISSING "\n  " MISSING)
+  message(FATAL_ERROR "Install the development packages that provide:\n  ${MISSING}\n"
+                      "For libraries in other prefixes, set PKG_CONFIG_PATH or CMAKE_PREFIX_PATH.")
+endif()
+
 find_library(OPENSSL_LIBRARY ssl HINTS ${OPENSSL_LIBRARY_DIRS} REQUIRED)
 file(REAL_PATH ${OPENSSL_LIBRARY} OPENSSL_FILE)
 get_filename_component(OPENSSL_SONAME ${OPENSSL_FILE} NAME) # loaded by tls.c
-pkg_check_modules(YAJL REQUIRED IMPORTED_TARGET yajl)
-pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)
-pkg_check_modules(EDIT REQUIRED IMPORTED_TARGET libedit)
-pkg_check_modules(SODIUM REQUIRED IMPORTED_TARGET libsodium)
-# Debian has llhttp as the sources that Node.js is built from.
-find_path(LLHTTP_INCLUDE_DIR llhttp/llhttp.h PATHS /usr/share/include REQUIRED)
-find_path(LLHTTP_SOURCE_DIR llhttp.c PATHS /usr/share/llhttp REQUIRED)
-find_path(LEVELDB_INCLUDE_DIR leveldb/c.h REQUIRED)
-find_library(LEVELDB_LIBRARY leveldb REQUIRED) # its CMake package would ask for a C++ compiler
 
 # Optional. Its header at build time, its library once a store asks for it.
 option(LUNODE_ROCKSDB "Know the engine RocksDB, where librocksdb-dev is installed" ON)
-find_path(ROCKSDB_INCLUDE_DIR rocksdb/c.h)
-find_library(ROCKSDB_LIBRARY rocksdb)
+pkg_search_module(ROCKSDB QUIET rocksdb)
+find_path(ROCKSDB_INCLUDE_DIR rocksdb/c.h HINTS ${ROCKSDB_INCLUDE_DIRS})
+find_library(ROCKSDB_LIBRARY rocksdb HINTS ${ROCKSDB_LIBRARY_DIRS})
 if(LUNODE_ROCKSDB AND ROCKSDB_INCLUDE_DIR AND ROCKSDB_LIBRARY)
   file(REAL_PATH ${ROCKSDB_LIBRARY} ROCKSDB_FILE)
   get_filename_component(ROCKSDB_FILE ${ROCKSDB_FILE} NAME)
@@ -367,17 +414,20 @@ add_custom_command(
 add_custom_target(script_object DEPENDS ${SCRIPT_OBJECT})
 set_source_files_properties(${SCRIPT_OBJECT} PROPERTIES EXTERNAL_OBJECT ON GENERATED ON)
 
-# Strict: what it is lenient about, others read in another way.
-add_library(llhttp OBJECT ${LLHTTP_SOURCE_DIR}/api.c ${LLHTTP_SOURCE_DIR}/http.c ${LLHTTP_SOURCE_DIR}/llhttp.c)
-target_include_directories(llhttp PRIVATE ${LLHTTP_INCLUDE_DIR}/llhttp)
-target_compile_definitions(llhttp PRIVATE LLHTTP_STRICT_MODE=1)
-set_source_files_properties(bindings/http_parser.c PROPERTIES INCLUDE_DIRECTORIES ${LLHTTP_INCLUDE_DIR})
+# Lenient parsing would allow request smuggling. Since version 9, llhttp is strict without being asked.
+if(LLHTTP_FOUND)
+  add_library(llhttp ALIAS PkgConfig::LLHTTP)
+else()
+  add_library(llhttp STATIC ${LLHTTP_SOURCE_DIR}/api.c ${LLHTTP_SOURCE_DIR}/http.c ${LLHTTP_SOURCE_DIR}/llhttp.c)
+  target_include_directories(llhttp PUBLIC ${LLHTTP_HEADER_DIR})
+  target_compile_definitions(llhttp PRIVATE LLHTTP_STRICT_MODE=1)
+endif()
 
-add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT} $<TARGET_OBJECTS:llhttp>)
+add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${LUA_INCLUDE_DIRS})
 target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::YAJL
-                      PkgConfig::ZLIB)
+                      PkgConfig::ZLIB llhttp)
 
 add_executable(lunode bindings/lunode.c)
 target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
@@ -402,10 +452,10 @@ set_target_properties(lunode_mac PROPERTIES PREFIX "" OUTPUT_NAME mac
 add_dependencies(lunode lunode_mac)
 
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.
-add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT} $<TARGET_OBJECTS:llhttp>)
+add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_module script_object)
 target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::YAJL
-                      PkgConfig::ZLIB)
+                      PkgConfig::ZLIB llhttp)
 target_include_directories(lunode_module PRIVATE ${LUA_INCLUDE_DIRS})
 set_target_properties(lunode_module PROPERTIES PREFIX "" OUTPUT_NAME lunode
                                                LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4)
@@ -571,6 +621,7 @@ file(RELATIVE_PATH PC_PREFIX "/${CMAKE_INSTALL_LIBDIR}/pkgconfig" "/")
 string(REGEX REPLACE "/$" "" PC_PREFIX "${PC_PREFIX}")
 configure_file(share/lunode.pc.in lunode.pc @ONLY)
 configure_file(share/lunode@.service.in lunode@.service @ONLY)
+configure_file(share/lunode-backup@.service.in lunode-backup@.service @ONLY)
 
 # A man page for each verb, of what `lunode help` tells.
 add_custom_command(
@@ -619,4 +670,6 @@ install(FILES share/lunode.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
 install(DIRECTORY ${CMAKE_BINARY_DIR}/man/ DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
 install(FILES share/completions/lunode DESTINATION ${CMAKE_INSTALL_DATADIR}/bash-completion/completions)
 install(FILES share/completions/_lunode DESTINATION ${CMAKE_INSTALL_DATADIR}/zsh/site-functions)
-install(FILES ${CMAKE_BINARY_DIR}/lunode@.service DESTINATION lib/systemd/system)
+install(FILES ${CMAKE_BINARY_DIR}/lunode@.service ${CMAKE_BINARY_DIR}/lunode-backup@.service
+        DESTINATION lib/systemd/system)
+install(PROGRAMS share/check-credentials DESTINATION ${CMAKE_INSTALL_DATADIR}/lunode)

@@ -8,7 +8,7 @@
 #include "common.h"
 
 #include <errno.h>
-#include <llhttp/llhttp.h>
+#include <llhttp.h>
 #include <string.h>
 #include <strings.h>
 

@@ -44,11 +44,27 @@ describe("./dev", function()
     assert.same({ 1, "" }, { code, out })
     -- All that a build needs, but cmake, which is "installed" above.
     local packages = assert(tmp.read("dev"):match("\nbuild_packages='([^']*)'")):gsub("%s+", " "):gsub("cmake ", "")
+    local llhttp = assert(err:match " (node%-llhttp)\n$" or err:match " (libllhttp%-dev)\n$", err)
     assert.equal(
       "dev: there is no apt-get here; install these Debian packages (or your system's own) by hand, then set "
-        .. ("LUNODE_NO_INSTALL=1: %s\n"):format(packages),
+        .. ("LUNODE_NO_INSTALL=1: %s %s\n"):format(packages, llhttp),
       err
     )
+  end)
+
+  it("names only the missing programs on a system without dpkg", function()
+    os.remove(bin .. "/dpkg-query")
+    program("cmake", "exit 1")
+    assert.same({ 1, "", "dev: install these programs with your system's package manager: cc ninja pkg-config\n" },
+      { process.run { "./dev", "build", env = { PATH = bin, LUNODE_NO_INSTALL = false, CC = false } } })
+  end)
+
+  it("names all missing libraries at once", function()
+    local code, _, err = process.run {
+      "cmake", "-S", ".", "-B", tmp.dir(), env = { PKG_CONFIG_LIBDIR = bin, PKG_CONFIG_PATH = false }, seconds = 100,
+    }
+    assert.equal(1, code)
+    assert.matches("module lua5.4 or .*module libxxhash.*module libsodium", err)
   end)
 
   it("says what to install as root where there is no sudo", function()

@@ -424,7 +424,7 @@ static int purge_piece(struct ln_write *w, uint32_t number, struct mark mark, at
 
 int ln_write_purge(struct ln_write *w, atomic_int *ask) {
     struct ln_key value = {0};
-    struct mark mark;
+    struct mark mark = {0};
     uint32_t number;
     int rc = LN_OK;
     bool paused = false;
