@@ -47,12 +47,20 @@ local function follow(next_batch)
   next_batch() -- the connection stays open until the caller has measured
 end
 
-task.spawn(function()
-  for _ = 1, watchers do
-    local next_batch = open[protocol]()
-    next_batch()
-    task.spawn(follow, next_batch)
-  end
-  io.stdout:setvbuf "line"
-  print "ready"
-end)
+local OPENERS = 50
+local opened, ready = 0, 0
+io.stdout:setvbuf "line"
+for _ = 1, OPENERS do
+  task.spawn(function()
+    while opened < watchers do
+      opened = opened + 1
+      local next_batch = open[protocol]()
+      next_batch()
+      task.spawn(follow, next_batch)
+      ready = ready + 1
+      if ready == watchers then
+        print "ready"
+      end
+    end
+  end)
+end
