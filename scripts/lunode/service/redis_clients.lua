@@ -22,6 +22,8 @@ local users = require "lunode.service.users"
 local M = {}
 
 local MAX_IN_PROGRESS = 256 -- calls of one connection
+local MAX_HELD = 1 << 20 -- bytes of the commands that wait for those calls; reading on shows when the client leaves
+local HELD_OVERHEAD = 64 -- bytes for each of their words
 local MAX_QUEUED = 16 << 20 -- bytes of a transaction's commands
 local QUEUED = resp.status "QUEUED"
 
@@ -33,7 +35,9 @@ local QUEUED = resp.status "QUEUED"
 ---@field first integer  of `calls`
 ---@field next integer
 ---@field kind string?  of those calls, as routing.order_of has it
----@field held table?  a command that waits for them
+---@field held table  the commands that wait for them: a queue from `first` to `last`, of `bytes` in total
+---@field is_proceeding boolean  held commands are being taken
+---@field is_at_gate boolean  a task waits for the member to open
 ---@field is_paused boolean
 ---@field is_full boolean  too many replies wait to be sent
 ---@field has_waited boolean  for the member to open
@@ -218,17 +222,25 @@ local function pause(state, is_wanted)
   end
 end
 
--- Nothing is in progress any more: takes the command that has waited, and reads on.
+-- Takes the commands that have waited, as far as they may run now, and reads on.
 local function proceed(state)
-  local held = state.held
-  state.held = nil
-  if held then
-    take(state, table.unpack(held, 1, held.n))
+  if state.is_proceeding then
+    return
   end
-  if state.has_ended and state.first == state.next and not state.held then
-    state.conn:close()
-  elseif state.conn:is_open() then
-    pause(state, state.held ~= nil or state.is_full)
+  local held, conn = state.held, state.conn
+  state.is_proceeding = true
+  while held[held.first] and conn:is_open() and not state.is_full and not state.is_at_gate do
+    local words = held[held.first]
+    if not take(state, table.unpack(words)) then
+      break
+    end
+    held[held.first], held.first, held.bytes = nil, held.first + 1, held.bytes - words.bytes
+  end
+  state.is_proceeding = false
+  if state.has_ended and state.first == state.next and held.bytes == 0 then
+    conn:close()
+  elseif conn:is_open() then
+    pause(state, held.bytes >= MAX_HELD or state.is_full or state.is_at_gate)
   end
 end
 
@@ -243,7 +255,7 @@ local function on_reply(call)
     calls[first], first = nil, first + 1
   end
   state.first = first
-  if first == state.next and state.conn:is_open() and (state.is_paused or state.is_full or state.has_ended) then
+  if first == state.next and (state.held.bytes > 0 or state.is_paused or state.is_full or state.has_ended) then
     proceed(state)
   end
 end
@@ -323,24 +335,31 @@ local function run(state, command, name, ...)
 end
 
 local function hold(state, ...)
-  state.held = table.pack(...)
-  pause(state, true)
+  local held, words = state.held, { ... }
+  words.bytes = 0
+  for _, word in ipairs(words) do
+    words.bytes = words.bytes + #word + HELD_OVERHEAD
+  end
+  held.last, held.bytes = held.last + 1, held.bytes + words.bytes
+  held[held.last] = words
+  proceed(state)
 end
 
+-- Returns false if the command has to wait.
 function take(state, word, ...)
   local self, command = state.server, word:upper()
   local name = operation_of(self, word, command)
   local kind = not own[command] and not state.queued and routing.order_of(self.member, name)
   if state.first < state.next and not (kind and kind == state.kind and state.next - state.first < MAX_IN_PROGRESS) then
-    return hold(state, word, ...)
+    return false
   elseif not self.member.gate.is_open and not state.has_waited then
-    hold(state, word, ...)
+    state.is_at_gate = true
     task.spawn(function()
       self.member.gate:wait()
-      state.has_waited = true
+      state.has_waited, state.is_at_gate = true, false
       proceed(state)
     end)
-    return
+    return false
   end
   state.kind, state.has_waited = kind, false
   local reply = run(state, command, name, ...)
@@ -348,6 +367,7 @@ function take(state, word, ...)
     state.is_full = true
     pause(state, true)
   end
+  return true
 end
 
 local function address_of(conn)
@@ -374,31 +394,32 @@ function M.serve(member, address, tls)
     on_connect = function(conn)
       self.connections[conn] = {
         server = self, conn = conn, protocol = 2, request = { stale = false, caller = { from = address_of(conn) } },
-        calls = {}, first = 1, next = 1, kind = nil, held = nil, queued = nil, is_paused = false, is_full = false,
-        has_waited = false, has_ended = false,
+        calls = {}, first = 1, next = 1, kind = nil, held = { first = 1, last = 0, bytes = 0 }, queued = nil,
+        is_paused = false, is_full = false, has_waited = false, has_ended = false, is_proceeding = false,
+        is_at_gate = false,
       }
     end,
     on_message = function(conn, ...)
-      take(self.connections[conn], ...)
+      local state = self.connections[conn]
+      if state.held.bytes > 0 or not take(state, ...) then
+        hold(state, ...)
+      end
     end,
     on_writable = function(conn)
       local state = self.connections[conn]
       state.is_full = false
-      pause(state, state.held ~= nil)
+      proceed(state)
     end,
     on_end = function(conn)
       local state = self.connections[conn]
       state.has_ended = true
       member.waiting:cancel(state)
-      if state.first == state.next and not state.held then
-        conn:close()
-      end
+      proceed(state)
     end,
     on_bad_message = function(conn, problem)
       resp.reply(conn, resp.error("ERR Protocol error: " .. problem))
     end,
     on_close = function(conn)
-      self.connections[conn].held = nil
       member.waiting:cancel(self.connections[conn])
       self.connections[conn] = nil
     end,
