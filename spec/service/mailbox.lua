@@ -1,11 +1,19 @@
 -- A service for the specs of ctx:wait and watches. Every operation's first argument is a key, so it can be sharded.
 local service = require "lunode.service"
 
+-- Changes its argument, and then waits for a row.
+local function pop(ctx, _, list, row)
+  local last = table.remove(list)
+  return ctx.store:get(row) and last or ctx:wait(row, 100)
+end
+
 return service.define {
   name = "mailbox",
   spread = false,
   watch = { "box/" },
-  keys = { put = 1, fill = 1, take = 1, drained = 1, peek = 1, get = 1, add = 1, fail = 1 },
+  keys = {
+    put = 1, fill = 1, take = 1, drained = 1, peek = 1, get = 1, add = 1, fail = 1, pop_read = 1, pop_write = 1,
+  },
   write = {
     put = function(ctx, _, row, value, seconds)
       ctx.store:put(row, value, seconds)
@@ -32,6 +40,7 @@ return service.define {
       ctx.store:delete(row)
       return value
     end,
+    pop_write = pop,
     drained = function(ctx, _, prefix, seconds)
       return not ctx.store:scan_prefix(prefix)() or ctx:wait(prefix, seconds)
     end,
@@ -39,6 +48,10 @@ return service.define {
   read = {
     get = function(ctx, _, row)
       return ctx.store:get(row)
+    end,
+    pop_read = pop,
+    pop_everywhere = function(_, _, list)
+      return table.remove(list)
     end,
     peek = function(ctx, _, row, seconds)
       return ctx.store:get(row) or ctx:wait(row, tonumber(seconds))

@@ -128,12 +128,14 @@ describe("ctx:wait on one member", function()
     local streams = {
       send(web, ("POST /take HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s"):format(#body, body)),
       send(redis, "take k box/ 200\r\n"),
+      send(redis, "take k box/ 200\r\nget k a\r\nPING\r\n"), -- these wait for the first command
     }
     start("take", "box/", 200)
     local cancelled = task.spawn(client.take, client, "k", "box/", 200)
-    until_parked(4)
-    streams[1]:close()
-    streams[2]:close()
+    until_parked(5)
+    for _, stream in ipairs(streams) do
+      stream:close()
+    end
     peer:close()
     cancelled:cancel()
     until_parked(0)
@@ -240,6 +242,23 @@ describe("ctx:wait in a cluster", function()
     assert.equal(6, sum(world, takers))
     assert.is_true(sum(world, { reader }) >= 1)
   end)
+
+  for _, members in ipairs { 1, { g1 = 1, g2 = 1 } } do
+    local title = "gives each run the original arguments" .. (members == 1 and "" or ", in each group")
+    sim_it(title, { seeds = 1 }, function(world)
+      local addresses, _, groups = mailbox.simulate(world, members)
+      if groups then
+        groups:order("move", tostring(slot.of "other"), "g2")
+        assert(world:run_until(function() return groups:are_settled() end, 60))
+        assert.same({ 3, 3 }, mailbox.await(world, plain(world, addresses[1], "pop_everywhere", { 1, 2, 3 })))
+      end
+      local writer = plain(world, addresses[1], "pop_write", { 1, 2, 3 }, "box/1")
+      local reader = plain(world, addresses[1], "pop_read", { 1, 2, 3 }, "box/1")
+      world:run(1)
+      put(world, addresses, 1)
+      assert.same({ 3, 3 }, { mailbox.await(world, writer, 5), mailbox.await(world, reader, 5) })
+    end)
+  end
 
   sim_it("runs the new handler after a reload", { seeds = 1 }, function(world)
     local addresses, files = mailbox.simulate(world, 3)

@@ -218,6 +218,18 @@ function M.arguments(bytes, at)
   return args
 end
 
+---A snapshot of the arguments if they contain tables, which a handler may change. `arguments` restores it.
+---@param args table
+---@return string? packed
+function M.snapshot_arguments(args)
+  for i = 1, args.n or 0 do
+    if type(args[i]) == "table" then
+      local ok, packed = pcall(msgpack.encode, msgpack.array(args))
+      return ok and packed or nil
+    end
+  end
+end
+
 local function apply_groups(self, name, args)
   if not self.groups and self.options.is_copy then -- the first one is a map, with the group's name
     self.groups = require("lunode.service.groups").of_copy(self, args[1])

@@ -101,9 +101,13 @@ function M.read(call, member)
     call.refusal = refusal or removed(call.name)
     return
   end
+  local packed = call.args.n and machines.snapshot_arguments(call.args)
   call.value, call.bytes, call.err = executor:run(handler, call.args)
-  if call.err and call.err.code == "EWAIT" and member.waiters:add("reads", call, key) then
-    member.reads.ready[member.reads.head] = PARKED
+  if call.err and call.err.code == "EWAIT" then
+    call.args = packed and machines.arguments(packed) or call.args
+    if member.waiters:add("reads", call, key) then
+      member.reads.ready[member.reads.head] = PARKED
+    end
   end
 end
 

@@ -8,6 +8,7 @@ local executors = require "lunode.service.executor"
 local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
+local machines = require "lunode.service.machine"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local transaction = require "lunode.service.transaction"
@@ -117,7 +118,9 @@ local function run_sharded(member, call)
   local request = member.calls:identify(call.request) -- wherever it is done, it is one request
   call.request = request -- also when it is repeated in order to wait
   local function run_here()
-    return M.run_here(member, queue, name, table.move(args, 1, args.n, 1, { n = args.n }), request)
+    local packed = machines.snapshot_arguments(args) -- other groups and later attempts need them unchanged
+    local own = packed and machines.arguments(packed) or table.move(args, 1, args.n, 1, { n = args.n })
+    return M.run_here(member, queue, name, own, request)
   end
   if key and groups then
     return groups:run(key, name, args, request, run_here, call.is_uncertain)
@@ -152,7 +155,7 @@ end
 ---@param member lunode.service.member
 ---@param call lunode.service.call
 function M.follow(member, call)
-  call.args = call.packed and require("lunode.service.machine").arguments(call.packed) or call.args
+  call.args = call.packed and machines.arguments(call.packed) or call.args
   in_task(member, call, run_sharded, member, call)
 end
 
