@@ -24,7 +24,7 @@ local METHODS = {
   ["lunode.rpc.peer"] = "call notify open state stats close",
   ["lunode.service"] = "",
   ["lunode.service.client"] = "call close",
-  ["lunode.service.context"] = "random id wait keys at",
+  ["lunode.service.context"] = "random id wait after effect cancel keys at",
   ["lunode.service.member"] = "address figures watch stop close",
   ["lunode.service.watch"] = "next",
   ["lunode.sim.etcd"] = "get compact forget change_leader end_lease",
@@ -50,6 +50,8 @@ local FIELDS = {
   ["lunode.http.request"] = "read chunks body form json",
   ["lunode.http.websocket"] = "protocol close_code close_reason",
   ["lunode.kv.db"] = "now",
+  ["lunode.kv.node"] = "host port dir replica cluster save copies admin requirepass maxclients watches channels "
+    .. "notify_classes monitors timing tracking settings started failed closed stats",
   ["lunode.kv.session"] = "id name protocol authenticated created",
   ["lunode.rpc.call"] = "",
   ["lunode.rpc.connection"] = "address closed",

@@ -86,8 +86,8 @@ function methods:knows_own_users()
   return self.is_open or is_log_applied(self) and not wanted_change(self)
 end
 
----Whether clients may be judged by the users here. A member that has a leader, or has heard of committed entries that it
----lacks, has to catch up first: on a slow link it loses the leader again and again.
+---Whether clients may be judged by the users here. A member that has a leader, or has heard of committed entries that
+---it lacks, has to catch up first: on a slow link it loses the leader again and again.
 ---@return boolean
 function methods:may_use_own_users()
   local driver = self.member.driver
