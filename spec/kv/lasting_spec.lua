@@ -68,6 +68,19 @@ describe("a script that lasts", function()
     assert.equal(1, #node.replica.entries)
   end)
 
+  it("starts once the disk has caught up, if the log had no room for it", function()
+    other("SET", "k", "same turn")
+    node.replica.full = { "the flush is behind", "EAGAIN" }
+    begin("EVAL", "for _ = 1, 200000 do end return redis.call('append', KEYS[1], '!')", "1", "k")
+    node.replica.full = nil
+    node.writes:resume()
+    await_end()
+    assert.equal(10, client:reply())
+    local replayed = node:replay()
+    assert.equal("same turn!", replayed:client()("GET", "k"))
+    replayed:close()
+  end)
+
   it("is a function, which is killed as one", function()
     client("FUNCTION", "LOAD", "#!lua name=long\nredis.register_function('f', function(KEYS) " .. ENDLESS .. " end)")
     begin("FCALL", "f", "1", "k")

@@ -127,6 +127,9 @@ end
 local function begin_entry(self)
   local node = self.node
   node.ctx.now = self.now
+  if node.writes.state == "waiting" then -- only the end of a turn leaves that state, and the node ends none meanwhile
+    node.writes:end_turn(self.now)
+  end
   if self.entry.write and not node.writes:ready() then
     return false
   end
