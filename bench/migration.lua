@@ -43,7 +43,7 @@ end
 local function metric(name)
   local greatest = 0
   for _, page in ipairs(pages) do
-    local body = assert(http.get("http://" .. page .. "/metrics")).body
+    local body = assert(http.get("http://" .. page .. "/metrics")).body or ""
     greatest = math.max(greatest, tonumber(body:match("\n" .. name .. " (%S+)")) or 0)
   end
   return greatest

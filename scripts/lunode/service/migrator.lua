@@ -12,9 +12,9 @@ local M = {}
 ---Rows of a step without clients, and at least with them. Specs lower them.
 M.limits = { idle = 500, busy = 50 }
 local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
--- While clients call, a step takes one row for each such part of the last step's latency. A row costs about a tenth of
--- it, so a step adds little to a commit, and slow disks or networks do not hold the migration back.
-local SECONDS_PER_ROW = 100e-6
+-- While clients call, converting takes this share of a step's latency. So a step adds little to a commit, and slow
+-- disks or networks do not hold the migration back.
+local SHARE = 0.05
 local PAUSE = 0.002 -- seconds between two steps while clients call
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
@@ -30,7 +30,7 @@ local NO_ARGUMENTS = { n = 0 }
 ---@field resumes_at number
 ---@field order integer  the member's count of calls at the last step
 ---@field busy_until number
----@field latency number  of the last step, in seconds
+---@field busy_rows number  of the next step, if clients call
 ---@field reports_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.migrator" }
@@ -40,7 +40,7 @@ local metatable = { __index = methods, __name = "lunode.service.migrator" }
 function M.new(member)
   return setmetatable({
     member = member, is_running = false, timer = nil, max_rows = math.huge, failure = nil, failed_code = nil,
-    resumes_at = 0, order = 0, busy_until = 0, latency = 0, reports_at = 0,
+    resumes_at = 0, order = 0, busy_until = 0, busy_rows = 0, reports_at = 0,
   }, metatable)
 end
 
@@ -70,11 +70,13 @@ end
 local function run(job, writer)
   local machine, pending = writer.machine, writer.pending
   job.err, job.total, job.row, job.code_id, job.batch = nil, nil, nil, machine.code_id, writer.open.jobs
+  local started = loop.clock()
   if machine.code and migration.state(pending) then
     job.err = select(3, writer:execute(function()
       convert_some(job, machine, pending)
     end, NO_ARGUMENTS, nil, true))
   end
+  job.seconds = math.max(loop.clock() - started, 1e-6)
   if job.total and not job.err then
     writer:effects().migrated = true
   end
@@ -146,12 +148,12 @@ function methods:look()
   elseif member.order ~= self.order then
     self.order, self.busy_until = member.order, now + BUSY
   end
-  local share = now < self.busy_until and math.max(M.limits.busy, math.floor(self.latency / SECONDS_PER_ROW))
+  local share = now < self.busy_until and math.max(M.limits.busy, self.busy_rows)
   self.is_running = true
   member.writer:add {
     run = run, rows = math.min(self.max_rows, M.limits.idle, share or math.huge),
     done = function(job)
-      self.latency = loop.now() - now
+      self.busy_rows = job.seconds and math.floor(job.rows * SHARE * (loop.clock() - now) / job.seconds) or 0
       was_done(self, job)
     end,
   }

@@ -24,6 +24,7 @@ M.LARGE = { max_message = 1 << 31, max_values = 1 << 26 } -- whatever could be w
 ---Bytes of rows in a segment, and of a fragment. Specs lower them.
 M.limits = { segment = 1 << 20, fragment = 4 << 20 }
 local ROW_OVERHEAD = 32 -- bytes; it also bounds the number of rows that a member applies in one loop iteration
+local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and heartbeats must pass between segments
 
 ---What a write set changes beyond rows.
 ---@class lunode.service.effects
@@ -73,7 +74,7 @@ function M.entries(set, values)
       local key, value = more()
       if key then
         rows[count + 1], rows[count + 2], count = key, value, count + 2
-        free = free - #key - (value and #value or 0) - ROW_OVERHEAD
+        free = free - #key - (value and #value or 0) - MORE_OVERHEAD
       else
         more = nil
       end
