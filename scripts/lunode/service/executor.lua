@@ -23,7 +23,7 @@ local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
 local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait or call other nodes. Use ctx:after to "
   .. "continue later, and ctx:effect for I/O"
 
----Limits of one operation. They apply on the member that runs it; `migrate` has ten times as much.
+---Limits of one operation. They apply on the member that runs it; `migrate` has higher ones.
 ---@class lunode.service.limits
 ---@field instructions? integer  of Lua; four steps of a pattern match count as one (default 50 million)
 ---@field memory? integer  bytes that it holds at a time, its writes included (default 512 MiB)
@@ -44,7 +44,7 @@ local EXCEEDED = {
 ---@field private measuring any[]?  the arguments of `measure`
 ---@field private body fun()
 ---@field private limits { instructions: integer, bytes: integer, seconds: number }
----@field private times integer
+---@field private scaled { instructions: integer, bytes: integer, seconds: number }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.executor" }
 
@@ -55,7 +55,7 @@ local metatable = { __index = methods, __name = "lunode.service.executor" }
 function M.new(machine, limits, body)
   limits = limits or {}
   local self = setmetatable({
-    op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body, times = 1,
+    op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body,
     args = false, measuring = nil,
     limits = {
       instructions = limits.instructions or M.DEFAULTS.instructions, bytes = limits.memory or M.DEFAULTS.memory,
@@ -68,10 +68,12 @@ end
 
 ---Multiplies the limits of the handlers that follow.
 ---@param times integer
-function methods:scale(times)
+---@param for_instructions? integer  (default: `times`)
+function methods:scale(times, for_instructions)
   local limits = self.limits
-  self.times = times
-  self.runner:limit(times * limits.instructions, times * limits.bytes, times * limits.seconds)
+  local instructions = (for_instructions or times) * limits.instructions
+  self.scaled = { instructions = instructions, bytes = times * limits.bytes, seconds = times * limits.seconds }
+  self.runner:limit(instructions, self.scaled.bytes, self.scaled.seconds)
 end
 
 ---Measures the handlers that follow; see `runner:measure`.
@@ -156,7 +158,7 @@ function methods:run(handler, args, is_quiet)
   if op.failure then
     error("the store has failed: " .. op.failure, 0)
   elseif not ok and code then
-    return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.times * self.limits[code]))
+    return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
   elseif not ok then
     if type(result) == "string" and not is_quiet then -- a programming error
       loop.report(result:sub(1, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))

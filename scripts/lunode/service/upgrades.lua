@@ -24,6 +24,7 @@ local M = {}
 
 local AGAIN = 0.02 -- seconds between two looks at whether all have switched
 local FOR_MIGRATION = 10 -- times the limits of an operation
+local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this limit, too, is at about ten million rows
 
 ---@class lunode.service.upgrades
 ---@field own lunode.service.code  what is in this member's file
@@ -106,7 +107,7 @@ local function switch(job, writer)
     local memory = (writer.member.limits or {}).memory or executors.DEFAULTS.memory
     job.staged = staged.new(writer.pending, FOR_MIGRATION * memory)
     executor.op.rows = job.staged
-    executor:scale(FOR_MIGRATION)
+    executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
     executor.op.is_resharding, executor.op.definition = is_resharded, definition
     migrate = is_resharded and deferred.resharding(executor.op, migrate) or migrate
     local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
