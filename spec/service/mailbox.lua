@@ -27,9 +27,9 @@ return service.define {
         ctx.store:put(("%s%05d"):format(prefix, i), ("x"):rep(bytes))
       end
     end,
-    fail = function(ctx, _, row)
+    fail = function(ctx, _, row, code)
       ctx.store:put(row, "never")
-      return nil, "it fails"
+      return nil, "it fails", code
     end,
     take = function(ctx, _, prefix, seconds)
       ctx.store:put("runs", (ctx.store:get "runs" or 0) + 1) -- is undone while it waits

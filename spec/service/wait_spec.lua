@@ -105,6 +105,13 @@ describe("ctx:wait on one member", function()
     assert.equal("EBUSY", result_of(start("take", "box/", 200)))
   end)
 
+  it("returns an operation's own error, even if the client acts on that code otherwise", function()
+    for _, code in ipairs { "EWAIT", "ELATE", "ENOLEADER" } do
+      local _, err = client:fail("k", "row", code)
+      assert.same({ code, "it fails", true }, { err.code, err.message, err.definite })
+    end
+  end)
+
   it("gives both attempts of one request the same row", function()
     local function take()
       return client:call("take", { "k", "box/", 200 }, { key = "once" })

@@ -292,7 +292,7 @@ function M.request(client, name, args, options)
   end
   local target = options.target and group_of(self, options.target) or find(self, name, args)
   local home = self.home or target
-  local known, uncertain, moves = options.since, options.is_uncertain or false, 0
+  local known, uncertain, moves, renewed = options.since, options.is_uncertain or false, 0, nil
   args = msgpack.array(args)
   local wait = options.wait
   ends = ends + (wait and wait:left() or 0)
@@ -337,14 +337,15 @@ function M.request(client, name, args, options)
         target = group_of(self, moved)
         target.at = moved.at or target.at
         target.is_stale, self.owners[moved.slot] = true, target
-      elseif not (err and err.code == LATE and err.definite and not uncertain) then
+      elseif renewed == target or not (err and err.code == LATE and err.definite and not uncertain) then
         -- Only the error of an operation in one group is the recorded outcome of all attempts.
-        if err and (err.code == LATE or uncertain and (name == users.CHANGE or self.keys and not self.keys[name])) then
+        if err and uncertain and (err.code == LATE or name == users.CHANGE or self.keys and not self.keys[name]) then
           err = errors.indefinite(err.code, err.message)
         end
         return { index = answer[1], value = answer[2], err = err }
       else
         known = answer[1] -- it was idle for long: nothing was sent before, so it may begin anew
+        renewed = target -- only once, because the operation's own error may have that code
       end
     end
   end
