@@ -99,6 +99,19 @@ describe("a scheduled call", function()
     end))
   end)
 
+  sim_it("is listed without its arguments if they are nested too deeply for the reply", { seeds = 1 }, function(world)
+    local listed = clients(world, (service.simulate(world, SCRIPT, 1)))(function(c, sleep)
+      local nested = {}
+      for _ = 1, 27 do
+        assert(c:schedule("k", 0, "fragile", nested, "last"))
+        nested = { nested }
+      end
+      sleep(1)
+      return failures(c, "LIST")
+    end)
+    assert.same({ 27, { "k", {}, "last" } }, { #listed, listed[1].args, listed[27].args })
+  end)
+
   sim_it("is refused with the reason if it cannot be right", { seeds = 1 }, function(world)
     local cases = {
       { "the delay must be from 0", "after", -1, "note", { "k" } },

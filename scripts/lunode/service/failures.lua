@@ -31,12 +31,18 @@ local function each(machine, view, from, to)
   end
 end
 
+-- Nil if they are nested too deeply for a reply, so that one record cannot make the whole list fail.
+local function arguments_of(record)
+  local args = msgpack.array(deferred.arguments(record))
+  return pcall(msgpack.encode, { { { { { args } } } } }) and args or nil -- reply, outcome, groups, page, record
+end
+
 local function list(op, after)
   local page, bytes = {}, 0
   for record in each(op.machine, op.rows, after and keyed.behind(prefix_of(after)) or FAILED) do
     page[#page + 1] = {
       id = record.id, kind = record.effect and "effect" or "call", name = record.name, key = record.key,
-      args = msgpack.array(deferred.arguments(record)), error = record.error, failed_at = record.due / 1000,
+      args = arguments_of(record), error = record.error, failed_at = record.due / 1000,
     }
     bytes = bytes + #record.args + #record.error + #(record.key or "")
     if #page == PAGE or bytes >= PAGE_BYTES then
