@@ -658,7 +658,7 @@ install(TARGETS lunode_shared EXPORT lunode LIBRARY)
 install(FILES ${CORE_HEADERS} DESTINATION ${CMAKE_INSTALL_INCLUDEDIR}/lunode)
 install(FILES ${CMAKE_BINARY_DIR}/lunode.pc DESTINATION ${CMAKE_INSTALL_LIBDIR}/pkgconfig)
 include(CMakePackageConfigHelpers)
-write_basic_package_version_file(lunodeConfigVersion.cmake COMPATIBILITY SameMinorVersion)
+write_basic_package_version_file(lunodeConfigVersion.cmake COMPATIBILITY SameMajorVersion)
 install(FILES ${CMAKE_BINARY_DIR}/lunodeConfigVersion.cmake DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/lunode)
 install(EXPORT lunode NAMESPACE lunode:: FILE lunodeConfig.cmake DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/lunode)
 

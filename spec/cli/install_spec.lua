@@ -192,7 +192,7 @@ describe("an installation", function()
     tmp.write(dir .. "/CMakeLists.txt", [[
       cmake_minimum_required(VERSION 3.25)
       project(program LANGUAGES CXX)
-      find_package(lunode 0.2 REQUIRED)
+      find_package(lunode 0.1 REQUIRED) # programs written for an earlier release still build
       add_executable(program program.cc)
       target_link_libraries(program lunode::lunode)
     ]])
