@@ -56,7 +56,32 @@ local function write_on(node, expected, has_timer)
   end, 30, "the timer")
 end
 
-for archive in data.sh("ls spec/formats/service/*/*.tar.gz"):gmatch "[^\n]+" do
+for archive in data.sh("ls spec/formats/service/*/unfinished.tar.gz"):gmatch "[^\n]+" do
+  it(archive .. " finishes its deferred work and its migration, each once", function()
+    local dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
+    data.sh("tar -xzf %s -C %s", archive, dir)
+    assert_runs("check", dir .. "/data")
+    assert_runs("dump", dir .. "/data")
+    lunode.start { "run", dir .. "/shop.lua", "--data", dir .. "/data", "--listen", address, env = { UNBLOCKED = "1" } }
+    local client <close> = service.connect({ address }, { timeout = 60 })
+    local failures = assert(client:call("service.failures", { "LIST" }))
+    assert.equal(2, #failures)
+    for _, failure in ipairs(failures) do
+      assert.is_true(client:call("service.failures", { "RETRY", failure.id }))
+    end
+    local expected = { ["failed call"] = 1, ["overdue call"] = 1, ["failed effect"] = 1, ["pending effect"] = 1 }
+    wait.till(function()
+      return pcall(assert.same, expected, client:rows "note/")
+    end, 30, "the deferred work")
+    assert.is_true(client:cancel_distant())
+    local rows = assert(client:rows "row/")
+    for i = 1, 1000 do
+      assert.equal(10 * i, rows[("%04d"):format(i)])
+    end
+  end)
+end
+
+for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v unfinished"):gmatch "[^\n]+" do
   local format, kind = archive:match "([^/]+)/([^/]+)%.tar%.gz$"
   local names = kind == "sharded" and { "g1", "g2" } or { "data" }
 

@@ -147,6 +147,26 @@ describe("the samples of a service", function()
     keep(dir, "sharded", fill(nodes, { "a", "b" }), nodes)
   end)
 
+  it("are made with deferred work and a migration that are unfinished", function()
+    if ENTRIES == "1" then
+      return pending "format 1 has neither"
+    end
+    local dir, script = tmp.dir(), tmp.read "spec/formats/service/unfinished.lua"
+    tmp.write(dir .. "/shop.lua", script)
+    local node = start(dir, "data")
+    assert.is_nil(select(2, node.client:fill()))
+    wait.till(function()
+      return #node.client:call("service.failures", { "LIST" }) == 2
+    end, 10, "the failures")
+    tmp.write(dir .. "/shop.lua", (script:gsub("VERSION = 1", "VERSION = 2")))
+    assert.equal(0, (lunode.run { "reload", dir .. "/data" }))
+    wait.till(function()
+      return select(2, lunode.run { "attach", dir .. "/data", "-e", "figures().migrated_rows" }) == "700\n"
+    end, 10, "the migration to stop")
+    assert.is_nil(select(2, node.client:put("row/0900", 9000)))
+    keep(dir, "unfinished", {}, { node })
+  end)
+
   -- These calls end the members of format 1, and again at each start.
   for name, body in pairs(ENTRIES == "1" and {
     add = "[" .. ("1,"):rep(1000000) .. "1]", scan_for_ever = "[]", raise_unprintable = "[]",
