@@ -15,7 +15,9 @@ local ROW_BYTES = 1024 -- a step also ends after this much for each row that it 
 -- While clients call, converting takes this share of a step's latency. So a step adds little to a commit, and slow
 -- disks or networks do not hold the migration back.
 local SHARE = 0.05
-local PAUSE = 0.002 -- seconds between two steps while clients call
+-- A write that arrives while a step is being committed waits for it. So while clients call, the pause after a step is
+-- some times its latency, within these seconds.
+local PAUSE, MIN_PAUSE, MAX_PAUSE = 3, 0.002, 1
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
 local NO_ARGUMENTS = { n = 0 }
@@ -117,7 +119,7 @@ local function has_call(jobs)
   return false
 end
 
-local function was_done(self, job)
+local function was_done(self, job, latency)
   if job.refusal or self.member.closed then
     self.is_running = false
     return
@@ -130,7 +132,8 @@ local function was_done(self, job)
     self.failure, self.max_rows = nil, self.max_rows < M.limits.idle and self.max_rows + 1 or math.huge
     report(self, job)
   end
-  self.timer = loop.timer(loop.now() < self.busy_until and PAUSE or 0, function()
+  local pause = math.min(math.max(PAUSE * latency, MIN_PAUSE), MAX_PAUSE)
+  self.timer = loop.timer(loop.now() < self.busy_until and pause or 0, function()
     self.is_running = false
     self:look()
   end)
@@ -153,8 +156,9 @@ function methods:look()
   member.writer:add {
     run = run, rows = math.min(self.max_rows, M.limits.idle, share or math.huge),
     done = function(job)
-      self.busy_rows = job.seconds and math.floor(job.rows * SHARE * (loop.clock() - now) / job.seconds) or 0
-      was_done(self, job)
+      local latency = loop.clock() - now
+      self.busy_rows = job.seconds and math.floor(job.rows * SHARE * latency / job.seconds) or 0
+      was_done(self, job, latency)
     end,
   }
 end
