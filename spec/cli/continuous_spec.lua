@@ -130,7 +130,7 @@ describe("a continuous backup", function()
     assert.equal("another", restored "n")
   end)
 
-  it("begins anew if the node was replaced before the copy's first entry", function()
+  it("starts a new copy if the node was replaced before the copy's first entry", function()
     node = lunode.kv {}
     set "old"
     local copier = follow()

@@ -268,7 +268,7 @@ describe("a custom command in a cluster", function()
     assert.equal(7, ask(world, follower, { "LLEN", "k" }))
   end)
 
-  sim_it("publishes once, and like a script it is told of no subscriber", { seeds = 1 }, function(world)
+  sim_it("publishes once, and like a script it counts no subscriber", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world)
     local heard = { send(world, leader, { { "SUBSCRIBE", "news" } }, true),
       send(world, follower, { { "SUBSCRIBE", "news" } }, true) }

@@ -259,7 +259,7 @@ local function follow(self, ends)
     self.told, self.delay = nil, RETRY
     local ok, err, code = read(chunk, take)
     if not ok then
-      close_log(self) -- it may have failed for good
+      close_log(self) -- it may have failed permanently
       return err, code
     elseif covered > ends then
       return "a day has passed", "ETIME"

@@ -359,7 +359,7 @@ local function each_connection(self)
   return ipairs(list)
 end
 
----Stops listening. Requests that are under way are answered, then their connections close. WebSockets close with the
+---Stops listening. Requests in progress are answered, then their connections close. WebSockets close with the
 ---code 1001.
 ---@param seconds? number  until the remaining connections, such as endless streams, are dropped (default: never)
 function methods:close(seconds)

@@ -1,6 +1,6 @@
 -- The running digest of what a member has applied, and its recent values by log index. Sends nothing.
 --
--- The digest is a sum that starts anew when the member starts or installs a snapshot. Members therefore never compare
+-- The digest is a sum that is reset when the member starts or installs a snapshot. Members therefore never compare
 -- its value, only how much it grew between two indexes that both remember. That needs nothing on disk or in snapshots.
 
 local M = {}

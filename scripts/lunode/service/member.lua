@@ -342,7 +342,7 @@ local function new(options)
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
     heart = nil, watching = nil, sweeping = nil, -- timers
     order = 0, users_changed_at = 0, epoch = 0,
-    active = 0, -- operations under way
+    active = 0, -- operations in progress
     count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
     ending = nil, failed = nil, closed = false,
   }, metatable)

@@ -94,7 +94,7 @@ function methods:look_soon()
   end)
 end
 
----Ends `serve` for good. Its requests in progress can still call operations.
+---Ends `serve` permanently. Its requests in progress can still call operations.
 ---@param on_end? fun()  called later, if the result is false
 ---@return boolean has_ended
 function methods:stop(on_end)

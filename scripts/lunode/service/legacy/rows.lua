@@ -20,7 +20,7 @@ local SWEPT = 100 -- rows that have ended, of which an entry deletes so many at 
 ---@field private prefix string?  of the rows that are in reach; nil: none are
 ---@field private now number  seconds since the epoch
 ---@field private due number  no row ends before that
----@field private beside lunode.service.legacy_store?  the handler's own, which is told of failures
+---@field private beside lunode.service.legacy_store?  the handler's own, which is notified of failures
 ---@field private failure string?  a row could not be read or written: nothing that a handler has done wrong
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.store" }
