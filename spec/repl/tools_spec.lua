@@ -137,6 +137,22 @@ describe("the console of a service", function()
     assert.equal("7\n", (attach(data, 'shop:get "a"')))
   end)
 
+  it("refuses a call from inside a repair before it is sent", function()
+    local data = start ""
+    local kv = assert(require("lunode.kv").start { host = "127.0.0.1", port = 0, dir = tmp.dir() })
+    finally(function() kv:close() end)
+    local out = attach(data, ([[
+      local other <close> = require("lunode.redis").connect "127.0.0.1:%d"
+      assert(other:ping())
+      for _, fn in ipairs {
+        function() shop:add("a", 10) end, function() acl("SETUSER", "ann", "on") end, function() other:incr "n" end,
+      } do
+        assert(select(2, pcall(repair, fn)):find "operations cannot wait")
+      end
+      return shop:add("a", 1), acl "USERS", (other:incr "n")]]):format(kv.port))
+    assert.equal('2, { "default" }, 1\n', out)
+  end)
+
   it("repairs on the leader only, atomically, and answers stale calls without a majority", function()
     local script = tmp.write(tmp.dir() .. "/shop.lua", SCRIPT:format "")
     local cluster = services.start(script, 3, "--election-timeout", "1500")

@@ -4,6 +4,7 @@
 local access = require "lunode.service.access"
 local admin = require "lunode.raft.admin"
 local calls = require "lunode.service.calls"
+local check_wait = require("lunode.task.scheduler").check_wait
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.figures"
@@ -190,6 +191,7 @@ end
 ---@return lunode.service.outcome? outcome
 ---@return lunode.rpc.error? err  why there is none; what the operation itself has raised is in the outcome
 function methods:invoke(name, args, request)
+  check_wait()
   local done = task.event()
   local call = { name = name, args = args, request = request, reply = function()
     done:resolve()

@@ -340,7 +340,9 @@ end
 ---Raises where the running task cannot be suspended. For what has an effect before it waits: then nothing may have
 ---happened.
 function M.check_wait()
-  if not isyieldable() and M.current() then
+  if forbidden and not (current and running() == current.thread) then
+    error("a call that waits " .. forbidden, 0)
+  elseif not isyieldable() and M.current() then
     raise_unyieldable()
   end
 end
