@@ -121,6 +121,20 @@ describe("an online migration", function()
     assert.same({ 50, 10, 2 }, bank.run(function(client) return client:sum "a" end))
   end)
 
+  sim_it("does not replace a row with the false of `condition and value`", { seeds = 1 }, function(world)
+    local fields = [[write = { set = function(ctx, key, value) ctx.store:put(key, value) end }]]
+    local cluster = kit.start(world, kit.script(fields), { members = 1 })
+    cluster:settle()
+    for key, value in pairs { a = 1, b = false, c = 3 } do
+      cluster:call("n1", "set", key, value)
+    end
+    cluster.files.n1 = kit.source(fields
+      .. ', version = 2, migrate_row = function(key, value) return key == "a" and value + 1 end')
+    cluster:inside("n1", function(member) member.upgrades:reload(10) end)
+    world:run(3)
+    assert.matches('row "c": migrate_row returned false', world:trace())
+  end)
+
   sim_it("runs in each group, and slots move after it", { seeds = 1, full = 20 }, function(world)
     local bank, keys = start(world, { g1 = 1, g2 = 1 }, true), { "a", "b", "c", "d" }
     bank.groups:order("add-group", "g1")

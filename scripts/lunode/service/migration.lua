@@ -75,6 +75,8 @@ function M.convert(machine, view, from, row, bytes)
   local new, message, code = machine.code.definition.migrate_row(key, value, from, shard_key)
   if new == nil and message ~= nil then
     error({ code = code, message = message }, 0)
+  elseif new == false and value ~= false then -- `return condition and value` would overwrite all other rows
+    error("migrate_row returned false; return nil to keep the row, or use `migrate` to store false", 0)
   elseif new == nil then
     new = value
   end
