@@ -58,6 +58,10 @@ describe("the busted command", function()
     kit.has("lunode test --seed 3 --filter '^seeds$' bad_spec.lua", out)
     kit.has("the test left this active", out)
     kit.has("an error in a callback", out)
+    kit.has("0 successes / 1 failure / 2 errors", out)
+    out = select(2, busted("-o", "junit", "bad_spec.lua"))
+    assert.not_matches("<testcase[^>]*/>", out) -- a test that has passed
+    kit.has("classname='bad_spec.lua:2'", out)
   end)
 end)
 

@@ -219,6 +219,43 @@ local function add_globals()
   end
 end
 
+-- busted reports a test before its after_each functions run. The report is held back until the guard has run, or a test
+-- that the guard fails would be listed as passed.
+local function report_after_guard()
+  local publish, held = busted.safe_publish, nil
+  busted.safe_publish = function(descriptor, event, element, ...)
+    if descriptor ~= "test" or event[2] ~= "end" then
+      return publish(descriptor, event, element, ...)
+    end
+    local parent, status = ...
+    held = { element = element, parent = parent, status = status }
+    return true
+  end
+  busted.api.after_each(function()
+    local test, ok, err = held, pcall(guard.end_test)
+    held = nil
+    if test and test.status == "success" and not ok then
+      busted.publish({ "error", "it" }, test.element, test.parent, err, test.element.trace)
+      test.status, ok = "error", true
+    end
+    if test then
+      publish("test", { "test", "end" }, test.element, test.parent, test.status)
+    end
+    if not ok then
+      error(err, 0)
+    end
+  end)
+end
+
+-- busted's own position of a test is inside the helper, such as sim_it, that declared it.
+local function place_in_spec(_, _, trace)
+  local path, line = body.place():match "^(.*):(%d+)$"
+  if trace and path then
+    trace.short_src, trace.currentline = path, tonumber(line)
+  end
+  return nil, true
+end
+
 ---Gives the stock `busted` command what specs have here: bodies that are tasks, the globals, and the checks after each
 ---test and file. busted reports the results itself.
 ---@param core table  busted's
@@ -228,9 +265,8 @@ function M.extend(core)
   wrap_safe()
   add_globals()
   busted.api.before_each(guard.begin_test)
-  busted.api.after_each(function()
-    guard.end_test()
-  end)
+  report_after_guard()
+  busted.subscribe({ "register", "it" }, place_in_spec, { priority = 1 })
   busted.subscribe({ "file", "start" }, function(file)
     body.file = file.name
     options_of_run.set { file = file.name }
