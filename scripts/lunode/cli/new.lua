@@ -27,7 +27,7 @@ local service = require "lunode.service"
 
 return service.define {
   name = "NAME",
-  write = { -- run on every member alike: time, chance and ids come from ctx
+  write = { -- run on the leader, each atomically; only ctx.store is replicated
     add = function(ctx, key, number)
       local total = (ctx.store:get(key) or 0) + number
       ctx.store:put(key, total)
