@@ -42,6 +42,7 @@ describe("a pipeline of the Redis protocol", function()
     assert.same({ 1, 2, 2, "+PONG", 3, "-ECLOSED not today", 4, 4, { 1, require("lunode.resp").null, 3 } },
       cluster:redis(follower, { "add", "a" }, { "ADD", "a" }, { "get", "a" }, { "PING" }, { "s.add", "a" },
         { "refuse" }, { "add", "a" }, { "get", "a" }, { "holes" }))
+    assert.same({ 5, "end" }, cluster:redis(follower, { "add", "a" }, { "ECHO", "end" })) -- as redis-cli --pipe
   end)
 
   for _, role in ipairs { "leader", "follower" } do

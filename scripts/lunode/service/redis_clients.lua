@@ -286,6 +286,11 @@ function framing.DISCARD()
   return resp.error "ERR DISCARD without MULTI"
 end
 
+-- `redis-cli --pipe` ends its input with this, and waits for the reply.
+function framing.ECHO(_, text)
+  return text or resp.error "ERR ECHO takes a message"
+end
+
 function framing.ONCE(state, key, name, ...)
   if not name or key == "" then
     return resp.error "ERR ONCE takes a key that is not empty, an operation and its arguments"
