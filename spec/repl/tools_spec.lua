@@ -102,13 +102,14 @@ describe("the console of a service", function()
   local function start(more)
     local dir, address, http = tmp.dir(), "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
     local script = tmp.write(dir .. "/shop.lua", SCRIPT:format(more or ""))
-    process.start { lunode.bin, "run", script, "--data", dir .. "/data", "--listen", address, "--http", http }
+    local node =
+      process.start { lunode.bin, "run", script, "--data", dir .. "/data", "--listen", address, "--http", http }
     local shop <close> = service.connect { address }
     assert.equal(1, shop:call("add", { "a", 1 }, { timeout = 30 }))
     wait.till(function()
       return attach(dir .. "/data", "1") == "1\n"
     end, 30, "the console")
-    return dir .. "/data", http
+    return dir .. "/data", http, node
   end
 
   it("counts operations, logs slow calls, and profiles handlers", function()
@@ -135,6 +136,13 @@ describe("the console of a service", function()
     has("this operation has no key", attach(data, ("repair(%s)"):format(fix)))
     has('"a" "a"  1       7\ncommitted: 1 row', attach(data, ('repair(%s, { key = "a", commit = true })'):format(fix)))
     assert.equal("7\n", (attach(data, 'shop:get "a"')))
+  end)
+
+  it("does not keep the process alive after SIGTERM with a timer that it left", function()
+    local data, _, node = start ""
+    has("lunode.timer", attach(data, "loop.timer(1000, print)"))
+    node:kill "TERM"
+    assert.equal(0, (node:wait(20)))
   end)
 
   it("refuses a call from inside a repair before it is sent", function()

@@ -16,10 +16,13 @@ local supervisor = require "lunode.supervisor"
 
 local M = {}
 
+local LINGER = 3 -- seconds that the process outlives its node at most, so that connections can send their last bytes
+
 ---What the frame needs of a node that runs.
 ---@class lunode.cli.running
 ---@field close fun(self)       ends it; nothing of it keeps the loop alive then
 ---@field stop fun(self)        the same in good order: what is under way is answered, and a leader hands over
+---@field closed boolean?      it has ended, and its files are closed
 ---@field failed string?        why it had to end
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
@@ -208,6 +211,27 @@ end
 
 -- ---------------------------------------------------------------- its life
 
+-- A timer, task or connection that was left open, in `lunode attach` for example, must not keep the process alive.
+local function run_until_closed(node)
+  local close, timer = node.close, nil
+  function node:close()
+    timer = timer or loop.timer(0, function(own) -- closing may take several turns
+      if self.closed then
+        own:close()
+        loop.stop()
+      end
+    end, 0.01)
+    return close(self)
+  end
+  loop.run()
+  local ends = loop.clock() + LINGER
+  while node.closed and loop.step(0.1) do
+    if loop.clock() >= ends then
+      return logger.warn("exiting although timers or connections are still open, such as those of `lunode attach`")
+    end
+  end
+end
+
 ---Runs a node until its end.
 ---@param kind lunode.cli.kind
 ---@param words string[]  the command line behind the verb
@@ -247,7 +271,7 @@ function M.main(kind, words)
   signals[3] = hangup or on_hangup and loop.signal("HUP", on_hangup) or nil
   print(kind.greeting(node, settings))
   io.stdout:flush()
-  loop.run()
+  run_until_closed(node)
   for _, signal in ipairs(signals) do
     signal:close()
   end
