@@ -28,8 +28,9 @@ static inline size_t ln_buffer_len(const struct ln_buffer *b) {
     return b->tail - b->head;
 }
 
+/* Never NULL, so that an empty buffer's data may be passed to memcmp and the like. */
 static inline const char *ln_buffer_data(const struct ln_buffer *b) {
-    return b->base + b->head;
+    return b->base != NULL ? b->base + b->head : "";
 }
 
 /* Makes room for n more bytes and stores where they may be written: LN_OK or -ENOMEM. They join the
