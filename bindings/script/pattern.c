@@ -13,6 +13,7 @@
 #define spend ln_meter_spend
 #endif
 
+#include <assert.h>
 #include <ctype.h>
 #include <stdbool.h>
 #include <string.h>
@@ -294,6 +295,7 @@ static const char *match_here(struct match *m, const char *s, const char *p) {
 }
 
 static const char *match_at(struct match *m, const char *s, const char *p) {
+    assert(s != NULL);
     m->count = m->depth = 0;
     step(m);
     return match_here(m, s, p);
@@ -510,7 +512,7 @@ static int string_gsub(lua_State *L) {
     luaL_buffinit(L, &b);
     while (count < most) {
         const char *end = match_at(&m, s, p);
-        if (!IS_51 && end == last)
+        if (end == last && !IS_51)
             end = NULL;
         if (end) {
             count++;
@@ -519,7 +521,7 @@ static int string_gsub(lua_State *L) {
         if (end && (end > s || !IS_51))
             s = last = end;
         else if (s < m.end)
-            luaL_addchar(&b, *s++); /* NOLINT(clang-analyzer-core.NullDereference): s is a string */
+            luaL_addchar(&b, *s++);
         else
             break;
         if (anchored)
