@@ -83,7 +83,8 @@ end
 
 local function commands_of(self, id)
   local told = self.facts.told
-  local stored = not told[id] and self.member.storage:commands_of(id)
+  -- Sessions that end while the node shuts down still submit their UNWATCH, after the storage has closed.
+  local stored = not told[id] and not self.member.closed and self.member.storage:commands_of(id)
   if stored then
     told[id] = set_of(msgpack.decode(stored))
   end
