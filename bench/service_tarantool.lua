@@ -6,6 +6,10 @@ local counters = box.schema.space.create("counters", { if_not_exists = true })
 counters:create_index("key", { parts = { 1, "string" }, if_not_exists = true })
 box.schema.user.grant("guest", "read,write,execute", "universe", nil, { if_not_exists = true })
 
+-- After a restart, Tarantool 2.6 appends to its last log file without O_SYNC. A checkpoint makes it start a new file.
+counters:replace { "started", 0 }
+box.snapshot()
+
 function add(key)
   local row = counters:get(key)
   local count = (row and row[2] or 0) + 1
