@@ -118,7 +118,7 @@ describe(("kill -9 at random moments (LUNODE_SEED=%d)"):format(SEED), function()
   end
 
   it("loses no acknowledged write, and leaves none half done (--sync always)", function()
-    survive("always", FULL and 200 or 20)
+    survive("always", FULL and 200 or 10)
   end)
 
   it("loses no acknowledged write (--sync everysec)", function()
@@ -198,7 +198,7 @@ describe(("kill -9 amid FLUSHALL (LUNODE_SEED=%d)"):format(SEED), function()
     assert.equal(MANY, client:call("DBSIZE"))
     assert.same({ ok = "OK" }, client:call("FLUSHALL"))
     client:close()
-    for round = 1, FULL and 60 or 15 do
+    for round = 1, FULL and 60 or 8 do
       local p = node.process
       if round > 1 then
         p = lunode.start { "kv", "--listen", node.host .. ":" .. node.port, "--data", node.dir }

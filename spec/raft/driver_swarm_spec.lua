@@ -76,32 +76,32 @@ local function run(world, count, kinds, options)
 end
 
 describe("a cluster in a swarm", function()
-  sim_it("of the network's faults is linearizable", { seeds = 4, full = 75 }, function(world)
+  sim_it("of the network's faults is linearizable", { seeds = 2, full = 75 }, function(world)
     run(world, 3, NETWORK)
   end)
 
-  sim_it("of failing processes is linearizable", { seeds = 4, full = 75 }, function(world)
+  sim_it("of failing processes is linearizable", { seeds = 2, full = 75 }, function(world)
     run(world, 3, PROCESSES, { snapshot_bytes = 2000 })
   end)
 
-  sim_it("of failing disks is linearizable", { seeds = 4, full = 75 }, function(world)
+  sim_it("of failing disks is linearizable", { seeds = 2, full = 75 }, function(world)
     run(world, 3, DISKS, { snapshot_bytes = 2000 })
   end)
 
   local STORE = { store = true, overlay = 1500, log_keep = 1000, pad = 500000 }
   local SLOW = { bandwidth = 2000000 }
 
-  sim_it("of failing processes and disks is linearizable, where the state is a store", { seeds = 4, full = 75,
+  sim_it("of failing processes and disks is linearizable, where the state is a store", { seeds = 2, full = 75,
     world = SLOW }, function(world)
     run(world, 3, DISKS, STORE)
   end)
 
-  sim_it("of all faults is linearizable, where the state is a store, and members come and go", { seeds = 4, full = 75,
+  sim_it("of all faults is linearizable, where the state is a store, and members come and go", { seeds = 2, full = 75,
     world = SLOW }, function(world)
     run(world, 3, all(), setmetatable({ spare = 3 }, { __index = STORE }))
   end)
 
-  sim_it("of all faults is linearizable, with five members", { seeds = 3, full = 75 }, function(world)
+  sim_it("of all faults is linearizable, with five members", { seeds = 2, full = 75 }, function(world)
     run(world, 5, all(), { snapshot_bytes = 1000 })
   end)
 

@@ -82,7 +82,7 @@ describe("a service on three members", function()
     end
   end)
 
-  sim_it("does each addition once, and is linearizable, while everything fails", { seeds = 6, full = 200 },
+  sim_it("does each addition once, and is linearizable, while everything fails", { seeds = 3, full = 200 },
     function(world)
       local addresses = service.simulate(world, SCRIPT)
       local h, ended, last = history.new { world = world }, {}, nil

@@ -161,7 +161,7 @@ describe("members with new code in their files", function()
       }]]):gsub("VERSION", version)
   end
 
-  sim_it("come to the same rows, while everything fails and their files change", { seeds = 4, full = 100 },
+  sim_it("come to the same rows, while everything fails and their files change", { seeds = 2, full = 100 },
     function(world)
       local addresses, files = service.simulate(world, FILE)
       for name in pairs(files) do

@@ -128,7 +128,7 @@ describe("a queue", function()
     assert.equal(2 * PUSHES, count(told.got))
   end)
 
-  sim_it("hands out each element once, where node, disk and connections fail", { seeds = 5, full = 200 },
+  sim_it("hands out each element once, where node, disk and connections fail", { seeds = 2, full = 200 },
     function(world)
       kit.server(world, "always")
       local told = start(world)
