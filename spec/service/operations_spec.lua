@@ -36,6 +36,12 @@ describe("a service", function()
     assert.is_nil(counter:read "b")
   end)
 
+  it("refuses a map in place of the list of arguments, instead of dropping it", function()
+    assert.error_matches(function()
+      counter:call("echo", { key = "a" })
+    end, "client:call: arguments are a list")
+  end)
+
   it("takes and gives whatever MessagePack carries", function()
     local values = { 1.5, "\0\xff", { a = { 1, 2 } }, true, false, math.mininteger }
     assert.same({ n = 6, table.unpack(values) }, counter:echo(table.unpack(values)))

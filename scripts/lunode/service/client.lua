@@ -3,6 +3,7 @@
 --
 -- Where the service is spread over groups, a member says which one has a key; the client remembers that.
 
+local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local keyed = require "lunode.service.keyed"
@@ -251,6 +252,7 @@ end
 ---@return any result
 ---@return lunode.rpc.error? err  of the handler; or why no member could answer
 function methods:call(name, args, options)
+  calls.check_method(name, args, "client:call")
   if options then
     suggest.check("client:call", options, { "key", "stale", "timeout" }, 2)
   end

@@ -1,6 +1,7 @@
 -- What `serve` gets: calls and watches through the member that it runs on, without a connection.
 
 local access = require "lunode.service.access"
+local calls = require "lunode.rpc.calls"
 local changes = require "lunode.service.changes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
@@ -67,9 +68,8 @@ function methods:call(name, args, options)
   check(self, "node:call")
   args, options = args or {}, options or {}
   suggest.check("node:call", options, { "key", "stale" }, 2)
-  if type(name) ~= "string" or type(args) ~= "table" then
-    error('node:call takes the name of an operation and a list, as in node:call("add", { 1, 2 })', 2)
-  elseif options.key ~= nil and (type(options.key) ~= "string" or options.key == "") then
+  calls.check_method(name, args, "node:call")
+  if options.key ~= nil and (type(options.key) ~= "string" or options.key == "") then
     error("node:call: key must be a string that is not empty", 2)
   end
   -- The handler gets a copy, as it does on another member.
