@@ -50,7 +50,8 @@ while n % 20 != 0 or attempt("EXISTS", "enough") != 1:
     n += 1
 
 for at in range(KEYS):
-    count = int(surely("GET", "py:%s:count:%d" % (port, at)) or 0)
+    # MGET, because GET's reply for a key that was never incremented looks like a lost one.
+    count = int(surely("MGET", "py:%s:count:%d" % (port, at))[0] or 0)
     assert added[at] <= count <= added[at] + unsure[at], (at, added[at], count, unsure[at])
     there = surely("LRANGE", "py:%s:list:%d" % (port, at), 0, -1)
     assert len(set(there)) == len(there), "twice: %s" % there
