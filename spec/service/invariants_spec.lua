@@ -240,6 +240,26 @@ function scenarios.migration(world)
   expect("a migration missed a slot", 100, cluster:call("g2-1", "get", "k"))
 end
 
+-- The source is asked to let a slot go while its migration is in the log, but not yet applied.
+function scenarios.migration_ahead(world)
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  cluster.groups:order("add-group", "g1")
+  assert(cluster:call(cluster:roles { "g1-1" }, "add", "k") == 1)
+  world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.3 }
+  cluster:move("k", "g2")
+  cluster:till("the copy", function()
+    return cluster.members["g2-1"].groups.ownership:state(require("lunode.slot").of "k") == "arriving"
+  end)
+  for _, name in ipairs { "g1-1", "g2-1" } do
+    cluster.files[name] = kit.source(FIELDS, "local VERSION, SPREAD = 2, true")
+    cluster:reload(name)
+    world:run(3)
+  end
+  world:heal()
+  cluster:wait_for_moves()
+  expect("a slot was migrated twice", 100, cluster:call("g2-1", "get", "k"))
+end
+
 -- The leader fails after the write set has reached the followers, and before it answers.
 function scenarios.retry(world)
   local cluster = start(world)
@@ -347,6 +367,11 @@ local bugs = {
     name = "orders migrations with the handover of slots", scenario = scenarios.migration,
     violation = "^a migration missed a slot", module = "lunode.service.upgrades",
     from = "if migrate and machine.groups and", to = "if false and",
+  },
+  {
+    name = "hands over no rows that were migrated after the versions were compared",
+    scenario = scenarios.migration_ahead, violation = "^a slot was migrated twice", module = "lunode.service.groups",
+    from = "version_of(self) ~= own", to = "false",
   },
   {
     name = "commits the deduplication record with the writes", scenario = scenarios.retry,

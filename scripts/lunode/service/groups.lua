@@ -264,6 +264,8 @@ function methods:answer(version, what, group, ...)
   local value, err = done:wait()
   if err then
     error(errors.definite("EAGAIN", err), 0)
+  elseif CHECKED[what] and version_of(self) ~= own then -- a migration was ahead in the log, so the rows are converted
+    error(errors.definite("EVERSION", ("group %s has just changed its version"):format(self.name)), 0)
   elseif what == "NEXT" or what == "LEAVE" then
     value[1] = TIME:pack(self.member.machine.time) .. value[1]
   end
