@@ -3,6 +3,7 @@ local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 local function has(text, out)
   assert.is_truthy(out:find(text), out)
@@ -26,7 +27,11 @@ describe("lunode attach", function()
     }
     local whole = "show(node, { depth = 12, items = 1000, size = 2000000 })"
     for _, code in ipairs { whole, "node.cluster.options.secret", "node.requirepass" } do
-      local exit, out, err = lunode.run { "attach", "-e", code, node.dir }
+      local exit, out, err
+      wait.till(function() -- on a busy machine, showing the whole node can exceed a member's limit of 0.1 s
+        exit, out, err = lunode.run { "attach", "-e", code, node.dir }
+        return not err:find "without waiting; the limit is"
+      end, 60, "an evaluation within the limit")
       assert.same({ 0, "" }, { exit, err })
       has("%(redacted%)", out)
       assert.is_nil(out:find(secret, 1, true) or out:find('"hush"', 1, true))
