@@ -85,6 +85,12 @@ static int make_engine(struct ln_store *s, const struct ln_overlay *rows) {
         return rc;
     rc = ln_write_batch(&w);
     s->ops->close(w.engine);
+    /* The next open turns the engine's log into a table, which takes as much space again. If that
+     * failed after the exchange, no engine would be left to read from. */
+    if (rc == LN_OK)
+        rc = s->ops->open(path, &options, NULL, &w.engine);
+    if (rc == LN_OK)
+        s->ops->close(w.engine);
     return rc;
 }
 

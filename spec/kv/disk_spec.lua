@@ -209,6 +209,28 @@ describe("a full disk", function()
     assert.equal(4, node:client():call "DBSIZE")
   end)
 
+  it("keeps a store readable after every deletion, until the remaining rows fit", function()
+    local db = assert(store.open(small_disk "4m" .. "/data"))
+    finally(function()
+      db:close()
+    end)
+    local value, count = noise(250000), 20
+    for i = 1, count do
+      db:put("row" .. i, value)
+    end
+    db:advance(1)
+    local ok, _, code = db:commit(true)
+    assert.equal("ENOSPC", code)
+    for i = 1, count - 1 do
+      db:delete("row" .. i)
+      db:advance(1 + i)
+      ok = db:commit(true)
+      assert.is_nil((select(2, db:get "never written")))
+    end
+    assert.is_true(ok)
+    assert.equal(value, db:get("row" .. count))
+  end)
+
   it("stops the store's flush alone where the log has room, and both go on when there is space", function()
     local disk = small_disk("100m")
     local node = lunode.kv { small = true, "overlay=65536", dir = disk .. "/data" }
