@@ -126,15 +126,6 @@ for _, name in ipairs(list_pages()) do
         assert.is_truthy(assert(tmp.read(own_spec)):find("docs/guide/" .. name, 1, true))
       end)
     end
-
-    it("has no link that leads nowhere", function()
-      for target in original:gmatch("%]%(([^)#]+)[^)]*%)") do
-        if not target:find("^%a+:") then
-          local path = "docs/guide/" .. target
-          assert.equal(0, (process.run { "test", "-e", path }), target)
-        end
-      end
-    end)
   end)
 end
 

@@ -1,0 +1,159 @@
+-- Writes the input of MkDocs to a directory: `lua5.4 docs/site.lua DIR [DOCS]`, as ./dev docs does. The reference
+-- becomes one page per module. Fails if a link or its anchor does not exist, which MkDocs itself does not fully check.
+
+local TARGET = assert(arg[1], "usage: site.lua DIR [DOCS]")
+local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
+
+-- Modules that most scripts use come first in the reference.
+local FIRST = { "Conventions", "lunode.service", "lunode.tcp_server", "lunode.tcp_client", "lunode.task", "lunode.loop",
+  "lunode.rpc", "lunode.http", "lunode.sim" }
+local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
+
+---@param text string
+---@return string
+local function quote(text)
+  return "'" .. text:gsub("'", [['\'']]) .. "'"
+end
+
+---@param path string
+---@return string
+local function read(path)
+  local file <close> = assert(io.open(path))
+  return file:read "a"
+end
+
+---@param path string  relative to TARGET
+---@param text string
+local function write(path, text)
+  assert(os.execute("mkdir -p " .. quote((TARGET .. "/" .. path):match "^(.*)/")))
+  local file = assert(io.open(TARGET .. "/" .. path, "w"))
+  assert(file:write(text))
+  assert(file:close())
+end
+
+---Applies `fn` to the text outside fenced code blocks.
+---@param text string
+---@param fn fun(prose: string): string
+---@return string
+local function map_prose(text, fn)
+  local parts, is_code = {}, false
+  for part, fence in (text .. "\n```"):gmatch "(.-)(\n *```)" do
+    parts[#parts + 1] = (is_code and part or fn(part)) .. fence
+    is_code = not is_code
+  end
+  return table.concat(parts):sub(1, -5)
+end
+
+---@param heading string
+---@return string
+local function anchor_of(heading)
+  return (heading:lower():gsub("[^%w_ -]", ""):gsub(" ", "-"))
+end
+
+---@param text string
+---@return table<string, boolean>
+local function anchors_of(text)
+  local anchors = {}
+  map_prose("\n" .. text, function(prose)
+    for heading in prose:gmatch "\n#+ ([^\n]+)" do
+      anchors[anchor_of(heading)] = true
+    end
+    return prose
+  end)
+  return anchors
+end
+
+---@param page string  that has the link
+---@param path string  relative to it
+---@return string  relative to DOCS
+local function resolve(page, path)
+  local full, count = path == "" and page or (page:match "^.*/" or "") .. path, 1
+  while count > 0 do
+    full, count = full:gsub("[^/.]+/%.%./", "", 1)
+  end
+  return full
+end
+
+local names, sources, anchors = {}, {}, {}
+local listing = assert(io.popen(("cd %s && find . -name '*.md' | LC_ALL=C sort"):format(quote(DOCS))))
+for line in listing:lines() do
+  local name = line:sub(3)
+  names[#names + 1], sources[name] = name, read(DOCS .. "/" .. name)
+  anchors[name] = anchors_of(sources[name])
+end
+assert(listing:close())
+sources["../README.md"] = read(DOCS .. "/../README.md")
+anchors["../README.md"] = anchors_of(sources["../README.md"])
+
+local chapters, chapter_of = {}, {} -- of the reference; the latter by anchor
+for title, body in (sources["reference.md"]:gsub("\n## ", "\n\0")):gmatch "\0([^\n]+)([^\0]*)" do
+  local chapter = {
+    title = title, name = ("reference/%s.md"):format(title:match "[%w_.]+":lower()),
+    text = "# " .. title .. body:gsub("\n#(#+ )", "\n%1"), rank = #FIRST + #chapters + 1,
+  }
+  for rank, first in ipairs(FIRST) do
+    chapter.rank = (title .. ","):find(first .. ",", 1, true) and math.min(rank, chapter.rank) or chapter.rank
+  end
+  for anchor in pairs(anchors_of(chapter.text)) do
+    chapter_of[anchor] = chapter_of[anchor] or chapter.name
+  end
+  chapters[#chapters + 1] = chapter
+end
+table.sort(chapters, function(a, b)
+  return a.rank < b.rank
+end)
+
+local broken = {}
+
+---Writes a page with its links checked and pointed at the site's pages. Links to source files become plain text.
+---@param name string  in the site
+---@param origin string  relative to DOCS
+---@param text string
+local function publish(name, origin, text)
+  write("pages/" .. name, map_prose(text, function(prose)
+    return (prose:gsub("(%b[])%(([^():# ]*)#?([^(): ]*)%)", function(label, path, anchor)
+      local page = resolve(origin, path):gsub("^%.%./docs/", "")
+      local exists = sources[page] or os.execute("test -e " .. quote(DOCS .. "/" .. page))
+      if not exists or sources[page] and anchor ~= "" and not anchors[page][anchor] then
+        broken[#broken + 1] = ("%s: %s#%s does not exist"):format(origin, path, anchor)
+      elseif sources[page] then
+        page = page == "reference.md" and (chapter_of[anchor] or chapters[1].name)
+          or page == "../README.md" and "index.md" or page
+        return ("%s(%s%s%s)"):format(label, name:find "/" and "../" or "", page, anchor ~= "" and "#" .. anchor or "")
+      end
+      return label:sub(2, -2)
+    end))
+  end))
+end
+
+local sections = { Guides = {}, Concepts = CONCEPTS, Reference = {} }
+publish("index.md", "../README.md", sources["../README.md"])
+for _, chapter in ipairs(chapters) do
+  publish(chapter.name, "reference.md", chapter.text)
+  table.insert(sections.Reference, chapter.name)
+end
+for _, name in ipairs(names) do
+  if name ~= "reference.md" then
+    publish(name, name, sources[name])
+    if name:find "^guide/" or name == "testing.md" then
+      table.insert(sections.Guides, name)
+    elseif not table.concat(CONCEPTS, " "):find(name, 1, true) then
+      table.insert(sections.Reference, name)
+    end
+  end
+end
+
+local config = {
+  "site_name: lunode", "docs_dir: pages", "use_directory_urls: false",
+  "theme: { name: readthedocs, highlightjs: false }", -- it would be loaded from another host
+  "nav:", "  - Tutorial: index.md",
+}
+for _, title in ipairs { "Guides", "Concepts", "Reference" } do
+  config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
+end
+write("mkdocs.yml", table.concat(config, "\n") .. "\n")
+
+if broken[1] then
+  io.stderr:write(table.concat(broken, "\n"), "\n")
+  os.exit(1)
+end
