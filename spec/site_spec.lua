@@ -1,0 +1,32 @@
+-- The manual as docs/site.lua prepares it for MkDocs, and what its pages refer to.
+
+local process = require "lunode.test.process"
+local tmp = require "lunode.test.tmp"
+
+describe("the manual", function()
+  it("has no broken link or anchor, and a reference page per module", function()
+    local dir = tmp.dir()
+    assert.same({ 0, "", "" }, { process.run { "lua5.4", "docs/site.lua", dir } })
+    assert.matches("^# lunode.service\n.*service.define", tmp.read(dir .. "/pages/reference/lunode.service.md"))
+    assert.matches("Reference: %[reference/conventions.md, reference/lunode.service.md", tmp.read(dir .. "/mkdocs.yml"))
+  end)
+
+  it("is refused with the links that are broken", function()
+    local dir = tmp.dir()
+    assert(os.execute("mkdir " .. tmp.quote(dir .. "/docs")))
+    tmp.write(dir .. "/README.md", "[a](docs/reference.md#one) [b](docs/reference.md#two) [c](docs/gone.md)\n")
+    tmp.write(dir .. "/docs/reference.md", "# Reference\n\n## One\n\n```lua\nlist[1](x)\n```\n")
+    assert.same({ 1, "", "../README.md: docs/reference.md#two does not exist\n"
+      .. "../README.md: docs/gone.md# does not exist\n" },
+      { process.run { "lua5.4", "docs/site.lua", dir .. "/site", dir .. "/docs" } })
+  end)
+
+  it("names only existing specs for its guarantees", function()
+    local count = 0
+    for path in tmp.read "docs/guarantees.md":gmatch "`([%w_/]+_spec%.lua)`" do
+      assert.is_string(tmp.read("spec/" .. path), path)
+      count = count + 1
+    end
+    assert.is_true(count > 20)
+  end)
+end)
