@@ -82,6 +82,9 @@ return {
     w: SET a 1
     w: SET b 1
     w: SET c 1
+    w: STRLEN b
+    w: STRLEN c
+    w: EXISTS b zz
     w: COPY b c
     w: COPY c b
     w: HGET a f
@@ -101,6 +104,7 @@ return {
     w: SORT a BY c*
     w: SORT a BY nosort GET b*
     w: SORT a BY nosort
+    w: SORT a FOO GET b*
     w: MULTI
     w: SET a 2
     w: SET zz 2
@@ -130,6 +134,8 @@ return {
     w: EVAL "return redis.pcall('get', 'a')" 0
     w: EVAL "redis.call('set', 'a', '7'); redis.pcall('set', 'b', '7'); return redis.call('strlen', 'a')" 0
     w: EVAL "return 1" 1 b
+    w: EVAL "return redis.pcall('sort', 'al', 'by', 'b*')" 0
+    w: EVAL "return redis.pcall('sort_ro', 'al', 'get', 'b*')" 0
     w: EVAL_RO "return redis.pcall('get', 'a')" 0
     w: MULTI
     w: EVAL "return {redis.call('incr', 'a'), redis.pcall('incr', 'b')}" 0

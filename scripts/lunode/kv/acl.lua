@@ -15,6 +15,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local rules = require "lunode.acl.rules"
+local sort = require "lunode.kv.commands.sort"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -222,13 +223,10 @@ function methods:note(session, reason, context, object, username)
 end
 
 -- BY and GET of SORT read keys that no argument names.
-local function sort_fault(user, args)
-  for i = 2, #args - 1 do
-    local option = args[i]:upper()
-    if (option == "BY" and args[i + 1]:find("*", 1, true) or option == "GET") and not check.reads_all(user) then
-      return errors.quoting("ERR %s option of SORT denied due to insufficient ACL permissions.", option)
-    end
-  end
+local function sort_fault(user, entry, args)
+  local option = (entry.name == "sort" or entry.name == "sort_ro") and not check.reads_all(user)
+    and sort.pattern_option(args, not entry.write)
+  return option and errors.quoting("ERR %s option of SORT denied due to insufficient ACL permissions.", option) or nil
 end
 
 ---Why a session may not run a command. nil: it may. REQUIRES: it has a `user`.
@@ -240,7 +238,7 @@ function methods:refusal(session, entry, args)
   local user = session.user
   local fault, at = check.fault(user, entry, args)
   if not fault then
-    return (entry.name == "sort" or entry.name == "sort_ro") and sort_fault(user, args) or nil
+    return sort_fault(user, entry, args)
   end
   self:note(session, fault, session.multi and "multi" or "toplevel", fault == "command" and entry.name or args[at],
     user.name)
@@ -258,15 +256,20 @@ function methods:refusal_in_script(as, entry, args)
   if fault then
     self:note(as.session, fault, "lua", fault == "command" and entry.name or args[at], as.user.name)
   end
-  return fault and IN_SCRIPT[fault]
+  return fault and IN_SCRIPT[fault] or sort_fault(as.user, entry, args)
 end
 
 -- ---------------------------------------------------------------- scripts
 
+-- Dropping the rules that change nothing takes a pass over all commands for each rule, and only `describe` needs it.
+local KEEPS_ALL_RULES = setmetatable({ changes = function()
+  return true
+end }, { __index = check })
+
 -- A script runs under the rules of who has called it. All members and each replay have to come to the same, so these
 -- are in the log with it: (rules, the command, its arguments…).
 local function run_as(ctx, args)
-  local user = rules.parse("", args[1], check)
+  local user = rules.parse("", args[1], KEEPS_ALL_RULES)
   local own = table.move(args, 3, #args, 1, {})
   user.name = ctx.session and ctx.session.user_name or ""
   ctx.as = { user = user, session = ctx.session }

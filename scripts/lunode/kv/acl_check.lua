@@ -132,10 +132,11 @@ end
 
 -- ---------------------------------------------------------------- keys and channels
 
--- What a command does to a key, as Redis's key specs say it.
+-- Whether a command needs read and write permission for a key, by its key spec. A bare "RO" reveals only metadata
+-- (EXISTS, TYPE, STRLEN), for which any pattern that matches the key is enough.
 local function needs(access)
   if not access:find " " then
-    return access ~= "RO", access == "RO" and false or true
+    return access ~= "RO", access ~= "RO"
   end
   return access:find "access" ~= nil, access:find "insert" ~= nil or access:find "delete" ~= nil
     or access:find "update" ~= nil

@@ -7,6 +7,8 @@ local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 
+local M = {}
+
 local null = resp.null
 
 local NOT_NUMBERS = resp.error("ERR One or more scores can't be converted into double")
@@ -28,7 +30,7 @@ end
 ---@field count integer     negative: all
 ---@field store string?
 
-local function parse(args, read_only)
+local function parse(args, read_only, on_pattern)
   local options = { by = nil, get = {}, alpha = false, descending = false, start = 0, count = -1, store = nil }
   local i = 2
   while i <= #args do
@@ -49,9 +51,24 @@ local function parse(args, read_only)
     else
       error(errors.SYNTAX, 0)
     end
+    if on_pattern and (option == "GET" or option == "BY" and star_of(value)) then
+      on_pattern(option)
+    end
     i = i + 1 + taken
   end
   return options
+end
+
+---The first option that reads keys which no argument names, unless an invalid option precedes it.
+---@param args string[]
+---@param read_only boolean
+---@return "BY"|"GET"|nil
+function M.pattern_option(args, read_only)
+  local first
+  pcall(parse, args, read_only, function(option)
+    first = first or option
+  end)
+  return first
 end
 
 -- ---- patterns
@@ -228,3 +245,5 @@ command.command("SORT_RO", {
     return sort(ctx, args, true)
   end,
 })
+
+return M
