@@ -13,6 +13,7 @@
 local compare = require "spec.support.compare"
 local resp = require "lunode.resp"
 local shrink = require "lunode.test.shrink"
+local wait = require "lunode.test.wait"
 
 local M = {}
 
@@ -21,6 +22,10 @@ local M = {}
 ---@field answered table<string, integer>
 ---@field total integer
 ---@field databases string[]  those that commands select, beside 0; 0 again, as it is to be in the end
+---@field hello string[]?  the first command of each connection
+---@field unpipelined boolean?  every reply is awaited before the next command is sent
+---@field expires_late boolean?  the second server counts expired keys until it deletes them in the background
+---@field keeps boolean?  a run starts with the keys that the last one has left
 ---@field mangle? fun(command: string[], reply: string): string  changes the second server's replies: tests this module
 local methods = {}
 local metatable = { __index = methods, __name = "spec.differ" }
@@ -57,8 +62,16 @@ local function collect(client, count)
   return list
 end
 
--- Both get all of the commands in one piece; the pairs of their replies.
-local function exchange(clients, batch)
+-- Both get all of the commands in one piece, or one by one; the pairs of their replies.
+local function exchange(clients, batch, one_by_one)
+  if one_by_one then
+    local a, b = {}, {}
+    for i, command in ipairs(batch) do
+      local first, second = exchange(clients, { command })
+      a[i], b[i] = first[1], second[1]
+    end
+    return a, b
+  end
   local pieces = {}
   for i, command in ipairs(batch) do
     pieces[i] = resp.command(table.unpack(command))
@@ -77,21 +90,27 @@ local function is_quit(command)
 end
 
 function methods:connect()
-  return { self.sides[1].server:client(), self.sides[2].server:client() }
+  local clients = { self.sides[1].server:client(), self.sides[2].server:client() }
+  for _, client in ipairs(self.hello and clients or {}) do
+    local reply = client:call(table.unpack(self.hello))
+    assert(not reply.err, reply.err)
+  end
+  return clients
 end
 
 -- Runs a batch and compares. A difference, or nil.
 local function run_batch(self, clients, batch, steps_of)
-  local a, b = exchange(clients, batch)
+  local a, b = exchange(clients, batch, steps_of and self.unpipelined)
   for i, command in ipairs(batch) do
     if self.mangle then
       b[i] = self.mangle(command, b[i])
     end
-    local name = command[1]:upper()
+    local compared = command.inner or command -- the command that a script calls
+    local name = compared[1]:upper()
     if steps_of then
       self.total = self.total + 1
     end
-    if not compare.agree(command, a[i], b[i], i > 1 and { a[i - 1], b[i - 1] } or nil) then
+    if not compare.agree(compared, a[i], b[i], i > 1 and { a[i - 1], b[i - 1] } or nil) then
       return { command = command, step = steps_of and steps_of[i], replies = { a[i], b[i] } }
     elseif steps_of and not a[i]:find("^[-(]") and a[i] ~= "+QUEUED\r\n" then
       self.answered[name] = (self.answered[name] or 0) + 1
@@ -150,6 +169,11 @@ local function compare_keys(self, controls)
   local b = controls[2]:call("KEYS", "*")
   if not compare.same_set(a, b) then
     return { command = { "KEYS", "*" }, replies = { resp.encode(a), resp.encode(b) } }
+  end
+  if self.expires_late then -- if the count stays wrong, DBSIZE reports it below
+    pcall(wait.till, function()
+      return controls[2]:call("DBSIZE") == #b
+    end, 10)
   end
   local batch = { { "DBSIZE" } }
   table.sort(a)
@@ -218,7 +242,7 @@ end
 ---@return spec.difference?
 function methods:run(steps)
   local ok, result = pcall(function()
-    for _, side in ipairs(self.sides) do
+    for _, side in ipairs(self.keeps and {} or self.sides) do
       assert(side.control:call("FLUSHALL").ok == "OK")
     end
     return run_steps(self, steps) or compare_keyspaces(self)
@@ -228,7 +252,7 @@ function methods:run(steps)
   end
   for _, side in ipairs(self.sides) do
     local process = side.server.process
-    if pcall(process.wait, process, 1) then
+    if process and pcall(process.wait, process, 1) then
       error(("%s\na server ended in the course of this: %s"):format(listing(steps), process:stderr()), 0)
     end
   end

@@ -1,0 +1,127 @@
+-- Every topology beside redis-server: generated commands in each cell of spec.support.matrix, then a restart, a backup
+-- and a restore.
+--
+-- By default a sample of the cells runs, which LUNODE_SEED selects together with the commands. LUNODE_FULL=1 runs all
+-- cells, and LUNODE_COMMANDS sets the number of commands for each.
+
+local differ = require "spec.support.differ"
+local matrix = require "spec.support.matrix"
+local redis = require "spec.support.redis"
+local topologies = require "spec.support.topologies"
+
+local FULL = os.getenv("LUNODE_FULL") == "1"
+local SEED = tonumber(os.getenv("LUNODE_SEED")) or 1
+local COMMANDS = tonumber(os.getenv("LUNODE_COMMANDS")) or FULL and 1000 or 100
+local MAX_ATTEMPTS = 3
+
+local TOPOLOGIES = {
+  { "standalone", roles = { "standalone" } },
+  { "cluster", roles = { "leader", "follower" } },
+  { "sharded", roles = { "sharded" } },
+  { "cross-slot", roles = { "cross-slot" } },
+}
+
+for number, one in ipairs(TOPOLOGIES) do
+  local topology = one[1]
+
+  describe(topology .. ":", function()
+    local reference, adapter, deployment, shared
+
+    local function server_of(role)
+      return { client = function()
+        return deployment:client(role)
+      end }
+    end
+
+    local function differ_of(role, cell)
+      local d = differ.new(reference, server_of(role), topology ~= "standalone" and matrix.as_standalone or nil)
+      d.expires_late = topology ~= "standalone"
+      d.hello, d.unpipelined = matrix.hello(cell), not cell.pipelined
+      d.databases = (topology == "sharded" or topology == "cross-slot") and {} or d.databases
+      return d
+    end
+
+    -- A command that is in flight during an election may fail, so `check` runs again if there was one.
+    local function without_election(check)
+      for attempt = 1, MAX_ATTEMPTS do
+        local term = deployment:term()
+        local ok, err = pcall(check)
+        if ok then
+          return
+        elseif attempt == MAX_ATTEMPTS or select(2, pcall(deployment.term, deployment)) == term then
+          error(("%s\nLUNODE_SEED=%d; redis-server first, lunode second\n%s"):format(err, SEED, deployment:logs()), 0)
+        end
+      end
+    end
+
+    local function with_user(server)
+      assert.same({ ok = "OK" }, server:client():call(table.unpack(matrix.SETUSER)))
+      return server
+    end
+
+    setup(function()
+      reference, shared = with_user(redis.server { "--hz", "500" }), with_user(topologies.start(topology))
+      adapter = matrix.adapter(reference)
+    end)
+
+    before_each(function()
+      deployment = shared or with_user(topologies.start(topology))
+    end)
+
+    local function cells_of(index)
+      return FULL and matrix.cells() or matrix.sample(SEED * 100 + number * 10 + index)
+    end
+
+    local function first_seed(cell, index)
+      return ((SEED * 100 + number * 10 + index) * 100 + cell.number) * 10000
+    end
+
+    for index, role in ipairs(one.roles) do
+      for _, cell in ipairs(cells_of(index)) do
+        it(("%s answers as redis-server does: %s"):format(role, cell.name), function()
+          without_election(function()
+            local d, seed = differ_of(role, cell), first_seed(cell, index)
+            while d.total < COMMANDS do
+              local steps = adapter:sequence(seed, cell, topology)
+              local difference = d:run(steps)
+              if difference then
+                local few, smallest = d:shrink(steps)
+                error(d:describe(few or steps, smallest or difference), 0)
+              end
+              seed = seed + 1
+            end
+          end)
+        end)
+      end
+    end
+
+    local function assert_same(role, cell, steps)
+      local d = differ_of(role, cell)
+      d.keeps = true
+      local difference = d:run(steps)
+      assert(not difference, difference and d:describe(steps, difference) .. "\n" .. (cell.name or ""))
+    end
+
+    it("keeps the keys and the user of all cells through a restart, a backup and a restore", function()
+      shared = nil -- nodes that a test starts end with that test
+      without_election(function()
+        assert.is_nil(differ_of(nil, matrix.cells()[1]):run {})
+        for index, role in ipairs(one.roles) do
+          for _, cell in ipairs(cells_of(index)) do
+            assert_same(role, cell, adapter:sequence(first_seed(cell, index) - 1, cell, topology, true))
+          end
+        end
+      end)
+      assert.is_true(reference:client():call("INFO", "keyspace"):find "keys=" ~= nil)
+      for _, event in ipairs { "restart", "restore" } do
+        deployment[event](deployment)
+        for _, role in ipairs(one.roles) do
+          without_election(function()
+            assert_same(role, { protocol = 3, restricted = true }, { { { "APPEND", "a", "x" }, { "GET", "10" } } })
+          end)
+        end
+      end
+      deployment:stop()
+    end)
+  end)
+end
