@@ -16,6 +16,7 @@ M.FAULTS = { PROCESSES = moves_worlds.PROCESSES, NETWORK = moves_worlds.NETWORK,
 local CLIENTS, OPERATIONS = { "ann", "bob", "cleo", "dan" }, 40
 local KEYS = { "r1", "r2", "r3", "c1", "c2", "c3" } -- those around which slots move
 local REFUSALS = { MISCONF = true, CLUSTERDOWN = true, MOVED = true, TRYAGAIN = true, EXECABORT = true }
+M.KEYS, M.REFUSALS = KEYS, REFUSALS
 
 -- ---------------------------------------------------------------- one node that does it all
 
@@ -82,15 +83,16 @@ local function connect(where)
       done:resolve(nil)
     end
   end, where)
-  -- The last reply, of commands in one write.
+  -- The last reply, of commands in one write; `replies` has all of them.
   function self.ask(...)
     if not ready:wait() or self.lost then
       return nil
     end
     local lists, done = { ... }, task.event()
-    open[#open + 1] = done
+    open[#open + 1], self.replies = done, {}
     for i, words in ipairs(lists) do
       send(words, function(reply)
+        self.replies[i] = reply
         if i == #lists then
           done:resolve(reply)
         end
@@ -105,6 +107,8 @@ local function connect(where)
   end
   return self
 end
+
+M.connect = connect
 
 local function some_keys(loop)
   local list, first, count = {}, loop.random(1, #KEYS), loop.random(2, 4)

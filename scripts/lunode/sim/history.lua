@@ -18,6 +18,7 @@ local decide = require "lunode.sim.history.decide"
 local diagram = require "lunode.sim.history.diagram"
 local explain = require "lunode.sim.history.explain"
 local models = require "lunode.sim.history.models"
+local serializable = require "lunode.sim.history.serializable"
 local suggest = require "lunode.options.suggest"
 local values = require "lunode.sim.history.values"
 
@@ -288,6 +289,22 @@ function methods:check(model, options)
     error(ok, 2) -- an operation that the model does not know, say
   end
   return ok, why, code
+end
+
+---Is the history strictly serializable? Each operation is a transaction on lists. Its one argument is a list of steps,
+---`{ "append", key, value }` or `{ "read", key }`; its result has the list that a read found at that step's position.
+---Keys and values are strings or numbers, and no value is appended to a key twice.
+---@return true? ok
+---@return string? why  the anomaly, with its transactions
+---@return "EVIOLATED"? code
+function methods:check_transactions()
+  local fine, anomaly = pcall(serializable.check, self.operations)
+  if not fine then
+    error(anomaly, 2)
+  elseif anomaly then
+    return nil, "not strictly serializable: " .. anomaly, "EVIOLATED"
+  end
+  return true
 end
 
 return M

@@ -1,0 +1,218 @@
+-- Decides whether a history of list-append transactions is strictly serializable. Every appended value is unique, so a
+-- read reveals the order of all appends before it. That gives the dependencies between transactions without a search,
+-- and the history is strictly serializable if they form no cycle together with real time (Kingsbury and Alvaro,
+-- "Elle: Inferring Isolation Anomalies from Experimental Observations", 2020).
+
+local values = require "lunode.sim.history.values"
+
+local M = {}
+
+local show = values.show
+
+---@class lunode.sim.history.list
+---@field key any
+---@field writers table<any, lunode.sim.history.operation>  by appended value
+---@field previous table<any, any>  the value that the same transaction appended just before
+---@field appended any[]  in the order of invocation
+---@field reads { op: lunode.sim.history.operation, list: any[], own: any[] }[]  own: what `op` had appended by then
+---@field longest any[]
+
+---@alias lunode.sim.history.node lunode.sim.history.operation|integer  a transaction, or the place of an event in time
+---@alias lunode.sim.history.edge { to: lunode.sim.history.node, why: string?, key: any }
+
+---@param op lunode.sim.history.operation
+---@return string
+local function label(op)
+  local steps = {}
+  for i, step in ipairs(op.args[1]) do
+    local value = step[1] == "append" and show(step[3]) or op.status == "ok" and show(op.result[i]) or "?"
+    steps[i] = ("%s(%s) %s"):format(step[1], show(step[2]), value)
+  end
+  return ("%s at %g: %s"):format(values.name(op.process), op.called_at, table.concat(steps, ", "))
+end
+
+---@param operations lunode.sim.history.operation[]
+---@return lunode.sim.history.list[]
+local function lists_of(operations)
+  local lists, by_key = {}, {}
+  for _, op in ipairs(operations) do
+    local own = {}
+    for i, step in ipairs(type(op.args[1]) == "table" and op.args[1] or error("a transaction is a list of steps", 0)) do
+      local kind, key, value = step[1], step[2], step[3]
+      if key == nil or kind ~= "read" and (kind ~= "append" or value == nil) then
+        error(('a step is { "append", key, value } or { "read", key }, not %s'):format(show(step)), 0)
+      elseif not by_key[key] then
+        by_key[key] = { key = key, writers = {}, previous = {}, appended = {}, reads = {}, longest = {} }
+        lists[#lists + 1] = by_key[key]
+      end
+      local list, mine = by_key[key], own[key] or {}
+      if kind == "append" and list.writers[value] then
+        error(("%s is appended to %s twice: values must be unique"):format(show(value), show(key)), 0)
+      elseif kind == "append" then
+        list.writers[value], list.previous[value], list.appended[#list.appended + 1] = op, mine[#mine], value
+        own[key], mine[#mine + 1] = mine, value
+      elseif op.status == "ok" then
+        local read = type(op.result) == "table" and op.result[i]
+        if type(read) ~= "table" then
+          error(("the result of a transaction has no list at position %d, where it reads"):format(i), 0)
+        end
+        list.reads[#list.reads + 1] = { op = op, list = read, own = { table.unpack(mine) } }
+        list.longest = #read > #list.longest and read or list.longest
+      end
+    end
+  end
+  return lists
+end
+
+---Finds the anomalies that need no cycle.
+---@param list lunode.sim.history.list
+---@return string? anomaly
+local function check_reads(list)
+  local longest, seen, key = list.longest, {}, show(list.key)
+  for i, value in ipairs(longest) do
+    local writer, previous = list.writers[value], list.previous[value]
+    if not writer then
+      return ("%s has %s, which no transaction appended"):format(key, show(value))
+    elseif seen[value] then
+      return ("%s has %s twice, which was appended by\n  %s"):format(key, show(value), label(writer))
+    elseif writer.status == "failed" then
+      return ("%s has %s of a transaction that failed:\n  %s"):format(key, show(value), label(writer))
+    elseif previous ~= nil and longest[i - 1] ~= previous then
+      return ("%s has %s without %s before it:\n  %s"):format(key, show(value), show(previous), label(writer))
+    end
+    seen[value] = true
+  end
+  for _, read in ipairs(list.reads) do
+    local external = #read.list - #read.own
+    for i = math.min(external + 1, 1), #read.list do
+      local value = read.list[i]
+      if value ~= longest[i] then
+        return ("%s was read as %s, and in another order by\n  %s"):format(key, show(longest), label(read.op))
+      elseif i > external and value ~= read.own[i - external] or i <= external and list.writers[value] == read.op then
+        return ("a read of %s does not agree with its transaction's own appends:\n  %s"):format(key, label(read.op))
+      end
+    end
+  end
+end
+
+---@param operations lunode.sim.history.operation[]
+---@param lists lunode.sim.history.list[]
+---@return table<lunode.sim.history.node, lunode.sim.history.edge[]> edges  from what comes first
+local function dependencies(operations, lists)
+  local edges, happened, events = {}, {}, 0
+  local function add(from, to, why, key)
+    if from and to and from ~= to then
+      edges[from] = edges[from] or {}
+      table.insert(edges[from], { to = to, why = why, key = key })
+    end
+  end
+  for _, list in ipairs(lists) do
+    for _, value in ipairs(list.longest) do
+      happened[list.writers[value]] = true
+    end
+  end
+  for _, op in ipairs(operations) do
+    happened[op], events = happened[op] or op.status == "ok", math.max(events, op.ret or op.call)
+    add(op.call, op)
+    add(op, op.status == "ok" and op.ret)
+  end
+  for place = 1, events - 1 do
+    add(place, place + 1)
+  end
+  for _, list in ipairs(lists) do
+    local order, seen, unseen, key = {}, {}, {}, list.key
+    for i, value in ipairs(list.longest) do
+      order[i], seen[value] = list.writers[value], true
+    end
+    for _, value in ipairs(list.appended) do -- appends that no read has seen come after all that one has
+      unseen[#unseen + 1] = not seen[value] and happened[list.writers[value]] and list.writers[value] or nil
+    end
+    local function precede(op, position, why)
+      for _, writer in ipairs(order[position] and { order[position] } or unseen) do
+        add(op, writer, why, key)
+      end
+    end
+    for i, writer in ipairs(order) do
+      precede(writer, i + 1, "it appended to %s earlier than")
+    end
+    for _, read in ipairs(list.reads) do
+      local external = #read.list - #read.own
+      add(order[external], read.op, "its append to %s was read by", key)
+      precede(read.op, external + 1, "it read %s without the append of")
+    end
+  end
+  return edges
+end
+
+---Depth-first, without recursion: the chain of events is as long as the history.
+---@param operations lunode.sim.history.operation[]
+---@param edges table<lunode.sim.history.node, lunode.sim.history.edge[]>
+---@return lunode.sim.history.operation? op  a transaction on a cycle
+local function find_on_cycle(operations, edges)
+  local depth_of, followed = {}, {} -- depth_of is false once a node is finished
+  for _, root in ipairs(operations) do
+    local path = {}
+    if depth_of[root] == nil then
+      path[1], depth_of[root] = root, 1
+    end
+    while path[1] do
+      local node = path[#path]
+      followed[node] = (followed[node] or 0) + 1
+      local edge = (edges[node] or {})[followed[node]]
+      if not edge then
+        depth_of[table.remove(path)] = false
+      elseif depth_of[edge.to] == nil then
+        path[#path + 1], depth_of[edge.to] = edge.to, #path + 1
+      elseif depth_of[edge.to] then
+        for depth = depth_of[edge.to], #path do
+          if type(path[depth]) == "table" then
+            return path[depth]
+          end
+        end
+      end
+    end
+  end
+end
+
+---Describes a short cycle through a transaction.
+---@param start lunode.sim.history.operation
+---@param edges table<lunode.sim.history.node, lunode.sim.history.edge[]>
+---@return string
+local function explain(start, edges)
+  local queue, reached, head = { start }, {}, 1 ---@type lunode.sim.history.node[], table, integer
+  while not reached[start] do
+    for _, edge in ipairs(edges[queue[head]] or {}) do
+      if not reached[edge.to] then
+        reached[edge.to], queue[#queue + 1] = { from = queue[head], edge = edge }, edge.to
+      end
+    end
+    head = head + 1
+  end
+  local lines, node = { "  the first one" }, start ---@type string[], lunode.sim.history.node
+  repeat
+    local edge = reached[node].edge
+    node = reached[node].from
+    if type(node) == "table" then
+      table.insert(lines, 1, ("  %s\n    %s"):format(label(node),
+        edge.why and edge.why:format(show(edge.key)) or "it ended before the start of"))
+    end
+  until node == start
+  return "each of these transactions must come before the next:\n" .. table.concat(lines, "\n")
+end
+
+---@param operations lunode.sim.history.operation[]  with a list of steps as their argument
+---@return string? anomaly  nil: they are strictly serializable
+function M.check(operations)
+  local lists = lists_of(operations)
+  for _, list in ipairs(lists) do
+    local anomaly = check_reads(list)
+    if anomaly then
+      return anomaly
+    end
+  end
+  local edges = dependencies(operations, lists)
+  local op = find_on_cycle(operations, edges)
+  return op and explain(op, edges)
+end
+
+return M
