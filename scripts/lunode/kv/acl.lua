@@ -1,10 +1,6 @@
--- The users of a node: who a connection is, and what it is refused. They are rows of the state, so that all members and
--- each replay have the same:
+-- Who a connection is, and what it is refused. The users are rows with the prefix 0xFF "user/": see acl.store.
 --
---   0xFF "user/" name → its rules, as acl.rules.describe has them
---
--- Without a row, the user `default` may do everything, with the node's `requirepass`. A session whose user may do
--- everything has no `user`: nothing is asked about its commands.
+-- A session whose user may do everything has no `user`: nothing is asked about its commands.
 local accounts = require "lunode.acl.check"
 local check = require "lunode.kv.acl_check"
 local entries = require "lunode.kv.entry"
@@ -16,7 +12,7 @@ local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local rules = require "lunode.acl.rules"
 local sort = require "lunode.kv.commands.sort"
-local sorted = require "lunode.sorted"
+local stores = require "lunode.acl.store"
 
 local M = {}
 
@@ -39,8 +35,7 @@ local IN_SCRIPT = {
 ---@class lunode.kv.acl
 ---@field log lunode.acl.log_entry[]
 ---@field private node lunode.kv.node
----@field private users table<string, lunode.acl.user>  those that have rows
----@field private plain lunode.acl.user?  `default` without a row; made when it is asked for
+---@field users lunode.acl.store
 ---@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
 ---@field private submitted string?  the words of the first of them, once they were sent to the log
 local methods = {}
@@ -49,33 +44,22 @@ local metatable = { __name = "lunode.kv.acl", __index = methods }
 ---@param node lunode.kv.node
 ---@return lunode.kv.acl
 function M.new(node)
-  return setmetatable({ node = node, users = {}, plain = nil, log = {}, pending = {}, submitted = nil }, metatable)
+  local users = stores.new(ROW, check, "~* &* +@all")
+  users:set_password(node.requirepass)
+  return setmetatable({ node = node, users = users, log = {}, pending = {}, submitted = nil }, metatable)
 end
 
 -- ---------------------------------------------------------------- who there is
 
----The rules with which `default` begins.
----@param password string?
----@return string[]
-function M.default_rules(password)
-  return { "on", password and "#" .. rules.sha256(password) or "nopass", "~*", "&*", "+@all" }
-end
-
 ---@param name string
 ---@return lunode.acl.user?
 function methods:find(name)
-  local user = self.users[name]
-  if user or name ~= DEFAULT then
-    return user
-  elseif not self.plain then
-    self.plain = rules.parse(DEFAULT, table.concat(M.default_rules(self.node.requirepass), " "), check)
-  end
-  return self.plain
+  return self.users:find(name)
 end
 
 ---@return lunode.acl.user[]  ordered by name
 function methods:list()
-  return rules.sorted(self.users, self:find(DEFAULT))
+  return self.users:list()
 end
 
 -- ---------------------------------------------------------------- sessions
@@ -102,7 +86,7 @@ end
 ---@param session lunode.kv.session
 function methods:welcome(session)
   self.node.gate:watch(session)
-  if not self.users[DEFAULT] and not self.node.requirepass then
+  if not self.users.rules[DEFAULT] and not self.node.requirepass then
     session.user_name, session.user = DEFAULT, nil
     return
   end
@@ -300,19 +284,8 @@ end
 
 ---Reads the rows again: they are others', as at the start.
 function methods:load()
-  local before = self.users
-  self.users = {}
-  for row, text in self.node.db.store:scan(ROW, ROW_END) do
-    local name = row:sub(#ROW + 1)
-    self.users[name] = rules.parse(name, text, check)
-  end
-  for name in pairs(before) do -- each has sessions of its own: no order can be seen
+  for _, name in ipairs(self.users:load(self.node.db.store)) do
     update_sessions(self, name, true)
-  end
-  for name in pairs(self.users) do
-    if not before[name] then
-      update_sessions(self, name, true)
-    end
   end
 end
 
@@ -364,129 +337,48 @@ end
 ---@param users string[]  (name, rules)…
 function methods:replace(users)
   add_pending(self, function()
-    local is_same = #sorted.keys(self.users) * 2 == #users
-    for i = 1, #users, 2 do
-      is_same = is_same and self.users[users[i]] and rules.describe(self.users[users[i]]) == users[i + 1]
-    end
-    return not is_same and { "replace", table.unpack(users) } or nil
+    return self.users:words_of_replace(users)
   end)
-end
-
-local function password_rule(password)
-  return password and "#" .. rules.sha256(password) or "nopass"
 end
 
 ---At the start: `requirepass` replaces the stored passwords of `default`, unless it is one of them.
 function methods:enforce_password()
-  local password, has_warned = self.node.requirepass, false
-  if not password then
+  local has_warned = false
+  if not self.node.requirepass then
     return
   end
   add_pending(self, function()
-    local user = self.users[DEFAULT]
-    if not user or not user.nopass and accounts.is_right(user, password) then
-      return nil
-    elseif not has_warned then
+    local words = self.users:words_of_password(true)
+    if words and not has_warned then
       has_warned = true
       logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
         .. "passwords; its other rules stay")
     end
-    return { "set", DEFAULT, "resetpass", password_rule(password) }
+    return words
   end)
 end
 
 ---The node has another `requirepass`.
 function methods:password_changed()
-  local rule = password_rule(self.node.requirepass)
-  self.plain = nil
+  self.users:set_password(self.node.requirepass)
   update_sessions(self, DEFAULT)
   add_pending(self, function()
-    local user = self.users[DEFAULT]
-    local current = user and (user.nopass and "nopass" or "#" .. table.concat(user.passwords, " #"))
-    return user and current ~= rule and { "set", DEFAULT, "resetpass", rule } or nil
+    return self.users:words_of_password()
   end)
 end
 
 -- ---- changes in the log
 
-local function keep(ctx, name, user)
-  ctx.db:put_own(ROW .. name, user and rules.describe(user))
-  ctx.node.acl.users[name] = user
-  update_sessions(ctx.node.acl, name)
-end
-
----A user is as another group has it. REQUIRES: an entry of the log says so.
+---Writes a user's row. REQUIRES: an entry of the log says so.
 ---@param name string
 ---@param text string?  its rules; nil: it is gone
-function methods:take(name, text)
-  keep(self.node.ctx, name, text and rules.parse(name, text, check))
-end
-
-local BAD_NAME = resp.error("ERR Usernames can't contain spaces or null characters")
-local KEEPS_DEFAULT = resp.error("ERR The 'default' user cannot be removed")
-
--- The user that further rules make of one; or why there is none.
-local function changed(name, text, given)
-  if name:find "[%s%z]" then
-    return nil, BAD_NAME
-  end
-  local user, fault = rules.change(name, text, given, check)
-  return user, fault and errors.quoting("ERR %s", fault)
-end
-
-local function change(ctx, name, text, ops)
-  local user, refusal = changed(name, text, ops)
-  if not user then
-    return refusal
-  end
-  keep(ctx, name, user)
-  return resp.OK
-end
-
-local verbs = {}
-
--- (name, rule…)
-function verbs.set(ctx, args)
-  return change(ctx, args[2], ctx.db.store:get(ROW .. args[2]), table.move(args, 3, #args, 1, {}))
-end
-
--- (rules, rule…): the user `default`, which begins with these where it has no row
-function verbs.default(ctx, args)
-  return change(ctx, DEFAULT, ctx.db.store:get(ROW .. DEFAULT) or args[2], table.move(args, 3, #args, 1, {}))
-end
-
--- (name…)
-function verbs.delete(ctx, args)
-  local count = 0
-  for i = 2, #args do
-    if args[i] == DEFAULT then
-      return KEEPS_DEFAULT
-    end
-  end
-  for i = 2, #args do
-    if ctx.db.store:get(ROW .. args[i]) then
-      keep(ctx, args[i], nil)
-      count = count + 1
-    end
-  end
-  return count
-end
-
--- (name, rules, name, rules…): these, and no others
-function verbs.replace(ctx, args)
-  local new = {}
-  for i = 2, #args, 2 do
-    new[args[i]] = rules.parse(args[i], args[i + 1], check)
-  end
-  for _, user in ipairs(ctx.node.acl:list()) do
-    if not new[user.name] and ctx.db.store:get(ROW .. user.name) then
-      keep(ctx, user.name, nil)
-    end
-  end
-  for i = 2, #args, 2 do
-    keep(ctx, args[i], new[args[i]])
-  end
-  return resp.OK
+---@param user? lunode.acl.user  the same, parsed
+function methods:take(name, text, user)
+  user = user or text and rules.parse(name, text, check)
+  text = user and rules.describe(user)
+  self.node.db:put_own(ROW .. name, text)
+  self.users:set(name, text, user)
+  update_sessions(self, name)
 end
 
 ---What changes users, in the log: ("set" | "default" | "delete" | "replace", …).
@@ -497,7 +389,10 @@ M.CHANGE = log_commands.add("acl", function(ctx, args)
     table.remove(self.pending, 1)
     ctx.node.gate:wake()
   end
-  return verbs[args[1]](ctx, args)
+  local deleted, fault = self.users:apply(ctx.db.store, args, function(...)
+    self:take(...)
+  end)
+  return fault and errors.quoting("ERR %s", fault) or deleted or resp.OK
 end, { variadic = true, touches = false })
 
 M.CHANGE.admin, M.CHANGE.skip_slowlog = true, true
@@ -508,18 +403,8 @@ M.CHANGE.admin, M.CHANGE.skip_slowlog = true, true
 ---@return lunode.resp.raw?
 function methods:refusal_of_set(name, given)
   local user = self:find(name)
-  return select(2, changed(name, user and rules.describe(user), given))
-end
-
----What ACL SETUSER has as its words in the log. What is wrong with them is said where they are run.
----@param name string
----@param given string[]
----@return string[]
-function methods:words_of_set(name, given)
-  local ops = rules.for_log(given)
-  local words = name == DEFAULT and { "default", table.concat(M.default_rules(self.node.requirepass), " ") }
-    or { "set", name }
-  return table.move(ops, 1, #ops, 3, words)
+  local _, fault = self.users:changed(name, user and rules.describe(user), given)
+  return fault and errors.quoting("ERR %s", fault)
 end
 
 return M

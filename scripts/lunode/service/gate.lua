@@ -2,7 +2,6 @@
 -- log, and the log behind the cluster, so the rows alone do not show whether a password was set. Also brings the users
 -- in line with the member's --aclfile and --requirepass.
 
-local check = require "lunode.acl.check"
 local core = require "lunode.raft.core"
 local effects = require "lunode.raft.effects"
 local errors = require "lunode.rpc.errors"
@@ -10,7 +9,6 @@ local files = require "lunode.acl.file"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local readiness = require "lunode.node.readiness"
-local rules = require "lunode.acl.rules"
 local task = require "lunode.task"
 local users = require "lunode.service.users"
 local write_set = require "lunode.service.write_set"
@@ -56,28 +54,13 @@ local function is_log_applied(self)
   return driver.applied >= self.last_change
 end
 
-local function password_change(member)
-  return member.machine.users:words_of_set("default", { "resetpass", member.requirepass
-    and "#" .. rules.sha256(member.requirepass) or "nopass" })
-end
-
 -- The change that the member's configuration asks for, as arguments of users.change.
-local function wanted_change(self)
-  local member, words = self.member, self.words
-  local known, count = member.machine.users:texts(), 0
-  if not words then
-    local user = member.machine.users:find "default" --[[@as lunode.acl.user]]
-    local is_enforced = not member.requirepass or not user.nopass and check.is_right(user, member.requirepass)
-    return not is_enforced and password_change(member) or nil
+local function wanted_change(self, is_reload)
+  local known = self.member.machine.users
+  if self.words then
+    return known:words_of_replace(self.words)
   end
-  for _ in pairs(known) do -- only counts
-    count = count + 1
-  end
-  local is_same = count == #words // 2
-  for i = 1, #words, 2 do
-    is_same = is_same and known[words[i]] == words[i + 1]
-  end
-  return not is_same and { "replace", table.unpack(words) } or nil
+  return known:words_of_password(not is_reload)
 end
 
 ---Whether the users here are the newest that this member has heard of. That is enough to show its status.
@@ -156,8 +139,7 @@ function methods:reconfigure()
   end
   self.tasks[2] = task.spawn(function()
     repeat
-      local args = self.words and wanted_change(self)
-        or not self.words and member.machine.users:has "default" and password_change(member)
+      local args = wanted_change(self, true)
     until not args or change(self, args)
   end)
 end

@@ -48,7 +48,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field has_write_sets boolean  the log has switched to format 2
 ---@field time integer  of the last entry, in milliseconds
 ---@field ids integer  how many ctx:id has returned
----@field users lunode.service.users
+---@field users lunode.acl.store
 ---@field groups lunode.service.groups?  where it is one of many
 ---@field applying fun()?  continues a long entry; the rows are not consistent meanwhile
 ---@field options lunode.service.machine_options
@@ -108,7 +108,7 @@ function methods:attach(store)
   local state = store:get "n" or TIME:pack(0)
   self.store, self.time, self.seen = store, TIME:unpack(state), loop.now()
   self.applying, self.legacy, self.has_parts = nil, nil, store:scan("p", "q")() ~= nil
-  self.users:attach(store)
+  self.users:load(store)
   self.has_write_sets, self.is_migrating = #state > TIME:packsize(), migration.state(store) ~= nil
   if self.has_write_sets then
     local _, spread
@@ -271,7 +271,7 @@ end
 
 local function apply_effects(self, given)
   if given.users then
-    self.users:attach(self.store)
+    self.users:load(self.store)
   end
   for _, name in ipairs(given.timers or {}) do
     self:notify("on_timer", name)

@@ -69,7 +69,7 @@ add_change("SETUSER", function(node, args, is_queued)
   if refusal then
     return nil, refusal
   end
-  return node.acl:words_of_set(name, given)
+  return node.acl.users:words_of_set(name, given)
 end, {
   arity = -3, complexity = "O(N). Where N is the number of rules provided.",
   summary = "Modify or create the rules for a specific ACL user",

@@ -161,7 +161,7 @@ local function write_called(self, entry, key, name, args, is_told)
     local bytes, err = write(self, entry, key, function(_, ...)
       return users.change(self.store, ...)
     end, args, is_told)
-    self.machine.users:attach(self.store)
+    self.machine.users:load(self.store)
     return bytes, err
   end
   local handler = self.machine.code and self.machine.code.definition.write[name]

@@ -1,0 +1,229 @@
+-- The users of a node, for kv and services alike. They are rows of the replicated state, so that all members and each
+-- replay have the same users:
+--
+--   prefix name → the user's rules, as acl.rules.describe returns them
+--
+-- Without a row, the user `default` may do everything, with the node's `requirepass`. The caller logs the changes.
+local check = require "lunode.acl.check"
+local rules = require "lunode.acl.rules"
+local sorted = require "lunode.sorted"
+
+local M = {}
+
+local DEFAULT = "default"
+
+---@class lunode.acl.store
+---@field rules table<string, string>  the rows, by user name
+---@field password string?  the node's `requirepass`
+---@field on_change fun()?  called after each `load`
+---@field prefix string
+---@field limit string  the first row after those with the prefix
+---@field vocabulary lunode.acl.vocabulary
+---@field private handle lunode.store_handle  of the last `load`
+---@field private everything string
+---@field private users table<string, lunode.acl.user>  the users that have rows
+---@field private plain lunode.acl.user?  `default` without a row, created on first use
+local methods = {}
+local metatable = { __name = "lunode.acl.store", __index = methods }
+
+---@param prefix string
+---@param vocabulary lunode.acl.vocabulary
+---@param everything string  the rules that permit everything
+---@return lunode.acl.store
+function M.new(prefix, vocabulary, everything)
+  return setmetatable({
+    prefix = prefix, limit = prefix:sub(1, -2) .. string.char(prefix:byte(-1) + 1), vocabulary = vocabulary,
+    everything = everything, rules = {}, users = {}, password = nil, plain = nil,
+    on_change = nil, handle = nil,
+  }, metatable)
+end
+
+---@private
+function methods:password_rule()
+  return self.password and "#" .. rules.sha256(self.password) or "nopass"
+end
+
+---@private
+function methods:default_text()
+  return ("on %s %s"):format(self:password_rule(), self.everything)
+end
+
+---@param password string?
+function methods:set_password(password)
+  self.password, self.plain = password, nil
+end
+
+---@param name string
+---@return lunode.acl.user?  a new table after each change
+function methods:find(name)
+  if self.users[name] or name ~= DEFAULT then
+    return self.users[name]
+  end
+  self.plain = self.plain or rules.parse(DEFAULT, self:default_text(), self.vocabulary)
+  return self.plain
+end
+
+---@return lunode.acl.user[]  ordered by name
+function methods:list()
+  return rules.sorted(self.users, assert(self:find(DEFAULT)))
+end
+
+---Records a user whose row the caller has just written, or deleted if `text` is nil.
+---@param name string
+---@param text string?
+---@param user? lunode.acl.user  `text`, parsed
+function methods:set(name, text, user)
+  self.rules[name], self.users[name] = text, user or text and rules.parse(name, text, self.vocabulary)
+end
+
+---The rows as they are in the store, by user name.
+---@return table<string, string>
+function methods:texts()
+  local texts = {}
+  for row, text in self.handle:scan(self.prefix, self.limit) do
+    texts[row:sub(#self.prefix + 1)] = text
+  end
+  return texts
+end
+
+---Reads all rows.
+---@param handle lunode.store_handle
+---@return string[] names  of the users that have changed, sorted
+function methods:load(handle)
+  local before, changed = self.rules, {}
+  self.handle = handle
+  self.rules = self:texts()
+  for _, texts in ipairs { before, self.rules } do
+    for name in pairs(texts) do -- into a set
+      changed[name] = before[name] ~= self.rules[name] or nil
+    end
+  end
+  local names = sorted.keys(changed)
+  for _, name in ipairs(names) do
+    self:set(name, self.rules[name])
+  end
+  if self.on_change then
+    self.on_change()
+  end
+  return names
+end
+
+---Writes a user's row, or deletes it if `text` is nil.
+---@param rows lunode.store_handle|lunode.service.pending
+---@param name string
+---@param text string?
+function methods:write(rows, name, text)
+  if text then
+    rows:put(self.prefix .. name, text)
+  else
+    rows:delete(self.prefix .. name)
+  end
+end
+
+---Stores a user as another shard has it. REQUIRES: an entry of the log says so.
+---@param name string
+---@param text string?  nil deletes the user
+function methods:take(name, text)
+  self:write(self.handle, name, text and rules.describe(rules.parse(name, text, self.vocabulary)))
+  self:load(self.handle)
+end
+
+-- ---------------------------------------------------------------- changes, as the log has them
+--
+--   "set" name rule…
+--   "default" rules rule…       the user `default`, which starts with `rules` if it has no row
+--   "delete" name…
+--   "replace" (name rules)…     these users and no others
+
+---The change for ACL SETUSER, with its passwords hashed. The rules are validated when it is applied.
+---@param name string
+---@param given string[]
+---@return string[]
+function methods:words_of_set(name, given)
+  local ops = rules.for_log(given)
+  return table.move(ops, 1, #ops, 3, name == DEFAULT and { "default", self:default_text() } or { "set", name })
+end
+
+---The change that makes `requirepass` the only password of a stored `default`, if one is needed.
+---@param allows_others? boolean  none is needed if `requirepass` is unset or is one of the passwords
+---@return string[]?
+function methods:words_of_password(allows_others)
+  local user, rule = self.users[DEFAULT], self:password_rule()
+  if not user or rule == (user.nopass and "nopass" or "#" .. table.concat(user.passwords, " #"))
+    or allows_others and (not self.password or not user.nopass and check.is_right(user, self.password)) then
+    return nil
+  end
+  return { "set", DEFAULT, "resetpass", rule }
+end
+
+---The change that leaves these users and no others, if one is needed.
+---@param users string[]  (name, rules)…
+---@return string[]?
+function methods:words_of_replace(users)
+  local is_same = #sorted.keys(self.rules) * 2 == #users
+  for i = 1, #users, 2 do
+    is_same = is_same and self.rules[users[i]] == users[i + 1]
+  end
+  return not is_same and table.move(users, 1, #users, 2, { "replace" }) or nil
+end
+
+---Applies further rules to a user.
+---@param name string
+---@param text string?  the rules so far
+---@param given string[]
+---@return lunode.acl.user?, string? fault
+function methods:changed(name, text, given)
+  if name:find "[%s%z]" then
+    return nil, "Usernames can't contain spaces or null characters"
+  end
+  return rules.change(name, text, given, self.vocabulary)
+end
+
+---Applies a change. An invalid one writes nothing.
+---@param rows lunode.store_handle|lunode.service.pending  only read
+---@param words string[]
+---@param write fun(name: string, text: string?, user: lunode.acl.user?)  must put or delete the user's row at once
+---@return integer? deleted  only for "delete"
+---@return string? fault
+function methods:apply(rows, words, write)
+  local verb, prefix = words[1], self.prefix
+  if verb == "delete" then
+    local count = 0
+    for i = 2, #words do
+      if words[i] == DEFAULT then
+        return nil, "The 'default' user cannot be removed"
+      end
+    end
+    for i = 2, #words do
+      if rows:get(prefix .. words[i]) then
+        write(words[i])
+        count = count + 1
+      end
+    end
+    return count
+  elseif verb == "replace" then
+    local gone = {}
+    for row in rows:scan(prefix, self.limit) do
+      gone[row:sub(#prefix + 1)] = true
+    end
+    for i = 2, #words, 2 do
+      local user = rules.parse(words[i], words[i + 1], self.vocabulary)
+      gone[user.name] = nil
+      write(user.name, rules.describe(user), user)
+    end
+    for _, name in ipairs(sorted.keys(gone)) do
+      write(name)
+    end
+    return nil
+  end
+  assert(verb == "set" or verb == "default", "unknown change of users")
+  local name = verb == "set" and words[2] or DEFAULT
+  local text = rows:get(prefix .. name) or verb == "default" and words[2] or nil
+  local user, fault = self:changed(name, text, table.move(words, 3, #words, 1, {}))
+  if user then
+    write(name, rules.describe(user), user)
+  end
+  return nil, fault
+end
+
+return M
