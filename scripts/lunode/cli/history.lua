@@ -5,8 +5,8 @@
 -- log/WATERMARK = "INDEX TIME\n": the entries up to INDEX hold every write that was acknowledged before TIME.
 
 local files = require "lunode.cli.files"
-local keys = require "lunode.kv.keys"
 local log = require "lunode.log"
+local marks = require "lunode.node.marks"
 local member = require "lunode.cli.member"
 local readable = require "lunode.cli.readable"
 local store = require "lunode.store"
@@ -97,9 +97,9 @@ function M.start_of(dir)
   if not opened then
     return nil, err
   end
-  local saved, applied = opened.store:get(keys.SAVED_ROW), opened.store:applied()
+  local saved, applied = opened.store:get(marks.SAVED_ROW), opened.store:applied()
   opened:close()
-  return { time = saved and keys.saved(saved) or 0, index = applied }
+  return { time = saved and marks.saved(saved) or 0, index = applied }
 end
 
 ---@class lunode.cli.span

@@ -67,6 +67,7 @@
 -- the format is an older one, a node writes "3" with its first entry; members of a cluster, once all of them read it.
 --
 -- While a copy is being made (node.backup), its format is "unfinished".
+local marks = require "lunode.node.marks"
 local slot = require "lunode.slot"
 
 local byte, char, sub, pack, unpack = string.byte, string.char, string.sub, string.pack, string.unpack
@@ -76,10 +77,9 @@ local M = {}
 
 M.FORMAT = "3"
 M.FORMATS = { ["1"] = true, ["2"] = true, ["3"] = true } -- that are read
-M.FORMAT_ROW = "\xFFformat"
-M.UNFINISHED = "unfinished"
+M.FORMAT_ROW, M.UNFINISHED, M.SAVED_ROW = marks.FORMAT_ROW, marks.UNFINISHED, marks.SAVED_ROW
+M.saved, M.saved_value = marks.saved, marks.saved_value
 M.COUNT_ROW = "\xFFcount"
-M.SAVED_ROW = "\xFFsaved"
 M.VERSION_ROW = "\xFFversion"
 M.VERSION_BITS = 44 -- of a collection's version: what each group counts; above them is the group's number
 
@@ -386,18 +386,6 @@ end
 ---@param value string
 ---@return integer version
 function M.version(value)
-  return (unpack(">i8", value))
-end
-
----@param milliseconds integer  since the epoch
----@return string value
-function M.saved_value(milliseconds)
-  return pack(">i8", milliseconds)
-end
-
----@param value string
----@return integer milliseconds  since the epoch
-function M.saved(value)
   return (unpack(">i8", value))
 end
 

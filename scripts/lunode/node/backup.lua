@@ -6,9 +6,9 @@
 -- from it, and what was interrupted is never taken for a whole one. What fails, or is cancelled, is deleted.
 --
 -- What a snapshot has not applied yet, because the node that had it is not running, comes along as entries of a log.
-local keys = require "lunode.kv.keys"
 local log = require "lunode.log"
 local loop = require "lunode.loop"
+local marks = require "lunode.node.marks"
 local store = require "lunode.store"
 local task = require "lunode.task"
 
@@ -85,7 +85,7 @@ local function go_on(self, step)
     end
     local ok, err = pcall(step, self)
     if not ok then
-      local _, lost, code = self.snapshot:get(keys.FORMAT_ROW) -- "ESTALE": a full disk has taken the snapshot
+      local _, lost, code = self.snapshot:get(marks.FORMAT_ROW) -- "ESTALE": a full disk has taken the snapshot
       finish(self, lost or tostring(err), code or "EIO")
     end
   end)
@@ -117,7 +117,7 @@ local function watch_disk(self)
 end
 
 local function copy_row(self, row, value)
-  if row ~= keys.FORMAT_ROW and row ~= keys.SAVED_ROW then
+  if row ~= marks.FORMAT_ROW and row ~= marks.SAVED_ROW then
     self.target:put(row, value)
   end
   local size = #row + #value
@@ -170,13 +170,13 @@ end
 -- The mark goes, together with the index, once all the rest is on disk.
 local function unmark(self)
   local target, applied = self.target, self.snapshot:applied()
-  local format = self.snapshot:get(keys.FORMAT_ROW)
+  local format = self.snapshot:get(marks.FORMAT_ROW)
   if format then
-    target:put(keys.FORMAT_ROW, format)
+    target:put(marks.FORMAT_ROW, format)
   else
-    target:delete(keys.FORMAT_ROW)
+    target:delete(marks.FORMAT_ROW)
   end
-  target:put(keys.SAVED_ROW, keys.saved_value(self.now))
+  target:put(marks.SAVED_ROW, marks.saved_value(self.now))
   if applied > 0 then
     target:advance(applied)
   end
@@ -212,7 +212,7 @@ local function open_target(options)
   if not target then
     return nil, err, code
   end
-  target:put(keys.FORMAT_ROW, keys.UNFINISHED)
+  target:put(marks.FORMAT_ROW, marks.UNFINISHED)
   local ok
   ok, err, code = target:commit(true)
   if not ok then
@@ -269,9 +269,9 @@ function M.made(dir)
   if not handle then
     return nil
   end
-  local saved = handle:get(keys.SAVED_ROW)
+  local saved = handle:get(marks.SAVED_ROW)
   handle:close()
-  return saved and keys.saved(saved)
+  return saved and marks.saved(saved)
 end
 
 return M

@@ -2,8 +2,8 @@
 -- a copy is made: lunode.node.backup.
 
 local backup = require "lunode.node.backup"
-local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
+local marks = require "lunode.node.marks"
 local snapshot_stream = require "lunode.node.snapshot_stream"
 local task = require "lunode.task"
 
@@ -142,7 +142,7 @@ local function send(self, ctx)
     index = snapshot:applied(), time = outcome.time, total = self.estimate(), engine = engine_of_copy(self),
   })
   if not ok then
-    local _, lost, code = snapshot:get(keys.FORMAT_ROW) -- "ESTALE": a full disk has taken the snapshot
+    local _, lost, code = snapshot:get(marks.FORMAT_ROW) -- "ESTALE": a full disk has taken the snapshot
     error(lost and { code = code, message = lost } or result, 0)
   end
   return result

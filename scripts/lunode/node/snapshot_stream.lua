@@ -5,7 +5,7 @@
 --   then        = (key_length:u32be value_length:u32be key value)*, split into chunks at arbitrary positions
 
 local file = require "lunode.file"
-local keys = require "lunode.kv.keys"
+local marks = require "lunode.node.marks"
 local task = require "lunode.task"
 
 local M = {}
@@ -99,7 +99,7 @@ function M.receive(stream, header)
     local key = lengths and read(key_bytes)
     local value = key and read(value_bytes)
     if value then
-      rows, format = rows + 1, key == keys.FORMAT_ROW and value or format
+      rows, format = rows + 1, key == marks.FORMAT_ROW and value or format
       return key, value
     end
     local result, err = stream:result()
@@ -114,7 +114,7 @@ function M.receive(stream, header)
       return next_row
     end,
     get = function(_, key)
-      assert(key == keys.FORMAT_ROW, "only the format row is kept")
+      assert(key == marks.FORMAT_ROW, "only the format row is kept")
       return format
     end,
     applied = function()
