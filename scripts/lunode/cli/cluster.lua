@@ -25,7 +25,7 @@ usage: lunode cluster status [OPTION…]
        lunode cluster verify [OPTION…]
        lunode cluster rebuild ID [--from ID] [OPTION…]
        lunode cluster recover DATA [--yes]
-       lunode cluster groups|rebalance|add-group|remove-group|move|cancel [ARGUMENT…] [OPTION…]
+       lunode cluster groups|rebalance|add-group|remove-group|replace-group|move|cancel [ARGUMENT…] [OPTION…]
 
 Looks after a cluster of `lunode kv` nodes, or of nodes of a service (`lunode run`). Any of them can be asked; changes
 are made by the leader.
@@ -49,6 +49,8 @@ Many groups share the slots where nodes have a --topology. These show what they 
   rebalance     gives each group its share of the slots; GROUP=WEIGHT gives one a larger share
   add-group     gives GROUP its share, once its nodes have been started
   remove-group  gives the slots of GROUP to the others; then its nodes can be ended
+  replace-group replaces each lost GROUP by the cluster of that name that waits: a restored backup, or empty
+                nodes. It says what is lost, and fences the old cluster
   move          moves SLOTS, such as 0-100,200, to GROUP
   cancel        stops all moves, or the one with this ID: what has moved stays
 

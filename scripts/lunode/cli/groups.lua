@@ -16,6 +16,9 @@ local PATIENCE = 3   -- seconds that the nodes of a group have
 local AT_A_TIME = 50 -- groups that are asked
 local AGAIN = 0.5    -- seconds between two looks
 local SETTLING = 5   -- seconds in which groups that have just been started are there
+local ATTEMPTS = 5   -- to change a map that changes meanwhile
+
+local NOT_CONFIRMED = "nothing was changed: that was no yes (--yes says so without being asked)"
 
 ---@alias lunode.cli.ask fun(node: table, limit: number, ...: string): string?, string?  sends a command to a node
 
@@ -46,12 +49,13 @@ local function map_of(given, ask, ...)
   return maps.decode(text)
 end
 
+-- A cluster that waits to replace a group may have the address of an old member, and does not speak for the group.
 local function ask_node(where, ask)
   local address = where and options.address(where)
   local text = address and ask({ address = where, host = address.host, port = address.port }, PATIENCE,
     "GROUPS", "SELF")
   local one = text and json.decode(text)
-  if type(one) == "table" then
+  if type(one) == "table" and not one.candidate then
     one.leader = one.leader ~= json.null and one.leader or nil
     return one
   end
@@ -92,7 +96,8 @@ local function settled_map(given, ask)
   while true do
     local map, err = map_of(given, ask, "MAP")
     local first = map and map.moves[1]
-    if loop.now() >= ends or map and not (first and not first.from) or err and not is_settling(err) then
+    if loop.now() >= ends or map and next(map.groups) and not (first and not first.from)
+      or err and not is_settling(err) then
       return map, err
     end
     task.sleep(AGAIN)
@@ -105,11 +110,15 @@ local function show(given, ask)
   if not own then
     return files.complain(err or "the node answers no more")
   end
-  local told, etcd = ask_groups(map, ask), json.decode(own).etcd
+  own = json.decode(own)
+  local told, etcd = ask_groups(map, ask), own.etcd
   if given.format == "json" then
     print(json.encode({ map = json.decode(maps.encode(map)), groups = json.object(told), etcd = etcd }, "  "))
   else
     print(shown.render(map, told, etcd))
+  end
+  if own.candidate then
+    return files.complain(own.candidate)
   end
   for name in pairs(map.groups) do
     if not told[name] or not told[name].leader then
@@ -181,6 +190,86 @@ local function follow(given, ask, moves, slots, version)
   progress:close()
 end
 
+-- Changes the map that a plan was made from. A node that registers changes the map, too: so the change is repeated as
+-- long as the plan reads the same.
+local function commit(given, ask, words, before, after, describe)
+  local text = describe(before, after)
+  for _ = 1, ATTEMPTS do
+    local changed, err = map_of(given, ask, "CHANGE", ("%d"):format(before.version), table.unpack(words))
+    if changed or not err:find("has changed meanwhile", 1, true) then
+      return changed, err
+    end
+    task.sleep(AGAIN)
+    local next_move = before.next_move
+    before, after = plan(given, ask, words)
+    if not before or before.next_move ~= next_move or describe(before, after) ~= text then
+      return nil, err
+    end
+  end
+  return nil, "the map keeps changing; try again"
+end
+
+-- Whether replacements serve the slots that the map gives them.
+local function are_serving(given, ask, names, version)
+  local map = map_of(given, ask, "MAP")
+  if not map or map.version < version then
+    return false
+  end
+  local counts = maps.counts(map)
+  for _, move in ipairs(map.moves) do
+    if move.replaced then
+      return false
+    end
+  end
+  for _, name in ipairs(names) do
+    local one = map.groups[name] and ask_group(map.groups[name], ask)
+    if not (one and one.leader and one.number == map.groups[name].number and one.slots >= counts[name]) then
+      return false
+    end
+  end
+  return true
+end
+
+local function replace(given, ask, words, names)
+  local before, after = plan(given, ask, words)
+  if not before then
+    return files.complain(after)
+  end
+  local told = {}
+  for _, name in ipairs(names) do
+    told[name] = ask_group(before.groups[name], ask)
+  end
+  local function describe(from, to)
+    return shown.replacement(from, to, names, told)
+  end
+  print(describe(before, after))
+  if given["dry-run"] then
+    return 0
+  elseif not is_confirmed(given) then
+    return files.complain(NOT_CONFIRMED)
+  end
+  local changed, err = commit(given, ask, words, before, after, describe)
+  if not changed then
+    return files.complain(err)
+  end
+  local ends = loop.now() + given.timeout
+  while not given["no-wait"] and not are_serving(given, ask, names, changed.version) do
+    if loop.now() >= ends then
+      return files.complain(("not within %g s; it goes on, see `lunode cluster groups`"):format(given.timeout))
+    end
+    task.sleep(AGAIN)
+  end
+  print(given["no-wait"] and "the replacement has begun" or "done")
+  return 0
+end
+
+-- Whether add-group means a new cluster whose name still belongs to a group that is certainly not running.
+local function adds_replacement(given, ask, name)
+  local map = map_of(given, ask, "MAP")
+  local group = map and map.groups[name]
+  return group and group.waiting and group.waiting.is_down
+end
+
 local function change(given, ask, words)
   local before, after = plan(given, ask, words)
   if not before then
@@ -193,9 +282,9 @@ local function change(given, ask, words)
   if given["dry-run"] then
     return 0
   elseif slots > 0 and not is_confirmed(given) then
-    return files.complain "nothing was changed: that was no yes (--yes says so without being asked)"
+    return files.complain(NOT_CONFIRMED)
   end
-  local changed, err = map_of(given, ask, "CHANGE", ("%d"):format(before.version), table.unpack(words))
+  local changed, err = commit(given, ask, words, before, after, shown.plan)
   if not changed then
     return files.complain(err)
   elseif words[1] == "cancel" then
@@ -242,6 +331,13 @@ end
 function M.run(names, given, ask)
   if names[1] == "groups" then
     return show(given, ask)
+  elseif names[1] == "replace-group" then
+    return replace(given, ask, words_of(names, given), { table.unpack(names, 2) })
+  elseif names[1] == "add-group" and adds_replacement(given, ask, names[2]) then
+    local code = replace(given, ask, { "replace-group", names[2] }, { names[2] })
+    if code ~= 0 or given["dry-run"] then
+      return code
+    end
   end
   return change(given, ask, words_of(names, given))
 end

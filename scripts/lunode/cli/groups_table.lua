@@ -2,6 +2,7 @@
 local align = require("lunode.cli.cluster_table").align
 local files = require "lunode.cli.files"
 local maps = require "lunode.groups.map"
+local replacement = require "lunode.groups.replacement"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -64,6 +65,26 @@ function M.troubles(told)
   return lines
 end
 
+local function candidate_of(group)
+  local id, address = next(group.waiting.nodes)
+  return ("%s (%s at %s)"):format(group.waiting.backup and "a restored backup" or "an empty cluster", id, address)
+end
+
+-- What an operator has to do about lost groups.
+local function advice(map, told)
+  local lines = {}
+  for _, name in ipairs(in_order(maps.names(map))) do
+    if map.groups[name].waiting then
+      lines[#lines + 1] = ("%s waits to replace %s: if %s is lost, run `lunode cluster replace-group %s`")
+        :format(candidate_of(map.groups[name]), name, name, name)
+    elseif not told[name] and not map.groups[name].removing and not map.fixed then
+      lines[#lines + 1] = ("if %s is lost, start a node with --group %s, from its backup or empty, and run `lunode "
+        .. "cluster replace-group %s`"):format(name, name, name)
+    end
+  end
+  return lines
+end
+
 local function state_of(map, name, one)
   if map.groups[name].removing then
     return "being removed"
@@ -107,6 +128,8 @@ function M.render(map, told, etcd)
   end
   local troubles = M.troubles(told)
   table.move(troubles, 1, math.min(#troubles, MOST_MOVES), #lines + 1, lines)
+  local hints = advice(map, told)
+  table.move(hints, 1, math.min(#hints, MOST_MOVES), #lines + 1, lines)
   if #map.slots == 0 and #rows > 1 then
     lines[#lines + 1] = "no group has slots yet: `lunode cluster add-group GROUP` gives all to the first one"
   end
@@ -171,6 +194,45 @@ function M.plan(before, after)
   end
   lines[#lines + 1] = ("%s of %d move; then there are: %s"):format(files.count(slots, "slot"), maps.SLOTS,
     #shares > MOST_MOVES and table.concat(shares, ", ", 1, MOST_MOVES) .. ", …" or table.concat(shares, ", "))
+  return table.concat(lines, "\n")
+end
+
+local function describe(ranges)
+  local words, count = {}, 0
+  for i, range in ipairs(ranges) do
+    words[i] = range[1] == range[2] and ("%d"):format(range[1]) or ("%d-%d"):format(range[1], range[2])
+    count = count + range[2] - range[1] + 1
+  end
+  return ("%s (%s%s)"):format(files.count(count, "slot"), table.concat(words, ",", 1, math.min(#words, MOST_MOVES)),
+    #words > MOST_MOVES and ",…" or "")
+end
+
+---What replace-group does and loses.
+---@param before lunode.groups.map
+---@param after lunode.groups.map
+---@param names string[]
+---@param told table<string, table>  what GROUPS SELF says, by group
+---@return string
+function M.replacement(before, after, names, told)
+  local lines = {}
+  local function add(condition, text, ...)
+    lines[#lines + 1] = condition and text:format(...) or nil
+  end
+  for _, name in ipairs(names) do
+    local group, empty, dropped = before.groups[name], replacement.losses(before, after, name)
+    add(true, "%s is replaced by %s", name, candidate_of(group))
+    add(group.waiting.backup, "  lost: all writes to %s since that backup", name)
+    add(empty[1], "  lost: all keys of %s, which start empty", describe(empty))
+    add(dropped[1], "  deleted from the restored copy: %s that other groups own now", describe(dropped))
+    for _, move in ipairs(before.moves) do
+      add(move.from == name, "  move %d to %s is cancelled", move.id, move.to)
+      add(move.from and move.to == name, "  move %d from %s is cancelled; the slots that it has handed over are lost, "
+        .. "unless the backup holds them", move.id, move.from)
+    end
+    add(told[name], "  the old %s is running; it is fenced, and keeps its data", name)
+    add(not told[name], "  the old %s does not answer. It is fenced when it reaches etcd; make sure that it is stopped",
+      name)
+  end
   return table.concat(lines, "\n")
 end
 

@@ -12,14 +12,25 @@ local function encode(map)
   return require("lunode.groups.map").encode(map)
 end
 
----The map of the groups.
----@param groups lunode.groups.place
----@return string? text, string? err
-function M.map(groups)
-  if groups.map.version == 0 then
+-- A candidate has no map of its own, but its leader reads etcd's.
+local function map_of(groups, topology)
+  if topology and topology.admission.trouble and topology.latest and topology.latest.map then
+    return topology.latest.map
+  elseif groups.is_replaced then
+    return nil, require("lunode.groups.place").REPLACED:format(groups.name)
+  elseif groups.map.version == 0 then
     return nil, NO_MAP
   end
-  return encode(groups.map)
+  return groups.map
+end
+
+---The map of the groups.
+---@param groups lunode.groups.place
+---@param topology lunode.groups.topology?
+---@return string? text, string? err
+function M.map(groups, topology)
+  local map, err = map_of(groups, topology)
+  return map and encode(map), err
 end
 
 ---How this node's own group is.
@@ -34,6 +45,7 @@ function M.own(groups, driver, topology, keys)
     served = served + 1
   end
   return json.encode {
+    number = groups.number, candidate = topology and topology.admission.trouble,
     group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
     trouble = groups.moves.trouble,
@@ -44,13 +56,15 @@ end
 ---The map as an order would make it, which changes nothing.
 ---@param groups lunode.groups.place
 ---@param words string[]
+---@param topology lunode.groups.topology?
 ---@return string? text, string? err
-function M.plan(groups, words)
+function M.plan(groups, words, topology)
   local plan, err = require("lunode.groups.orders").read(words)
-  if err or groups.map.fixed or groups.map.version == 0 then
-    return nil, err or groups.map.fixed and FIXED or NO_MAP
+  local map, fault = map_of(groups, topology)
+  if err or not map or map.fixed then
+    return nil, err or fault or FIXED
   end
-  local map, fault = plan(groups.map)
+  map, fault = plan(map)
   return map and encode(map), fault
 end
 

@@ -5,6 +5,7 @@
 -- They are items, each with a name and a text that is not empty; a kind of node says which (lunode.groups.place).
 local hash = require "lunode.hash"
 local loop = require "lunode.loop"
+local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -74,8 +75,20 @@ end
 ---@return boolean
 function methods:is_due()
   local groups = self.groups
-  return groups.holders[1] ~= nil and not groups.is_holder[groups.name] and loop.now() >= self.due
-    and not groups.ownership:has_slots()
+  return groups.holders[1] ~= nil and loop.now() >= self.due and not groups.ownership:has_slots()
+    and (not groups.is_holder[groups.name] or restored.lacks_users(groups))
+end
+
+-- Another group with slots. An empty replacement prefers groups that cannot be empty replacements themselves.
+local function choose(self)
+  local groups, all, originals = self.groups, {}, {}
+  for _, range in ipairs(groups.map.slots) do
+    local name = range[3] ~= groups.name and range[3] or nil
+    all[#all + 1] = name
+    originals[#originals + 1] = name and not groups.map.groups[name].replacement and name or nil
+  end
+  local list = originals[1] and restored.lacks_users(groups) and originals or all
+  return list[1] and list[self.failures % #list + 1]
 end
 
 ---Makes this group's the same as another one's. In a task, on the leader.
@@ -89,8 +102,11 @@ function methods:fetch(from)
   local own = groups:common_items(with_users)
   local _, digest, bytes = flatten(own)
   self.due = loop.now() + PAUSE * (1 + bytes // PAUSE_BYTES)
-  from = from or groups.map.slots[self.failures % #groups.map.slots + 1][3]
-  local reply, err = self.moves:ask(from, "COMMON", digest, with_users and 1 or 0)
+  from = from or choose(self)
+  local reply, err = {}, nil -- if no other group has slots, there is nothing to copy
+  if from then
+    reply, err = self.moves:ask(from, "COMMON", digest, with_users and 1 or 0)
+  end
   if not reply then
     self.failures = self.failures + 1
     return nil, err

@@ -6,6 +6,7 @@ local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local maps = require "lunode.groups.map"
+local replacement = require "lunode.groups.replacement"
 local task = require "lunode.task"
 
 local M = {}
@@ -18,11 +19,18 @@ local MOST_CHANGES = 500 -- at a time, as the node has other work, too
 
 -- ---------------------------------------------------------------- what changes
 
+-- The group that a part of a key stands for; nil: it is a replaced cluster's.
+local function group_in(map, key)
+  local name = key and key:match "^[^@]+"
+  return name and maps.key_of(map, name) == key and name or nil
+end
+
 -- Nodes in the order in which they came, or numbers of groups would depend on names.
-local function registered(rows)
+local function registered(map, rows)
   local list = {}
   for key, row in pairs(rows) do
     local group, id = key:match "^nodes/([^/]+)/([^/]+)$"
+    group = group_in(map, group)
     if group then
       list[#list + 1] = { group = group, id = id, address = row.value, revision = row.mod_revision }
     end
@@ -31,10 +39,10 @@ local function registered(rows)
   return list
 end
 
-local function reports_of(rows)
+local function reports_of(map, rows)
   local reports = {}
   for key, row in pairs(rows) do
-    local group = key:match "^reports/(.+)$"
+    local group = group_in(map, key:match "^reports/(.+)$")
     local report = group and json.decode(row.value)
     reports[group or ""] = type(report) == "table" and report or nil
   end
@@ -54,7 +62,7 @@ end
 -- Returns the map, and which groups have nodes.
 local function take_in(map, rows, reports)
   local first_version, present, members = map.version, {}, {}
-  for _, node in ipairs(registered(rows)) do
+  for _, node in ipairs(registered(map, rows)) do
     local group = node.group
     present[group] = true
     if members[group] == nil then
@@ -76,12 +84,21 @@ local function take_in(map, rows, reports)
   return map, present
 end
 
+local function progress_in(list, move)
+  for _, told in ipairs(list or {}) do
+    if told.id == move.id then
+      return told
+    end
+  end
+end
+
+-- The target reports a move's progress. If it is dead or replaced, the source can end a cancelled move.
 local function end_moves(map, reports)
   for _, move in ipairs(map.moves) do
-    for _, told in ipairs(reports[move.to] and reports[move.to].moves or {}) do
-      if told.id == move.id and (told.taken == move.last - move.first + 1 or told.ended) then
-        map = maps.finish(map, move.id, told.taken)
-      end
+    local told = progress_in(reports[move.to] and reports[move.to].moves, move)
+      or progress_in(reports[move.from] and reports[move.from].cancelled, move)
+    if told and (told.taken == move.last - move.first + 1 or told.ended) then
+      map = maps.finish(map, move.id, told.taken)
     end
   end
   return map
@@ -92,11 +109,12 @@ end
 ---@param rows table<string, {value: string, mod_revision: integer}>  by key, without the prefix
 ---@return lunode.groups.map  the same one where nothing is new
 function M.plan(map, rows)
-  local reports = reports_of(rows)
+  map = replacement.plan(map, rows)
+  local reports = reports_of(map, rows)
   local taken_in, present = take_in(claims.correct(map, reports), rows, reports)
   map = end_moves(taken_in, reports)
   for _, name in ipairs(maps.names(map)) do
-    map = present[name] and map or maps.forget_group(map, name)
+    map = (present[name] or map.groups[name].waiting) and map or maps.forget_group(map, name)
   end
   return map
 end
@@ -144,8 +162,8 @@ local function current_map(self, rows, since)
   local map, err
   if row then
     map, err = maps.decode(row.value)
-  elseif known.version == 0 then
-    map = loop.now() - since >= FIRST_MAP and maps.new(self.topology.name) or nil
+  elseif known.version == 0 and loop.now() - since >= FIRST_MAP then
+    map = maps.with(maps.new(self.topology.name), { id = ("%016x"):format(loop.random(0, math.maxinteger)) })
   end
   if map and map.version < known.version then
     return nil -- the topology brings the newer one back
@@ -201,7 +219,7 @@ local function control(self, lease)
       local planned = map and M.plan(map, rows)
       if err then
         logger.error("the map in etcd is left as it is: %s", err)
-      elseif planned ~= map then
+      elseif planned ~= map or planned and not rows.map then
         is_dirty = true -- there may be more, or it has failed
         if not change(self, rows, planned, lease) then
           break

@@ -13,6 +13,7 @@ local PAUSE = 1 -- seconds, after a failure
 ---@field private told table<string, string>
 ---@field private order string[]
 ---@field private changed lunode.task.event
+---@field private is_withdrawn boolean
 ---@field private worker lunode.task
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.facts" }
@@ -60,6 +61,7 @@ end
 function M.new(client, ttl)
   local self = setmetatable({
     client = client, ttl = ttl, lease = nil, wanted = {}, told = {}, order = {}, changed = task.event(), worker = nil,
+    is_withdrawn = false,
   }, metatable)
   take_lease(self)
   self.worker = task.spawn(keep, self)
@@ -90,8 +92,11 @@ end
 
 ---They are no longer so: their keys go, where nobody else has written them meanwhile.
 function methods:withdraw()
-  self:close()
-  self.granting:revoke(function() end)
+  if not self.is_withdrawn then
+    self.is_withdrawn = true
+    self:close()
+    self.granting:revoke(function() end)
+  end
 end
 
 function methods:close()

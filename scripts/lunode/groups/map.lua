@@ -9,7 +9,8 @@
 --     "next_group": 3, "next_move": 58 }
 --
 -- The slots of a move are `from`'s in `slots` until it is finished. Without `from` it gives slots to their first owner.
--- A group has "weight" (1) for its share, and "removing" while its slots go to the others.
+-- A group has "weight" (1) for its share, and "removing" while its slots go to the others. "waiting",
+-- "replacement", "retired", "restoring" and a move's "replaced" are optional: see lunode.groups.replacement.
 local json = require "lunode.json"
 local planning = require "lunode.groups.planning"
 local read = require "lunode.groups.read"
@@ -19,12 +20,15 @@ local M = {}
 
 M.SLOTS = 16384
 local MAX_NUMBER = (1 << 19) - 1 -- it is the upper part of the versions of collections: lunode.kv.groups
+M.MAX_NUMBER = MAX_NUMBER
 
 ---@class lunode.groups.group
 ---@field number integer                never used again
 ---@field nodes table<string, string>   "HOST:PORT" by id: the last address known
 ---@field weight? integer               its share beside the others' (default 1)
 ---@field removing? boolean             it is to have no slots
+---@field waiting? lunode.groups.candidate  another cluster of this name
+---@field replacement? string           the `disk` of the candidate that has become this group
 
 ---@class lunode.groups.move
 ---@field id integer
@@ -33,10 +37,12 @@ local MAX_NUMBER = (1 << 19) - 1 -- it is the upper part of the versions of coll
 ---@field from? string        nil: nobody had these slots
 ---@field to string
 ---@field cancelled? boolean  the target takes no further slots
+---@field replaced? string    the end that was replaced meanwhile, and so does not know how far the move came
 
 ---@class lunode.groups.map
 ---@field version integer
 ---@field name string
+---@field id? string          random: tells apart deployments of one name
 ---@field groups table<string, lunode.groups.group>
 ---@field slots {[1]: integer, [2]: integer, [3]: string}[]  first, last, group: in order
 ---@field moves lunode.groups.move[]                         in the order of their ids
@@ -44,6 +50,8 @@ local MAX_NUMBER = (1 << 19) - 1 -- it is the upper part of the versions of coll
 ---@field next_move integer
 ---@field rate? integer       bytes a second that a group takes in by moves, all together (default: no limit)
 ---@field fixed? boolean      it comes from a file, and never moves a slot
+---@field retired? string[]   the identities of replaced groups, as "NAME@NUMBER"
+---@field restoring? integer  the map comes from a backup, where it had this version, and no group is restored yet
 
 ---@param name string  of the store
 ---@return lunode.groups.map
@@ -91,6 +99,16 @@ function M.owner(map, slot)
       return range[3]
     end
   end
+end
+
+---A group's name in etcd's keys for nodes and reports. A replacement has its own, so that the old cluster cannot
+---overwrite them.
+---@param map lunode.groups.map
+---@param name string
+---@return string
+function M.key_of(map, name)
+  local group = map.groups[name]
+  return group and group.replacement and read.identity(name, group) or name
 end
 
 M.names = planning.names   -- in the order of their numbers

@@ -12,6 +12,7 @@
 --   COMMON users            with a digest for the number: what all groups have in common, as common.lua has it
 local commons = require "lunode.groups.common"
 local logger = require "lunode.logger"
+local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
 local sources = require "lunode.groups.source"
 local targets = require "lunode.groups.target"
@@ -30,6 +31,7 @@ local LATE = 30 -- seconds for the log, which tells sooner if it has a leader
 ---@field common lunode.groups.common
 ---@field trouble string?  why the last slots have not come
 ---@field private leaders table<string, string>  group → address of who has answered last
+---@field private numbers table<string, integer>  group → its number when that address was noted
 ---@field private failures table<string, integer>  group → how often nobody has answered in a row
 ---@field private worker lunode.task?   brings slots here
 ---@field private inquirer lunode.task?  asks what became of those that have left
@@ -40,7 +42,7 @@ local metatable = { __index = methods, __name = "lunode.groups.moves" }
 ---@return lunode.groups.moves
 function M.new(groups)
   local self = setmetatable({
-    groups = groups, leaders = {}, failures = {}, worker = nil, inquirer = nil, trouble = nil,
+    groups = groups, leaders = {}, numbers = {}, failures = {}, worker = nil, inquirer = nil, trouble = nil,
   }, metatable)
   self.source, self.target, self.common = sources.new(self), targets.new(self), commons.new(self)
   return self
@@ -73,6 +75,9 @@ end
 -- A node of a group: who has answered last, or is said to lead; the others in turn where that one does not answer.
 local function address_of(self, group)
   local failures, known = self.failures[group] or 0, self.groups.map.groups[group]
+  if known and known.number ~= self.numbers[group] then -- the address may be that of a replaced cluster
+    self.leaders[group], self.numbers[group] = nil, known.number
+  end
   if failures == 0 or not known then
     return self.leaders[group] or self.groups:address_of(group)
   end
@@ -148,14 +153,14 @@ end
 ---To be called several times in an election timeout.
 function methods:tick()
   self.source:tick()
-  if not self.groups:leads() then
+  if not self.groups:leads() or self.groups.is_replaced then
     self:stop()
     return
   end
   self.groups:may_leave() -- sees to it
   if not is_busy(self.worker) then
     local copy = transitions.copy(self.groups:store())
-    if self.target:find_part() then
+    if self.target:find_part() and not restored.lacks_users(self.groups) then
       self.worker = task.spawn(work, self)
     elseif not transitions.has_ended(copy, copy.number) then -- another leader's, of a move that is cancelled
       self.worker = task.spawn(self.log_and_wait, self, "refuse", { copy.number })

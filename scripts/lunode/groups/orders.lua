@@ -2,11 +2,13 @@
 --
 --   add-group GROUP [WEIGHT]      rebalance [GROUP=WEIGHT…]      cancel [ID]
 --   remove-group GROUP            move SLOTS GROUP               each may end in: rate BYTES   (0: no limit)
+--   replace-group GROUP…
 local maps = require "lunode.groups.map"
+local replacement = require "lunode.groups.replacement"
 
 local M = {}
 
-M.VERBS = { "add-group", "remove-group", "rebalance", "move", "cancel" }
+M.VERBS = { "add-group", "remove-group", "replace-group", "rebalance", "move", "cancel" }
 
 local orders = {}
 
@@ -19,6 +21,10 @@ orders["add-group"] = { 1, 2, "GROUP, and a WEIGHT for a larger share", function
 end }
 
 orders["remove-group"] = { 1, 1, "GROUP", maps.remove_group }
+
+orders["replace-group"] = { 1, math.huge, "GROUP, or several", function(map, ...)
+  return replacement.replace(map, { ... })
+end }
 
 orders.rebalance = { 0, math.huge, "nothing, or GROUP=WEIGHT", function(map, ...)
   local weights = {}
@@ -62,8 +68,12 @@ function M.read(words)
     return nil, ("%s wants %s"):format(words[1]:lower(), order[3])
   end
   return function(map)
+    local is_replacement = order == orders["replace-group"]
+    if map.restoring and not is_replacement then
+      return nil, "the deployment is being restored; start every group from its backup, and try again"
+    end
     for _, move in ipairs(map.moves) do
-      if not move.from then
+      if not move.from and not is_replacement then
         return nil, ("group %s is about to take its first slots; try again in a second"):format(move.to)
       end
     end

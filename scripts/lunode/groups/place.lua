@@ -6,16 +6,22 @@
 --
 --   0xFF "groups" → length:u8 name, then the map as JSON
 --   0xFF "joined" → ""    it has had what all groups have in common (lunode.groups.common)
+--   0xFF "fenced" → what 0xFF "slots" was when another cluster replaced this one (lunode.groups.replacement)
 local json = require "lunode.json"
+local logger = require "lunode.logger"
 local ownerships = require "lunode.groups.ownership"
+local read = require "lunode.groups.read"
 local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
 local transitions = require "lunode.groups.transitions"
 
 local M = {}
 
-local ROW, JOINED_ROW = "\xFFgroups", "\xFFjoined"
+local ROW, JOINED_ROW, FENCED_ROW = "\xFFgroups", "\xFFjoined", "\xFFfenced"
 local NAMED_MAP = "s1z"
+
+M.REPLACED = "another cluster has replaced this one as group %s, so it serves no slots; its data are kept. Stop its "
+  .. "nodes"
 
 ---The replicated state, for entries of the log: lunode.kv.db is one.
 ---@class lunode.groups.rows
@@ -37,7 +43,10 @@ local NAMED_MAP = "s1z"
 ---@field spare string[]    the others, which may be down, or gone for good
 ---@field epoch integer     grows when commands may go other ways, for another reason than that `ownership` has changed
 ---@field private learned table<integer, string>  slot → group, as other groups have told it since this map came
----@field private has_joined boolean
+---@field has_joined boolean
+---@field backup lunode.groups.backup?  that it was restored from, until its log has a map
+---@field is_replaced boolean  a map says that another cluster has taken its name; it keeps the map before that one
+---@field is_fenced boolean    its log says so, too
 ---@field private owners table<integer, string>  by slot, as the map has it
 ---@field private text string?  of a map that is newer than the one in the log
 ---
@@ -90,6 +99,35 @@ local function number_in(self, map)
   return map.groups[self.name] and map.groups[self.name].number or 0
 end
 
+local function logged_map(store)
+  local row = store:get(ROW)
+  return row and json.decode((select(2, NAMED_MAP:unpack(row))))
+end
+
+-- A cluster that never had slots needs no fence: it becomes a candidate (lunode.groups.admission).
+local function is_replaced_by(self, map, before)
+  return self.ownership.ranges[1] ~= nil and read.is_retired(map, self.name, before.groups[self.name])
+end
+
+local function note_fence(self)
+  if not self.is_fenced then
+    logger.error("groups: " .. M.REPLACED, self.name)
+  end
+  self.is_replaced, self.is_fenced, self.text = true, true, nil
+end
+
+-- No row is deleted: a backup of the fenced cluster still has everything that it has acknowledged.
+local function fence(self, db)
+  db:put_own(FENCED_ROW, self.ownership:encode())
+  for _, range in ipairs(ownerships.ranges(self.ownership:encode())) do
+    if range.part.state == "here" or range.part.state == "leaving" then
+      self.ownership:set(db, range.first, range.last, "refused")
+      self:are_leaving(range.first, range.last)
+    end
+  end
+  note_fence(self)
+end
+
 ---Takes what the replicated state has: at the start, and when another one has taken the place of the one before.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
@@ -98,17 +136,22 @@ function methods:read()
   local ok, err, code = self.ownership:read(store)
   local row = ok and store:get(ROW)
   self.has_joined = store:get(JOINED_ROW) ~= nil
-  if row then
-    local name, text = NAMED_MAP:unpack(row)
-    if name ~= self.name then
-      return nil, ("these are the data of group %s, not of %s; give --group %s, or another --data")
-        :format(name, self.name, name), "EINVAL"
-    end
-    local map = json.decode(text)
+  self.backup = ok and restored.backup(store) or nil
+  local name = row and NAMED_MAP:unpack(row) or self.backup and self.backup.name or self.name
+  if name ~= self.name then
+    return nil, ("these are the data of group %s, not of %s; give --group %s, or another --data")
+      :format(name, self.name, name), "EINVAL"
+  elseif row then
+    local map = logged_map(store)
     self.number = number_in(self, map)
     if map.version > self.map.version then
       use(self, map)
     end
+  elseif self.backup and self.backup.map then
+    self.number = number_in(self, self.backup.map) -- so that nothing runs for slots that may not be its own
+  end
+  if store:get(FENCED_ROW) then
+    note_fence(self)
   end
   return ok, err, code
 end
@@ -136,12 +179,20 @@ end
 ---@return integer? number  of this group; nil: that one is old
 ---@return boolean? was_restored  from a backup: versions that it gave since may be elsewhere
 function methods:take_map(db, name, text)
-  local row = db.store:get(ROW)
-  local map, known = json.decode(text), row and json.decode((select(2, NAMED_MAP:unpack(row))))
-  if known and known.version >= map.version then
+  local map, known = json.decode(text), logged_map(db.store) or NO_MAP
+  if known.version >= map.version or db.store:get(FENCED_ROW) then
+    return nil
+  elseif is_replaced_by(self, map, known) then
+    fence(self, db)
     return nil
   end
+  local own, before = map.groups[self.name], known.groups[self.name]
+  if own and own.replacement and own.replacement ~= (before and before.replacement)
+    and not self.ownership.ranges[1] then
+    restored.mark_empty(db)
+  end
   db:put_own(ROW, NAMED_MAP:pack(name, text))
+  self.backup = nil
   take_first_slots(self, db, map)
   local was_restored = restored.take(self, db, map)
   if map.version > self.map.version then
@@ -156,9 +207,11 @@ end
 ---@param reports? table<string, table>  of the groups' leaders
 function methods:set_map(map, reports)
   self.reports = reports or self.reports
-  if map.version > self.map.version then
-    use(self, map)
-    self.text = json.encode(map)
+  if map.version > self.map.version and not self.is_replaced then
+    self.is_replaced, self.text = is_replaced_by(self, map, self.map), json.encode(map)
+    if not self.is_replaced then
+      use(self, map)
+    end
   end
 end
 
@@ -171,8 +224,7 @@ end
 ---Writes a map to the log that is newer than the one there. To be called several times in an election timeout.
 function methods:write_map()
   if self.text and self:leads() then
-    local row = self:store():get(ROW)
-    if row and json.decode((select(2, NAMED_MAP:unpack(row)))).version >= self.map.version then
+    if not self.is_replaced and (logged_map(self:store()) or NO_MAP).version >= self.map.version then
       self.text = nil
     else
       self:submit("map", self.name, self.text)
@@ -184,7 +236,8 @@ end
 ---groups trust it to have checked who asks.
 ---@return boolean
 function methods:is_new()
-  return not (self.has_joined or self.ownership.ranges[1]) and (self.map.version == 0 or self.holders[1] ~= nil)
+  return not (self.has_joined or self.backup or self.ownership.ranges[1])
+    and (self.map.version == 0 or self.holders[1] ~= nil)
 end
 
 ---It is new no more. REQUIRES: an entry of the log says so.
@@ -192,6 +245,19 @@ end
 function methods:join(db)
   db:put_own(JOINED_ROW, "")
   self.has_joined = true
+  if db.store:get(ROW) and restored.is_empty(db.store) then
+    restored.take(self, db, logged_map(db.store))
+  end
+end
+
+---Deletes the rows of slots that a backup holds and another group owns.
+---@param db lunode.groups.rows
+---@param first integer
+---@param last integer
+function methods:drop_slots(db, first, last)
+  local counts = { first = 0, last = -1, keys = 0, expires = 0 }
+  self:take_rows(db, transitions.deletion(first, last), counts)
+  db:add_counts(counts.keys, counts.expires)
 end
 
 ---The rows that move with slots.
@@ -326,6 +392,7 @@ end
 ---@param name string  of its group
 function M.init(self, name)
   self.name, self.number, self.reports, self.text, self.has_joined, self.epoch = name, nil, {}, nil, false, 0
+  self.backup, self.is_replaced, self.is_fenced = nil, false, false
   use(self, NO_MAP)
   self.ownership = ownerships.new()
 end

@@ -1,4 +1,5 @@
 -- A node in the eyes of lunode.groups.topology: who leads, and how far moves to this group are.
+local admissions = require "lunode.groups.admission"
 local claims = require "lunode.groups.claims"
 local json = require "lunode.json"
 local leaders_of_groups = require "lunode.groups.leaders"
@@ -24,9 +25,26 @@ end
 function M.moves(groups)
   local moves = {}
   for _, move in ipairs(groups.map.moves) do
-    moves[#moves + 1] = move.to == groups.name and progress(groups, move) or nil
+    moves[#moves + 1] = move.to == groups.name and move.replaced ~= groups.name and progress(groups, move) or nil
   end
   return moves
+end
+
+-- The cancelled moves from this group that have ended here: no slot is in doubt, and no further one can leave.
+local function cancelled(groups)
+  local list = {}
+  for _, move in ipairs(groups.text == nil and groups.map.moves or {}) do
+    if move.cancelled and move.from == groups.name and move.replaced ~= groups.name then
+      local taken, ended = 0, true
+      for at = move.first, move.last do
+        local part = groups.ownership.parts[at]
+        taken = taken + (part and part.state == "gone" and part.move == move.id and 1 or 0)
+        ended = ended and part ~= nil and part.state ~= "leaving"
+      end
+      list[#list + 1] = ended and { id = move.id, taken = taken, ended = true } or nil
+    end
+  end
+  return list[1] and list or nil
 end
 
 ---@param groups lunode.groups.place
@@ -40,21 +58,26 @@ function M.start(groups, driver, given, talk)
     leads = function()
       return groups:leads()
     end,
+    -- A group registers once its log has a map. So a listed group whose log has none has lost its data.
     address = function()
-      return groups:own_address()
+      return groups.number and groups:own_address()
     end,
     map = function()
       return groups.map
     end,
+    is_fenced = function()
+      return groups.is_fenced
+    end,
     report = function()
       local report = claims.of(groups)
-      report.members, report.moves = driver.core.config.ids, M.moves(groups)
+      report.members, report.moves, report.cancelled = driver.core.config.ids, M.moves(groups), cancelled(groups)
       return json.encode(report)
     end,
     take = function(map, leaders)
       groups:set_map(map, leaders)
     end,
   }, given)
+  topology.admission = admissions.new(groups, driver, topology)
   topology.sharing = leaders_of_groups.new(driver, topology, talk)
   return topology
 end

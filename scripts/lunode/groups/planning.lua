@@ -36,6 +36,24 @@ function M.counts(map)
   return counts, planned
 end
 
+---The ranges of the slots for which a condition holds.
+---@param holds fun(slot: integer): any
+---@return integer[][]  first, last
+function M.ranges_where(holds)
+  local ranges = {}
+  for slot = 0, SLOTS - 1 do
+    if holds(slot) then
+      local last = ranges[#ranges]
+      if last and last[2] == slot - 1 then
+        last[2] = slot
+      else
+        ranges[#ranges + 1] = { slot, slot }
+      end
+    end
+  end
+  return ranges
+end
+
 ---The ranges with another owner of some slots, neighbours of one owner as one.
 ---@param slots {[1]: integer, [2]: integer, [3]: string}[]
 ---@param first integer

@@ -60,6 +60,47 @@ function M.ranges(text)
   return ranges
 end
 
+---@param name string
+---@param group lunode.groups.group
+---@return string  different for every cluster that has had the name
+function M.identity(name, group)
+  return ("%s@%d"):format(name, group.number)
+end
+
+---Whether a map says that a group was replaced.
+---@param map lunode.groups.map
+---@param name string
+---@param group lunode.groups.group?  as an earlier map has it
+---@return boolean
+function M.is_retired(map, name, group)
+  for _, identity in ipairs(group and map.retired or {}) do
+    if identity == M.identity(name, group) then
+      return true
+    end
+  end
+  return false
+end
+
+local function is_range(first, last)
+  return math.type(first) == "integer" and math.type(last) == "integer" and 0 <= first and first <= last
+    and last <= LAST
+end
+
+---Whether decoded JSON is a lunode.groups.candidate.
+---@param given any
+---@return boolean
+function M.is_candidate(given)
+  local ok = type(given) == "table" and type(given.disk) == "string" and type(given.nodes) == "table"
+    and type(given.backup or {}) == "table"
+  for id, address in pairs(ok and given.nodes or {}) do
+    ok = ok and not (M.name("node", id) or M.address(address))
+  end
+  for _, range in ipairs(ok and given.backup or {}) do
+    ok = ok and type(range) == "table" and is_range(range[1], range[2])
+  end
+  return ok
+end
+
 -- Raises what is wrong, for M.map.
 local function check(ok, message, ...)
   if not ok then
@@ -91,9 +132,11 @@ local function group_of(name, given, next_group)
     copy[id] = address
   end
   fail(M.weight(name, given.weight))
+  check(given.waiting == nil or M.is_candidate(given.waiting), "the candidate for group %s cannot be read", name)
+  check(type(given.replacement or "") == "string", "the replacement of group %s is a string", name)
   return {
     number = count(given.number, "the number of group " .. name), nodes = copy, weight = given.weight,
-    removing = given.removing == true or nil,
+    removing = given.removing == true or nil, waiting = given.waiting, replacement = given.replacement,
   }
 end
 
@@ -112,8 +155,7 @@ end
 
 -- A slot or slots, and the group that they name.
 local function range_of(groups, first, last, name, what)
-  local is_range = math.type(first) == "integer" and math.type(last) == "integer"
-  check(is_range and 0 <= first and first <= last and last <= LAST,
+  check(is_range(first, last),
     "%s go from a first to a last one of 0 to %d, got %s and %s", what, LAST, tostring(first), tostring(last))
   check(groups[name], "%s %d to %d are given to group %s, which is not in groups", what, first, last, tostring(name))
 end
@@ -162,6 +204,7 @@ local function moves_of(document, groups, slots)
     moves[i] = {
       id = id, first = move.first, last = move.last, from = move.from, to = move.to,
       cancelled = move.cancelled == true or nil,
+      replaced = (move.replaced == move.from or move.replaced == move.to) and move.replaced or nil,
     }
   end
   local by_slot = table.move(moves, 1, #moves, 1, {})
@@ -179,9 +222,12 @@ local function map_of(document)
   local groups, highest = groups_of(document)
   local slots = slots_of(document, groups)
   local moves, last_move = moves_of(document, groups, slots)
+  check(type(document.retired or {}) == "table", "retired is a list")
   return {
     version = count(document.version, "version", 1), name = document.name, groups = groups, slots = slots,
-    moves = moves, fixed = document.fixed == true or nil,
+    moves = moves, fixed = document.fixed == true or nil, retired = document.retired,
+    id = type(document.id) == "string" and document.id or nil,
+    restoring = document.restoring ~= nil and count(document.restoring, "restoring") or nil,
     rate = document.rate ~= nil and count(document.rate, "rate, in bytes a second,") or nil,
     next_group = math.max(count(document.next_group, "next_group", 0), highest + 1),
     next_move = math.max(count(document.next_move, "next_move", 1), last_move + 1),

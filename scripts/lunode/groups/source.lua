@@ -34,6 +34,17 @@ local function drop(self, to)
   end
 end
 
+-- A target with an old map must not continue a move that this group has reported as ended.
+local function has_ended(self, id)
+  local map = self.groups.map
+  for _, move in ipairs(map.moves) do
+    if move.id == id then
+      return move.cancelled == true
+    end
+  end
+  return id < (map.next_move or 0)
+end
+
 ---Begins to hand out slots.
 ---@param to string  a group
 ---@param number integer  of the copy there
@@ -48,6 +59,8 @@ function methods:begin(to, number, move, first, last)
   local may, err = self.groups:may_leave()
   if not may then
     return nil, err
+  elseif has_ended(self, move) then
+    return nil, "the move is cancelled"
   end
   for at = first, last do
     if ownership:state(at) ~= "here" then
@@ -120,6 +133,8 @@ function methods:leave(to, number, n, fn, tries)
   local session, err = find(self, to, number)
   if not session then
     return fn(err)
+  elseif not session.has_left and has_ended(self, session.move) then
+    return fn "the move is cancelled"
   end
   self.moves:log("leave", { to, number, session.move, session.first, session.last }, function()
     local leaving = transitions.leaving(self.groups:store(), to)

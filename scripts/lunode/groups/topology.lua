@@ -8,6 +8,9 @@
 --   /lunode/NAME/nodes/GROUP/ID   "HOST:PORT"
 --   /lunode/NAME/reports/GROUP    {"members": [ID, …], "moves": [{"id": 57, "taken": 16, "ended": true}, …],
 --                                 and what lunode.groups.claims makes of it}
+--   /lunode/NAME/candidates/…     clusters that wait to replace a group: lunode.groups.admission
+--
+-- In the keys of nodes and reports, a group that has replaced another one is GROUP@NUMBER.
 --
 -- All but the map have a lease. Only nodes that lead follow etcd, the map and each other: the others have the map from
 -- their log, and hear who leads from their own leader (groups/leaders.lua). So etcd sends a change to a node of each
@@ -33,8 +36,9 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field id string
 ---@field group string
 ---@field leads fun(): boolean
----@field address fun(): string?                    "HOST:PORT", where clients reach it; nil: it ends
+---@field address fun(): string?                    "HOST:PORT", where clients reach it; nil: it does not register
 ---@field map fun(): lunode.groups.map              the newest one known; version 0: none
+---@field is_fenced? fun(): boolean                 its log says that another cluster has replaced this one
 ---@field report fun(): string                      as JSON; called where it leads
 ---@field take fun(map: lunode.groups.map, leaders: table<string, {leader: string}>)
 
@@ -54,6 +58,10 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field office lunode.groups.facts?         of its group, and the lease of the controller, while this node leads
 ---@field changes integer   how often etcd has told of leaders
 ---@field sharing lunode.groups.leaders?  tells the other nodes of this group
+---@field admission lunode.groups.admission?  nil: this cluster is always the group of its name
+---@field latest {map: lunode.groups.map?, revision: integer}?  what etcd has, while this node leads and has read it
+---@field private role lunode.groups.role  while this node leads
+---@field private has_leaders boolean      `leaders` was read from etcd in this term of office
 ---@field controller lunode.groups.controller
 ---@field leaders table<string, {leader: string}>  by group
 ---@field reachable boolean?  whether etcd has answered last; nil: it was not asked yet
@@ -82,25 +90,49 @@ local function follow(self, below, begin, fn)
   })
 end
 
+---Writes a map, unless etcd's has changed since a revision. In a task.
+---@param map lunode.groups.map
+---@param revision integer
+---@return lunode.rpc.error? err
+function methods:put_map(map, revision)
+  return (self.client:txn {
+    compare = { { key = self.prefix .. "map", mod_revision = revision } },
+    success = { { put = self.prefix .. "map", value = maps.encode(map) } },
+  })
+end
+
+-- Takes the map that etcd has, or gives etcd a newer one. In a task.
+local function reconcile(self, latest)
+  local known, map = self.host.map(), latest.map
+  local is_from_backup = map and map.restoring and known.slots[1] and not known.restoring
+  if map and map.version >= known.version and not is_from_backup then
+    return self.host.take(map, self.leaders)
+  elseif known.version > 0 then
+    known = maps.with(known, { version = math.max(known.version, map and map.version + 1 or 0) })
+    logger.warn("etcd has %s than version %d; it gets that one", map and "an older map" or "no map, which is older",
+      known.version)
+    while self.host.leads() and self:put_map(known, latest.revision) do -- an error
+      task.sleep(PAUSE)
+    end
+  end
+end
+
+local function judge(self)
+  return self.admission and self.admission:judge(self.latest.map) or "member"
+end
+
 -- The map that etcd has, or none.
 local function see_map(self, text, revision)
-  local known, map, err = self.host.map(), nil, nil
+  local map, err = nil, nil
   if text then
     map, err = maps.decode(text)
   end
   if err then
     return logger.error("the map in etcd is not used: %s", err)
-  elseif map and map.version >= known.version then
-    return self.host.take(map, self.leaders)
-  elseif known.version > 0 then
-    logger.warn("etcd has %s than version %d; it gets that one", map and "an older map" or "no map, which is older",
-      known.version)
-    while self.host.leads() and self.client:txn({
-      compare = { { key = self.prefix .. "map", mod_revision = revision } },
-      success = { { put = self.prefix .. "map", value = maps.encode(known) } },
-    }) do -- an error
-      task.sleep(PAUSE)
-    end
+  end
+  self.latest = { map = map, revision = revision }
+  if self.role == "member" and judge(self) == "member" then
+    reconcile(self, self.latest)
   end
 end
 
@@ -122,7 +154,7 @@ end
 local function follow_leaders(self)
   local own = "leaders/" .. self.host.group
   return follow(self, "leaders/", function()
-    self.leaders = {}
+    self.leaders, self.has_leaders = {}, true
   end, function(key, value)
     local group = key:match "^leaders/(.+)$"
     self.leaders[group] = value and { leader = value } or nil
@@ -149,7 +181,6 @@ end
 
 local function take_office(self)
   self.office = facts.new(self.client, LEADER_TTL)
-  self.office:set(self.prefix .. "leaders/" .. self.host.group, self.host.id)
   self.watches = { follow_map(self), follow_leaders(self) }
 end
 
@@ -159,7 +190,51 @@ local function leave_office(self)
       watch:close()
     end
     self.office:withdraw()
-    self.office, self.watches = nil, {}
+    self.office, self.watches, self.latest, self.role, self.has_leaders = nil, {}, nil, "undecided", false
+    if self.admission then
+      self.admission:stop()
+    end
+  end
+end
+
+---Whether etcd says that no node leads a group of this name.
+---@return boolean
+function methods:is_vacant()
+  return self.has_leaders and not self.leaders[self.host.group]
+end
+
+---Announces this cluster as a candidate, for as long as it is one.
+---@param disk string
+---@param text string  JSON
+function methods:announce(disk, text)
+  self.office:set(("%scandidates/%s/%s"):format(self.prefix, self.host.group, disk), text)
+end
+
+local function take_role(self)
+  local role = self.latest and judge(self) or "undecided"
+  if role == self.role or role == "undecided" then
+    return
+  elseif self.role ~= "undecided" then
+    return leave_office(self) -- the keys of the former role go with its lease
+  end
+  self.role = role
+  if role == "candidate" then
+    return self.admission:stand()
+  end
+  local map = self.latest.map
+  if map and not map.restoring then
+    self.host.take(map, self.leaders) -- now, because the names of its keys depend on the map
+  end
+  self.client:start(function(_, latest)
+    reconcile(self, latest)
+  end, self.latest)
+end
+
+local function register(self)
+  local host = self.host
+  local address = host.address()
+  if address then
+    self.facts:set(("%snodes/%s/%s"):format(self.prefix, maps.key_of(host.map(), host.group), host.id), address)
   end
 end
 
@@ -177,20 +252,29 @@ function methods:tick()
   if self.sharing then
     self.sharing:tick()
   end
-  local address = host.address()
-  if address then
-    self.facts:set(("%snodes/%s/%s"):format(self.prefix, host.group, host.id), address)
-  end
-  if not host.leads() then
+  if host.is_fenced and host.is_fenced() then
+    self.facts:withdraw()
+    return leave_office(self)
+  elseif not host.leads() then
+    if host.map().version > 0 then -- else its leader has not found out yet whether this cluster is the group
+      register(self)
+    end
     return leave_office(self)
   elseif not self.office then
     take_office(self)
   end
-  if now >= self.report_at then
-    self.report_at = now + REPORT_AGAIN
-    self.office:set(self.prefix .. "reports/" .. host.group, host.report())
+  take_role(self)
+  if self.role == "member" then
+    register(self)
+    self.office:set(self.prefix .. "leaders/" .. host.group, host.id)
+    if now >= self.report_at then
+      self.report_at = now + REPORT_AGAIN
+      self.office:set(self.prefix .. "reports/" .. maps.key_of(host.map(), host.group), host.report())
+    end
   end
-  self.controller:tick()
+  if self.office then
+    self.controller:tick()
+  end
 end
 
 ---Changes the map, where it is still the one that somebody has looked at. Waits for etcd, in a task.
@@ -249,8 +333,8 @@ end
 function M.start(host, given)
   local self = setmetatable({
     host = host, name = given.name, prefix = ("/lunode/%s/"):format(given.name), leaders = {}, reachable = nil,
-    watches = {}, report_at = 0, facts = nil, office = nil,
-    changes = 0, sharing = nil, controller = nil, client = etcd.connect {
+    watches = {}, report_at = 0, facts = nil, office = nil, admission = nil, latest = nil, role = "undecided",
+    has_leaders = false, changes = 0, sharing = nil, controller = nil, client = etcd.connect {
       endpoints = given.endpoints, username = given.username, password = given.password, tls = given.tls,
     },
   }, metatable)
@@ -263,6 +347,9 @@ function methods:close()
   self.facts:close()
   if self.office then
     self.office:close()
+  end
+  if self.admission then
+    self.admission:stop()
   end
   self.controller:close()
   self.client:close()

@@ -317,7 +317,7 @@ local function found_cluster(adopt, options)
   local node = new_node { dir = options.dir }
   local ok, err, code = open_data(node, {
     dir = options.dir, cache = options.cache, overlay = options.overlay, limit = options.limit,
-    segment = options.segment,
+    segment = options.segment, replay_as = options.cluster.groups and options.cluster.groups.name,
   })
   if ok then
     ok, err, code = adopt.run(node, options, cluster.NAME)
@@ -373,11 +373,16 @@ function open_data(node, options)
     node.started = node:read_clock()
     node.writes = writes.new(node, node.replica)
     node.save = save.new(node)
-    local ok, count = replicated_watches.replay(node, node.replica.recover, node.replica)
-    if ok then
-      return count
+    if options.replay_as then
+      err, code = select(2, require("lunode.kv.groups").attach_for_replay(node, options.replay_as))
     end
-    err, code = count, "ECORRUPT"
+    if not err then
+      local ok, count = replicated_watches.replay(node, node.replica.recover, node.replica)
+      if ok then
+        return count
+      end
+      err, code = count, "ECORRUPT"
+    end
   end
   node.replica:abandon()
   return nil, ("cannot use the data in %s: %s"):format(options.dir, err), code

@@ -158,6 +158,10 @@ function methods:take_rows(db, piece)
   end
 end
 
+function methods.drop_slots(_, db, first, last)
+  db.store:delete_range(transitions.range(first, last))
+end
+
 methods.are_leaving, methods.have_gone = ignore, ignore
 
 -- ---------------------------------------------------------------- other groups

@@ -30,9 +30,11 @@ local function take_over(rows, options)
   end
   if not err then
     logger.info("%s founds %s from the backup in %s", options.id, options.cluster, options.dir)
+    local restored = options.groups and require "lunode.groups.restored"
+    local marks = restored and restored.marks(rows)
     ok, err, code = adopt.run {
       rows = rows, log = log, dir = options.dir, index = math.max(rows:applied(), 1), cluster = options.cluster,
-      id = options.id, address = options.founders[options.id],
+      id = options.id, address = options.founders[options.id], more = marks, is_left = marks and restored.is_left,
     }
   end
   log:close()

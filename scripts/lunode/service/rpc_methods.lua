@@ -102,11 +102,11 @@ local function look_after_groups(member, from, ...)
   local groups, words = groups_of(member), { ... }
   local what, text, err = table.remove(words, 1), nil, nil
   if what == "MAP" then
-    text, err = answers.map(groups)
+    text, err = answers.map(groups, groups.topology)
   elseif what == "SELF" then
     text = answers.own(groups, member.driver, groups.topology)
   elseif what == "PLAN" then
-    text, err = answers.plan(groups, words)
+    text, err = answers.plan(groups, words, groups.topology)
   elseif what == "CHANGE" then
     text, err = answers.change(groups.topology, math.tointeger(tonumber(table.remove(words, 1))), words)
   end

@@ -31,8 +31,8 @@ command.command("GROUPS", {
 })
 
 subcommand("MAP", 2, "", "The map of the groups: members, slots and moves, as JSON", "O(N), of groups",
-  function(_, groups)
-    return reply(answers.map(groups))
+  function(ctx, groups)
+    return reply(answers.map(groups, ctx.node.topology))
   end)
 
 subcommand("SELF", 2, "", "How this node's own group is, as JSON", "O(1)", function(ctx, groups)
@@ -40,8 +40,8 @@ subcommand("SELF", 2, "", "How this node's own group is, as JSON", "O(1)", funct
 end)
 
 subcommand("PLAN", -3, "order [arg [arg ...]]", "The map as an order would make it, which changes nothing",
-  "O(N), of slots", function(_, groups, ...)
-    return reply(answers.plan(groups, { ... }))
+  "O(N), of slots", function(ctx, groups, ...)
+    return reply(answers.plan(groups, { ... }, ctx.node.topology))
   end)
 
 subcommand("CHANGE", -4, "version order [arg [arg ...]]",

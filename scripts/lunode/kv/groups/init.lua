@@ -238,6 +238,24 @@ function methods:close()
   self.router:close()
 end
 
+local function ignore() end
+
+---Lets a standalone node replay the log of a group's backup exactly as the members applied it. It contacts nobody.
+---@param node lunode.kv.node  with its keys, before the replay
+---@param name string
+---@return boolean? ok
+---@return string? err, lunode.code? code
+function M.attach_for_replay(node, name)
+  node.groups = setmetatable({
+    node = node, router = { publish = ignore }, have_gone = ignore,
+    moved = function()
+      return TRY_AGAIN
+    end,
+  }, metatable)
+  places.init(node.groups, name)
+  return node.groups:read()
+end
+
 ---@param node lunode.kv.node  with its keys
 ---@param given {name: string, map: table?, cross_slot: boolean?}
 ---@return lunode.kv.groups?
