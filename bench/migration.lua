@@ -1,4 +1,5 @@
 -- Migrates the rows of a three-member service while clients call it, and prints their latency before and meanwhile.
+-- CPU and memory are those of the busiest member.
 --
 --   lunode run bench/migration.lua ROWS migrate_row|migrate [CLIENTS]
 local loop = require "lunode.loop"
@@ -10,12 +11,12 @@ local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
 
 local ROWS, KIND, CLIENTS = math.tointeger(tonumber(arg[1])), arg[2], tonumber(arg[3] or "8")
-local BIN = arg[-2]
+local BIN, FILLERS = arg[-2], 4
 local SCRIPT = [[
 local lunode = require "lunode.service"
 return lunode.define { name = "bench", %s
   write = {
-    fill = function(ctx, from) for i = from, from + 9999 do ctx.store:put(("%%08d"):format(i), 1) end end,
+    fill = function(ctx, from) for i = from, from + 999 do ctx.store:put(("%%08d"):format(i), 1) end end,
     touch = function(ctx, key) ctx.store:put(key, ctx.store:get(key)) end,
   },
   read = { get = function(ctx, key) return ctx.store:get(key) end },
@@ -52,6 +53,7 @@ end
 -- Each client makes a call every 10 ms, so that the load does not depend on the latency.
 local function measure(title, is_over)
   local latencies, tasks, started, is_running, memory = {}, {}, loop.clock(), true, 0
+  local cpu = metric "process_cpu_seconds_total"
   for i = 1, CLIENTS do
     tasks[i] = task.spawn(function()
       local client <close> = service.connect(addresses, { timeout = 600 })
@@ -74,8 +76,24 @@ local function measure(title, is_over)
   local function at(share)
     return 1000 * latencies[math.ceil(share * #latencies)]
   end
-  print(("%-7s %5.0f s  p50 %.2f ms  p99 %.2f ms  max %.0f ms  memory %d MiB  term %d"):format(title,
-    loop.clock() - started, at(0.5), at(0.99), at(1), memory // (1 << 20), metric "lunode_raft_term"))
+  print(("%-7s %5.1f s  CPU %.1f s  p50 %.2f ms  p99 %.2f ms  max %.0f ms  memory %d MiB  term %d"):format(title,
+    loop.clock() - started, metric "process_cpu_seconds_total" - cpu, at(0.5), at(0.99), at(1), memory // (1 << 20),
+    metric "lunode_raft_term"))
+end
+
+-- Several calls are in flight, so that the leader computes while the followers apply.
+local function fill(client)
+  assert(not select(2, client:call("get", { "" }))) -- waits for the election
+  local tasks, started, cpu = {}, loop.clock(), metric "process_cpu_seconds_total"
+  for i = 1, FILLERS do
+    tasks[i] = task.spawn(function()
+      for from = (i - 1) * 1000, ROWS - 1, FILLERS * 1000 do
+        assert(not select(2, client:call("fill", { from })))
+      end
+    end)
+  end
+  task.wait_all(tasks)
+  print(("fill    %5.1f s  CPU %.1f s"):format(loop.clock() - started, metric "process_cpu_seconds_total" - cpu))
 end
 
 local function for_seconds(seconds)
@@ -84,9 +102,7 @@ end
 
 local ok, err = pcall(task.run, function()
   local client <close> = service.connect(addresses, { timeout = 600 })
-  for from = 0, ROWS - 1, 10000 do
-    assert(not select(2, client:call("fill", { from })))
-  end
+  fill(client)
   measure("before", for_seconds)
   tmp.write(dir .. "/bench.lua", SCRIPT:format(CHANGES[KIND]))
   process.start { BIN, "reload", dir .. "/n1" }

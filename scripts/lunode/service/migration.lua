@@ -9,12 +9,15 @@
 local msgpack = require "lunode.msgpack"
 local write_set = require "lunode.service.write_set"
 
+local byte, sub, decode, encode = string.byte, string.sub, msgpack.decode, msgpack.encode
+
 local M = {}
 
 M.ROW, M.PAST = "m", "n"
 local STATE = ">Bi8"
 local CURSOR = STATE:packsize() + 1
 local EXPIRES, HEAD = 0xC1, ">Bd" -- as in rows.lua
+local SMALL = 1 << 16 -- bytes that are within the decoder's default limits
 local SHARDED = ">I2c1s2" -- as in keyed.lua
 
 local function get(view, row)
@@ -56,22 +59,27 @@ function M.key_of(row)
   return row:sub(at), shard_key
 end
 
----Converts a row that is after the cursor. Raises what `migrate_row` raises.
+---Converts a row of the earlier version. Raises what `migrate_row` raises.
 ---@param machine lunode.service.machine
----@param view lunode.service.view
 ---@param from integer
 ---@param row string
 ---@param bytes string
 ---@return string bytes
-function M.convert(machine, view, from, row, bytes)
-  local at, expiry, _ = 1, math.huge, nil
-  if bytes:byte() == EXPIRES then
+function M.convert(machine, from, row, bytes)
+  local at, expiry, _ = 1, nil, nil
+  if byte(bytes) == EXPIRES then
     _, expiry, at = HEAD:unpack(bytes)
+    if expiry * 1000 < machine.time then
+      return bytes
+    end
   end
-  if expiry * 1000 < machine.time or get(view, M.ROW .. row) then
-    return bytes
+  local key, shard_key
+  if machine.is_spread then
+    key, shard_key = M.key_of(row)
+  else
+    key = sub(row, 2)
   end
-  local value, key, shard_key = msgpack.decode(bytes, at, write_set.LARGE), M.key_of(row)
+  local value = decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)
   local new, message, code = machine.code.definition.migrate_row(key, value, from, shard_key)
   if new == nil and message ~= nil then
     error({ code = code, message = message }, 0)
@@ -80,7 +88,7 @@ function M.convert(machine, view, from, row, bytes)
   elseif new == nil then
     new = value
   end
-  return bytes:sub(1, at - 1) .. msgpack.encode(new)
+  return expiry and sub(bytes, 1, at - 1) .. encode(new) or encode(new)
 end
 
 ---A row as the new code must see it.
@@ -91,7 +99,23 @@ end
 ---@return string bytes
 function M.read(machine, view, row, bytes)
   local from, _, cursor = M.state(view)
-  return from and row >= cursor and M.convert(machine, view, from, row, bytes) or bytes
+  return from and row >= cursor and not get(view, M.ROW .. row) and M.convert(machine, from, row, bytes) or bytes
+end
+
+---Returns a test of whether the new code has written a row. One scan is much cheaper than a lookup for each row.
+---REQUIRES: the rows are tested in ascending order, from `first` on.
+---@param store lunode.store_handle
+---@param first string
+---@return fun(row: string): boolean
+function M.written_from(store, first)
+  local step, written = store:scan(M.ROW .. first, M.PAST), "" ---@type function, string?
+  return function(row)
+    while written and written < row do
+      written = step()
+      written = written and sub(written, 2)
+    end
+    return written == row
+  end
 end
 
 ---The new code writes a row, which must not be converted again.

@@ -14,10 +14,10 @@ M.limits = { idle = 500, busy = 50 }
 local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
 -- While clients call, converting takes this share of a step's latency. So a step adds little to a commit, and slow
 -- disks or networks do not hold the migration back.
-local SHARE = 0.05
+local SHARE = 0.25
 -- A write that arrives while a step is being committed waits for it. So while clients call, the pause after a step is
--- some times its latency, within these seconds.
-local PAUSE, MIN_PAUSE, MAX_PAUSE = 3, 0.002, 1
+-- a share of its latency, within these seconds. With SHARE, conversions take a sixth of the leader's time.
+local PAUSE, MIN_PAUSE, MAX_PAUSE = 0.5, 0.001, 1
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
 local NO_ARGUMENTS = { n = 0 }
@@ -51,19 +51,20 @@ local function convert_some(job, machine, pending)
   local from, count, cursor = migration.state(pending)
   assert(from, "a migration is in progress")
   local left, bytes_left = job.rows, job.rows * ROW_BYTES
-  for row, stored in pending.store:scan(cursor, machine.is_spread and "\x40" or keyed.behind(rows.PREFIX)) do
+  local is_written, is_spread, values = migration.written_from(pending.store, cursor), machine.is_spread, pending.values
+  for row, stored in pending.store:scan(cursor, is_spread and "\x40" or keyed.behind(rows.PREFIX)) do
     if left <= 0 or bytes_left <= 0 then
       return pending:put(migration.ROW, migration.encode(from, count, row))
     end
     local bytes = stored
-    if not machine.is_spread or row:sub(3, 3) == rows.PREFIX then
+    if not is_spread or row:sub(3, 3) == rows.PREFIX then
       job.row, count = row, count + 1
-      bytes = pending.values[row] == nil and migration.convert(machine, pending, from, row, stored) or stored
+      bytes = values[row] == nil and not is_written(row) and migration.convert(machine, from, row, stored) or stored
     end
     if bytes ~= stored then
       pending:put(row, bytes)
     end
-    left, bytes_left = left - 1, bytes_left - math.max(#stored, #bytes)
+    left, bytes_left = left - 1, bytes_left - (#stored > #bytes and #stored or #bytes)
   end
   pending:delete(migration.ROW)
   job.total = count
