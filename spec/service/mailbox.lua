@@ -18,6 +18,12 @@ return service.define {
     put = function(ctx, _, row, value, seconds)
       ctx.store:put(row, value, seconds)
     end,
+    nest = function(ctx, _, row, value, levels)
+      for _ = 1, levels do
+        value = { value }
+      end
+      ctx.store:put(row, value)
+    end,
     add = function(ctx, _, row)
       ctx.store:put(row, (ctx.store:get(row) or 0) + 1)
       return ctx.store:get(row)

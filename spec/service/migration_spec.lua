@@ -11,6 +11,7 @@ local VERSION, BROKEN = %d, %q
 local UNIT = VERSION == 1 and 1 or 100
 return service.define {
   name = "bank", version = VERSION, spread = %s, keys = { add = 1, get = 1, sum = 1, fill = 1, list = 1 },
+  watch = { "0" },
   migrate_row = BROKEN ~= "none" and function(key, value, from)
     assert(key ~= BROKEN, "a mistake")
     return from == 1 and value * 100 or nil
@@ -105,11 +106,16 @@ describe("an online migration", function()
     bank.run(function(client) client:fill("a", 50) end)
     bank.install(2, "020")
     world:run(3)
-    assert(bank.logged 'replace or delete the row: row "020": counter.lua:8: a mistake')
+    assert(bank.logged 'replace or delete the row: row "020": counter.lua:9: a mistake')
     assert.same({ 1, 1, "EHANDLER", "EHANDLER" }, bank.run(function(client)
       return { client:get("a", "019"), client:get("a", "021"), select(2, client:get("a", "020")).code,
         select(2, client:sum "a").code }
     end))
+    assert.same({ { { key = "021", value = 100 } }, { { key = "019", value = 100 } }, "EHANDLER" },
+      bank.run(function(client)
+        return { client:watch("021"):next().changes, client:watch("019"):next().changes,
+          select(2, client:watch "02").code }
+      end))
     for text, code in pairs { ["reload when that has"] = { 3, "" }, ["keep `migrate_row`"] = { 2, "none" } } do
       bank.install(code[1], code[2])
       world:run(1)

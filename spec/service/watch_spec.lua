@@ -133,6 +133,19 @@ describe("a watch on one member", function()
     assert.equal("EINVAL", select(2, peer:call("service.watch", { "box/", { afer = cursor } })).code)
   end)
 
+  it("gives rows of any depth that can be stored, and tells other clients how to get them", function()
+    local watch, value = assert(client:watch "box/"), "core"
+    watch:next()
+    for _ = 1, 32 do
+      value = { value }
+    end
+    assert.is_nil(select(2, client:nest("k", "box/deep", "core", 32)))
+    assert.same({ { key = "box/deep", value = value } }, assert(watch:next()).changes)
+    assert.same({ { key = "box/deep", value = value } }, assert(client:watch "box/"):next().changes)
+    local peer <close> = rpc.peer(member:address())
+    assert.matches("option `packed`", select(2, peer:call("service.watch", { "box/" })).message)
+  end)
+
   it("needs the permission for all keys under the prefix, and ends when that is revoked", function()
     assert(client:call("service.acl", { "SETUSER", "ann", "on", ">secret", "+@read", "~box/ann/*", "~box/" }))
     local ann <close> = service.connect({ member:address() }, { user = "ann", password = "secret" })

@@ -11,7 +11,9 @@
 
 local effects = require "lunode.raft.effects"
 local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.executor"
 local keyed = require "lunode.service.keyed"
+local migration = require "lunode.service.migration"
 local msgpack = require "lunode.msgpack"
 local raft = require "lunode.raft.core"
 local rows = require "lunode.service.rows"
@@ -35,8 +37,7 @@ local PAYLOAD = effects.HEAD:packsize() + 1
 ---@field rows any[]  key, value as MessagePack or false, key, …
 ---@field bytes integer
 ---@field is_snapshot boolean?
----@field message table?
----@field packed string?
+---@field forms table<boolean, { message: table?, bytes: string?, err: lunode.rpc.error? }>?  for RPC, by `packed`
 ---@field event string?
 
 ---@param reason string
@@ -66,13 +67,13 @@ end
 ---@return lunode.service.cursor?
 function M.parse(text)
   local index, time, group = text:match "^(%d+)%-(%d+)%-?(.*)$"
-  local migration
+  local number
   if not index then
-    migration, group = text:match "^m(%d+)%-(.+)$"
+    number, group = text:match "^m(%d+)%-(.+)$"
   end
   local cursor = {
     index = math.tointeger(tonumber(index)), time = math.tointeger(tonumber(time)),
-    migration = math.tointeger(tonumber(migration)), group = group ~= "" and group or nil,
+    migration = math.tointeger(tonumber(number)), group = group ~= "" and group or nil,
   }
   return (cursor.index and cursor.time or cursor.migration) and cursor or nil
 end
@@ -162,14 +163,14 @@ end
 
 ---A batch as clients get it.
 ---@param batch lunode.service.change_batch
----@param options table  of msgpack.decode
+---@param options table?  of msgpack.decode; nil: each value stays MessagePack, as a binary string
 ---@return lunode.service.changes
 function M.decode(batch, options)
   local list, changes = batch.rows, {}
   for i = 1, #list, 2 do
     local change = { key = list[i] }
     if list[i + 1] then
-      change.value = msgpack.decode(list[i + 1], 1, options)
+      change.value = not options and msgpack.bin(list[i + 1]) or msgpack.decode(list[i + 1], 1, options)
     end
     changes[#changes + 1] = change
   end
@@ -184,15 +185,30 @@ end
 function M.snapshot(member, prefix, first)
   local machine, index = member.machine, member.driver.applied
   local batch = { cursor = M.cursor(machine, index), index = index, rows = {}, bytes = 0, is_snapshot = true }
-  local now = machine:now() / 1000
-  for row, value in machine.store:scan(prefix, keyed.behind(prefix)) do
-    if (rows.expiry_of(value) or math.huge) > now then
-      M.add(batch, row:sub(first), value)
+  local now, current = machine:now() / 1000, ""
+  local function add_rows()
+    for row, value in machine.store:scan(prefix, keyed.behind(prefix)) do
+      if (rows.expiry_of(value) or math.huge) > now then
+        current = row:sub(first)
+        M.add(batch, current, machine.is_migrating and migration.read(machine, machine.store, row, value) or value)
+      end
+      if batch.bytes > M.limits.batch then
+        return
+      end
     end
-    if batch.bytes > M.limits.batch then
-      return nil, errors.definite("EMSGSIZE", ("the rows under this prefix have more than %d bytes, which is the limit "
-        .. "of a snapshot; watch longer prefixes"):format(M.limits.batch))
+  end
+  if machine.is_migrating then -- migrate_row needs the limits of an operation
+    local _, err = executors.observe(machine, member.limits, add_rows)
+    if err then
+      return nil, errors.definite(err.code, ("migrate_row has failed for the row %q: %s"):format(current:sub(1, 200),
+        err.message))
     end
+  else
+    add_rows()
+  end
+  if batch.bytes > M.limits.batch then
+    return nil, errors.definite("EMSGSIZE", ("the rows under this prefix have more than %d bytes, which is the limit "
+      .. "of a snapshot; watch longer prefixes"):format(M.limits.batch))
   end
   return batch
 end

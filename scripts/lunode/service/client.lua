@@ -16,6 +16,7 @@ local task = require "lunode.task"
 local users = require "lunode.service.users"
 local waits = require "lunode.service.wait"
 local watches = require "lunode.service.watch"
+local write_set = require "lunode.service.write_set"
 
 local M = {}
 
@@ -383,6 +384,13 @@ function M.poll(client, args, group, on_push)
   end
 end
 
+local function unpack_values(batch)
+  for _, change in ipairs(batch.changes) do
+    change.value = change.value and msgpack.decode(change.value, 1, write_set.LARGE)
+  end
+  return batch
+end
+
 function watch(client, ...)
   local self = client[OWN]
   if not self.has_watch then
@@ -393,7 +401,11 @@ function watch(client, ...)
   end
   if self.has_watch then
     return watches.open(function(args, on_push)
-      return M.poll(client, args, nil, on_push)
+      args[2].packed = true
+      local batch, err = M.poll(client, args, nil, on_push and function(pushed)
+        on_push(unpack_values(pushed))
+      end)
+      return batch and unpack_values(batch), err
     end, ...)
   end
   local result, err = methods.call(client, "watch", table.pack(...))

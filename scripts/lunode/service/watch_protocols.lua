@@ -1,8 +1,9 @@
 -- How clients watch. Over RPC they ask for one batch at a time, and the answer waits until there is one:
 --
---   service.watch(prefix, {after, key, wait, push})   →   {cursor, snapshot, changes = {{key, value}, …}}
+--   service.watch(prefix, {after, key, wait, push, packed})   →   {cursor, snapshot, changes = {{key, value}, …}}
 --
 -- With an integer as `push`, up to 64 KiB of batches precede the answer as notifications service.changes(push, batch).
+-- With `packed`, each value is a binary string of MessagePack, so its depth does not add to that of the message.
 -- Over HTTP the batches are server-sent events:
 --
 --   GET /service.watch?prefix=…&after=…&key=…
@@ -20,8 +21,10 @@ local write_set = require "lunode.service.write_set"
 local M = {}
 
 local KEEP_BIN = { bin = true, max_values = 1 << 26 }
-local OPTIONS = { after = true, key = true, wait = true, push = true }
-local BAD_OPTIONS = errors.definite("EINVAL", "service.watch takes a prefix, and a map with after, key, wait or push")
+local OPTIONS = { after = true, key = true, wait = true, push = true, packed = true }
+local BAD_OPTIONS = errors.definite("EINVAL",
+  "service.watch takes a prefix, and a map with after, key, wait, push or packed")
+local TOO_DEEP = errors.definite("ERESULT", "a row is nested more than 28 levels deep; watch with the option `packed`")
 local STATUS = { EINVAL = 400, EAUTH = 401, ENOAUTH = 401, EPERM = 403, ECURSOR = 410, EMSGSIZE = 413, ERESULT = 500 }
 local HEADERS = { ["Content-Type"] = "text/event-stream", ["Cache-Control"] = "no-store" }
 local WINDOW = 64 << 10 -- bytes that are sent to a watcher before it has to ask again, or to have read them
@@ -30,24 +33,34 @@ local null = msgpack.null
 
 -- ---------------------------------------------------------------- RPC
 
-local function reply_rpc(watcher, batch, err)
-  if batch and not batch.message then
-    batch.message = changes.decode(batch, KEEP_BIN)
+-- Many watchers share a batch, so it is converted once.
+local function form_of(batch, is_packed)
+  batch.forms = batch.forms or {}
+  local form = batch.forms[is_packed]
+  if not form then
+    local message = changes.decode(batch, not is_packed and KEEP_BIN or nil)
+    local ok, bytes = pcall(msgpack.encode, { { message } }) -- as deep as in a notification
+    form = { message = message, bytes = ok and bytes:sub(3) or nil }
+    form.err = not ok and not pcall(msgpack.encode, { message }) and TOO_DEEP or nil
+    batch.forms[is_packed] = form
   end
+  return form
+end
+
+local function reply_rpc(watcher, batch, err)
+  local form = batch and form_of(batch, watcher.is_packed)
   handlers.unpark(watcher.conn, watcher.ticket)
-  handlers.complete(watcher.conn, watcher.msgid, err, batch and batch.message)
+  handlers.complete(watcher.conn, watcher.msgid, err or form.err, form and form.message)
 end
 
 local function push_rpc(watcher, batch)
-  if not batch.packed then
-    local ok, packed = pcall(msgpack.encode, { changes.decode(batch, KEEP_BIN) }) -- as deep as in the notification
-    if not ok then
-      return false
-    end
-    batch.packed = packed:sub(2)
+  local forms = batch.forms
+  local bytes = (forms and forms[watcher.is_packed] or form_of(batch, watcher.is_packed)).bytes
+  if not bytes then
+    return false
   end
-  watcher.room = watcher.room - #batch.packed
-  return watcher.room >= 0 and not watcher.conn.full and watcher.conn.conn:write(watcher.head .. batch.packed) ~= nil
+  watcher.room = watcher.room - #bytes
+  return watcher.room >= 0 and not watcher.conn.full and watcher.conn.conn:write(watcher.head .. bytes) ~= nil
 end
 
 local function cancel(watcher)
@@ -77,7 +90,7 @@ function M.start_rpc(member, conn, msgid, params, request)
     caller = request.is_node and access.CONSOLE or request.caller, is_relayed = request.is_node, reply = reply_rpc,
     cancel = cancel, watchers = member.watchers, conn = conn, msgid = msgid, ticket = false, since = 0,
     list = false, prev = false, next = false, room = WINDOW, push = is_pushed and push_rpc,
-    head = is_pushed and NOTIFICATION .. msgpack.encode(options.push),
+    head = is_pushed and NOTIFICATION .. msgpack.encode(options.push), is_packed = options.packed == true,
   }
   watcher.ticket = handlers.park(conn, msgid, watcher)
   member.watchers:request(watcher)

@@ -10,7 +10,6 @@ local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.keyed"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
 local prefixes = require "lunode.service.prefixes"
 local readiness = require "lunode.node.readiness"
 local task = require "lunode.task"
@@ -319,7 +318,7 @@ local function relay(self, watcher, group)
   watcher.relay = deadline
   list.append(self.relays, deadline)
   local message, err = deadline:run(groups.watch, groups, group, watcher.prefix, {
-    after = watcher.after, key = watcher.key, wait = not watcher.is_eager,
+    after = watcher.after, key = watcher.key, wait = not watcher.is_eager, packed = true,
   })
   watcher.relay = nil
   list.remove(deadline)
@@ -329,7 +328,7 @@ local function relay(self, watcher, group)
   end
   local batch = { cursor = message.cursor, is_snapshot = message.snapshot, rows = {}, bytes = 0 }
   for _, change in ipairs(message.changes) do
-    changes.add(batch, change.key, change.value ~= nil and msgpack.encode(change.value))
+    changes.add(batch, change.key, change.value or false)
   end
   return batch
 end
