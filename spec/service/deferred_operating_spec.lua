@@ -24,7 +24,10 @@ describe("deferred work on a real member", function()
     local failed = assert(c:schedule("k", 0, "fragile", "now"))
     wait.till(function()
       local metrics = http.get("http://" .. page .. "/metrics").body
-      for _, name in ipairs { "scheduled_calls_total", "effect_attempts_total", "effects_running", "failures" } do
+      for _, name in ipairs {
+        "scheduled_calls_total", "scheduled_calls_pending", "effect_attempts_total", "effects_running",
+        "effects_pending", "failures",
+      } do
         if not metrics:find("\nlunode_service_" .. name .. " 1\n", 1, true) then
           return false
         end

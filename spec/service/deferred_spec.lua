@@ -72,6 +72,29 @@ describe("a scheduled call", function()
     end))
   end)
 
+  sim_it("is counted while it is pending, in slices if there are many", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[write = {
+      add = function(ctx, count) for _ = 1, count do ctx:after(60, "add", { 0 }) end end,
+      doomed = function(ctx) ctx:cancel(ctx:after(60, "add", { 0 })) end,
+    }]], { members = 1 })
+    cluster:settle()
+    local function scrape()
+      local values = {}
+      cluster:inside("n1", function(member)
+        member.scheduler:collect { put = function(_, name, _, _, value) values[name] = value end }
+      end)
+      world:run(0.001)
+      return values.lunode_service_scheduled_calls_pending
+    end
+    cluster:call("n1", "add", 3)
+    cluster:call("n1", "doomed")
+    assert.equal(3, scrape())
+    cluster:call("n1", "add", 1000)
+    assert.equal(3, scrape())
+    world:run(1)
+    assert.equal(1003, scrape())
+  end)
+
   sim_it("is kept if it fails, and can be listed, retried and dropped by an admin", { seeds = 1 }, function(world)
     local run = clients(world, (service.simulate(world, SCRIPT, 1)))
     local first, second, listed, rest, before = run(function(c, sleep)

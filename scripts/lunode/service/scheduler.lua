@@ -6,6 +6,7 @@
 -- among its marks, which moves the cursors back if they have passed it.
 
 local attempts = require "lunode.service.attempts"
+local census = require "lunode.service.census"
 local deferred = require "lunode.service.deferred"
 local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
@@ -24,6 +25,7 @@ local PAUSE = 1 -- seconds after a refusal, as on a full disk
 ---@field member lunode.service.member
 ---@field attempts lunode.service.attempts
 ---@field count { calls: integer }  on this member, since it started
+---@field pending { calls: lunode.service.census, effects: lunode.service.census }
 ---@field leads boolean
 ---@field cursors table<string, string>  by index: no mark before it needs attention
 ---@field announced integer  the earliest time that was announced since the job ran
@@ -40,6 +42,7 @@ function M.new(member)
     member = member, attempts = nil, count = { calls = 0 }, leads = false,
     cursors = { [CALLS] = CALLS, [EFFECTS] = EFFECTS, [FAILED] = FAILED }, announced = math.maxinteger,
     wakes_at = math.maxinteger, has_job = false, timer = nil,
+    pending = { calls = census.new(member, CALLS), effects = census.new(member, EFFECTS) },
   }, metatable)
   self.attempts = attempts.new(self)
   return self
@@ -235,6 +238,12 @@ function methods:role_changed(leads)
   end
 end
 
+function methods:close()
+  self:role_changed(false)
+  self.pending.calls:close()
+  self.pending.effects:close()
+end
+
 ---@param writer { put: fun(self: any, name: string, kind: string, help: string, value: number) }  of metrics
 function methods:collect(writer)
   local machine, tried = self.member.machine, self.attempts.count
@@ -244,6 +253,8 @@ function methods:collect(writer)
     writer:put("lunode_service_" .. name, kind, help, value)
   end
   put("scheduled_calls_total", "counter", "Scheduled calls, and done calls of effects, run here", self.count.calls)
+  put("scheduled_calls_pending", "gauge", "Scheduled calls that have not run yet", self.pending.calls:take())
+  put("effects_pending", "gauge", "Effects that have neither completed nor failed", self.pending.effects:take())
   put("effect_attempts_total", "counter", "Attempts of effects started here", tried.started)
   put("effect_attempts_failed_total", "counter", "Attempts of effects that have failed", tried.failed)
   put("effects_running", "gauge", "Attempts of effects in progress", self.attempts.running)
