@@ -204,7 +204,7 @@ describe("lunode new service", function()
     local dir = tmp.dir()
     local code, out = process.run { lunode.bin, "new", "service", "shop", cwd = dir }
     assert.same({ 0, "shop/ has shop.lua, shop_spec.lua and README.md, which says how to go on\n" }, { code, out })
-    code, out = process.run { lunode.bin, "test", "shop_spec.lua", cwd = dir .. "/shop", seconds = 100 }
+    code, out = process.run { lunode.bin, "test", cwd = dir .. "/shop", seconds = 100 }
     assert.equal(0, code, out)
     assert.equal(1, (process.run { lunode.bin, "new", "service", "shop", cwd = dir }))
     assert.equal(2, (process.run { lunode.bin, "new", "service", "../shop", cwd = dir }))

@@ -7,9 +7,9 @@ local M = {}
 M.help = [[
 usage: lunode test [OPTION…] [FILE|DIRECTORY…]
 
-Runs busted specs: the files named, and all *_spec.lua in the directories named (default: spec). Each file runs in a
-process of its own. The body of an `it` is a task: it may wait, and it may turn the loop itself. docs/testing.md is
-the guide.
+Runs busted specs: the files named, and all *_spec.lua in the directories named (default: spec; without it, the
+current directory if it has a spec file). Each file runs in a process of its own. The body of an `it` is a task: it may
+wait, and it may turn the loop itself. docs/testing.md is the guide.
 
 options:
   --filter PATTERN   only tests whose full name has this Lua pattern
@@ -226,7 +226,8 @@ local function run(settings, paths)
     complain "lunode test needs busted for Lua 5.4; on Debian: apt-get install lua-busted"
     return 1
   end
-  local files, err = require("lunode.test.files").find(#paths > 0 and paths or { "spec" })
+  local default = os.execute 'set -- *_spec.lua; test ! -e spec && test -e "$1"' and "." or "spec"
+  local files, err = require("lunode.test.files").find(#paths > 0 and paths or { default })
   if not files then
     complain(err)
     return 1
