@@ -14,7 +14,8 @@ local M = {}
 ---@field migrate? fun(ctx: lunode.service.context, from: integer)  makes of the rows of version `from` what this one
 ---  expects: once, on the leader, before anything else of this version runs
 ---@field migrate_row? fun(key: string, value: any, from: integer, shard_key: string?): any  converts one row of version
----  `from`, in the background and when it is read. Returns the new value, or changes `value` in place
+---  `from`, in the background and when it is read. Returns the new value, or changes `value` in place. It may get
+---  a row several times and on any member, so it must depend on its arguments alone. It needs a raised `version`
 ---@field serve? fun(node: lunode.service.node)  runs as a task on each member, and opens listeners. What it opens is
 ---  closed when the code is replaced or the member stops
 ---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  run on the leader, which logs their writes.

@@ -31,6 +31,16 @@ describe("help", function()
     assert.falsy(out:find("repair", 1, true))
   end)
 
+  it("finds the methods of ctx, and the fields of types", function()
+    local out = repl [[help "ctx:wait" help "ctx.store:put" help "ctx.now" help "migrate_row" help "keys"]]
+    for _, text in ipairs {
+      "context:wait(prefix, seconds)", "store:put(key, value, seconds?)", "a field of lunode.service.context",
+      "migrate_row?: fun(key: string", "converts one row", "keys?: table<string, integer|integer[]>",
+    } do
+      has(text, out)
+    end
+  end)
+
   it("suggests a name", function()
     assert.same({ 'help: the reference has no entry "task.slep"; did you mean task.sleep?\n', 1 },
       { repl 'help "task.slep"' })

@@ -59,10 +59,14 @@ local function names_in(entry)
   return entry.name:gmatch "[^, ]+" -- a heading may name several modules
 end
 
+local function without_links(text)
+  return (text:gsub("%[([^\n]-)%]%([^()%s]*[#.][^()%s]*%)", "%1"))
+end
+
 -- A module or a type comes with the titles of its functions.
 local function describe(entries, index)
   local entry = entries[index]
-  local text = table.concat(entry.lines, "\n"):gsub("%[([^\n]-)%]%([^()%s]*[#.][^()%s]*%)", "%1")
+  local text = without_links(table.concat(entry.lines, "\n"))
   local parts = { entry.title, text:match "^%s*(.-)%s*$" }
   local members = {}
   for i = index + 1, #entries do
@@ -121,6 +125,27 @@ local function look_up(entries, names)
   end
 end
 
+-- The fields of that name in all types, such as `migrate_row` in a service's definition.
+local function look_up_field(entries, name)
+  local found = {}
+  for _, entry in ipairs(entries) do
+    for _, line in ipairs(entry.lines) do
+      local field, kind, text = line:gsub("\\|", "\0"):match "^| `([%w_]+%??)` *| (.-) *| *(.-) *|$"
+      if field == name or field == name .. "?" then
+        found[#found + 1] = ("%s: %s\n  a field of %s%s"):format(field, without_links(kind):gsub("`", ""), entry.name,
+          text ~= "" and "\n  " .. without_links(text) or ""):gsub("%z", "|")
+      end
+    end
+  end
+  return found[1] and table.concat(found, "\n\n")
+end
+
+-- The reference names the methods of an operation's `ctx` by their types.
+local function without_ctx(name)
+  return (name:gsub("^ctx%.store:", "store:"):gsub("^ctx:", "context:"):gsub("^ctx%.store$", "service.store")
+    :gsub("^ctx$", "service.context"):gsub("^ctx%.", ""))
+end
+
 local function signature(fn)
   local info, parameters = debug.getinfo(fn, "Su"), {}
   for i = 1, info.nparams do
@@ -177,7 +202,8 @@ function M.text(given, topic)
     end
     return table.concat(modules, "\n")
   elseif type(topic) == "string" then
-    return look_up(entries, { topic }) or search(entries, topic)
+    local name = without_ctx(topic)
+    return look_up(entries, { topic, name }) or look_up_field(entries, name) or search(entries, topic)
   end
   local names = names_of(topic)
   local key = key_of(given.loop, topic) -- the session wraps some of the loop's functions
