@@ -11,7 +11,7 @@ usage: lunode reload [--spec FILE] DATA|unix:PATH
 Asks a running member of a service (`lunode run FILE`), through its console, to take the new code: all members read
 their scripts again and check them, and all switch at the same moment. Data, connections and timers stay. Where one of
 the scripts is wrong, or is another than the rest, all go on with the old code, and the message says which. The
-command waits for as long as a migration takes.
+command waits for as long as a migration takes. In a sharded service it reloads only the group of that member.
 
 options:
   --spec FILE  run this spec first (`lunode test FILE`), and ask nobody where it fails
@@ -93,8 +93,10 @@ function M.main(words)
       return files.complain(("the old code stays: %s"):format(err))
     end
     local absent = table.concat(result.absent or {}, ", ")
-    print(("%s version %s runs on all members%s"):format(result.name, result.version,
-      absent ~= "" and (" but %s, which cannot be reached"):format(absent) or ""))
+    print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,
+      result.group and " of group " .. result.group or "",
+      absent ~= "" and (" but %s, which cannot be reached"):format(absent) or "",
+      result.group and "; reload each other group, too" or ""))
     return 0
   end)
 end

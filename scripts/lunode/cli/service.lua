@@ -255,7 +255,10 @@ local function console(member)
         if err then
           error(err, 0)
         end
-        return { name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent() }
+        return {
+          name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent(),
+          group = member.groups and member.groups.name,
+        }
       end,
     },
   }
