@@ -120,4 +120,14 @@ describe("lunode cluster verify and rebuild", function()
     assert.matches("group g1: [^\n]*identical\n.*group g2: [^\n]*identical\n", output)
     assert.equal(0, code)
   end)
+
+  it("show a diverged member in the list of groups", function()
+    local nodes = groups.start(2).nodes
+    assert.equal(0, cluster_command("127.0.0.1:" .. nodes[1].port, "verify")) -- both groups have a leader by now
+    local driver = nodes[1].cluster
+    driver.divergence, driver.state.observer.recheck_at = "for the spec", math.huge
+    local code, output = cluster_command("127.0.0.1:" .. nodes[2].port, "groups")
+    assert.matches("\ng1 [^\n]* n1 diverged\ng2 [^\n]* ok\n", output)
+    assert.equal(1, code)
+  end)
 end)

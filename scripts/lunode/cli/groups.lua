@@ -73,6 +73,27 @@ local function ask_group(group, ask)
   return found
 end
 
+-- As ask_group, with all diverged members in `diverged`: only a member itself knows that it has diverged.
+local function ask_whole_group(group, ask)
+  local ids, tasks, answers, diverged = sorted.keys(group.nodes), {}, {}, {}
+  for i, id in ipairs(ids) do
+    tasks[i] = task.spawn(function()
+      answers[id] = ask_node(group.nodes[id], ask)
+    end)
+  end
+  task.wait_all(tasks)
+  local found
+  for _, id in ipairs(ids) do
+    found = found and found.leader and found or answers[id] or found
+    diverged[#diverged + 1] = answers[id] and answers[id].diverged and id or nil
+  end
+  found = found and answers[found.leader] or found
+  if found then
+    found.diverged = diverged[1] and diverged or nil
+  end
+  return found
+end
+
 -- By group; `only`: those that have a field here.
 local function ask_groups(map, ask, only)
   local told, permits, tasks = {}, task.semaphore(AT_A_TIME), {}
@@ -80,7 +101,7 @@ local function ask_groups(map, ask, only)
     if not only or only[name] then
       tasks[#tasks + 1] = task.spawn(function()
         local permit <close> = permits:acquire() -- luacheck: ignore 211
-        told[name] = ask_group(map.groups[name], ask)
+        told[name] = (only and ask_group or ask_whole_group)(map.groups[name], ask)
       end)
     end
   end
@@ -121,7 +142,7 @@ local function show(given, ask)
     return files.complain(own.candidate)
   end
   for name in pairs(map.groups) do
-    if not told[name] or not told[name].leader then
+    if not told[name] or not told[name].leader or told[name].diverged then
       return files.EXIT_FAILURE
     end
   end

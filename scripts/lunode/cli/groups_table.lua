@@ -90,6 +90,8 @@ local function state_of(map, name, one)
     return "being removed"
   elseif not one then
     return "no answer"
+  elseif one.leader and one.diverged then
+    return table.concat(one.diverged, " ") .. " diverged"
   end
   return one.leader and "ok" or "no leader"
 end

@@ -48,7 +48,7 @@ function M.own(groups, driver, topology, keys)
     number = groups.number, candidate = topology and topology.admission.trouble,
     group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
-    trouble = groups.moves.trouble,
+    trouble = groups.moves.trouble, diverged = driver.divergence and { driver.id } or nil,
     etcd = not topology and "none" or topology.reachable and "ok" or "unreachable",
   }
 end
