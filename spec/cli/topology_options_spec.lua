@@ -23,7 +23,27 @@ describe("--topology", function()
     for _, text in ipairs { "", "ftp://a", "http://", "http://a:1/x/y", "http://a:1/a b", "http://a:1," } do
       assert.is_nil(parse(text), text)
     end
-    assert.equal("kv", groups_of("http://a:2379").topology.name)
+    assert.same({ endpoints = { "http://a:2379" }, name = "kv" }, groups_of("http://a:2379").topology)
+  end)
+
+  it("takes a password percent-encoded, or as it is", function()
+    local function credentials(text)
+      local given = parse(text)
+      assert.same({ { "http://a:2379" }, "shop" }, { given.endpoints, given.name })
+      return { given.username, given.password, given.literal_password }
+    end
+    assert.same({ "root", "a/b@c" }, credentials "http://root:a/b@c@a:2379/shop")
+    assert.same({ "ro:ot", "a/b,", "a%2Fb%2C" }, credentials "http://ro%3Aot:a%2Fb%2C@a:2379/shop")
+    assert.same({ "root", "100%" }, credentials "http://root:100%@a:2379/shop")
+  end)
+
+  it("may be the only user of the TLS files, if it is https", function()
+    local tls_options = require "lunode.cli.tls_options"
+    local settings = { group = "g1", cluster = {}, tls_ca_cert_file = "ca.pem" }
+    assert.same({ ca = "ca.pem" }, groups_of("https://a:2379", settings).topology.tls)
+    assert.same({}, { tls_options.read(settings) })
+    settings.topology = parse "http://a:2379"
+    assert.matches("the options of TLS need", (select(3, tls_options.read(settings))))
   end)
 
   it("leaves the name of the store to --cluster, and refuses two names", function()

@@ -99,3 +99,80 @@ sim_it("clients of etcd lose no write, no event and no lock, whatever fails", { 
   assert(seen.copy.number == number, "the copy is another one")
   assert(tonumber(number) >= seen.done and tonumber(number) <= seen.done + seen.maybe, "a write was lost, or doubled")
 end)
+
+-- A server that answers every request in one way. No package has etcd 3.6, whose errors have another form.
+local function serve(answer, status, seen)
+  local routes = {}
+  for _, path in ipairs { "kv/put", "kv/range", "lease/grant", "watch" } do
+    routes["POST /v3/" .. path] = function()
+      seen.requests = seen.requests + 1
+      return answer, status
+    end
+  end
+  assert(require("lunode.http").listen("0.0.0.0:2379", routes))
+end
+
+local function try_everything(seen)
+  local client = require("lunode.etcd").connect { endpoints = "http://etcd:2379", timeout = 0.5 }
+  local function take()
+    client:lease(5, { on_lost = take })
+  end
+  take()
+  client:put("a", "1", nil, function(err) seen.put = err end)
+  client:get("a", function(err) seen.get = err end)
+  client:watch("a", {
+    from_revision = 1, on_reset = error, on_events = error, on_error = function(err) seen.watch = err end,
+  })
+end
+
+describe("a client of etcd", function()
+  local DENIED = "etcdserver: permission denied"
+  for _, case in ipairs {
+    { "3.4's error", { error = DENIED, message = DENIED, code = 7 }, 403, "EACCES" },
+    { "3.4's stream error", { error = { message = DENIED, grpc_code = 7 } }, 200, "EACCES" },
+    { "3.6's error", { message = DENIED, code = 7 }, 403, "EACCES" },
+    { "3.6's stream error", { error = { message = DENIED, code = 7 } }, 200, "EACCES" },
+    { "a proxy's JSON", { status = "maintenance" }, 200, "EPROTO" },
+  } do
+    sim_it(("reports %s, and backs off"):format(case[1]), { seeds = 1 }, function(world)
+      local seen = { requests = 0 }
+      world:node("etcd", serve, { case[2], case[3], seen })
+      world:node("client", try_everything, { seen })
+      world:run(10)
+      assert.same({ case[4], case[4], case[4] }, { seen.put.code, seen.get.code, seen.watch.code })
+      assert.is_true(seen.requests < 60, seen.requests .. " requests")
+    end)
+  end
+
+  sim_it("reports a watch that etcd refuses", { seeds = 1 }, function(world)
+    local seen, reason = { requests = 0 }, "rpc error: code = PermissionDenied desc = " .. DENIED
+    world:node("etcd", serve, { { result = { created = true, canceled = true, cancel_reason = reason } }, 200, seen })
+    world:node("client", try_everything, { seen })
+    world:run(1)
+    assert.equal("EACCES", seen.watch.code)
+    assert.matches("^etcdserver: permission denied: grant", seen.watch.message)
+  end)
+
+  sim_it("leaves a frozen member within seconds, in watches and in writes", { seeds = 1 }, function(world)
+    local server, seen = etcd.simulate(world, "etcd"), {}
+    world:node("mirror", mirror, { server.endpoints, seen })
+    world:node("writer", function(endpoints, told)
+      local client, task = require("lunode.etcd").connect { endpoints = endpoints }, require "lunode.task"
+      task.spawn(function()
+        while true do
+          client:put("frozen", told.frozen or "")
+          task.sleep(0.5)
+        end
+      end)
+    end, { server.endpoints, seen })
+    for _ = 1, 2 do -- the clients move on in this order, so their members freeze
+      for _, name in ipairs { "etcd1", "etcd2", "etcd3" } do
+        world:run(1)
+        world:fault { kind = "pause", nodes = { name }, duration = 10 }
+        seen.frozen = name
+        world:run(9.9)
+        assert.equal(name, seen.copy.frozen)
+      end
+    end
+  end)
+end)

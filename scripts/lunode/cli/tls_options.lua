@@ -1,5 +1,6 @@
 -- The options with which a node takes clients and other members by TLS, named as Redis names them where it has them.
 local options = require "lunode.cli.options"
+local topology_options = require "lunode.cli.topology_options"
 
 local M = {}
 
@@ -72,7 +73,8 @@ local function fault_of(settings)
   local cert, ca, check = settings.tls_cert_file, settings.tls_ca_cert_file, settings.tls_auth_clients
   local wanted = wish(settings)
   if not wanted then
-    local idle = check or not settings.tls_cluster and (cert or ca or settings.tls_key_file)
+    local is_used = settings.tls_cluster or topology_options.uses_tls(settings)
+    local idle = check or not is_used and (cert or ca or settings.tls_key_file)
     return idle and "the options of TLS need --tls-clients yes, --tls-http yes or --tls-cluster yes" or nil
   elseif not cert then
     return ("--%s needs a certificate: --tls-cert-file FILE"):format(wanted)

@@ -13,21 +13,27 @@ local function parse_name(text)
   return not require("lunode.groups.read").name("group", text) and text or nil
 end
 
--- http://etcd1:2379,http://etcd2:2379/shop: the name of the store is behind the last one.
+-- http://etcd1:2379,http://etcd2:2379/shop: the name of the store is behind the last one. A user and a password
+-- end at the last @, and are percent-decoded. Release 0.1.0 took the password literally, so that form is kept, too.
 local function urls(text)
+  local unescape = require("lunode.http.url").unescape
   local list, name, username, password = {}, nil, nil, nil
   for word in (text .. ","):gmatch "%s*([^,]*)," do
-    local scheme, rest, path = word:match "^(https?://)([^/]+)(.*)$"
-    local user, secret, where = (rest or ""):match "^([^:@]*):([^@]*)@(.+)$"
+    local scheme, rest = word:match "^(https?://)(.*)$"
+    local user, secret, after = (rest or ""):match "^([^:@/]*):(.*)@(.*)$"
+    local where, path = (after or rest or ""):match "^([^/]+)(.*)$"
     name = (path or ""):match "^/([^/]+)/?$" or name
-    username, password, where = user or username, secret or password, where or rest
-    if not scheme or where:find("@", 1, true) or path ~= "" and path ~= "/" and path ~= "/" .. (name or "") then
+    username, password = user or username, secret or password
+    if not where or where:find("@", 1, true) or path ~= "" and path ~= "/" and path ~= "/" .. (name or "") then
       return nil
     end
     list[#list + 1] = scheme .. where
   end
-  return (not name or parse_name(name))
-    and { endpoints = list, name = name, username = username, password = password } or nil
+  local decoded = password and unescape(password)
+  return (not name or parse_name(name)) and {
+    endpoints = list, name = name, username = username and unescape(username), password = decoded,
+    literal_password = decoded ~= password and password or nil,
+  } or nil
 end
 
 ---@type lunode.cli.option[]
@@ -92,6 +98,13 @@ function M.read_file(path)
   return map and maps.with(map, { fixed = true }), fault and ("--topology %s: %s"):format(path, fault)
 end
 
+---Whether etcd is reached over TLS, with the node's TLS files.
+---@param settings table
+---@return boolean
+function M.uses_tls(settings)
+  return table.concat(settings.topology and settings.topology.endpoints or {}):find "https://" ~= nil
+end
+
 ---Adds to `settings.cluster` what a node takes of groups.
 ---@param settings table
 ---@param name? string  of the store, where no option says it
@@ -121,10 +134,10 @@ function M.read(settings, name)
   end
   cluster.groups = { name = group, cross_slot = settings.cross_slot, topology = {
     endpoints = topology.endpoints, name = topology.name or store or name or DEFAULT_NAME,
-    username = topology.username, password = topology.password,
-    tls = settings.tls_ca_cert_file and {
+    username = topology.username, password = topology.password, literal_password = topology.literal_password,
+    tls = (settings.tls_ca_cert_file or M.uses_tls(settings) and settings.tls_cert_file) and {
       ca = settings.tls_ca_cert_file, cert = settings.tls_cert_file, key = settings.tls_key_file,
-    },
+    } or nil,
   } }
 end
 

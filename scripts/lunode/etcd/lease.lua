@@ -63,6 +63,11 @@ end
 local function keep(_, self, ttl)
   local left, err = grant(self, ttl)
   self.granted:resolve(err)
+  local asked = self.client.members
+  asked.refused_leases = left and 0 or asked.refused_leases + 1
+  if not left then -- `on_lost` usually asks for the next lease at once
+    task.sleep(members.pause(2 * asked.refused_leases, members.PATIENT))
+  end
   while left do
     task.sleep(left * loop.random(250, 350) / 1000)
     left = self.ends - loop.clock()

@@ -21,15 +21,24 @@ local REFUSED = {
   [12] = "ENOMETHOD", [16] = "ENOAUTH",
 }
 
+local PERMISSION_DENIED = 7
+
 -- Refusals that come from an etcd which is well.
 local IN_ORDER = { ENOENT = true, EEXIST = true, ERANGE = true }
 
 -- Not carried out, though it may be at the next attempt.
 local NOT_YET = {
   ["etcdserver: no leader"] = true, ["etcdserver: too many requests"] = true, ["raft proposal dropped"] = true,
+  ["etcdserver: not leader"] = true, ["etcdserver: not capable"] = true,
+  ["etcdserver: rpc not supported for learner"] = true,
 }
 
-local OLD_TOKEN = { ["etcdserver: invalid auth token"] = true, ["etcdserver: revision of auth store is old"] = true }
+local OLD_TOKEN = {
+  ["etcdserver: invalid auth token"] = true, ["etcdserver: revision of auth store is old"] = true,
+  ["auth: revision in header is old"] = true,
+}
+
+local PROBE = { key = "AA==", count_only = true, serializable = true } -- a member answers it without the others
 
 local REMEDIES = {
   ["etcdserver: user name is empty"] = "give username and password to etcd.connect",
@@ -47,6 +56,10 @@ local REMEDIES = {
 ---@field private at integer      the one that has answered last
 ---@field private options table   of etcd.connect
 ---@field private token string?
+---@field private heard number[]  when each member has answered last
+---@field private streams {at: integer, response: lunode.http.response}[]  that are open
+---@field other_password string?  to try if etcd refuses the password
+---@field refused_leases integer  grants in a row that etcd has refused
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.etcd.members" }
 
@@ -60,7 +73,7 @@ function M.new(urls, options)
   end
   return setmetatable({
     urls = urls, clients = clients, at = loop.random(1, #urls), options = options, token = nil,
-    reachable = nil, fault = nil, failures = 0,
+    reachable = nil, fault = nil, failures = 0, heard = {}, streams = {}, other_password = nil, refused_leases = 0,
   }, metatable)
 end
 
@@ -82,21 +95,37 @@ function M.refusal(text, code)
   return errors.indefinite("EAGAIN", message), false
 end
 
-local function read(self, url, path, response)
-  local answer = json.decode(response.body)
-  if type(answer) ~= "table" then
-    local make = response.status == 404 and errors.definite or errors.indefinite
-    return nil, make("EPROTO", ("%s%s answers with %d and no JSON: is it a client URL of etcd 3.4 or later?"):format(
-      url, path, response.status)), false
-  elseif not answer.error then
-    return answer.result or answer -- of a stream: its first message
-  end
+-- The error in a JSON document. Its form depends on the version of etcd's gateway:
+--
+--              call                           stream
+--   3.4, 3.5   {error, message, code}         {error: {message, grpc_code}}
+--   3.6        {message, code}                {error: {message, code}}
+local function read_error(self, answer)
   local err = type(answer.error) == "table" and answer.error or answer
-  local text = tostring(err.message or answer.error)
-  if OLD_TOKEN[text] then
+  local text = err.message or answer.error
+  if type(text) ~= "string" then
+    return nil
+  elseif OLD_TOKEN[text] then
     self.token = nil
   end
-  return nil, M.refusal(text, err.code or err.grpc_code)
+  return M.refusal(text, err.code or err.grpc_code)
+end
+
+-- Only an answer with etcd's header is a success: a proxy may send any JSON with any status.
+local function read(self, url, path, response)
+  local answer = json.decode(response.body)
+  answer = type(answer) == "table" and answer or {}
+  local result = type(answer.result) == "table" and answer.result or answer -- of a stream: its first message
+  if response.status == 200 and type(result.header) == "table" then
+    return result
+  end
+  local err, final = read_error(self, answer)
+  if err then
+    return nil, err, final
+  end
+  local make = response.status == 404 and errors.definite or errors.indefinite
+  return nil, make("EPROTO", ("%s%s answers with %d and no JSON of etcd's: is it a client URL of etcd 3.4 or later?")
+    :format(url, path, response.status)), false
 end
 
 -- ---------------------------------------------------------------- asking
@@ -107,25 +136,28 @@ local function ask(self, at, path, body, seconds)
     body = body, headers = headers, timeout = seconds,
   })
   if response then
+    self.heard[at] = loop.clock()
     return read(self, self.urls[at], path, response)
   end
   return nil, (unsent and errors.definite or errors.indefinite)(code, ("%s: %s"):format(self.urls[at], text)), false
 end
 
 -- The token that requests need where etcd has users.
-local function authenticate(self, at, seconds)
+local function authenticate(self, at, seconds, password)
   local options = self.options
   if not options.username or self.token then
     return true
   end
   local answer, err, final = ask(self, at, "/v3/auth/authenticate", {
-    name = options.username, password = options.password or "",
+    name = options.username, password = password or options.password or "",
   }, seconds)
   if answer then
     self.token = answer.token
     return true
   elseif err.message:find "authentication is not enabled" then -- then nobody needs one
     return true
+  elseif self.other_password and not password and err.message:find "authentication failed" then
+    return authenticate(self, at, seconds, self.other_password)
   end
   return nil, errors.definite(err.code, err.message), final
 end
@@ -144,6 +176,16 @@ end
 local function choose_next(self, at)
   if self.at == at then -- else another call has found one already
     self.at = at % #self.urls + 1
+  end
+end
+
+-- A member that hangs keeps its streams open and silent. They end, and continue at another member.
+local function abandon(self, at)
+  choose_next(self, at)
+  for _, stream in ipairs(#self.urls > 1 and self.streams or {}) do
+    if stream.at == at then
+      stream.response:close()
+    end
   end
 end
 
@@ -179,6 +221,9 @@ function methods:ask(path, body, repeats, seconds)
       return answer, sent
     end
     attempts, uncertain = attempts + 1, uncertain or not err.definite
+    if err.code == "ETIMEDOUT" then
+      abandon(self, at)
+    end
     local make = uncertain and errors.indefinite or errors.definite
     if final or uncertain and not repeats then
       return nil, make(err.code, err.message), final
@@ -195,18 +240,23 @@ function methods:ask(path, body, repeats, seconds)
 end
 
 -- Calls a function with a message, or tells what is wrong with it.
-local function read_message(text, on_message)
+local function read_message(self, text, on_message)
   local message = json.decode(text)
-  if type(message) == "table" and message.result then
-    return on_message(message.result)
+  message = type(message) == "table" and message or {}
+  local result = message.result
+  if type(result) ~= "table" then
+    return false, read_error(self, message) or errors.indefinite("EPROTO", "etcd has sent what is no message")
   end
-  local err = type(message) == "table" and message.error or {}
-  return false, (M.refusal(tostring(err.message or "etcd has sent what is no message"), err.grpc_code))
+  local reason = result.canceled and tostring(result.cancel_reason or ""):gsub("^rpc error: .- desc = ", "")
+  if reason and reason ~= "" and not reason:find "compacted" then -- etcd refuses a watch in this way
+    return false, (read_error(self, { message = reason, code = PERMISSION_DENIED }))
+  end
+  return on_message(result)
 end
 
 -- Calls a function with each message, a line of JSON, until it returns false. An error at the end comes without a line
 -- break.
-local function read_messages(response, on_message)
+local function read_messages(self, response, on_message)
   local pieces = {}
   while true do
     local piece, text, code = response:read()
@@ -215,14 +265,14 @@ local function read_messages(response, on_message)
     elseif not piece then
       local rest, _, err = table.concat(pieces), nil, nil
       if rest ~= "" and not text then
-        _, err = read_message(rest, on_message)
+        _, err = read_message(self, rest, on_message)
       end
       return err or errors.indefinite(code or "EOF", text or "etcd has ended the stream")
     end
     local from, stop = 1, piece:find("\n", 1, true)
     while stop do
       pieces[#pieces + 1] = piece:sub(from, stop - 1)
-      local more, err = read_message(table.concat(pieces), on_message)
+      local more, err = read_message(self, table.concat(pieces), on_message)
       if not more then
         return err
       end
@@ -231,6 +281,46 @@ local function read_messages(response, on_message)
     end
     pieces[#pieces + 1] = piece:sub(from)
   end
+end
+
+-- Asks a member for a sign of life whenever nothing was heard from it for a timeout.
+local function probe(self, at)
+  local seconds = self.options.timeout
+  while true do
+    task.sleep(math.max((self.heard[at] or 0) + seconds - loop.clock(), seconds / 10))
+    if loop.clock() >= (self.heard[at] or 0) + seconds then
+      local _, err = ask(self, at, "/v3/kv/range", PROBE, seconds / 2)
+      if err and err.code == "ETIMEDOUT" then
+        return abandon(self, at)
+      end
+    end
+  end
+end
+
+-- Reads a stream, for as long as its member is not found to hang.
+local function follow(self, at, response, on_message)
+  local stream, prober = { at = at, response = response }, #self.urls > 1 and task.spawn(probe, self, at)
+  table.insert(self.streams, stream)
+  local held <close> = setmetatable({}, { -- luacheck: ignore 211
+    __close = function()
+      for i = #self.streams, 1, -1 do
+        if self.streams[i] == stream then
+          table.remove(self.streams, i)
+        end
+      end
+      if prober then
+        prober:cancel()
+      end
+      response:close()
+    end,
+  })
+  local err = read_messages(self, response, function(message)
+    self.heard[at] = loop.clock()
+    tell(self)
+    return on_message(message)
+  end)
+  local is_abandoned = err and err.code == "ECANCELED"
+  return is_abandoned and errors.indefinite("ETIMEDOUT", self.urls[at] .. " does not answer") or err
 end
 
 ---Asks one member for a stream, and reads it until it ends, breaks, or has been silent for long.
@@ -254,11 +344,7 @@ function methods:stream(path, body, on_message)
       headers = { Authorization = self.token, ["Grpc-Metadata-hasleader"] = "true" },
     })
     if response then
-      local held <close> = response -- luacheck: ignore 211
-      err = read_messages(response, function(message)
-        tell(self)
-        return on_message(message)
-      end)
+      err = follow(self, at, response, on_message)
     else
       err = errors.definite(code, ("%s: %s"):format(self.urls[at], text))
     end

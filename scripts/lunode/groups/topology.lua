@@ -47,6 +47,7 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field name string         of the store
 ---@field username? string
 ---@field password? string
+---@field literal_password? string  as it was written, if percent-decoding has changed it
 ---@field tls? lunode.tls_options
 
 ---@class lunode.groups.topology
@@ -338,6 +339,7 @@ function M.start(host, given)
       endpoints = given.endpoints, username = given.username, password = given.password, tls = given.tls,
     },
   }, metatable)
+  self.client.members.other_password = given.literal_password
   self.facts = facts.new(self.client, NODE_TTL)
   self.controller = controllers.new(self)
   return self
