@@ -60,7 +60,7 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field changes integer   how often etcd has told of leaders
 ---@field sharing lunode.groups.leaders?  tells the other nodes of this group
 ---@field admission lunode.groups.admission?  nil: this cluster is always the group of its name
----@field latest {map: lunode.groups.map?, revision: integer}?  what etcd has, while this node leads and has read it
+---@field latest {map: lunode.groups.map?, revision: integer, is_taken: boolean?}?  etcd's, while this node leads
 ---@field private role lunode.groups.role  while this node leads
 ---@field private has_leaders boolean      `leaders` was read from etcd in this term of office
 ---@field controller lunode.groups.controller
@@ -133,6 +133,7 @@ local function see_map(self, text, revision)
   end
   self.latest = { map = map, revision = revision }
   if self.role == "member" and judge(self) == "member" then
+    self.latest.is_taken = true
     reconcile(self, self.latest)
   end
 end
@@ -213,9 +214,9 @@ end
 
 local function take_role(self)
   local role = self.latest and judge(self) or "undecided"
-  if role == self.role or role == "undecided" then
+  if role == "undecided" or role == self.role and (role == "candidate" or self.latest.is_taken) then
     return
-  elseif self.role ~= "undecided" then
+  elseif self.role ~= "undecided" and self.role ~= role then
     return leave_office(self) -- the keys of the former role go with its lease
   end
   self.role = role
@@ -223,6 +224,7 @@ local function take_role(self)
     return self.admission:stand()
   end
   local map = self.latest.map
+  self.latest.is_taken = true
   if map and not map.restoring then
     self.host.take(map, self.leaders) -- now, because the names of its keys depend on the map
   end
