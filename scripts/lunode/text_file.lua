@@ -21,7 +21,7 @@ function M.unmark(text, name)
       return nil, ("%s: the file is in %s; save it as UTF-8"):format(name, refused[2])
     end
   end
-  return (text:gsub("^\xef\xbb\xbf", ""))
+  return text:find "^\xef\xbb\xbf" and text:sub(4) or text
 end
 
 local function read(path, most)
@@ -51,7 +51,8 @@ end
 ---@return string? err   one line, with the path in it
 function M.read(path, most)
   local text, err = read(path, most)
-  return text and text:gsub("\r\n?", "\n"), err
+  -- A plain search is a hundred times faster than the pattern, and simulated nodes read every module at each start.
+  return text and text:find("\r", 1, true) and text:gsub("\r\n?", "\n") or text, err
 end
 
 ---As Lua's loadfile.
