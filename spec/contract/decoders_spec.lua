@@ -254,7 +254,7 @@ local function contract(world)
             conn:pause()
           end,
         })
-        local sent = math.ceil(6000 / #case.messages)
+        local sent = math.ceil(6000 * math.max(world.volume, 0.1) / #case.messages)
         client:write(case.bytes:rep(sent))
         till(function()
           return n > 1

@@ -124,7 +124,7 @@ describe("the page of a trace", function()
   it("goes from event to event with keys, and shows what is in each, as text", function()
     local dom = act [[
       press("Home"); tell("first", $("about").textContent);
-      for (let i = 0; i < 1000; i++) press("j");
+      for (let i = 0; i <= visible.length; i++) press("j");
       tell("last", selected === visible[visible.length - 1].at);
       press("/"); view.focus(); press("Escape"); press("t"); press("+"); press("-"); press("t"); press("0");
       choose(R.findIndex(r => r.k === "send" && r.d), true);
