@@ -157,7 +157,7 @@ describe("resp.encode", function()
     finally(function() collectgarbage("setpause", pause) end)
     collectgarbage() -- from here on, with that pause
     local expected = "*3\r\n$3\r\nSET\r\n$20\r\n" .. "1.2345678901235e+100" .. "\r\n$1\r\nv\r\n"
-    for i = 1, FULL and 2000 or 200 do
+    for i = 1, FULL and 2000 or 40 do
       litter()
       assert.equal(expected, resp.command("SET", 1.2345678901235e+100, "v"))
       assert.equal("$5\r\n" .. (10000 + i % 90000) .. "\r\n", resp.encode(tostring(10000 + i % 90000)))

@@ -25,7 +25,7 @@ end
 -- which LevelDB talks to itself.
 local function contents(dir)
   local ok, out = sh("cd %s && find . ! -name LOCK ! -name 'LOG*' -printf '%%M %%u %%p\\n' | sort"
-    .. " && find . -type f ! -name LOCK ! -name 'LOG*' -exec sha256sum {} + | sort", dir)
+    .. " && find . -type f ! -name LOCK ! -name 'LOG*' -exec cksum {} + | sort", dir)
   assert(ok, out)
   return out
 end

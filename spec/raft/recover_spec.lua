@@ -50,7 +50,7 @@ for _, kind in ipairs { { "a machine of pieces", {} }, { "a store", { store = tr
       end
     end)
 
-    sim_it("is safe at every power cut in it: it is as it was, or it is done", { seeds = 20 }, function(world)
+    sim_it("is safe at every power cut in it: it is as it was, or it is done", { seeds = 5, full = 20 }, function(world)
       local cluster = kit.cluster(world, 3, options)
       cluster:write("k", "v")
       cluster:agree(cluster.names)

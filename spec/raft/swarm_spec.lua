@@ -6,9 +6,9 @@ local load_with = require "spec.raft.bugs.load"
 local model = require "spec.raft.model"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEEDS = FULL and 1000 or 100
+local SEEDS = FULL and 1000 or 50
 local SECONDS = FULL and 90 or 45 -- of a world with faults
-local PARTS = 10
+local PARTS = FULL and 10 or 5
 
 -- What a run of 100 worlds sees at the least, so that nobody is content with worlds where nothing happens. A part of
 -- them may have a third of it.

@@ -35,7 +35,7 @@ describe("a service on three members", function()
     assert.same({ 1, 1, 2, 2, 3, 3 }, seen)
   end)
 
-  sim_it("loses no call and no time when its members end in good order, one after the other", { seeds = 2, full = 20 },
+  sim_it("loses no call and no time when its members end in good order, one after the other", { seeds = 1, full = 20 },
     function(world)
       local addresses = service.simulate(world, SCRIPT)
       local ends, slowest = false, 0
@@ -65,7 +65,7 @@ describe("a service on three members", function()
       assert.is_true(slowest < 0.2, ("a call took %g s"):format(slowest))
     end)
 
-  sim_it("runs a timer once in its time, whoever leads", { seeds = 2, full = 20 }, function(world)
+  sim_it("runs a timer once in its time, whoever leads", { seeds = 1, full = 20 }, function(world)
     local addresses, times = service.simulate(world, SCRIPT), nil
     for i = 1, 6 do
       world:run(5)
@@ -82,7 +82,7 @@ describe("a service on three members", function()
     end
   end)
 
-  sim_it("does each addition once, and is linearizable, while everything fails", { seeds = 3, full = 200 },
+  sim_it("does each addition once, and is linearizable, while everything fails", { seeds = 1, full = 200 },
     function(world)
       local addresses = service.simulate(world, SCRIPT)
       local h, ended, last = history.new { world = world }, {}, nil

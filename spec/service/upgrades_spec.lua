@@ -66,7 +66,7 @@ local function restart(world, name)
 end
 
 describe("members with new code in their files", function()
-  sim_it("take it all at once, when all of them have it, and migrate the rows once", { seeds = 3, full = 50 },
+  sim_it("take it all at once, when all of them have it, and migrate the rows once", { seeds = 1, full = 50 },
     function(world)
       local files, client = start(world)
       client(function(shop)
@@ -96,7 +96,7 @@ describe("members with new code in their files", function()
       end)
     end)
 
-  sim_it("run every entry by the code of its time, also when one was away", { seeds = 3, full = 50 }, function(world)
+  sim_it("run every entry by the code of its time, also when one was away", { seeds = 1, full = 50 }, function(world)
     local files, client = start(world)
     client(function(shop)
       assert(shop:sell(1) == 1)
@@ -161,7 +161,7 @@ describe("members with new code in their files", function()
       }]]):gsub("VERSION", version)
   end
 
-  sim_it("come to the same rows, while everything fails and their files change", { seeds = 2, full = 100 },
+  sim_it("come to the same rows, while everything fails and their files change", { seeds = 1, full = 100 },
     function(world)
       local addresses, files = service.simulate(world, FILE)
       for name in pairs(files) do

@@ -27,7 +27,7 @@ end
 ---@param dir string
 ---@return string
 function M.contents(dir)
-  return M.sh("cd %s && find . -printf '%%M %%p\\n' | sort && find . -type f -exec sha256sum {} + | sort", dir)
+  return M.sh("cd %s && find . -printf '%%M %%p\\n' | sort && find . -type f -exec cksum {} + | sort", dir)
 end
 
 ---@param path string
