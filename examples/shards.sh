@@ -74,7 +74,7 @@ until_ok client 1 set greeting 'hello from any node'
 start g2 4
 start g3 5
 until_ok "$LUNODE" cluster rebalance --dry-run
-"$LUNODE" cluster groups
+"$LUNODE" cluster groups || true # a member may still be starting
 client 5 get greeting
 
 echo "== a client counts, through a node of the second group, while slots move to the others"
@@ -93,6 +93,7 @@ leader=$("$LUNODE" cluster groups | sed -n 's/^g1 .* \(n[123]\)  *[0-9].*/\1/p')
 echo "== kill -9 $leader, which leads the first group"
 eval "kill -9 \$pid_$leader"
 until_ok client 5 set greeting 'hello without it'
+until_ok awk '/^[0-9]/ { n++ } END { exit n <= 100 }' "$dir/replies" # also on a slow machine
 rm "$dir/load"
 wait "$load" || true
 
@@ -101,4 +102,4 @@ acknowledged=$(grep -c '^[0-9]' "$dir/replies")
 there=$(client 5 mget $(seq -f counter:%g 0 99) | awk '{ sum += $1 } END { print sum }')
 echo "== $acknowledged additions were acknowledged, and $there are there"
 [ "$there" -ge "$acknowledged" ]
-"$LUNODE" cluster groups
+"$LUNODE" cluster groups || true # it exits with 1, because a member is down

@@ -68,7 +68,7 @@ describe("examples/shards.sh", function()
     assert.matches("hello from any node\n", out)
     local acknowledged, there = out:match "== (%d+) additions were acknowledged, and (%d+) are there"
     assert.is_true(tonumber(acknowledged) > 100 and tonumber(there) >= tonumber(acknowledged), out)
-    assert.matches("g1 .* 5,462 .* ok\ng2 .* 5,461 .* ok\ng3 .* 5,461 .* ok\n$", out)
+    assert.matches("g1 .* 5,462 .* n%d down[^\n]*\ng2 .* 5,461 .* ok\ng3 .* 5,461 .* ok\n$", out)
     local pipe = assert(io.popen("ls -A " .. tmp.quote(dir)))
     assert.equal("", pipe:read "a")
     pipe:close()

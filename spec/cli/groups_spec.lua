@@ -56,6 +56,22 @@ move 2  g1 → g2  8192-16383  ██████░░░░░░  50 %]], tex
     assert.matches("no answer", table_of.render(map, {}, "ok"))
   end)
 
+  it("names members that are not well, and counts them against the deployment's health", function()
+    local map, well = map_of(2), { leader = "n1", unwell = {}, etcd = "ok" }
+    local function is_healthy(fields, etcd_state)
+      return table_of.is_healthy(map, { g1 = well, g2 = fields and maps.with(well, fields) }, etcd_state or "ok")
+    end
+    local unwell = { unwell = { n2 = "down", n3 = "disk full" } }
+    assert.matches("n2 down, n3 disk full", table_of.render(map, { g1 = maps.with(well, unwell) }, "ok"))
+    assert.is_true(is_healthy {})
+    assert.is_false(is_healthy({}, "unreachable"))
+    for _, fields in ipairs { unwell, false, { leader = false }, { trouble = "x" }, { etcd = "unreachable" } } do
+      assert.is_false(is_healthy(fields))
+    end
+    map = maps.remove_group(map, "g2")
+    assert.is_true(is_healthy(false))
+  end)
+
   it("tells what a plan moves, and how to take it back", function()
     local before = map_of(3)
     local after = maps.rebalance(before)
@@ -108,7 +124,8 @@ g1 → g3  5461 slots  5462-10922
     start(2, disk .. "/data")
     run("move", "0-16383", "g2", "--no-wait")
     wait.till(function()
-      return run("groups"):find "slots do not come to g2 for now: .* full disk"
+      local code, out = lunode.run { "cluster", "groups", "--node", "127.0.0.1:" .. nodes[1].port }
+      return code == 1 and out:find "slots do not come to g2 for now: .* full disk"
     end, 60)
     run "cancel"
     run("remove-group", "g2")

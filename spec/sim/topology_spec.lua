@@ -5,6 +5,7 @@ local etcd = require "lunode.etcd"
 local kv_kit = require "spec.sim.kv_kit"
 local placed = require "spec.sim.placed_kit"
 local maps = require "lunode.groups.map"
+local shards = require "lunode.kv.cluster.shards"
 
 -- What a node says to GROUPS CHANGE.
 local function change(world, groups, name, ...)
@@ -79,6 +80,33 @@ describe("groups whose map is in etcd", function()
       end
       return node_of(groups, "g1").groups.reports.g2
     end, 20))
+  end)
+
+  sim_it("send clients to living members only, with or without etcd", { seeds = 1 }, function(world)
+    local store = placed.start(world, { g1 = 3, g2 = 1 })
+    local g1, asked = store.groups.g1, node_of(store.groups, "g2")
+    local function await_listed(count)
+      assert(world:run_until(function()
+        local listed = shards.master_first(shards.list(asked)[1], true)
+        for _, member in ipairs(listed) do
+          if not g1:is_up(member.id) then
+            return false
+          end
+        end
+        return #listed == count and g1:is_up(listed[1].id).groups:leads()
+      end, 20), "a dead member is listed, or a living one is not")
+    end
+    await_listed(3)
+    local follower = g1:leader() == "g1-1" and "g1-2" or "g1-1"
+    world:kill(follower)
+    await_listed(2)
+    world:restart(follower)
+    await_listed(3)
+    for _, name in ipairs(store.etcd.nodes) do
+      world:kill(name)
+    end
+    world:kill(g1:leader())
+    await_listed(2)
   end)
 
   sim_it("serve on without etcd, also after a restart, and give it the map back", { seeds = 1 }, function(world)

@@ -45,7 +45,7 @@ are made by the leader.
 
 Many groups share the slots where nodes have a --topology. These show what they would move, and ask:
 
-  groups        shows the groups: their nodes, who leads, slots, keys, and moves under way
+  groups        shows the groups: their nodes, who leads, slots, keys, members that are not well, and moves
   rebalance     gives each group its share of the slots; GROUP=WEIGHT gives one a larger share
   add-group     gives GROUP its share, once its nodes have been started
   remove-group  gives the slots of GROUP to the others; then its nodes can be ended
@@ -74,8 +74,8 @@ examples:
   lunode cluster rebalance --dry-run
 
 exit codes:
-  0    done; of status, groups and wait: there is a leader, and all members are well; of verify: all members
-       were compared and are identical
+  0    done; of status, groups and wait: there is a leader, and all members are well; of groups also: etcd
+       answers, and no move is blocked; of verify: all members were compared and are identical
   1    it failed, or is not so: the message says why
   2    wrong usage
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)

@@ -73,9 +73,14 @@ local function ask_group(group, ask)
   return found
 end
 
--- As ask_group, with all diverged members in `diverged`: only a member itself knows that it has diverged.
+local function complaint_of(one)
+  return not one and "down" or one.diverged and "diverged" or one.full and "disk full"
+    or not one.leader and "cut off" or nil
+end
+
+-- As ask_group, with `unwell`: what is wrong with members, by id. Only a member itself knows that it has diverged.
 local function ask_whole_group(group, ask)
-  local ids, tasks, answers, diverged = sorted.keys(group.nodes), {}, {}, {}
+  local ids, tasks, answers, unwell = sorted.keys(group.nodes), {}, {}, json.object {}
   for i, id in ipairs(ids) do
     tasks[i] = task.spawn(function()
       answers[id] = ask_node(group.nodes[id], ask)
@@ -85,11 +90,14 @@ local function ask_whole_group(group, ask)
   local found
   for _, id in ipairs(ids) do
     found = found and found.leader and found or answers[id] or found
-    diverged[#diverged + 1] = answers[id] and answers[id].diverged and id or nil
+    unwell[id] = complaint_of(answers[id])
   end
   found = found and answers[found.leader] or found
   if found then
-    found.diverged = diverged[1] and diverged or nil
+    for id in (found.down or ""):gmatch "%S+" do -- its leader does not hear from it
+      unwell[id] = unwell[id] or "down"
+    end
+    found.unwell = unwell
   end
   return found
 end
@@ -141,12 +149,7 @@ local function show(given, ask)
   if own.candidate then
     return files.complain(own.candidate)
   end
-  for name in pairs(map.groups) do
-    if not told[name] or not told[name].leader or told[name].diverged then
-      return files.EXIT_FAILURE
-    end
-  end
-  return 0
+  return shown.is_healthy(map, told, etcd) and 0 or files.EXIT_FAILURE
 end
 
 -- ---------------------------------------------------------------- changes

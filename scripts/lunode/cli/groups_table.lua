@@ -90,10 +90,30 @@ local function state_of(map, name, one)
     return "being removed"
   elseif not one then
     return "no answer"
-  elseif one.leader and one.diverged then
-    return table.concat(one.diverged, " ") .. " diverged"
   end
-  return one.leader and "ok" or "no leader"
+  local unwell = {}
+  for i, id in ipairs(sorted.keys(one.unwell or {})) do
+    unwell[i] = ("%s %s"):format(id, one.unwell[id])
+  end
+  unwell[#unwell + 1] = one.leader and one.etcd == "unreachable" and "no etcd" or nil
+  return not one.leader and "no leader" or unwell[1] and table.concat(unwell, ", ") or "ok"
+end
+
+---Whether nothing needs an operator's attention. A removed group that has no slots may be stopped.
+---@param map lunode.groups.map
+---@param told table<string, table>  what GROUPS SELF says, by group, with `unwell`: the states of members by id
+---@param etcd string
+---@return boolean
+function M.is_healthy(map, told, etcd)
+  local counts = maps.counts(map)
+  for name, group in pairs(map.groups) do
+    local one = told[name]
+    local is_well = one and one.leader and not next(one.unwell or {}) and not one.trouble and one.etcd ~= "unreachable"
+    if group.waiting or not is_well and not (group.removing and counts[name] == 0) then
+      return false
+    end
+  end
+  return etcd ~= "unreachable"
 end
 
 ---@param map lunode.groups.map

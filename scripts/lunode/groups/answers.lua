@@ -48,7 +48,8 @@ function M.own(groups, driver, topology, keys)
     number = groups.number, candidate = topology and topology.admission.trouble,
     group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
-    trouble = groups.moves.trouble, diverged = driver.divergence and { driver.id } or nil,
+    trouble = groups.moves.trouble, diverged = driver.divergence and true,
+    full = driver.core and driver:is_full() or nil, down = groups:leads() and groups.down ~= "" and groups.down or nil,
     etcd = not topology and "none" or topology.reachable and "ok" or "unreachable",
   }
 end

@@ -10,6 +10,7 @@
 --   TAKEN keys expires      that group does: they can go here
 --   FATE                    a source asks: → {keys, expires}: it was taken; {}: it never will be
 --   COMMON users            with a digest for the number: what all groups have in common, as common.lua has it
+--   LEADER                  → {its id, the ids of the members that are down}
 local commons = require "lunode.groups.common"
 local logger = require "lunode.logger"
 local restored = require "lunode.groups.restored"
@@ -222,6 +223,9 @@ local LATER = {
 }
 
 local AT_ONCE = {
+  LEADER = function(self)
+    return { self.groups:own_leader(), self.groups.down }
+  end,
   COMMON = function(self, _, digest, with_users)
     return self.common:answer(digest, with_users == 1)
   end,

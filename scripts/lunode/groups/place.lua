@@ -43,6 +43,7 @@ M.REPLACED = "another cluster has replaced this one as group %s, so it serves no
 ---@field spare string[]    the others, which may be down, or gone for good
 ---@field epoch integer     grows when commands may go other ways, for another reason than that `ownership` has changed
 ---@field private learned table<integer, string>  slot → group, as other groups have told it since this map came
+---@field down string  on the leader: the ids of this group's members that are down, separated by spaces
 ---@field has_joined boolean
 ---@field backup lunode.groups.backup?  that it was restored from, until its log has a map
 ---@field is_replaced boolean  a map says that another cluster has taken its name; it keeps the map before that one
@@ -335,6 +336,15 @@ function methods:leader_of(name)
   return best
 end
 
+---Whether another group's leader has reported that one of its members is down.
+---@param name string
+---@param id string
+---@return boolean
+function methods:is_down(name, id)
+  local report = self.reports[name .. "/down"]
+  return report ~= nil and (" %s "):format(report.leader):find((" %s "):format(id), 1, true) ~= nil
+end
+
 ---Where clients that know Redis Cluster, and other nodes, reach a group: its leader, where that is known.
 ---@param name string
 ---@return string? address  "HOST:PORT"
@@ -392,7 +402,7 @@ end
 ---@param name string  of its group
 function M.init(self, name)
   self.name, self.number, self.reports, self.text, self.has_joined, self.epoch = name, nil, {}, nil, false, 0
-  self.backup, self.is_replaced, self.is_fenced = nil, false, false
+  self.backup, self.is_replaced, self.is_fenced, self.down = nil, false, false, ""
   use(self, NO_MAP)
   self.ownership = ownerships.new()
 end

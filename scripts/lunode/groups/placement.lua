@@ -7,6 +7,8 @@ local topologies = require "lunode.groups.topology"
 
 local M = {}
 
+local SILENT = 3 -- election timeouts after which clients are no longer sent to a member
+
 -- How many slots of a move are here, and whether it has ended before all are.
 local function progress(groups, move)
   local taken, is_busy = 0, false
@@ -47,6 +49,15 @@ local function cancelled(groups)
   return list[1] and list or nil
 end
 
+-- The members that the leader has not heard from for a while, separated by spaces.
+local function members_down(driver)
+  local ids = {}
+  for _, peer in ipairs(driver:status().peers) do
+    ids[#ids + 1] = peer.silent_for > SILENT * driver.options.election_timeout and peer.id or nil
+  end
+  return table.concat(ids, " ")
+end
+
 ---@param groups lunode.groups.place
 ---@param driver lunode.raft.driver  of this member
 ---@param given lunode.groups.topology_options
@@ -65,6 +76,10 @@ function M.start(groups, driver, given, talk)
     map = function()
       return groups.map
     end,
+    down = function()
+      groups.down = members_down(driver)
+      return groups.down
+    end,
     is_fenced = function()
       return groups.is_fenced
     end,
@@ -78,7 +93,7 @@ function M.start(groups, driver, given, talk)
     end,
   }, given)
   topology.admission = admissions.new(groups, driver, topology)
-  topology.sharing = leaders_of_groups.new(driver, topology, talk)
+  topology.sharing = leaders_of_groups.new(groups, driver, topology, talk)
   return topology
 end
 

@@ -5,6 +5,7 @@
 --   /lunode/NAME/map              lunode.groups.map
 --   /lunode/NAME/map/controller   the node that folds what is told into the map: lunode.groups.controller
 --   /lunode/NAME/leaders/GROUP    the id of the node that leads
+--   /lunode/NAME/leaders/GROUP/down   the ids of its members that are down, separated by spaces; once there were any
 --   /lunode/NAME/nodes/GROUP/ID   "HOST:PORT"
 --   /lunode/NAME/reports/GROUP    {"members": [ID, …], "moves": [{"id": 57, "taken": 16, "ended": true}, …],
 --                                 and what lunode.groups.claims makes of it}
@@ -38,6 +39,7 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field leads fun(): boolean
 ---@field address fun(): string?                    "HOST:PORT", where clients reach it; nil: it does not register
 ---@field map fun(): lunode.groups.map              the newest one known; version 0: none
+---@field down? fun(): string                      called where it leads
 ---@field is_fenced? fun(): boolean                 its log says that another cluster has replaced this one
 ---@field report fun(): string                      as JSON; called where it leads
 ---@field take fun(map: lunode.groups.map, leaders: table<string, {leader: string}>)
@@ -160,7 +162,7 @@ local function follow_leaders(self)
   end, function(key, value)
     local group = key:match "^leaders/(.+)$"
     self.leaders[group] = value and { leader = value } or nil
-    if key == own then
+    if key == own or key == own .. "/down" then
       self.office:was_seen(self.prefix .. key, value)
     end
     self.changes = self.changes + 1
@@ -233,6 +235,15 @@ local function take_role(self)
   end, self.latest)
 end
 
+local function report(self)
+  local host, key = self.host, self.host.group .. "/down"
+  self.office:set(self.prefix .. "reports/" .. maps.key_of(host.map(), host.group), host.report())
+  local down = host.down and host.down() or ""
+  if down ~= "" or self.leaders[key] then
+    self.office:set(self.prefix .. "leaders/" .. key, down)
+  end
+end
+
 local function register(self)
   local host = self.host
   local address = host.address()
@@ -246,6 +257,16 @@ end
 function methods:hear(leaders)
   self.leaders = leaders
   self.host.take(self.host.map(), leaders)
+end
+
+---Another group's leader has answered while etcd is unreachable.
+---@param name string
+---@param id string
+---@param down string
+function methods:set_leader(name, id, down)
+  self.leaders[name], self.leaders[name .. "/down"] = { leader = id }, { leader = down }
+  self.changes = self.changes + 1
+  self.host.take(self.host.map(), self.leaders)
 end
 
 ---Looks whether what it says of this node is still so. To be called several times in an election timeout.
@@ -272,8 +293,10 @@ function methods:tick()
     self.office:set(self.prefix .. "leaders/" .. host.group, host.id)
     if now >= self.report_at then
       self.report_at = now + REPORT_AGAIN
-      self.office:set(self.prefix .. "reports/" .. maps.key_of(host.map(), host.group), host.report())
+      report(self)
     end
+  elseif host.down then
+    host.down() -- other groups ask for it while etcd is unreachable
   end
   if self.office then
     self.controller:tick()
@@ -354,6 +377,9 @@ function methods:close()
   end
   if self.admission then
     self.admission:stop()
+  end
+  if self.sharing then
+    self.sharing:close()
   end
   self.controller:close()
   self.client:close()

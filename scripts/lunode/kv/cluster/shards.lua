@@ -42,12 +42,15 @@ local function known_ranges(groups)
   return known.ranges
 end
 
--- The members of another group: all that is known of them is where they are.
+-- The members of another group: where they are, and whether their leader hears from them.
 local function others(node, name, group)
   local list = {}
   for i, id in ipairs(sorted.keys(group.nodes)) do
     local host, port = members.split(group.nodes[id])
-    list[i] = { id = id, node_id = members.node_id(node, id, name), host = host, port = port, up = true }
+    list[i] = {
+      id = id, node_id = members.node_id(node, id, name), host = host, port = port,
+      up = not node.groups:is_down(name, id),
+    }
   end
   return list
 end
