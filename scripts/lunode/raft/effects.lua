@@ -354,8 +354,8 @@ local function carry_out(self, update)
   if update.refused then
     self.requests:were_refused(update.refused)
   end
-  for _, dropped in ipairs(update.dropped or {}) do
-    tell_dropped(self, dropped)
+  for i = 1, update.dropped and #update.dropped or 0 do
+    tell_dropped(self, update.dropped[i])
   end
   if update.committed and not self.closed then
     table.move(update.committed, 1, #update.committed, #self.to_apply + 1, self.to_apply)

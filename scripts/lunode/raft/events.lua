@@ -52,18 +52,14 @@ local function entries_of(flat, prev_index)
   return entries
 end
 
----@param frame any[]
+---@param frame any[]  its fields become the message
 ---@param from string
 ---@param to string
 ---@return table?
 function M.decode(frame, from, to)
-  local fields = frame[2]
-  if type(fields) ~= "table" then
+  local message = frame[2]
+  if type(message) ~= "table" then
     return nil
-  end
-  local message = {}
-  for key, value in pairs(fields) do -- from a table to a table
-    message[key] = value
   end
   message.from, message.to = from, to
   message.entries = message.type == "append" and entries_of(frame[3], message.prev_index) or nil

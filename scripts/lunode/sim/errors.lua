@@ -123,16 +123,26 @@ function M.pcall(...)
   return xpcall((...), M.blame, select(2, ...))
 end
 
-function M.xpcall(fn, handler, ...)
-  if type(handler) ~= "function" then
-    return xpcall(fn, handler, ...) -- raises
-  end
-  return xpcall(fn, function(err)
+local function wrap(handler)
+  return function(err)
     if watchdog.ending() then
       return err
     end
     return handler(M.blame(err))
-  end, ...)
+  end
+end
+
+local wrapped = setmetatable({}, { __mode = "k" }) -- by handler: every loop iteration makes several of these calls
+
+function M.xpcall(fn, handler, ...)
+  local known = wrapped[handler]
+  if known then
+    return xpcall(fn, known, ...)
+  elseif type(handler) ~= "function" then
+    return xpcall(fn, handler, ...) -- raises
+  end
+  wrapped[handler] = wrap(handler)
+  return xpcall(fn, wrapped[handler], ...)
 end
 
 M.trim = trim

@@ -101,6 +101,19 @@ function methods:call(fn, ...)
   return told(self, leave(self, previous, index, guarded(self.name, errors.handle, fn, ...)))
 end
 
+-- As `call`, for a callback whose results nobody reads. Most calls are of this kind, and passing results on is slow.
+local function invoke(self, fn, ...)
+  local world, index = self.world, strings.__index
+  local previous = world.current
+  world.current, world.calls, strings.__index = self.node, world.calls + 1, self.strings
+  local ok, err, reason, where = guarded(self.name, errors.handle, fn, ...)
+  if ok then
+    world.current, strings.__index = previous, index
+  else
+    told(self, leave(self, previous, index, ok, err, reason, where))
+  end
+end
+
 ---Gives an error to the node's loop.on_error; without one it is the world's.
 ---@param text string
 function methods:report(text)
@@ -356,7 +369,7 @@ local function run_timers(self)
       local at = timer.at + timer.interval
       timers:add(timer, at > now and at or now + timer.interval)
     end
-    self:call(timer.fn, timer)
+    invoke(self, timer.fn, timer)
     if self.dead then
       return
     end
@@ -369,7 +382,7 @@ local function run_deferred(self)
   for i = 1, queue.count, 3 do
     local fn = queue[i]
     queue[i] = false
-    self:call(fn)
+    invoke(self, fn)
     if self.dead then
       break
     end
@@ -420,18 +433,20 @@ end
 
 local function run_hooks(self)
   local hooks = self.hooks
-  local i = 1
+  local i, has_closed = 1, false
   while hooks[i] do -- one that a hook adds runs in the same turn, as in the real loop
     local hook = hooks[i]
     if hook.fn then
-      self:call(hook.fn)
+      invoke(self, hook.fn)
       if self.dead then
         return
       end
+    else
+      has_closed = true
     end
     i = i + 1
   end
-  for j = #hooks, 1, -1 do
+  for j = has_closed and #hooks or 0, 1, -1 do
     if not hooks[j].fn then
       table.remove(hooks, j)
     end

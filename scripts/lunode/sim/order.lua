@@ -114,7 +114,7 @@ local function check_table(t, name, level)
 end
 
 local function make_pairs(self)
-  local function iterate(t)
+  local function iterate(t, meta)
     local keys, i = sorted_keys(self, t), 0
     return function()
       while true do
@@ -123,7 +123,12 @@ local function make_pairs(self)
         if key == nil then
           return nil
         end
-        local value = rawget(t, key)
+        local value
+        if meta == nil then
+          value = t[key]
+        else
+          value = rawget(t, key)
+        end
         if value ~= nil then -- else it was taken out on the way
           return key, value
         end
@@ -145,7 +150,7 @@ local function make_pairs(self)
         self.node:where()), 2)
     end
     check_table(t, "for iterator", 2)
-    return iterate(t)
+    return iterate(t, meta)
   end
 end
 
