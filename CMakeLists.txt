@@ -190,6 +190,7 @@ set(CORE_SOURCES
     core/store/store_renew.c
     core/store/store_scan.c
     core/store/store_settle.c
+    core/store/store_sim.c
     core/store/store_walk.c
     core/store/store_track.c
     core/store/store_warm.c
@@ -367,6 +368,7 @@ set(BINDING_SOURCES
     bindings/store_members.c
     bindings/store_packed.c
     bindings/store_rows.c
+    bindings/store_simulator.c
     bindings/store_track.c
     bindings/store_scored.c
     bindings/stream.c

@@ -81,6 +81,7 @@ int luaopen_lunode_resp(lua_State *L);
 int luaopen_lunode_runner(lua_State *L);
 int luaopen_lunode_score(lua_State *L);
 int luaopen_lunode_script(lua_State *L);
+int luaopen_lunode_sim_store_core(lua_State *L);
 int luaopen_lunode_slot(lua_State *L);
 int luaopen_lunode_store(lua_State *L);
 int luaopen_lunode_stream(lua_State *L);

@@ -13,6 +13,7 @@
 #include "store_reply.h"
 #include "store_rows.h"
 #include "store_scored.h"
+#include "store_simulator.h"
 #include "store_track.h"
 
 #include <errno.h>
@@ -23,7 +24,7 @@
 #define SCAN_TYPE     "lunode.scan"
 
 /* User values of a store's box. */
-enum { ON_FLUSHED = 1, ON_ROOM, STORE_VALUES = ON_ROOM };
+enum { ON_FLUSHED = 1, ON_ROOM, SIMULATOR, STORE_VALUES = SIMULATOR };
 
 /* Of a flush: the function to call, and the store's box, which has to live until then. */
 enum { FLUSH_FN = 1, FLUSH_STORE, FLUSH_VALUES = FLUSH_STORE };
@@ -38,6 +39,7 @@ struct store_box {
     lua_State *main;
     struct ln_scan *walk; /* the same of a walk */
     struct ln_members_prefix last;
+    struct ln_store_sim *sim; /* NULL: real. Owned by the user value SIMULATOR */
 };
 
 enum { WHAT_KEYS, WHAT_VALUES, WHAT_BOTH };
@@ -223,14 +225,28 @@ static int push_news(lua_State *L, const struct news *news) {
     return 3;
 }
 
+/* Lets push_callback find the box on top of the stack. */
+static void register_box(lua_State *L) {
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &boxes_key);
+    lua_pushvalue(L, -2);
+    lua_rawsetp(L, -2, lua_touserdata(L, -1));
+    lua_pop(L, 1);
+}
+
+/* Pushes the callback of a box that C knows by its address. False: there is none. */
+static bool push_callback(lua_State *L, const void *box, int which) {
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &boxes_key);
+    return lua_rawgetp(L, -1, box) == LUA_TUSERDATA &&
+           lua_getiuservalue(L, -1, which) == LUA_TFUNCTION;
+}
+
 static int call_flush(lua_State *L) {
     struct news *news = lua_touserdata(L, 1);
     struct flush_box *box = news->box;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, box->ref);
+    bool has_callback = push_callback(L, box, FLUSH_FN);
     ln_unpin(L, &box->ref);
-    if (lua_getiuservalue(L, 2, FLUSH_FN) != LUA_TFUNCTION)
-        return 0;
-    lua_call(L, push_news(L, news), 0);
+    if (has_callback)
+        lua_call(L, push_news(L, news), 0);
     return 0;
 }
 
@@ -253,19 +269,18 @@ static int store_flush(lua_State *L) {
     lua_setiuservalue(L, 3, FLUSH_FN);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, 3, FLUSH_STORE);
-    box->ref = ln_pin(L, 3);
+    register_box(L);
+    if (!store->sim)
+        box->ref = ln_pin(L, 3);
     detail.text[0] = '\0';
     int rc = ln_store_flush(store->store, &box->flush, &detail);
-    if (rc != LN_OK)
+    if (rc != LN_OK) {
         ln_unpin(L, &box->ref);
+    } else if (store->sim) { /* a pin would keep an abandoned world from being collected */
+        ln_simulator_await(L, store->sim, 2, 3);
+        lua_setiuservalue(L, 3, FLUSH_FN);
+    }
     return push_result(L, rc, &detail);
-}
-
-/* Pushes the callback of a box that C knows by its address. False: there is none. */
-static bool push_callback(lua_State *L, const void *box, int which) {
-    lua_rawgetp(L, LUA_REGISTRYINDEX, &boxes_key);
-    return lua_rawgetp(L, -1, box) == LUA_TUSERDATA &&
-           lua_getiuservalue(L, -1, which) == LUA_TFUNCTION;
 }
 
 static int call_flushed(lua_State *L) {
@@ -694,7 +709,9 @@ static int store_gc(lua_State *L) {
     struct store_box *box = luaL_checkudata(L, 1, STORE_TYPE);
     ln_value_release(&box->value);
     end_walk(box);
-    if (box->store)
+    if (box->sim)
+        ln_simulator_free(box->sim);
+    else if (box->store)
         ln_store_discard(box->store);
     box->store = NULL;
     return 0;
@@ -742,12 +759,11 @@ static struct ln_store_options check_options(lua_State *L, int index) {
     return options;
 }
 
-static int store_open(lua_State *L) {
-    lua_settop(L, 2);
+int ln_store_open_handle(lua_State *L, bool simulated) {
+    lua_settop(L, 3);
     struct ln_store_options options = check_options(L, 2);
     bool anywhere = options.engine && strcmp(options.engine, "memory") == 0;
     const char *dir = anywhere ? luaL_optstring(L, 1, NULL) : luaL_checkstring(L, 1);
-    struct ln_loop *loop = ln_lua_loop(L);
     struct ln_detail detail;
     struct store_box *box = lua_newuserdatauv(L, sizeof *box, STORE_VALUES);
     int at = lua_gettop(L);
@@ -759,15 +775,30 @@ static int store_open(lua_State *L) {
         lua_getfield(L, 2, "on_room");
         lua_setiuservalue(L, at, ON_ROOM);
     }
-    lua_rawgetp(L, LUA_REGISTRYINDEX, &boxes_key);
-    lua_pushvalue(L, at);
-    lua_rawsetp(L, -2, box);
-    lua_settop(L, at);
+    register_box(L);
     options.on_flushed = on_flushed;
     options.on_room = on_room;
     options.arg = box;
-    int rc = ln_store_open(loop, dir, &options, &detail, &box->store);
+    if (simulated) {
+        box->sim = ln_simulator_new(L, 3);
+        lua_setiuservalue(L, at, SIMULATOR);
+        if (!ln_simulator_attach(L, box->sim, at, dir, &options))
+            return 3;
+    }
+    int rc = simulated ? ln_store_sim_open(box->sim, dir, &options, &detail, &box->store)
+                       : ln_store_open(ln_lua_loop(L), dir, &options, &detail, &box->store);
+    lua_settop(L, at);
     return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
+}
+
+static int store_open(lua_State *L) {
+    return ln_store_open_handle(L, false);
+}
+
+struct ln_store_sim *ln_store_test_sim(lua_State *L, bool *open) {
+    const struct store_box *box = luaL_testudata(L, 1, STORE_TYPE);
+    *open = box && box->store;
+    return box ? box->sim : NULL;
 }
 
 static int store_inspect(lua_State *L) {
@@ -858,17 +889,17 @@ static const luaL_Reg store_functions[] = {
     {NULL, NULL},
 };
 
-static void new_boxes(lua_State *L) {
+void ln_store_new_weak_table(lua_State *L, const void *key) {
     lua_newtable(L);
     lua_createtable(L, 0, 1);
     lua_pushliteral(L, "v");
     lua_setfield(L, -2, "__mode");
     lua_setmetatable(L, -2);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &boxes_key);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, key);
 }
 
 int luaopen_lunode_store(lua_State *L) {
-    new_boxes(L);
+    ln_store_new_weak_table(L, &boxes_key);
     ln_new_type(L, STORE_TYPE, store_methods, store_close);
     luaL_getmetatable(L, STORE_TYPE);
     lua_pushcfunction(L, store_gc);

@@ -17,7 +17,8 @@
 #include <stdint.h>
 
 struct ln_engine_options {
-    size_t cache; /* bytes of block cache */
+    size_t cache;                /* bytes of block cache */
+    struct ln_engine_disk *disk; /* of the memory engine; NULL: it keeps nothing. Borrowed */
 };
 
 /* Each engine's object and iterator begin with these. */
@@ -98,6 +99,19 @@ struct ln_engine_ops {
     int (*iter_row)(struct ln_engine_iter *iter, struct ln_detail *detail,
                     struct ln_overlay_row *row);
 };
+
+/* A simulated disk under the memory engine. It stores versions: snapshots of all rows, which share
+ * their memory and outlive the engine. */
+struct ln_engine_disk {
+    struct ln_engine_ops ops; /* of the engine on it */
+    /* The version to open, borrowed; NULL: an empty one. */
+    int (*load)(struct ln_engine_disk *disk, const struct ln_engine_snapshot **version);
+    /* Takes the version that a batch yields, or NULL if the batch is empty. If it fails, so does
+     * the write. */
+    int (*save)(struct ln_engine_disk *disk, struct ln_engine_snapshot *version, bool sync);
+};
+
+void ln_engine_memory_release(struct ln_engine_snapshot *version);
 
 extern const struct ln_engine_ops ln_engine_leveldb;
 extern const struct ln_engine_ops ln_engine_memory;

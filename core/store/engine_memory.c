@@ -1,5 +1,5 @@
 /* The engine that keeps its rows in memory, for tests, caches and simulated worlds: nothing of it
- * is there at the next open.
+ * is there at the next open, unless it is on a simulated disk.
  *
  * A treap whose nodes never change once others can see them: a write copies the path to the root,
  * and shares the rest. So a snapshot, and each iterator, is a root; a batch is made beside the tree
@@ -28,10 +28,13 @@ struct node {
 
 struct ln_engine_snapshot {
     struct node *root;
+    size_t bytes;
+    uint64_t random; /* an engine that opens it must not repeat priorities */
 };
 
 struct engine {
     struct ln_engine base;
+    struct ln_engine_disk *disk;
     pthread_mutex_t lock; /* for root */
     struct node *root;
     size_t bytes; /* of all rows, as of the last batch */
@@ -87,13 +90,16 @@ static struct node *node_new(struct engine *e, struct row *row, uint64_t priorit
     return n;
 }
 
-/* A copy that may change, with the same children. */
-static struct node *node_copy(struct engine *e, const struct node *n) {
+/* Takes n, and returns a node that may change: n itself if it has no other owner, else a copy. */
+static struct node *writable(struct engine *e, struct node *n) {
+    if (!n || atomic_load(&n->owners) == 1)
+        return n;
     struct node *copy = node_new(e, n->row, n->priority);
     if (copy) {
         copy->left = retain(n->left);
         copy->right = retain(n->right);
     }
+    release(n);
     return copy;
 }
 
@@ -101,25 +107,20 @@ static int compare(const struct node *n, const void *key, size_t klen) {
     return ln_key_compare(n->row->data, n->row->klen, key, klen);
 }
 
-/* What lies below key, and the rest. Out of memory, rows are missing, and e->failed is set. */
-static void split(struct engine *e, const struct node *n, const void *key, size_t klen,
+/* Takes n: what lies below key, and the rest. Out of memory, rows are missing, and e->failed is
+ * set. */
+static void split(struct engine *e, struct node *n, const void *key, size_t klen,
                   struct node **below, struct node **rest) {
-    *below = *rest = NULL;
-    if (!n)
-        return;
-    struct node *copy = node_copy(e, n), *child;
-    if (!copy)
-        return;
-    if (compare(n, key, klen) < 0) {
-        child = copy->right;
-        split(e, child, key, klen, &copy->right, rest);
-        *below = copy;
+    n = writable(e, n);
+    if (!n) {
+        *below = *rest = NULL;
+    } else if (compare(n, key, klen) < 0) {
+        split(e, n->right, key, klen, &n->right, rest);
+        *below = n;
     } else {
-        child = copy->left;
-        split(e, child, key, klen, below, &copy->left);
-        *rest = copy;
+        split(e, n->left, key, klen, below, &n->left);
+        *rest = n;
     }
-    release(child);
 }
 
 /* Takes both, of which all of left lies below all of right. */
@@ -127,20 +128,14 @@ static struct node *merge(struct engine *e, struct node *left, struct node *righ
     if (!left || !right)
         return left ? left : right;
     bool from_left = left->priority > right->priority;
-    struct node *top = from_left ? left : right, *copy = node_copy(e, top), *child;
-    if (copy && from_left) {
-        child = copy->right;
-        copy->right = merge(e, retain(child), right);
-    } else if (copy) {
-        child = copy->left;
-        copy->left = merge(e, left, retain(child));
-    } else {
-        child = NULL;
+    struct node *top = writable(e, from_left ? left : right);
+    if (!top)
         release(from_left ? right : left);
-    }
-    release(child);
-    release(top);
-    return copy;
+    else if (from_left)
+        top->right = merge(e, top->right, right);
+    else
+        top->left = merge(e, left, top->left);
+    return top;
 }
 
 static size_t bytes_of(const struct node *n) {
@@ -163,14 +158,10 @@ static void begin(struct engine *e) {
 /* Puts row, which it takes, or nothing in the place of all that lies in the range. */
 static void replace(struct engine *e, const void *from, size_t from_len, const void *to,
                     size_t to_len, struct row *row) {
-    struct node *below, *rest, *within, *above = NULL, *fresh = NULL;
-    split(e, e->next, from, from_len, &below, &rest);
-    if (to) {
-        split(e, rest, to, to_len, &within, &above);
-        release(rest);
-    } else {
-        within = rest;
-    }
+    struct node *below, *within, *above = NULL, *fresh = NULL;
+    split(e, e->next, from, from_len, &below, &within);
+    if (to)
+        split(e, within, to, to_len, &within, &above);
     e->next_bytes -= bytes_of(within);
     release(within);
     if (row) {
@@ -181,7 +172,6 @@ static void replace(struct engine *e, const void *from, size_t from_len, const v
         e->next_bytes += row->klen + row->vlen;
         release_row(row);
     }
-    release(e->next);
     e->next = merge(e, merge(e, below, fresh), above);
 }
 
@@ -235,12 +225,23 @@ static void engine_discard(struct ln_engine *base) {
     e->gathering = e->failed = false;
 }
 
+static int save(struct engine *e, bool sync) {
+    struct ln_engine_snapshot *version = NULL;
+    if (e->gathering) {
+        version = malloc(sizeof *version);
+        if (!version)
+            return -ENOMEM;
+        *version = (struct ln_engine_snapshot){retain(e->next), e->next_bytes, e->random};
+    }
+    return e->disk->save(e->disk, version, sync);
+}
+
 static int engine_write(struct ln_engine *base, bool sync, struct ln_detail *detail) {
     struct engine *e = of(base);
-    (void)sync;
-    if (e->failed) {
+    int rc = e->failed ? -ENOMEM : e->disk ? save(e, sync) : LN_OK;
+    if (rc != LN_OK) {
         engine_discard(base);
-        return ln_detail_set(detail, -ENOMEM, "no memory");
+        return ln_detail_set(detail, rc, rc == -ENOMEM ? "no memory" : "simulated disk");
     }
     if (e->gathering) {
         pthread_mutex_lock(&e->lock);
@@ -264,12 +265,20 @@ static void engine_compact(struct ln_engine *base, const void *from, size_t from
 
 static int engine_open(const char *path, const struct ln_engine_options *options,
                        struct ln_detail *detail, struct ln_engine **out) {
-    (void)path, (void)options;
+    struct ln_engine_disk *disk = options ? options->disk : NULL;
+    const struct ln_engine_snapshot *version = NULL;
+    (void)path;
+    int rc = disk ? disk->load(disk, &version) : LN_OK;
+    if (rc != LN_OK)
+        return ln_detail_set(detail, rc, "simulated disk");
     struct engine *e = calloc(1, sizeof *e);
     if (!e)
         return ln_detail_set(detail, -ENOMEM, "no memory");
-    e->base.ops = &ln_engine_memory;
-    e->random = 0x9e3779b97f4a7c15u;
+    e->base.ops = disk ? &disk->ops : &ln_engine_memory;
+    e->disk = disk;
+    e->random = version ? version->random : 0x9e3779b97f4a7c15u;
+    e->root = version ? retain(version->root) : NULL;
+    e->bytes = version ? version->bytes : 0;
     pthread_mutex_init(&e->lock, NULL);
     *out = &e->base;
     return LN_OK;
@@ -336,14 +345,18 @@ static uint64_t engine_disk_bytes(struct ln_engine *base) {
 static struct ln_engine_snapshot *engine_snapshot(struct ln_engine *base) {
     struct ln_engine_snapshot *snapshot = malloc(sizeof *snapshot);
     if (snapshot)
-        snapshot->root = root_of(of(base), NULL);
+        *snapshot = (struct ln_engine_snapshot){.root = root_of(of(base), NULL)};
     return snapshot;
+}
+
+void ln_engine_memory_release(struct ln_engine_snapshot *version) {
+    release(version->root);
+    free(version);
 }
 
 static void engine_release(struct ln_engine *base, struct ln_engine_snapshot *snapshot) {
     (void)base;
-    release(snapshot->root);
-    free(snapshot);
+    ln_engine_memory_release(snapshot);
 }
 
 /* ---- iterators */

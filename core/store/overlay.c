@@ -234,7 +234,8 @@ void ln_overlay_distrust(struct ln_overlay *o) {
 
 const struct ln_overlay_node *ln_overlay_search(const struct ln_overlay *o, const void *key,
                                                 size_t klen) {
-    return ln_overlay_table_find(&o->table, ln_overlay_hash(key, klen), key, klen);
+    return ln_overlay_table_find(&o->table, ln_overlay_hash_seeded(o->fixed_seed, key, klen), key,
+                                 klen);
 }
 
 struct ln_overlay_row ln_overlay_row(const struct ln_overlay *o, const struct ln_overlay_node *n) {

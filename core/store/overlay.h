@@ -124,6 +124,7 @@ struct ln_overlay {     /* all fields private but the first five */
     uint64_t range_seq;             /* of the last write that deleted a range */
     struct ln_overlay_packs *packs; /* NULL: nothing is packed. Borrowed */
     bool ranges_saved; /* saved_ranges are those of the mark, and ranges have changed since */
+    bool fixed_seed;   /* see ln_overlay_hash_seeded; set before the first write */
 };
 
 struct ln_overlay_row {
@@ -249,6 +250,10 @@ int ln_key_compare(const void *a, size_t alen, const void *b, size_t blen);
 /* The same in all overlays of a process. */
 uint64_t ln_overlay_hash(const void *key, size_t klen);
 
+/* With fixed_seed, the same in all processes: a simulation needs that, because hashes decide when a
+ * table grows and which rows stay cached. */
+uint64_t ln_overlay_hash_seeded(bool fixed_seed, const void *key, size_t klen);
+
 bool ln_overlay_look(const struct ln_overlay *o, uint64_t hash, const void *key, size_t klen,
                      struct ln_overlay_row *row);
 
@@ -267,22 +272,24 @@ static inline bool ln_overlay_get_hashed(const struct ln_overlay *o, uint64_t ha
 
 static inline int ln_overlay_put(struct ln_overlay *o, const void *key, size_t klen,
                                  const void *value, size_t vlen) {
-    return ln_overlay_put_hashed(o, ln_overlay_hash(key, klen), key, klen, value, vlen);
+    return ln_overlay_put_hashed(o, ln_overlay_hash_seeded(o->fixed_seed, key, klen), key, klen,
+                                 value, vlen);
 }
 
 static inline int ln_overlay_put_new(struct ln_overlay *o, const void *key, size_t klen,
                                      const void *value, size_t vlen) {
-    return ln_overlay_put_new_hashed(o, ln_overlay_hash(key, klen), key, klen, value, vlen);
+    return ln_overlay_put_new_hashed(o, ln_overlay_hash_seeded(o->fixed_seed, key, klen), key, klen,
+                                     value, vlen);
 }
 
 static inline int ln_overlay_delete(struct ln_overlay *o, const void *key, size_t klen) {
-    return ln_overlay_delete_hashed(o, ln_overlay_hash(key, klen), key, klen);
+    return ln_overlay_delete_hashed(o, ln_overlay_hash_seeded(o->fixed_seed, key, klen), key, klen);
 }
 
 static inline bool ln_overlay_get(const struct ln_overlay *o, const void *key, size_t klen,
                                   struct ln_overlay_row *row) {
     return (o->count || o->range_count) &&
-           ln_overlay_look(o, ln_overlay_hash(key, klen), key, klen, row);
+           ln_overlay_look(o, ln_overlay_hash_seeded(o->fixed_seed, key, klen), key, klen, row);
 }
 
 const struct ln_overlay_node *ln_overlay_search(const struct ln_overlay *o, const void *key,

@@ -29,9 +29,14 @@ struct ln_overlay_segment {
 };
 
 /* Nobody can aim at one slot: addresses are random. */
-uint64_t ln_overlay_hash(const void *key, size_t klen) {
+uint64_t ln_overlay_hash_seeded(bool fixed_seed, const void *key, size_t klen) {
     static const char here;
-    return XXH3_64bits_withSeed(key, klen, (uint64_t)(uintptr_t)&here * XXH_PRIME64_1);
+    uint64_t seed = fixed_seed ? 1 : (uint64_t)(uintptr_t)&here;
+    return XXH3_64bits_withSeed(key, klen, seed * XXH_PRIME64_1);
+}
+
+uint64_t ln_overlay_hash(const void *key, size_t klen) {
+    return ln_overlay_hash_seeded(false, key, klen);
 }
 
 static size_t first_bits(uint64_t hash, unsigned depth) {
@@ -181,7 +186,7 @@ struct ln_overlay_node *ln_overlay_table_find(const struct ln_overlay_table *t, 
 
 /* Moves back what probing had pushed past the slot (Knuth, vol. 3, 6.4, algorithm R). */
 void ln_overlay_table_remove(struct ln_overlay *o, const struct ln_overlay_node *n) {
-    uint64_t hash = ln_overlay_hash(n->key, n->klen);
+    uint64_t hash = ln_overlay_hash_seeded(o->fixed_seed, n->key, n->klen);
     struct ln_overlay_segment *s = segment_of(&o->table, hash);
     size_t gap = find(s, hash, n->key, n->klen);
     assert(s->slots[gap].node == n);

@@ -51,6 +51,7 @@ struct range {
 /* One mapping, of which the system gives what is touched: buckets, door, and the ring. */
 struct ln_row_cache {
     size_t limit;
+    bool fixed_seed;
     char *memory; /* NULL: nobody has asked yet */
     struct bucket *buckets;
     size_t bucket_count;
@@ -191,7 +192,8 @@ static bool pass_oldest(struct ln_row_cache *c, bool may_move) {
         pop(c, size);
         return false;
     }
-    struct slot slot = find(c, ln_overlay_hash(data_of(e), e->klen), data_of(e), e->klen);
+    struct slot slot =
+        find(c, ln_overlay_hash_seeded(c->fixed_seed, data_of(e), e->klen), data_of(e), e->klen);
     bool sparse = c->live <= c->size - c->size / SPARSE;
     if (!may_move || e->seq <= c->dropped || !(e->again || sparse)) {
         remove_entry(c, slot);
@@ -276,11 +278,12 @@ void ln_row_cache_drop_range(struct ln_row_cache *c, const void *from, size_t fr
 
 /* ---- calls */
 
-struct ln_row_cache *ln_row_cache_new(size_t bytes) {
+struct ln_row_cache *ln_row_cache_new(size_t bytes, bool fixed_seed) {
     struct ln_row_cache *c = calloc(1, sizeof *c);
     if (!c)
         return NULL;
     c->limit = bytes < MOST_BYTES ? bytes : MOST_BYTES;
+    c->fixed_seed = fixed_seed;
     c->seq = 1;
     c->bucket_count = c->limit / ((size_t)SLOTS * SLOT_BYTES) + 1;
     c->door_bits = DOOR_LEAST;
@@ -360,7 +363,7 @@ void ln_row_cache_fetch_row(const struct ln_row_cache *c, uint64_t hash) {
 bool ln_row_cache_wants(struct ln_row_cache *c, const void *key, size_t klen) {
     if (!has_memory(c))
         return false;
-    uint64_t hash = ln_overlay_hash(key, klen);
+    uint64_t hash = ln_overlay_hash_seeded(c->fixed_seed, key, klen);
     uint64_t *word = &c->door[(hash & (c->door_bits - 1)) / 64], bit = (uint64_t)1 << hash % 64;
     if (*word & bit)
         return true;
@@ -381,7 +384,7 @@ void ln_row_cache_add(struct ln_row_cache *c, const void *key, size_t klen, cons
         return;
     for (int moved = 0; !has_space(c, size);)
         moved += pass_oldest(c, moved < MOST_MOVED);
-    uint64_t hash = ln_overlay_hash(key, klen);
+    uint64_t hash = ln_overlay_hash_seeded(c->fixed_seed, key, klen);
     struct slot slot = free_slot(c, hash);
     struct entry *e = entry_at(c, c->head);
     *e = (struct entry){.klen = (uint16_t)klen,

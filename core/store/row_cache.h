@@ -30,8 +30,9 @@ struct ln_row_cache_stats {
     size_t rows, bytes; /* bytes: of all memory it holds, its table included */
 };
 
-/* Holds at most so many bytes; 0: nothing. NULL: no memory. */
-struct ln_row_cache *ln_row_cache_new(size_t bytes);
+/* Holds at most so many bytes; 0: nothing. fixed_seed: see ln_overlay_hash_seeded. NULL: no memory.
+ */
+struct ln_row_cache *ln_row_cache_new(size_t bytes, bool fixed_seed);
 void ln_row_cache_free(struct ln_row_cache *cache);
 
 /* False: the cache does not know. hash: of the key, as overlays have it. */

@@ -32,7 +32,7 @@ static void assert_cached(struct ln_row_cache *c, const char *key, const char *v
 
 static void it_knows_rows_and_keys_without_rows(void **state) {
     (void)state;
-    struct ln_row_cache *c = ln_row_cache_new(1 << 20);
+    struct ln_row_cache *c = ln_row_cache_new(1 << 20, false);
     assert_cached(c, "a", "?");
     add(c, "a", "1");
     add(c, "", "the empty key");
@@ -52,7 +52,7 @@ static void it_knows_rows_and_keys_without_rows(void **state) {
 
 static void it_stays_within_its_memory(void **state) {
     (void)state;
-    struct ln_row_cache *c = ln_row_cache_new(200000);
+    struct ln_row_cache *c = ln_row_cache_new(200000, false);
     struct ln_row_cache_stats stats;
     char *value = calloc(1, 5000);
     for (uint32_t i = 0; i < 20000; i++) {
@@ -67,7 +67,7 @@ static void it_stays_within_its_memory(void **state) {
     assert_false(
         ln_row_cache_get(c, ln_overlay_hash(&large, sizeof large), &large, sizeof large, &found));
     ln_row_cache_free(c);
-    c = ln_row_cache_new(0);
+    c = ln_row_cache_new(0, false);
     add(c, "a", "1");
     assert_cached(c, "a", "?");
     ln_row_cache_free(c);
@@ -89,7 +89,7 @@ static bool read_row(struct ln_row_cache *c, uint32_t key) {
 static void what_is_read_once_does_not_push_out_what_is_hot(void **state) {
     (void)state;
     enum { HOT = 10 };
-    struct ln_row_cache *c = ln_row_cache_new(200000);
+    struct ln_row_cache *c = ln_row_cache_new(200000, false);
     size_t missed = 0;
     for (uint32_t once = 1000; once < 101000; once++) {
         read_row(c, once);
@@ -102,7 +102,7 @@ static void what_is_read_once_does_not_push_out_what_is_hot(void **state) {
 
 static void it_wants_what_is_asked_for_again(void **state) {
     (void)state;
-    struct ln_row_cache *c = ln_row_cache_new(1 << 20), *none = ln_row_cache_new(0);
+    struct ln_row_cache *c = ln_row_cache_new(1 << 20, false), *none = ln_row_cache_new(0, false);
     size_t wanted = 0;
     assert_false(ln_row_cache_wants(c, "a", 1));
     assert_true(ln_row_cache_wants(c, "a", 1));
@@ -117,7 +117,7 @@ static void it_wants_what_is_asked_for_again(void **state) {
 
 static void a_dropped_range_takes_what_was_there_and_no_more(void **state) {
     (void)state;
-    struct ln_row_cache *c = ln_row_cache_new(1 << 20);
+    struct ln_row_cache *c = ln_row_cache_new(1 << 20, false);
     add(c, "a", "1");
     add(c, "b", "1");
     add(c, "c", "1");
@@ -139,7 +139,7 @@ static void it_never_knows_what_is_wrong(void **state) {
     enum { KEYS = 200 };
     int version[KEYS] = {0};
     size_t hits = 0;
-    struct ln_row_cache *c = ln_row_cache_new(20000);
+    struct ln_row_cache *c = ln_row_cache_new(20000, false);
     for (int i = 0; i < 200000; i++) {
         size_t k = below(KEYS);
         char key[400], value[16];

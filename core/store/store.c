@@ -29,6 +29,7 @@ struct ln_layer *ln_layer_new(struct ln_store *s) {
         return NULL;
     ln_overlay_init(&layer->rows);
     layer->rows.packs = &s->packs;
+    layer->rows.fixed_seed = s->sim != NULL;
     layer->owners = 1;
     return layer;
 }
@@ -48,7 +49,8 @@ static void on_reap(struct ln_job *job) {
 void ln_layer_release(struct ln_store *s, struct ln_layer *layer) {
     if (--layer->owners > 0)
         return;
-    if (layer->rows.memory <= 1 << 20 || !s || s->closed) {
+    /* The garbage collector closes snapshots, and must not cause events in a simulation. */
+    if (layer->rows.memory <= 1 << 20 || !s || s->closed || s->sim) {
         ln_overlay_free(&layer->rows);
         free(layer);
         return;
@@ -90,14 +92,20 @@ void ln_store_keep_flushed(struct ln_store *s, struct ln_layer *layer) {
 
 /* ---- open */
 
-static int open_engine(struct ln_store *s, struct ln_detail *detail) {
-    struct ln_detail cause = {{0}};
-    struct ln_engine_options options = {.cache = s->options.cache / LN_STORE_BLOCKS};
+int ln_store_open_db(struct ln_store *s, struct ln_detail *cause) {
+    struct ln_engine_options options = {.cache = s->options.cache / LN_STORE_BLOCKS,
+                                        .disk = s->sim && s->ops->durable ? &s->sim->disk : NULL};
     char *path = NULL;
     if (s->dir && asprintf(&path, "%s/db", s->dir) < 0)
-        return ln_detail_set(detail, -ENOMEM, "no memory to open data directory %s", s->dir);
-    int rc = s->ops->open(path, &options, &cause, &s->engine);
+        return -ENOMEM;
+    int rc = s->ops->open(path, &options, cause, &s->engine);
     free(path);
+    return rc;
+}
+
+static int open_engine(struct ln_store *s, struct ln_detail *detail) {
+    struct ln_detail cause = {{0}};
+    int rc = ln_store_open_db(s, &cause);
     return rc == LN_OK ? LN_OK : ln_store_fail(s, detail, "open", rc, cause.text);
 }
 
@@ -138,12 +146,13 @@ static int read_state(struct ln_store *s, struct ln_detail *detail) {
     return rc == LN_OK ? LN_OK : ln_store_fail(s, detail, "open", rc, NULL);
 }
 
-static struct ln_store *store_new(struct ln_loop *loop, const char *dir,
+static struct ln_store *store_new(struct ln_loop *loop, struct ln_store_sim *sim, const char *dir,
                                   const struct ln_store_options *options) {
     struct ln_store *s = calloc(1, sizeof *s);
     if (!s)
         return NULL;
     s->loop = loop;
+    s->sim = sim;
     s->options = *options;
     s->options.engine = NULL;
     s->lock_fd = -1;
@@ -156,7 +165,7 @@ static struct ln_store *store_new(struct ln_loop *loop, const char *dir,
         memcpy(s->dir, dir, len);
     s->packs.limit = options->cache / PACKS_PART;
     s->active = ln_layer_new(s);
-    s->cache = ln_row_cache_new(options->cache - options->cache / LN_STORE_BLOCKS);
+    s->cache = ln_row_cache_new(options->cache - options->cache / LN_STORE_BLOCKS, sim != NULL);
     if (s->active && s->cache && (!dir || s->dir) && ln_store_flusher_init(s) == LN_OK) {
         s->active->number = s->number;
         return s;
@@ -174,6 +183,8 @@ static void on_closing(struct ln_job *job) {
         next = f->next;
         f->fn(f, -ECANCELED, NULL, 0);
     }
+    if (s->sim)
+        s->sim->store = NULL;
     free(s->dir);
     free(s);
 }
@@ -182,7 +193,7 @@ static int open_dir(struct ln_store *s, const char *engine, bool create, bool *u
                     struct ln_detail *detail) {
     char name[LN_STORE_DIR_ENGINE] = "memory";
     int rc = LN_OK;
-    if (s->dir)
+    if (s->dir && !s->sim)
         rc = ln_store_dir_open(s->dir, create, engine, detail, name, upgrade, &s->lock_fd);
     if (rc == LN_OK && !s->ops)
         s->ops = ln_engine_find(name);
@@ -190,29 +201,31 @@ static int open_dir(struct ln_store *s, const char *engine, bool create, bool *u
 }
 
 /* The engine by its name, before anything is touched. */
-static int check_engine(const char *dir, const char *name, struct ln_detail *detail) {
+static int check_engine(const char *dir, const char *name, bool load, struct ln_detail *detail) {
     const struct ln_engine_ops *ops = name ? ln_engine_find(name) : NULL;
     if (name && !ops)
         return ln_detail_set(detail, -EINVAL,
                              "there is no engine %s; give leveldb, rocksdb or memory", name);
     if (!dir && ops != &ln_engine_memory)
         return ln_detail_set(detail, -EINVAL, "only the engine memory goes without a directory");
-    return ops && ops->check ? ops->check(detail) : LN_OK;
+    return load && ops && ops->check ? ops->check(detail) : LN_OK;
 }
 
-int ln_store_open_engine(struct ln_loop *loop, const char *dir,
-                         const struct ln_store_options *options, const struct ln_engine_ops *ops,
-                         struct ln_detail *detail, struct ln_store **out) {
+static int open_store(struct ln_loop *loop, struct ln_store_sim *sim, const char *dir,
+                      const struct ln_store_options *options, const struct ln_engine_ops *ops,
+                      struct ln_detail *detail, struct ln_store **out) {
     struct ln_store_options o = options ? *options : LN_STORE_OPTIONS_DEFAULT;
     bool upgrade = false;
-    int rc = check_engine(dir, o.engine, detail);
+    int rc = check_engine(dir, o.engine, !sim, detail);
     if (rc != LN_OK)
         return rc;
-    struct ln_store *s = store_new(loop, dir, &o);
+    struct ln_store *s = store_new(loop, sim, dir, &o);
     if (!s)
         return ln_detail_set(detail, -ENOMEM, "no memory to open data directory %s",
                              dir ? dir : "(memory)");
     s->ops = ops;
+    if (sim)
+        sim->store = s;
     rc = open_dir(s, o.engine, o.create, &upgrade, detail);
     if (rc == LN_OK)
         rc = open_engine(s, detail);
@@ -225,6 +238,26 @@ int ln_store_open_engine(struct ln_loop *loop, const char *dir,
     else
         ln_store_discard(s);
     return rc;
+}
+
+int ln_store_open_engine(struct ln_loop *loop, const char *dir,
+                         const struct ln_store_options *options, const struct ln_engine_ops *ops,
+                         struct ln_detail *detail, struct ln_store **out) {
+    return open_store(loop, NULL, dir, options, ops, detail, out);
+}
+
+int ln_store_sim_open(struct ln_store_sim *sim, const char *dir,
+                      const struct ln_store_options *options, struct ln_detail *detail,
+                      struct ln_store **out) {
+    const struct ln_engine_ops *real = ln_engine_find(options->engine);
+    struct ln_engine_ops *ops = &sim->disk.ops;
+    *ops = ln_engine_memory;
+    if (real) { /* else open_store refuses the name */
+        ops->name = real->name;
+        ops->durable = real->durable;
+        ops->ranges = real->ranges;
+    }
+    return open_store(NULL, sim, dir, options, ops, detail, out);
 }
 
 int ln_store_open(struct ln_loop *loop, const char *dir, const struct ln_store_options *options,
@@ -257,7 +290,7 @@ void ln_store_close(struct ln_store *s) {
         free(layer);
     }
     ln_job_cancel(&s->reap_job);
-    ln_job_cancel(&s->tell_job);
+    ln_store_cancel(s, &s->tell_job);
     ln_timer_stop(&s->retry);
     ln_row_cache_free(s->cache);
     free(s->key.data);
@@ -265,7 +298,12 @@ void ln_store_close(struct ln_store *s) {
     ln_store_flusher_free(s);
     if (s->lock_fd >= 0)
         close(s->lock_fd);
-    ln_loop_closing(s->loop, &s->close_job, on_closing);
+    if (s->sim) {
+        s->sim->request(s->sim, LN_SIM_CLOSED);
+        ln_store_defer(s, &s->close_job, on_closing);
+    } else {
+        ln_loop_closing(s->loop, &s->close_job, on_closing);
+    }
 }
 
 void ln_store_discard(struct ln_store *s) {
@@ -331,14 +369,14 @@ int ln_store_mark_use(struct ln_store *s, uint32_t mark) {
 }
 
 uint32_t ln_store_last_use(const struct ln_store *s, const void *key, size_t klen) {
-    return s->uses ? s->uses[ln_overlay_hash(key, klen) % LN_STORE_USES] : 0;
+    return s->uses ? s->uses[ln_store_hash(s, key, klen) % LN_STORE_USES] : 0;
 }
 
 int ln_store_get(struct ln_store *s, const void *key, size_t klen, struct ln_detail *detail,
                  struct ln_value *value) {
     struct ln_overlay_row row;
     struct ln_cached cached;
-    uint64_t hash = ln_overlay_hash(key, klen);
+    uint64_t hash = ln_store_hash(s, key, klen);
     use(s, hash);
     if (ln_store_look(s, hash, key, klen, &row)) {
         if (row.deleted)
@@ -384,7 +422,7 @@ void ln_store_ahead(const struct ln_store *s, const struct ln_store_key *keys, s
     size_t layers = list_layers(s, rows);
     assert(count <= LN_STORE_AHEAD);
     for (size_t i = 0; i < count; i++) {
-        hashes[i] = ln_overlay_hash(keys[i].key, keys[i].len);
+        hashes[i] = ln_store_hash(s, keys[i].key, keys[i].len);
         ln_row_cache_fetch_slot(s->cache, hashes[i]);
         for (size_t k = 0; k < layers; k++)
             ln_overlay_fetch_slot(rows[k], hashes[i]);
@@ -415,7 +453,7 @@ static int written(struct ln_store *s, int rc, uint64_t digest) {
     s->digest = digest;
     s->dirty = true;
     if (s->active_since == 0)
-        s->active_since = ln_loop_now(s->loop) + 1; /* 0: nothing was written */
+        s->active_since = ln_store_now(s) + 1; /* 0: nothing was written */
     return LN_OK;
 }
 
@@ -459,7 +497,7 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
     if (rc != LN_OK)
         return rc;
     size_t rows = s->active->rows.count;
-    uint64_t hash = ln_overlay_hash(key, klen);
+    uint64_t hash = ln_store_hash(s, key, klen);
     use(s, hash);
     ln_row_cache_fetch_slot(s->cache, hash); /* it comes while the overlay has work */
     uint64_t digest = next_digest(s, PUT, key, klen, value, vlen);
@@ -489,7 +527,7 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
     int rc = may_write(s);
     if (rc != LN_OK)
         return rc;
-    uint64_t hash = ln_overlay_hash(key, klen);
+    uint64_t hash = ln_store_hash(s, key, klen);
     ln_row_cache_fetch_slot(s->cache, hash);
     uint64_t digest = next_digest(s, DELETE, key, klen, "", 0);
     rc = ln_overlay_delete_hashed(&s->active->rows, hash, key, klen);
@@ -531,7 +569,7 @@ void ln_store_rollback(struct ln_store *s) {
 
 void ln_store_lend(struct ln_store *s, const void *prefix, size_t len) {
     s->lending = false;
-    if (s->lent.len > 0 && s->lent_at != ln_loop_turn(s->loop))
+    if (s->lent.len > 0 && s->lent_at != ln_store_turn(s))
         ln_store_take_back(s);
     if (len == 0)
         return;
@@ -542,7 +580,7 @@ void ln_store_lend(struct ln_store *s, const void *prefix, size_t len) {
     }
     memcpy(s->lent.prefix, prefix, len);
     s->lent.len = len;
-    s->lent_at = ln_loop_turn(s->loop);
+    s->lent_at = ln_store_turn(s);
     s->lending = true;
 }
 
@@ -580,7 +618,7 @@ int ln_store_room(struct ln_store *s, struct ln_detail *detail) {
         return ln_detail_set(detail, s->failed, "%s", s->failure.text);
     if (s->full != LN_OK)
         rc = ln_detail_set(detail, s->full, "%s", s->failure.text);
-    else if (ln_store_memory(s) > s->options.limit)
+    else if (ln_store_over_limit(s))
         rc = ln_detail_set(detail, -EAGAIN,
                            "the flush is behind: %zu MiB of writes wait for the engine",
                            ln_store_memory(s) >> 20);

@@ -72,14 +72,12 @@ void ln_store_fill_run(struct ln_flusher *flusher) {
     struct ln_fill *f = &s->fill;
     f->state = LN_FILL_READS;
     pthread_mutex_unlock(&flusher->lock);
-    if (!f->from)
+    if (!f->from && !s->sim)
         malloc_trim(0); /* what the engine took to open: as much as its logs hold */
     bool more = read_part(s, f);
     pthread_mutex_lock(&flusher->lock);
     f->more = more;
     f->state = LN_FILL_HAS_READ;
-    pthread_cond_broadcast(&flusher->done);
-    ln_async_post(&flusher->async);
 }
 
 /* ---- on the loop */
@@ -91,7 +89,7 @@ static void take_rows(struct ln_store *s) {
         memcpy(&head, p, sizeof head);
         const char *key = p + sizeof head, *value = key + head.klen;
         p = value + head.vlen;
-        uint64_t hash = ln_overlay_hash(key, head.klen);
+        uint64_t hash = ln_store_hash(s, key, head.klen);
         if (ln_store_look(s, hash, key, head.klen, &newer))
             continue;
         ln_row_cache_drop(s->cache, hash, key, head.klen); /* somebody has read it */
@@ -103,7 +101,7 @@ static void ask(struct ln_store *s) {
     s->fill.epoch = s->epoch;
     pthread_mutex_lock(&s->flusher.lock);
     s->fill.state = LN_FILL_WANTED;
-    pthread_cond_signal(&s->flusher.wake);
+    ln_store_wake(s);
     pthread_mutex_unlock(&s->flusher.lock);
 }
 

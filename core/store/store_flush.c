@@ -16,54 +16,96 @@
 
 /* ---- the thread */
 
-static int64_t clock_now(void) {
+static struct ln_store *store_of(struct ln_flusher *f) {
+    return LN_OWNER(struct ln_store, flusher, f);
+}
+
+static int64_t clock_now(const struct ln_store *s) {
     struct timespec t;
+    if (s->sim)
+        return ln_store_now(s);
     (void)clock_gettime(CLOCK_MONOTONIC, &t);
     return (int64_t)t.tv_sec * LN_SECOND + t.tv_nsec;
 }
 
 /* REQUIRES, here and below: the lock is held, and so it is after. */
-static void run_flush(struct ln_flusher *f) {
-    struct ln_write *w = &f->write;
-    int64_t start = clock_now();
+static void run_batch(struct ln_flusher *f) {
+    int64_t start = clock_now(store_of(f));
     f->work = false;
     pthread_mutex_unlock(&f->lock);
-    int rc = ln_write_batch(w);
+    int rc = ln_write_batch(&f->write);
     pthread_mutex_lock(&f->lock);
-    f->nanoseconds = clock_now() - start;
-    if (rc == LN_OK && w->leftovers) { /* durable, but more is to do */
-        f->durable = true;
-        ln_async_post(&f->async);
-        pthread_mutex_unlock(&f->lock);
-        rc = ln_write_purge(w, &f->ask);
-        pthread_mutex_lock(&f->lock);
-    }
+    f->nanoseconds = clock_now(store_of(f)) - start;
+    f->status = rc;
+    f->durable = f->purge = rc == LN_OK && f->write.leftovers;
+    f->ended = !f->purge;
+}
+
+static void run_purge(struct ln_flusher *f) {
+    f->purge = false;
+    pthread_mutex_unlock(&f->lock);
+    int rc = ln_write_purge(&f->write, &f->ask);
+    pthread_mutex_lock(&f->lock);
     f->status = rc;
     f->ended = true;
-    pthread_cond_broadcast(&f->done);
-    ln_async_post(&f->async);
+}
+
+bool ln_flusher_step(struct ln_flusher *f) {
+    if (f->work)
+        run_batch(f);
+    else if (f->purge)
+        run_purge(f);
+    else if (store_of(f)->fill.state == LN_FILL_WANTED)
+        ln_store_fill_run(f);
+    else
+        return false;
+    return true;
 }
 
 static void *thread_main(void *arg) {
     struct ln_flusher *f = arg;
     pthread_mutex_lock(&f->lock);
     while (!f->quit) {
-        if (f->work)
-            run_flush(f);
-        else if (LN_OWNER(struct ln_store, flusher, f)->fill.state == LN_FILL_WANTED)
-            ln_store_fill_run(f);
-        else
+        if (ln_flusher_step(f)) {
+            pthread_cond_broadcast(&f->done);
+            ln_async_post(&f->async);
+        } else {
             pthread_cond_wait(&f->wake, &f->lock);
+        }
     }
     pthread_mutex_unlock(&f->lock);
     return NULL;
 }
 
-static void on_async(struct ln_async *async);
+void ln_store_wake(struct ln_store *s) {
+    if (s->sim)
+        s->sim->request(s->sim, LN_SIM_WAKE);
+    else
+        pthread_cond_signal(&s->flusher.wake);
+}
+
+/* Blocks until the flush that the thread has is over. */
+static void await_flush(struct ln_store *s) {
+    struct ln_flusher *f = &s->flusher;
+    if (s->sim) {
+        do /* a step sets `ended` when it begins, before its simulated time has passed */
+            s->sim->request(s->sim, LN_SIM_WAIT);
+        while (!f->ended);
+        return;
+    }
+    pthread_mutex_lock(&f->lock);
+    while (!f->ended)
+        pthread_cond_wait(&f->done, &f->lock);
+    pthread_mutex_unlock(&f->lock);
+}
+
+static void on_async(struct ln_async *async) {
+    ln_store_collect(LN_OWNER(struct ln_store, flusher.async, async));
+}
 
 int ln_store_start_thread(struct ln_store *s) {
     struct ln_flusher *f = &s->flusher;
-    if (f->started)
+    if (f->started || s->sim)
         return LN_OK;
     int rc = ln_async_start(s->loop, &f->async, on_async);
     if (rc != LN_OK)
@@ -115,6 +157,26 @@ size_t ln_store_memory(const struct ln_store *s) {
     for (size_t i = 0; i < s->frozen_count; i++)
         memory += s->frozen[i]->rows.memory;
     return memory;
+}
+
+/* What a layer counts against one of the bounds `overlay` and `limit`. An empty one counts nothing,
+ * because no flush would free it. The first row already allocates a block, so a bound far below
+ * that applies to keys and values: else each write would exceed it. */
+static size_t weight(const struct ln_layer *layer, size_t bound) {
+    enum { SMALL_BOUND = 16 << 10, SMALL_LAYER = 128 << 10 };
+    const struct ln_overlay *rows = &layer->rows;
+    if (ln_layer_empty(layer))
+        return 0;
+    if (bound <= SMALL_BOUND && rows->memory <= SMALL_LAYER)
+        return rows->bytes + rows->count + rows->range_count;
+    return rows->memory;
+}
+
+bool ln_store_over_limit(const struct ln_store *s) {
+    size_t limit = s->options.limit, sum = weight(s->active, limit);
+    for (size_t i = 0; i < s->frozen_count; i++)
+        sum += weight(s->frozen[i], limit);
+    return sum > limit;
 }
 
 static void drop_oldest(struct ln_store *s) {
@@ -177,7 +239,8 @@ int ln_store_kick(struct ln_store *s) {
     int rc = ln_store_start_thread(s);
     if (rc != LN_OK)
         return rc;
-    ln_store_keep_reserve(s);
+    if (!s->sim)
+        ln_store_keep_reserve(s);
     struct ln_layer *layer = s->frozen[0];
     if (!f->rest)
         f->rest = ln_layer_new(s); /* NULL: a purge goes on to its end, then */
@@ -190,7 +253,7 @@ int ln_store_kick(struct ln_store *s) {
                                  .leftovers = s->leftovers,
                                  .rest = f->rest ? &f->rest->rows : NULL};
     f->work = true;
-    pthread_cond_signal(&f->wake);
+    ln_store_wake(s);
     pthread_mutex_unlock(&f->lock);
     f->busy = true;
     return LN_OK;
@@ -201,8 +264,9 @@ static bool is_wanted(const struct ln_store *s) {
     bool wanted = s->wanted_number == s->active->number;
     if (s->logged ? s->dirty || (!wanted && ln_layer_empty(s->active)) : !wanted)
         return false;
-    return wanted || rows->memory >= s->options.overlay || rows->range_count >= LN_STORE_RANGES ||
-           (s->active_since > 0 && ln_loop_now(s->loop) - s->active_since >= s->options.max_age);
+    return wanted || weight(s->active, s->options.overlay) >= s->options.overlay ||
+           rows->range_count >= LN_STORE_RANGES ||
+           (s->active_since > 0 && ln_store_now(s) - s->active_since >= s->options.max_age);
 }
 
 void ln_store_maybe_seal(struct ln_store *s) {
@@ -293,8 +357,12 @@ static void on_retry(struct ln_timer *timer) {
 }
 
 static void retry_later(struct ln_store *s) {
-    if (s->full != LN_OK && (s->frozen_count > 0 || !s->engine))
-        (void)ln_timer_start(s->loop, &s->retry, LN_SECOND / 2, 0, on_retry);
+    if (s->full == LN_OK || (s->frozen_count == 0 && s->engine))
+        return;
+    if (s->sim)
+        s->sim->request(s->sim, LN_SIM_RETRY);
+    else
+        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
 }
 
 void ln_store_failed(struct ln_store *s, int status, const struct ln_detail *detail) {
@@ -345,10 +413,7 @@ int ln_store_wait(struct ln_store *s, struct ln_detail *detail) {
         if (rc != LN_OK)
             break;
         atomic_store(&f->ask, LN_PURGE_PAUSE_NOW);
-        pthread_mutex_lock(&f->lock);
-        while (!f->ended)
-            pthread_cond_wait(&f->done, &f->lock);
-        pthread_mutex_unlock(&f->lock);
+        await_flush(s);
         collect(s);
         ln_store_tell(s);
         rc = s->failed != LN_OK ? s->failed : s->full;
@@ -399,8 +464,7 @@ static void deliver(struct ln_store *s) {
         o->on_room(o->arg);
 }
 
-static void on_async(struct ln_async *async) {
-    struct ln_store *s = LN_OWNER(struct ln_store, flusher.async, async);
+void ln_store_collect(struct ln_store *s) {
     collect(s);
     ln_store_fill_collect(s);
     ln_store_maybe_seal(s);
@@ -414,7 +478,7 @@ static void on_tell(struct ln_job *job) {
 }
 
 void ln_store_tell(struct ln_store *s) {
-    ln_loop_defer(s->loop, &s->tell_job, on_tell);
+    ln_store_defer(s, &s->tell_job, on_tell);
 }
 
 int ln_store_flush(struct ln_store *s, struct ln_store_flush *flush, struct ln_detail *detail) {
@@ -427,7 +491,7 @@ int ln_store_flush(struct ln_store *s, struct ln_store_flush *flush, struct ln_d
     flush->number = last ? last->number : s->durable_number;
     if (pending || s->unsynced)
         flush->number = s->active->number;
-    if (flush->number > s->durable_number) {
+    if (flush->number > s->durable_number && !s->sim) {
         int rc = ln_store_start_thread(s);
         if (rc != LN_OK)
             return ln_store_fail(s, detail, "flush", rc, "no thread can be started");
@@ -483,13 +547,9 @@ void ln_store_close_engine(struct ln_store *s) {
  * before it was synced; what failed is still here, whole, and may be written twice. So the engine
  * begins anew from the disk. */
 static int reopen(struct ln_store *s) {
-    struct ln_engine_options options = {.cache = s->options.cache / LN_STORE_BLOCKS};
     struct ln_detail cause = {{0}};
-    char path[4096];
-    if (snprintf(path, sizeof path, "%s/db", s->dir) >= (int)sizeof path)
-        return -ENAMETOOLONG;
     ln_store_close_engine(s);
-    int rc = s->ops->open(path, &options, &cause, &s->engine);
+    int rc = ln_store_open_db(s, &cause);
     if (rc != LN_OK)
         ln_store_fail(s, &s->failure, "open", rc, cause.text);
     return rc;
@@ -498,7 +558,7 @@ static int reopen(struct ln_store *s) {
 int ln_store_recover(struct ln_store *s, struct ln_detail *detail) {
     if (s->full == LN_OK || !s->dir)
         return LN_OK;
-    if (!has_space(s) && !ln_store_renew(s)) {
+    if (s->sim ? !s->sim->has_space(s->sim) : !has_space(s) && !ln_store_renew(s)) {
         retry_later(s);
         return ln_detail_set(detail, s->full, "%s", s->failure.text);
     }

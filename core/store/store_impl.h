@@ -6,6 +6,7 @@
 #include "engine.h"
 #include "row_cache.h"
 #include "store.h"
+#include "store_sim.h"
 #include "store_write.h"
 
 #include <pthread.h>
@@ -54,7 +55,7 @@ struct ln_flusher {
     struct ln_async async;
     pthread_mutex_t lock; /* for the rest */
     pthread_cond_t wake, done;
-    bool work, durable, ended, quit;
+    bool work, purge, durable, ended, quit;
     int status;
     int64_t nanoseconds;
     struct ln_write write;
@@ -90,7 +91,8 @@ struct ln_settle {
 };
 
 struct ln_store {
-    struct ln_loop *loop;
+    struct ln_loop *loop;     /* NULL in a simulation */
+    struct ln_store_sim *sim; /* NULL in production */
     struct ln_store_options options;
     const struct ln_engine_ops *ops;
     struct ln_engine *engine; /* NULL: could not be opened anew after the disk was full */
@@ -170,7 +172,19 @@ int ln_store_open_engine(struct ln_loop *loop, const char *dir,
                          const struct ln_store_options *options, const struct ln_engine_ops *ops,
                          struct ln_detail *detail, struct ln_store **out);
 
+static inline uint64_t ln_store_hash(const struct ln_store *s, const void *key, size_t klen) {
+    return ln_overlay_hash_seeded(s->sim != NULL, key, klen);
+}
+
+/* store_sim.c: the loop's functions of the same names, or the simulator's. */
+int64_t ln_store_now(const struct ln_store *s);
+int64_t ln_store_turn(const struct ln_store *s);
+void ln_store_defer(struct ln_store *s, struct ln_job *job, ln_job_fn fn);
+void ln_store_cancel(struct ln_store *s, struct ln_job *job);
+
 /* store.c */
+/* Opens the engine in the store's directory. cause: in the engine's own words. */
+int ln_store_open_db(struct ln_store *s, struct ln_detail *cause);
 int ln_store_fail(const struct ln_store *s, struct ln_detail *detail, const char *doing, int status,
                   const char *cause);
 struct ln_layer *ln_layer_new(struct ln_store *s);
@@ -223,6 +237,13 @@ void ln_store_failed(struct ln_store *s, int status, const struct ln_detail *det
 int ln_store_recover(struct ln_store *s, struct ln_detail *detail);
 /* Closes the engine, and ends what has places in it. */
 void ln_store_close_engine(struct ln_store *s);
+/* One step of the thread: a batch, a purge, or a part of the fill. False: it has no work.
+ * REQUIRES, here and in the next: the lock is held, and so it is after. */
+bool ln_flusher_step(struct ln_flusher *f);
+/* The thread has new work. */
+void ln_store_wake(struct ln_store *s);
+/* Acts on the results of the thread's steps, and calls back. */
+void ln_store_collect(struct ln_store *s);
 /* Ends the thread. */
 void ln_store_stop(struct ln_store *s);
 int ln_store_start_thread(struct ln_store *s);
@@ -231,6 +252,7 @@ void ln_store_tell(struct ln_store *s);
 int ln_store_flusher_init(struct ln_store *s);
 void ln_store_flusher_free(struct ln_store *s);
 size_t ln_store_memory(const struct ln_store *s);
+bool ln_store_over_limit(const struct ln_store *s);
 
 /* store_renew.c */
 

@@ -28,7 +28,7 @@ static void on_settle(struct ln_job *job) {
         struct ln_overlay_row row = ln_overlay_row(rows, node);
         if (!ln_row_cache_has_room(s->cache))
             return; /* the overlay stays, as long as it may */
-        uint64_t hash = ln_overlay_hash(row.key, row.klen);
+        uint64_t hash = ln_store_hash(s, row.key, row.klen);
         if (!row.deleted && !is_old(s, hash, &row)) {
             ln_row_cache_drop(s->cache, hash, row.key, row.klen); /* of another try */
             ln_row_cache_add(s->cache, row.key, row.klen, row.value, row.vlen);
@@ -37,7 +37,7 @@ static void on_settle(struct ln_job *job) {
     }
     if (node) {
         s->settle.runs = true;
-        ln_loop_defer(s->loop, &s->settle.job, on_settle);
+        ln_store_defer(s, &s->settle.job, on_settle);
         return;
     }
     s->epoch++;
@@ -53,10 +53,10 @@ void ln_store_maybe_settle(struct ln_store *s) {
         return;
     s->settle.runs = true;
     s->settle.at = ln_overlay_first(&s->flushed[0]->rows);
-    ln_loop_defer(s->loop, &s->settle.job, on_settle);
+    ln_store_defer(s, &s->settle.job, on_settle);
 }
 
 void ln_store_stop_settling(struct ln_store *s) {
-    ln_job_cancel(&s->settle.job);
+    ln_store_cancel(s, &s->settle.job);
     s->settle.runs = false;
 }

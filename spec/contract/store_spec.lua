@@ -455,6 +455,15 @@ local function contract(world, engine)
     assert.is_true(s:room())
   end)
 
+  it("has room when nothing is pending, however small its limit is", function()
+    for _, limit in ipairs { 1, 5000, 50000 } do
+      local s = new { limit = limit }
+      s:put("key", "value")
+      assert.is_true(s:commit())
+      assert.is_true(s:room())
+    end
+  end)
+
   it("ends the flushes that a close leaves with ECANCELED", function()
     local s = new()
     s:put("a", "1")

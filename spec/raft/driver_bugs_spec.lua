@@ -36,9 +36,30 @@ local function cuts(world)
   cluster:agree(cluster.names)
 end
 
+-- The power fails just after a member has cut its log.
+local function cuts_after_truncation(world)
+  local cluster = start(world, OPTIONS)
+  for i = 1, 6 do
+    local leader = cluster:leader()
+    local name = cluster:others(leader)[1]
+    local log = cluster:is_up(name).storage.log
+    local first = log:first()
+    for j = 1, 24 do
+      cluster:propose(leader, "write", "k" .. j, i .. ("v"):rep(300))
+    end
+    assert(world:run_until(function()
+      return log:first() > first
+    end, 10), "the log was not cut")
+    world:crash(name)
+    world:restart(name)
+    up(world, cluster, name)
+    cluster:agree(cluster.names)
+  end
+end
+
 -- One that has missed what the others have in their stores, and no more in their logs.
 local function lagging(world, small)
-  local options = setmetatable({ overlay = 50000 }, { __index = OPTIONS })
+  local options = setmetatable({ overlay = small and 200000 or 50000 }, { __index = OPTIONS })
   local cluster = start(world, options)
   local away = cluster:others(cluster:leader())[1]
   world:crash(away)
@@ -167,7 +188,7 @@ local bugs = {
   },
   {
     name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data",
-    scenario = cuts, violation = CORRUPT, seed = 5,
+    scenario = cuts_after_truncation, violation = CORRUPT,
     from = "disk:put_snapshot(mark, function(err)", to = AT_ONCE .. "(mark, function(err)",
   },
   {

@@ -5,6 +5,7 @@ local kit = require "spec.sim.kv_cluster_kit"
 local reports = require "lunode.cli.cluster_report"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
+local sim_store = require "lunode.sim.store"
 
 local UNCOMPARED = { compare = false } -- members are to notice it themselves
 
@@ -46,7 +47,7 @@ end
 
 -- Changes a row behind the store's back, as a bad disk does.
 local function corrupt(cluster, name, row, value)
-  cluster:is_up(name).cluster.store.directory.rows:set(row, value)
+  sim_store.corrupt(cluster:is_up(name).cluster.store, row, value)
 end
 
 local function corrupt_key(cluster, name, key, text)
@@ -275,7 +276,7 @@ describe("a simulated world", function()
   local function diverge(world)
     local addresses = service.simulate(world, "spec/service/counter.lua", 3)
     world:run(2)
-    world:get("n2").disk:find("data/data-0").directory.rows:set("dstray", "\1")
+    sim_store.corrupt(world:get("n2").disk:find("data/data-0").directory.holder, "dstray", "\1")
     world:node("client", function(nodes)
       require("lunode.task").spawn(function()
         require("lunode.service").connect(nodes):add("k", 1)

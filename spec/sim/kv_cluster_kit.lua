@@ -6,11 +6,11 @@
 --   cluster:agree()                        waits until all have applied the same
 
 local hash = require "lunode.hash"
+local store_kit = require "spec.sim.store_kit"
 
 local M = {}
 
 local PORT, RAFT = 6380, ":7001"
-local DIGEST_SEED = 7
 local LENT = 0x40 -- the first byte of rows that are lent to a read on one member, and are not part of the state
 
 local methods = {}
@@ -19,11 +19,7 @@ local metatable = { __index = methods, __name = "spec.sim.kv_cluster" }
 -- ---------------------------------------------------------------- a node
 
 local function digest(store)
-  local sum = DIGEST_SEED
-  for key, value in store:scan "" do
-    sum = key:byte() == LENT and sum or hash.of(sum, key, value)
-  end
-  return sum
+  return hash.of(store_kit.digest(store, "", string.char(LENT)), store_kit.digest(store, string.char(LENT + 1)))
 end
 
 -- Each state that an entry leaves is compared with that of whoever applied it first.
@@ -34,8 +30,7 @@ local function watch(stores, told)
     if not handle or not dir:find "/data%-" then -- else it is not the one with the keys
       return handle, err, code
     end
-    local advance = handle.advance
-    function handle.advance(self, index)
+    store_kit.before_advance(handle, function(self, index)
       local sum = digest(self)
       if told.digests[index] then
         told.compared = told.compared + 1
@@ -48,8 +43,7 @@ local function watch(stores, told)
       if index > told.last then
         told.last, told.slots = index, self:get "\xFFslots"
       end
-      return advance(self, index)
-    end
+    end)
     return handle
   end
 end

@@ -1,24 +1,15 @@
 -- A simulated `lunode kv`, and clients for it. The node is the real one, unmodified; at the door of its store stands
 -- somebody who compares each state that a replay makes with what it was the first time. Contains no specs.
 
-local hash = require "lunode.hash"
 local resp = require "lunode.resp"
+local store_kit = require "spec.sim.store_kit"
 
 local M = {}
 
 local ADDRESS, PORT = "127.1.0.1", 6380
 M.ADDRESS, M.PORT = ADDRESS, PORT -- of the server
-local DIGEST_SEED = 7
 
 -- ---------------------------------------------------------------- the node
-
-local function digest(s)
-  local sum = DIGEST_SEED
-  for key, value in s:scan "" do
-    sum = hash.of(sum, key, value)
-  end
-  return sum
-end
 
 local function agree(told, index, sum)
   local digests = told.digests
@@ -40,12 +31,10 @@ local function watch(store, told, overlay)
     if not s then
       return nil, err, code
     end
-    local advance = s.advance
-    agree(told, s:applied(), digest(s))
-    function s.advance(self, index)
-      agree(told, index, digest(self))
-      return advance(self, index)
-    end
+    agree(told, s:applied(), store_kit.digest(s, ""))
+    store_kit.before_advance(s, function(_, index)
+      agree(told, index, store_kit.digest(s, ""))
+    end)
     return s
   end
 end

@@ -22,6 +22,8 @@ local rebuild = require "lunode.raft.rebuild"
 local task = require "lunode.task"
 local verification = require "lunode.raft.verification"
 
+local compare_replicas = require("lunode.store")["compare_replicas"] -- only in the simulator
+
 local M = {}
 
 local INTERVAL = 1 -- seconds between two comparisons of digests
@@ -38,7 +40,6 @@ local KEPT_RUNS = 4
 ---@field private driver lunode.raft.driver
 ---@field contents lunode.raft.contents
 ---@field private digests lunode.raft.digests?  nil while there is no other member
----@field private is_simulated boolean
 ---@field private checked integer  the index up to which the digest was compared
 ---@field private check_at number
 ---@field private check_index integer  under load the next comparison is due here, before the leader forgets `checked`
@@ -77,7 +78,6 @@ end
 function M.new(admin, driver)
   local self = setmetatable({
     admin = admin, driver = driver, contents = contents.new(driver), rebuild = nil,
-    is_simulated = driver.store["compare_replicas"] ~= nil,
     digests = nil, checked = 0, check_at = 0, check_index = 0, asking = false, suspect = nil, recheck_at = 0,
     wanted = false, verify_at = 0, runs = {}, task = nil, logged = nil,
   }, metatable)
@@ -109,8 +109,8 @@ function methods:was_applied(entry)
   elseif entry.type == entry_types.CONFIG then
     start_digests(self)
   end
-  if self.is_simulated and entry.type == entry_types.COMMAND then
-    self.driver.store:compare_replicas(entry)
+  if compare_replicas and entry.type == entry_types.COMMAND then
+    compare_replicas(self.driver.store, entry)
   end
   if self.contents.pin then
     self.contents:advance()

@@ -1,32 +1,39 @@
 -- Brings code into a node: compiles script files and modules for an environment, and clones functions into it.
 -- Refuses what would lead back to the real world. Runs nothing.
 
+local store_core = require "lunode.sim.store_core"
 local text_file = require "lunode.text_file"
 
 local M = {}
 
 -- ---------------------------------------------------------------- files
 
-local compiled = {} -- by path: { text, bytes }: nodes boot often, and mostly from the same files
+local compiled = {} -- by path: { raw, bytes }: nodes boot often, and mostly from the same files
+
+-- Only to see whether the file has changed: decoding it again would cost more than the rest of a boot.
+local function read_raw(path)
+  local file <close> = io.open(path, "rb")
+  return file and file:read "a"
+end
 
 ---@param path string
 ---@param environment table  its globals
 ---@return function? chunk
 ---@return string? err
 function M.load(path, environment)
-  local text, err = text_file.read(path)
-  if not text then
-    return nil, err
-  end
-  local known = compiled[path]
-  if not known or known.text ~= text then
+  local known, raw = compiled[path], read_raw(path)
+  if not known or not raw or known.raw ~= raw then
+    local text, err = text_file.read(path)
+    if not text then
+      return nil, err
+    end
     local source = text:gsub("^#[^\n]*", "") -- as lua does with a first line for the shell
     local chunk
     chunk, err = load(source, "@" .. path, "t")
     if not chunk then
       return nil, err
     end
-    known = { text = text, bytes = string.dump(chunk) }
+    known = { raw = raw, bytes = string.dump(chunk) }
     compiled[path] = known
   end
   return load(known.bytes, "@" .. path, "b", environment)
@@ -109,7 +116,7 @@ local function door_of(doors, value)
   local kind = type(value)
   if kind == "userdata" then
     local metatable = debug.getmetatable(value)
-    return metatable and doors[metatable]
+    return metatable and not store_core.is_simulated(value) and doors[metatable]
   elseif kind == "table" or kind == "function" then
     return doors[value]
   end

@@ -258,9 +258,6 @@ function methods:cut()
       self.node:note("disk", ("%s: %d of %d records are lost%s"):format(name, count - kept, count,
         journal.torn and ", the next one is torn" or ""))
     end
-    if journal.lost then
-      journal.lost(kept)
-    end
   end
 end
 

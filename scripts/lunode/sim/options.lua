@@ -256,7 +256,8 @@ local function take(o, key, value, special)
   elseif key == "queue_replies" then
     return put(o, key, boolean(key, value))
   elseif key == "ahead" then
-    return type(value) ~= "table" and "option 'ahead' must be what store:rows gives" or nil
+    local is_rows = type(value) == "userdata" and getmetatable(value).__name == "lunode.rows"
+    return not is_rows and "option 'ahead' must be what store:rows gives" or nil
   elseif key == "names" then
     if getmetatable(value) ~= NAMES then
       return "option 'names' must be what resp.names gives"

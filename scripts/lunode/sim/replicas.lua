@@ -7,22 +7,67 @@ local M = {}
 
 local GENERATION = 50000 -- entries; between one and two generations are remembered
 local NAMED = 5 -- rows in a message
+local LAST_KEY = ("\255"):rep(64) -- a tracker needs an end
+
+---The checksum of a store's rows, which a tracker keeps up to date.
+---@class lunode.sim.checksum
+---@field tracker lunode.tracker
+---@field hashes table<string, integer>  by row
+---@field sum integer
 
 ---@class lunode.sim.replicas
 ---@field private recent table<integer, { sum: integer, node: string }>  by the hash of an entry
 ---@field private older table<integer, { sum: integer, node: string }>
 ---@field private count integer  of `recent`
 ---@field private diverged boolean
+---@field private checksums table<lunode.store_handle, lunode.sim.checksum>
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.replicas" }
 
 ---@return lunode.sim.replicas
 function M.new()
-  return setmetatable({ recent = {}, older = {}, count = 0, diverged = false }, metatable)
+  local checksums = setmetatable({}, { __mode = "k" })
+  return setmetatable({ recent = {}, older = {}, count = 0, diverged = false, checksums = checksums }, metatable)
+end
+
+local function set_row(checksum, key, value, changed)
+  local old, new = checksum.hashes[key], value and hash.of(0, key, value)
+  if old ~= new then
+    checksum.sum, checksum.hashes[key] = checksum.sum - (old or 0) + (new or 0), new
+    changed[#changed + 1] = key
+  end
+end
+
+-- Returns the sum of the hashes of all rows, and the keys that have changed since the last call.
+local function checksum_of(self, store)
+  local checksum, changed = self.checksums[store], {}
+  if not checksum then
+    checksum = { tracker = assert(store:track("", LAST_KEY, math.maxinteger)), hashes = {}, sum = 0 }
+    self.checksums[store] = checksum
+    for key, value in store:scan("", LAST_KEY) do
+      set_row(checksum, key, value, {})
+    end
+  end
+  while true do
+    local key, to = checksum.tracker:next()
+    if not key then
+      assert(not to, to)
+      return checksum.sum, changed
+    elseif to then -- a deleted range
+      for row in next, checksum.hashes do
+        if key <= row and row < to then
+          set_row(checksum, row, nil, changed)
+        end
+      end
+    else
+      set_row(checksum, key, store:get(key), changed)
+    end
+  end
 end
 
 local function names(keys)
   local list = {}
+  table.sort(keys)
   for i = 1, math.min(#keys, NAMED) do
     list[i] = '"' .. keys[i]:gsub('[%c"\\\128-\255]', function(char)
       return ("\\x%02x"):format(char:byte())
@@ -35,9 +80,9 @@ end
 ---A node has applied a command. Its payload contains a random seed, which tells the logs of different clusters apart.
 ---@param node lunode.sim.node
 ---@param entry lunode.raft.entry
----@param rows lunode.sim.rows
-function methods:compare(node, entry, rows)
-  local id, sum, written = hash.of(entry.index, entry.term, entry.payload), rows:checksum()
+---@param store lunode.store_handle
+function methods:compare(node, entry, store)
+  local id, sum, written = hash.of(entry.index, entry.term, entry.payload), checksum_of(self, store)
   local first = self.recent[id] or self.older[id]
   if not first then
     if self.count == GENERATION then

@@ -14,7 +14,6 @@ local fields = require "lunode.sim.fields"
 local nodes = require "lunode.sim.node"
 local random = require "lunode.sim.random"
 local replicas = require "lunode.sim.replicas"
-local script = require "lunode.sim.script"
 local traces = require "lunode.sim.trace"
 local watchdog = require "lunode.watchdog"
 
@@ -181,9 +180,6 @@ function methods:doors(node)
   local doors = {
     ["lunode.loop"] = function()
       return node.loop.module
-    end,
-    ["lunode.script"] = function()
-      return script
     end,
   }
   faults.add_doors(self, node, doors)

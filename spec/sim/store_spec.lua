@@ -1,0 +1,115 @@
+-- The C store in the simulator: its background work, its reproducibility and its lifetime. disk_spec.lua has the faults
+-- of plain commits and flushes.
+
+local lunode = require "spec.support.lunode"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local ROWS = 3000 -- more than a flush deletes in its own batch
+
+-- Entry 1 writes rows; entry 2 deletes their range, and writes one of them again.
+local function purger(told, engine, count)
+  local s = assert(require("lunode.store").open("data", { engine = engine }))
+  if s:applied() > 0 then
+    told.found = { applied = s:applied(), count = s:count "row", survivor = s:get "row7" }
+    return s:flush(function()
+      told.settled = s:count "row"
+    end)
+  end
+  for i = 1, count do
+    s:put("row" .. i, "old")
+  end
+  s:advance(1)
+  s:flush(function()
+    s:delete_range("row", "rox")
+    s:put("row7", "new")
+    s:advance(2)
+    told.deleted = true
+    s:flush(function()
+      told.flushed, told.purged = true, s:stats().purged
+    end)
+    require("lunode.loop").timer(1, function()
+      told.purged = s:stats().purged
+    end)
+  end)
+end
+
+describe("the store of a simulated node", function()
+  it("deletes a range row by row on LevelDB, and at once on RocksDB", function()
+    for engine, purged in pairs { leveldb = ROWS - 1, rocksdb = 0 } do
+      local world, told = sim.new(), {}
+      world:node("n", purger, { told, engine, ROWS })
+      world:run(2)
+      assert.equal(purged, told.purged)
+    end
+  end)
+
+  it("keeps the deletion of a range atomic and durable if the power fails during its flush or purge", function()
+    local seen = {}
+    for seed = 1, 16 do
+      local world, told = sim.new { seed = seed }, {}
+      world:node("n", purger, { told, "leveldb", ROWS })
+      assert(world:run_until(function() return told.deleted end))
+      world:run(world:stream("spec"):between(0, 0.002))
+      world:crash "n"
+      world:restart "n"
+      world:run(1)
+      local deleted = told.flushed or told.found.applied == 2
+      local expected = deleted and { applied = 2, count = 1, survivor = "new" }
+        or { applied = 1, count = ROWS, survivor = "old" }
+      assert.same(expected, told.found)
+      assert.equal(expected.count, told.settled)
+      seen[expected.applied] = true
+    end
+    assert.same({ true, true }, seen)
+  end)
+
+  it("has the same cache statistics and memory use in every process", function()
+    local script = tmp.dir() .. "/world.lua"
+    tmp.write(script, [[
+      local world = require("lunode.sim").new()
+      world:node("n", function()
+        local s = assert(require("lunode.store").open("data", { cache = 16 << 10 }))
+        for i = 1, 30000 do
+          s:put("key" .. i, "value")
+          if i % 1000 == 0 then print(s:stats().overlay_bytes) end
+        end
+        s:commit()
+        for i = 1, 30000 do s:get("key" .. i * i % 1009) end
+        print("hits", s:stats().cache_hits)
+      end)
+      world:run(1)
+      io.write(world:get("n"):output())
+    ]])
+    local first, second = lunode.start { "run", script }, lunode.start { "run", script }
+    assert.same({ 0, 0 }, { first:wait(), second:wait() })
+    assert.matches("hits%s+[1-9]", first:stdout())
+    assert.equal(first:stdout(), second:stdout())
+  end)
+
+  it("is collected with its world, even while a flush is pending", function()
+    local worlds = setmetatable({}, { __mode = "v" })
+    do
+      local world, told = sim.new(), {}
+      world:node("n", purger, { told, "leveldb", 10 })
+      assert(world:run_until(function() return told.deleted end))
+      worlds[1] = world
+    end
+    collectgarbage()
+    assert.is_nil(worlds[1])
+  end)
+
+  it("may be an upvalue of the node's function, and is closed when the node is killed", function()
+    local world, s = sim.new(), nil
+    world:node("n", function()
+      s = assert(require("lunode.store").open "data")
+      require("lunode.loop").timer(10, function() end)
+    end)
+    world:run(1)
+    local first = s
+    world:restart "n"
+    world:run(1)
+    assert.error_matches(function() first:get "key" end, "store is closed")
+    assert.is_nil(s:get "key")
+  end)
+end)
