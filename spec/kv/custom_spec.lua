@@ -163,6 +163,9 @@ for _, sync in ipairs { "no", "always" } do
       end },
     } do
       it("fails alone, and is undone: " .. name, function()
+        if name:find "^endless" then -- a script is charged for a handler's time, and must not continue in slices
+          handler.INSTRUCTIONS = 10000
+        end
         define("C.BAD", function(ctx)
           ctx.db:set("half", "done")
           return case[2](ctx)
@@ -174,6 +177,24 @@ for _, sync in ipairs { "no", "always" } do
         assert_replays(node)
       end)
     end
+
+    it("cannot run or change scripts if a script has called it, and that script continues", function()
+      local refusal = "ERR a custom command that a script has called cannot run or change scripts"
+      for _, flag in ipairs { "write", "readonly" } do
+        define("C.NESTS", function(ctx, ...)
+          return ctx:call(...)
+        end, { flags = { flag } })
+        assert.equal(7, call { "C.NESTS", "EVAL_RO", "return 7", "0" })
+        for _, eval in ipairs { "EVAL", flag == "readonly" and "EVAL_RO" or nil } do
+          for _, nested in ipairs { "'EVAL', 'return 1', 0", "'FCALL_RO', 'f', 0", "'SCRIPT', 'FLUSH'" } do
+            local script = ("return {redis.pcall('C.NESTS', %s).err, redis.call('ECHO', 'after')}"):format(nested)
+            assert.same({ refusal, "after" }, call { eval, script, "0" })
+          end
+        end
+      end
+      assert.same({}, logged)
+      assert_replays(node)
+    end)
 
     it("refuses more arguments than a function can take", function()
       define("C.MANY", never)

@@ -17,6 +17,8 @@ local SECONDS = 5 -- for built-in commands, whose instructions are not counted
 local CALL_BYTES = 32 -- counted for each recorded call, in addition to its arguments
 local MESSAGE_BYTES = 8192 -- of an error with its traceback
 
+local NESTED_SCRIPT = resp.error("ERR a custom command that a script has called cannot run or change scripts")
+
 -- The methods of ctx.db whose arguments can be recorded.
 local RECORDED = {}
 for name in ([[
@@ -46,6 +48,7 @@ local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 ---@field exceeded string?
 ---@field call_failed boolean
 ---@field on_script? fun()
+---@field in_script boolean
 ---@field ended boolean
 
 ---Decodes MessagePack of any size.
@@ -165,6 +168,8 @@ function ctx_methods:call(...)
       run.ctx.node.groups:check(entry, args)
     end
     return context.decode(entry.custom.run(self, args))
+  elseif run.in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
+    error(NESTED_SCRIPT, 0)
   elseif entry.lasts and run.on_script then
     run.on_script()
   end
@@ -267,6 +272,7 @@ end
 ---@class lunode.kv.custom.run_options
 ---@field logged boolean  record the calls
 ---@field max_bytes integer  limit for the calls and the reply together
+---@field in_script boolean  a script has called the command
 ---@field on_script? fun()  called before the handler runs a script; may raise
 
 ---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
@@ -282,6 +288,7 @@ function M.run(ctx, handler, args, options)
   local run = {
     ctx = ctx, facade = {}, calls = options.logged and {} or nil, max_bytes = options.max_bytes, bytes = 0,
     deadline = loop.time() + SECONDS, exceeded = nil, call_failed = false, on_script = options.on_script, ended = false,
+    in_script = options.in_script,
     instructions = ctx.node.cluster and math.min(M.INSTRUCTIONS, MEMBER_INSTRUCTIONS) or M.INSTRUCTIONS,
   }
   run.facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)

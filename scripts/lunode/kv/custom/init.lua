@@ -76,8 +76,9 @@ end
 ---@param args string[]
 ---@param recording lunode.kv.recording?
 ---@param publishes boolean
+---@param call integer  see take_call
 ---@return any[] step
-local function run_handler(ctx, name, args, recording, publishes)
+local function run_handler(ctx, name, args, recording, publishes, call)
   local container, own = name:match "^(.-)|(.+)$"
   local entry = command.find_registered(container or name)
   entry = entry and own and entry.subcommands[own] or entry
@@ -93,7 +94,7 @@ local function run_handler(ctx, name, args, recording, publishes)
     end
     return entry.custom.run(facade, own_args)
   end, args, {
-    logged = recording ~= nil, max_bytes = room_for_step(ctx, recording),
+    logged = recording ~= nil, max_bytes = room_for_step(ctx, recording), in_script = call > 0,
     on_script = recording and recording.is_chained and function()
       recording.is_void = true -- a script needs a rollback mark of its own
       error("the command is run again on its own", 0)
@@ -126,7 +127,7 @@ end
 ---@return any[] step
 local function record(ctx, name, args, recording, call)
   local executor = ctx.node.executor
-  local step = run_handler(ctx, name, args, recording, recording:may_publish(executor.part, call))
+  local step = run_handler(ctx, name, args, recording, recording:may_publish(executor.part, call), call)
   local bytes = msgpack.encode(step)
   local refusal = recording.mode == "live" and reserve(executor, recording.bytes + #bytes)
   if refusal then
@@ -187,7 +188,7 @@ local function runner(name, legacy)
   return function(ctx, args)
     local call = take_call(ctx)
     if not ctx.db.writing then
-      return conclude(ctx, run_handler(ctx, name, args, nil, true), call)
+      return conclude(ctx, run_handler(ctx, name, args, nil, true, call), call)
     end
     local recording = ctx.node.executor:require_recording()
     if not recording then
