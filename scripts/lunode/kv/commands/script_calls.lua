@@ -92,14 +92,24 @@ function M.new(node)
     return value
   end
 
-  -- All that may be asked about a call.
-  local function run(entry, handler, a, b, c)
+  local function show(entry, name, args)
+    if name and self.client and node.monitors.count > 0 and self.state:calls() > self.shown then
+      self.shown = self.state:calls()
+      node.monitors:show(self.client, entry, name, args, db.number)
+    end
+  end
+
+  -- All that may be asked about a call. `name` is the script's spelling; with a monitor, every call has one.
+  local function run(entry, handler, a, b, c, name)
     caller = nil
     local reply = self.replies and self.replies[self.state:calls()]
     if reply then
       return reply
+    elseif entry.name == "time" and not entry.custom then
+      show(entry, name, a)
+      return time_of(ctx)
     elseif not (entry.scripted or may_call(entry)) then
-      return entry.name == "time" and time_of(ctx) or NOT_ALLOWED
+      return NOT_ALLOWED
     end
     local refusal = ctx.as and node.acl:refusal_in_script(ctx.as, entry, list(a, b, c))
     if refusal then
@@ -109,6 +119,7 @@ function M.new(node)
     elseif entry.cost then
       self.state:spend(entry.cost(db, entry, list(a, b, c)))
     end
+    show(entry, name, a)
     if self.client and self.client.tracking then
       node.tracking:saw_in_script(self.client, entry, list(a, b, c))
     end
@@ -152,13 +163,8 @@ function M.new(node)
     elseif #args < entry.min or #args > entry.max then
       return WRONG_ARITY
     end
-    if self.client and node.monitors.count > 0 and self.state:calls() > self.shown
-      and (may_call(entry) or entry.name == "time") then
-      self.shown = self.state:calls()
-      node.monitors:show(self.client, entry, name, args, db.number)
-    end
     ctx.session = protocol == 3 and resp3 or nil
-    return run(entry, entry.run, args)
+    return run(entry, entry.run, args, nil, nil, name)
   end
 
   function self.failed(err)

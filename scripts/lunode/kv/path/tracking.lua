@@ -203,15 +203,6 @@ local function tell_late(self)
   end
 end
 
-local function covers(modes, key)
-  for _, prefix in ipairs(modes.prefixes) do
-    if key:sub(1, #prefix) == prefix then
-      return true
-    end
-  end
-  return false
-end
-
 -- Each key that has changed to those who have read it.
 local function tell_readers(self, changed)
   for _, one in ipairs(changed) do
@@ -227,19 +218,21 @@ local function tell_readers(self, changed)
   end
 end
 
--- All of a turn that has a prefix, at once.
+-- One message for each prefix, with its keys of this turn in order.
 local function tell_prefixes(self, changed)
   for _, session in ipairs(ordered_sessions(self.sessions)) do
-    local modes, keys, seen = session.tracking, {}, {}
-    for _, one in ipairs(modes.bcast and changed or {}) do
-      local is_meant = not (modes.noloop and one.by == session or one.is_elsewhere and session.redirects)
-      if is_meant and not seen[one.key] and covers(modes, one.key) then
-        seen[one.key] = true
-        keys[#keys + 1] = one.key
+    local modes = session.tracking
+    for _, prefix in ipairs(modes.prefixes) do
+      local keys = {}
+      for _, one in ipairs(changed) do
+        local is_meant = not (modes.noloop and one.by == session or one.is_elsewhere and session.redirects)
+        if is_meant and one.key:sub(1, #prefix) == prefix then
+          keys[one.key] = true
+        end
       end
-    end
-    if #keys > 0 then
-      tell(self, session, keys)
+      if next(keys) then
+        tell(self, session, sorted.keys(keys))
+      end
     end
   end
 end
@@ -344,6 +337,7 @@ local function turn_on(session, modes)
     if #modes.prefixes == 0 then
       modes.prefixes = { "" }
     end
+    table.sort(modes.prefixes)
   end
   session.node.tracking:start(session, modes)
 end
@@ -416,9 +410,7 @@ command.command("CLIENT|TRACKINGINFO", {
     end
     flags[#flags + 1] = modes.noloop and "noloop" or nil
     flags[#flags + 1] = modes.is_broken and "broken_redirect" or nil
-    local prefixes = table.move(modes.prefixes, 1, #modes.prefixes, 1, {})
-    table.sort(prefixes)
-    return resp.map { "flags", resp.set(flags), "redirect", modes.redirect, "prefixes", prefixes }
+    return resp.map { "flags", resp.set(flags), "redirect", modes.redirect, "prefixes", modes.prefixes }
   end,
 })
 
