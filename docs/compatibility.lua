@@ -124,7 +124,8 @@ local GENERAL = [[
 - **Durability.** What is acknowledged is in the log, as with `appendonly yes`; `appendfsync` says when the log is
   synced. `always` holds replies back until the sync; the other two are as in Redis. A key that expires is deleted
   through the log, by the time of the log's entries; one that the reading commands of a transaction have met, after
-  the transaction, so `DBSIZE` still counts it for a moment.
+  the transaction, so `DBSIZE` still counts it for a moment. In a cluster, `DBSIZE` counts every expired key until the
+  leader has deleted it.
 - **Eviction.** Values lie on disk, memory holds caches. `maxmemory` bounds what the keys take on disk, about, where
   `maxmemory-policy` lets some go; with `noeviction`, the default, it bounds nothing. The `lfu` policies go by the last
   use, as `lru`. In a cluster the leader chooses, by what it was asked itself.

@@ -1,10 +1,11 @@
--- Every topology beside redis-server: generated commands in each cell of spec.support.matrix, then a restart, a backup
--- and a restore.
+-- Every topology beside redis-server: generated commands in each cell of spec.support.matrix, the written exchanges,
+-- then a restart, a backup and a restore.
 --
 -- By default a sample of the cells runs, which LUNODE_SEED selects together with the commands. LUNODE_FULL=1 runs all
 -- cells, and LUNODE_COMMANDS sets the number of commands for each.
 
 local differ = require "spec.support.differ"
+local exchanges = require "spec.support.exchanges"
 local matrix = require "spec.support.matrix"
 local redis = require "spec.support.redis"
 local topologies = require "spec.support.topologies"
@@ -14,10 +15,11 @@ local SEED = tonumber(os.getenv("LUNODE_SEED")) or 1
 local COMMANDS = tonumber(os.getenv("LUNODE_COMMANDS")) or FULL and 1000 or 100
 local MAX_ATTEMPTS = 3
 
+-- `exchanges` is the role that gets the written exchanges by default.
 local TOPOLOGIES = {
   { "standalone", roles = { "standalone" } },
-  { "cluster", roles = { "leader", "follower" } },
-  { "sharded", roles = { "sharded" } },
+  { "cluster", roles = { "leader", "follower" }, exchanges = "follower" },
+  { "sharded", roles = { "sharded" }, exchanges = "sharded" },
   { "cross-slot", roles = { "cross-slot" } },
 }
 
@@ -25,7 +27,8 @@ for number, one in ipairs(TOPOLOGIES) do
   local topology = one[1]
 
   describe(topology .. ":", function()
-    local reference, adapter, deployment, shared
+    local reference, adapter, deployment
+    local is_spent = false -- the servers of `setup` were stopped, or a failed exchange may have left them paused
 
     local function server_of(role)
       return { client = function()
@@ -54,19 +57,25 @@ for number, one in ipairs(TOPOLOGIES) do
       end
     end
 
-    local function with_user(server)
-      assert.same({ ok = "OK" }, server:client():call(table.unpack(matrix.SETUSER)))
-      return server
+    local function start()
+      reference, deployment = redis.server { "--hz", "500" }, topologies.start(topology)
+      adapter = matrix.adapter(reference)
     end
 
-    setup(function()
-      reference, shared = with_user(redis.server { "--hz", "500" }), with_user(topologies.start(topology))
-      adapter = matrix.adapter(reference)
+    setup(start)
+
+    -- Servers that a test starts end with that test.
+    before_each(function()
+      if is_spent then
+        start()
+      end
     end)
 
-    before_each(function()
-      deployment = shared or with_user(topologies.start(topology))
-    end)
+    local function add_user()
+      for _, server in ipairs { reference, deployment } do
+        assert.same({ ok = "OK" }, server:client():call(table.unpack(matrix.SETUSER)))
+      end
+    end
 
     local function cells_of(index)
       return FULL and matrix.cells() or matrix.sample(SEED * 100 + number * 10 + index)
@@ -80,6 +89,7 @@ for number, one in ipairs(TOPOLOGIES) do
       for _, cell in ipairs(cells_of(index)) do
         it(("%s answers as redis-server does: %s"):format(role, cell.name), function()
           without_election(function()
+            add_user()
             local d, seed = differ_of(role, cell), first_seed(cell, index)
             while d.total < COMMANDS do
               local steps = adapter:sequence(seed, cell, topology)
@@ -95,6 +105,26 @@ for number, one in ipairs(TOPOLOGIES) do
       end
     end
 
+    -- spec/kv/fixed_differential_spec.lua runs these on a standalone node.
+    for _, role in ipairs(FULL and topology ~= "standalone" and one.roles or { one.exchanges }) do
+      for _, subject in ipairs(exchanges.SUBJECTS) do
+        for _, exchange in ipairs(subject[2]) do
+          if not (exchange.standalone or exchange.unsharded and topology ~= "cluster") then
+            it(("%s answers a written exchange as redis-server does: %s"):format(role, exchange[1]), function()
+              local was_spent = is_spent
+              is_spent = true
+              without_election(function()
+                local difference = exchanges.find_difference(reference, server_of(role), exchange[2],
+                  matrix.as_standalone)
+                assert(not difference, difference)
+              end)
+              is_spent = was_spent
+            end)
+          end
+        end
+      end
+    end
+
     local function assert_same(role, cell, steps)
       local d = differ_of(role, cell)
       d.keeps = true
@@ -103,8 +133,9 @@ for number, one in ipairs(TOPOLOGIES) do
     end
 
     it("keeps the keys and the user of all cells through a restart, a backup and a restore", function()
-      shared = nil -- nodes that a test starts end with that test
+      is_spent = true
       without_election(function()
+        add_user()
         assert.is_nil(differ_of(nil, matrix.cells()[1]):run {})
         for index, role in ipairs(one.roles) do
           for _, cell in ipairs(cells_of(index)) do

@@ -40,7 +40,7 @@ return {
     ACL NOPE
   ]] },
 
-  { "users that a transaction changes", [[
+  { "users that a transaction changes", unsharded = "ACL in a transaction", [[
     MULTI
     ACL SETUSER x on >pw ~a* +get
     ACL SETUSER x %R~b*
@@ -70,7 +70,7 @@ return {
     DEL a
   ]] },
 
-  { "what users may do", [[
+  { "what users may do", unsharded = "SELECT, keys in several slots", [[
     ACL SETUSER x on >pw -@all +@read +@write -hget +config|get +select|1 +@pubsub +multi +exec +sort
     ACL SETUSER x ~a* %R~b* %W~c* &ch*
     w: AUTH x no
@@ -126,7 +126,7 @@ return {
     ACL DELUSER x
   ]] },
 
-  { "scripts, which do what their caller may", [[
+  { "scripts, which do what their caller may", unsharded = "undeclared keys", [[
     ACL SETUSER x on nopass +@all -get ~a*
     w: AUTH x any
     w: EVAL "return redis.pcall('set', KEYS[1], '1')" 1 a

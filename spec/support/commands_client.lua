@@ -1,8 +1,10 @@
 -- The exchanges of spec/kv/fixed_differential_spec.lua about CLIENT, what a client that tracks is told, and MONITOR. As
 -- spec.support.commands_fixed reads them: {what it is about, its lines}.
 
+local LATE = "a change in another group may be reported after a later read, and invalidates that read too"
+
 return {
-  { "CLIENT KILL, by address and by filters", [[
+  { "CLIENT KILL, by address and by filters", standalone = "it counts and closes the spec's other connections", [[
     CLIENT
     CLIENT FOO
     CLIENT KILL
@@ -61,7 +63,7 @@ return {
     PING
   ]] },
 
-  { "CLIENT LIST, PAUSE, UNBLOCK, NO-EVICT, SETNAME, and what they refuse", [[
+  { "CLIENT LIST, PAUSE, UNBLOCK, NO-EVICT, SETNAME, and what they refuse", unsharded = "other nodes are clients", [[
     CLIENT LIST TYPE
     CLIENT LIST TYPE foo
     CLIENT LIST TYPE master
@@ -206,7 +208,7 @@ return {
     CLIENT TRACKINGINFO
   ]] },
 
-  { "what a client that tracks is told by way of another", [[
+  { "what a client that tracks is told by way of another", unsharded = LATE, [[
 
     CLIENT TRACKING on REDIRECT @c
     ~ c: HELLO 3
@@ -255,7 +257,50 @@ return {
     PING
   ]] },
 
-  { "what a client that tracks is told", [[
+  { "MONITOR shows the commands that a script runs, whoever has sent it", [[
+    ACL SETUSER x on nopass +@all -append ~*
+    w: AUTH x any
+    m: MONITOR
+    EVAL "redis.call('set', KEYS[1], 'v') redis.pcall('incr', KEYS[1]) return redis.call('get', KEYS[1])" 1 c
+    ~ m: <
+    ~ m: <
+    ~ m: <
+    ~ m: <
+    w: SET a 1
+    ~ m: <
+    m: RESET
+  ]] },
+
+  { "BCAST sends one message for each prefix", [[
+    ~ HELLO 3
+    CLIENT TRACKING on BCAST PREFIX {c}y PREFIX {c}x
+    1: MSET {c}y2 1 {c}x1 1 {c}z 1 {c}y1 1 {c}y2 2
+    <
+    <
+    1: EVAL "redis.call('del', KEYS[1]) redis.call('incr', KEYS[2])" 2 {c}y1 {c}x2
+    <
+    <
+  ]] },
+
+  { "the keys that a script or a transaction reads are tracked, also for a restricted user",
+    unsharded = "known fault: a restricted user's script in another group", [[
+    ACL SETUSER x on nopass +@all -append ~*
+    ~ HELLO 3 AUTH x any
+    CLIENT TRACKING on
+    EVAL "return redis.call('get', KEYS[1])" 1 a
+    1: SET a 1
+    <
+    EVAL_RO "return redis.call('get', KEYS[1])" 1 c
+    1: SET c 1
+    <
+    MULTI
+    GET b
+    EXEC
+    1: SET b 1
+    <
+  ]] },
+
+  { "what a client that tracks is told", unsharded = LATE, [[
     ~ HELLO 3
     CLIENT TRACKING on
     GET a

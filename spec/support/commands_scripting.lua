@@ -3,7 +3,7 @@
 --
 -- luacheck: no max line length
 return {
-  { "scripts by their text and by their SHA1", [[
+  { "scripts by their text and by their SHA1", unsharded = "only one group caches an EVAL", [[
     EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
     EVAL "return 1" 0
     EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
@@ -20,7 +20,7 @@ return {
     SCRIPT EXISTS e0e1f9fabfc9d4800c877a703b823ac0578ff8db
     EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
   ]] },
-  { "scripts in a transaction, and transactions that watch what they write", [[
+  { "scripts in a transaction, and transactions that watch what they write", unsharded = "undeclared keys", [[
     MULTI
     SET a 1
     EVAL "return redis.call('incr', 'a')" 0
@@ -44,7 +44,7 @@ return {
     w: MULTI
     w: EXEC
   ]] },
-  { "those who wait for what a script writes, and listen to what it publishes", [[
+  { "those who wait for what a script writes, and listen to what it publishes", unsharded = "undeclared keys", [[
     w: > BLPOP l 0
     s: SUBSCRIBE c
     EVAL "redis.call('publish', 'c', 'hello') return redis.call('rpush', 'l', 1, 2)" 0
@@ -52,7 +52,7 @@ return {
     s: <
     LRANGE l 0 -1
   ]] },
-  { "functions", [[
+  { "functions", unsharded = "FUNCTION LOAD in a transaction", [[
     FUNCTION FLUSH
     FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function(keys, args) return {keys, args} end)"
     FUNCTION LOAD "#!lua name=lib\nredis.register_function('f', function(keys, args) return {keys, args} end)"

@@ -293,7 +293,7 @@ local rules = {
   -- A line of MONITOR: it tells the time and the client, and we show the names of short commands in lower case.
   ["(MESSAGE)"] = function(a, b)
     local x, y = resp.decode(a).ok, resp.decode(b).ok
-    local form = "^%d+%.%d%d%d%d%d%d (%[0 127%.0%.0%.1):%d+%] (\"[^\"]*\")(.*)$"
+    local form = "^%d+%.%d%d%d%d%d%d (%[%d+ [%w.]+):?%d*%] (\"[^\"]*\")(.*)$"
     local from, name, rest = x:match(form)
     local from2, name2, rest2 = y:match(form)
     return from ~= nil and from == from2 and name:upper() == name2:upper() and rest == rest2

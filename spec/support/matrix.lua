@@ -12,8 +12,9 @@ local M = {}
 
 ---Creates the restricted user. Its rules refuse some generated commands and keys, and some keys in one direction.
 M.SETUSER = {
-  "ACL", "SETUSER", "app", "on", ">secret", "+@all", "-@admin", "-append", "-hdel", "-zcard", "-object|encoding",
-  "~[a-c]", "~*{*", "~long*", "~?nobody's", "~\\[x\\]", "~ä", "~h*", "%R~key:1", "%W~key:22", "&*",
+  "ACL", "SETUSER", "app", "reset", "on", ">secret", "+@all", "-@admin", "-append", "-hdel", "-zcard",
+  "-object|encoding", "~[a-c]", "~*{*", "~long*", "~?nobody's", "~\\[x\\]", "~ä", "~h*",
+  "%R~key:1", "%W~key:22", "&*",
 }
 
 -- ---------------------------------------------------------------- cells
