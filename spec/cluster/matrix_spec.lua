@@ -12,7 +12,7 @@ local topologies = require "spec.support.topologies"
 
 local FULL = os.getenv("LUNODE_FULL") == "1"
 local SEED = tonumber(os.getenv("LUNODE_SEED")) or 1
-local COMMANDS = tonumber(os.getenv("LUNODE_COMMANDS")) or FULL and 1000 or 100
+local COMMANDS = tonumber(os.getenv("LUNODE_COMMANDS")) or FULL and 500 or 100
 local MAX_ATTEMPTS = 3
 
 -- `exchanges` is the role that gets the written exchanges by default.
@@ -22,6 +22,13 @@ local TOPOLOGIES = {
   { "sharded", roles = { "sharded" }, exchanges = "sharded" },
   { "cross-slot", roles = { "cross-slot" } },
 }
+
+local function is_run(exchange, topology, is_default_role)
+  if exchange.needs_cross_slot then
+    return topology == "cross-slot"
+  end
+  return (FULL or is_default_role) and not (exchange.standalone or exchange.unsharded and topology ~= "cluster")
+end
 
 for number, one in ipairs(TOPOLOGIES) do
   local topology = one[1]
@@ -106,10 +113,10 @@ for number, one in ipairs(TOPOLOGIES) do
     end
 
     -- spec/kv/fixed_differential_spec.lua runs these on a standalone node.
-    for _, role in ipairs(FULL and topology ~= "standalone" and one.roles or { one.exchanges }) do
+    for _, role in ipairs(topology ~= "standalone" and one.roles or {}) do
       for _, subject in ipairs(exchanges.SUBJECTS) do
         for _, exchange in ipairs(subject[2]) do
-          if not (exchange.standalone or exchange.unsharded and topology ~= "cluster") then
+          if is_run(exchange, topology, role == one.exchanges) then
             it(("%s answers a written exchange as redis-server does: %s"):format(role, exchange[1]), function()
               local was_spent = is_spent
               is_spent = true

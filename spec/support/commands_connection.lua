@@ -140,6 +140,15 @@ return {
     GET a
   ]] },
 
+  { "MSET with a key that lacks its value writes nothing", needs_cross_slot = true, [[
+    MSET a 1 b 2 c
+    MSETNX a 1 b 2 c
+    MULTI
+    MSET a 1 b 2 c
+    EXEC
+    MGET a b c
+  ]] },
+
   { "commands that block, in a transaction", standalone = "WAIT counts members", [[
     MULTI
     BLPOP nosuch 0

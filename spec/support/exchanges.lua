@@ -5,7 +5,8 @@ local fixed = require "spec.support.commands_fixed"
 local M = {}
 
 ---By subject, the exchanges that leave a server's settings as they were, so that they can share one. An exchange with
----the field `standalone` or `unsharded` does not run in the other topologies, and the field says why.
+---the field `standalone` or `unsharded` does not run in the other topologies, and the field says why. One with
+---`needs_cross_slot` runs standalone and with --cross-slot.
 M.SUBJECTS = {
   { "connections", require "spec.support.commands_connection" },
   { "clients", require "spec.support.commands_client" },

@@ -73,6 +73,11 @@ end
 
 local function find_parts(self, view, step)
   local way = M.way_of(step.entry)
+  if way and #step.args % way.step ~= 0 then
+    -- A key lacks its value. If it were split, only one group would refuse its part, and the others would write.
+    local key = step.args[1]
+    way, step.args = nil, { key, "", key }
+  end
   if not way then
     step.at = key_slots.of(step.entry, step.args) or nil
     return step.at and part_at(self, view, step.at)
