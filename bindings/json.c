@@ -198,6 +198,7 @@ struct key {
     size_t len;
     lua_Integer integer;
     char digits[24];
+    int value; /* its index on the stack, in an object of few keys */
 };
 
 static const char *key_text(const struct key *key) {
@@ -206,6 +207,9 @@ static const char *key_text(const struct key *key) {
 
 static int compare_keys(const void *a, const void *b) {
     const struct key *p = a, *q = b;
+    unsigned char first = (unsigned char)*key_text(p), second = (unsigned char)*key_text(q);
+    if (first != second) /* an empty key starts with its terminating NUL */
+        return first - second;
     int order = memcmp(key_text(p), key_text(q), p->len < q->len ? p->len : q->len);
     return order != 0 ? order : (p->len > q->len) - (p->len < q->len);
 }
@@ -224,19 +228,45 @@ static void take_key(lua_State *L, int index, struct key *key) {
     }
 }
 
+/* qsort takes longer to start than this takes for a small object. */
+static void sort_few(struct key *keys, size_t n) {
+    for (size_t i = 1; i < n; i++) {
+        struct key key = keys[i];
+        size_t at = i;
+        for (; at > 0 && compare_keys(&keys[at - 1], &key) > 0; at--)
+            keys[at] = keys[at - 1];
+        keys[at] = key;
+    }
+}
+
 static void encode_object(lua_State *L, struct state *state, int table, size_t count, int depth) {
+    int top = lua_gettop(L);
     struct key few[FEW_KEYS];
     struct key *keys = count <= FEW_KEYS ? few : lua_newuserdatauv(L, count * sizeof *keys, 0);
     size_t n = 0;
-    for (lua_pushnil(L); lua_next(L, table) != 0; lua_pop(L, 1))
-        take_key(L, -2, &keys[n++]);
-    qsort(keys, n, sizeof *keys, compare_keys);
+    for (lua_pushnil(L); lua_next(L, table) != 0; n++) {
+        take_key(L, -2, &keys[n]);
+        if (keys == few) { /* keeping the value saves a lookup by its key */
+            lua_insert(L, -2);
+            keys[n].value = top + 1 + (int)n;
+        } else {
+            lua_pop(L, 1);
+        }
+    }
+    if (keys == few)
+        sort_few(keys, n);
+    else
+        qsort(keys, n, sizeof *keys, compare_keys);
     (void)yajl_gen_map_open(state->gen);
     for (size_t i = 0; i < n; i++) {
         if (i > 0 && compare_keys(&keys[i - 1], &keys[i]) == 0)
             luaL_error(L, "cannot encode a table that has the key %s as a string and as an integer",
                        keys[i].digits);
         encode_string(L, state, key_text(&keys[i]), keys[i].len);
+        if (keys == few) {
+            encode_value(L, state, keys[i].value, depth);
+            continue;
+        }
         if (keys[i].text) {
             lua_pushlstring(L, keys[i].text, keys[i].len);
             lua_rawget(L, table);
@@ -247,8 +277,7 @@ static void encode_object(lua_State *L, struct state *state, int table, size_t c
         lua_pop(L, 1);
     }
     (void)yajl_gen_map_close(state->gen);
-    if (keys != few)
-        lua_pop(L, 1);
+    lua_settop(L, top);
 }
 
 static void encode_array(lua_State *L, struct state *state, int table, size_t count, int depth) {
@@ -276,7 +305,7 @@ static void encode_table(lua_State *L, struct state *state, int index, int depth
     if (depth == MAX_DEPTH)
         luaL_error(L, "cannot encode a table nested more than %d deep, or inside of itself",
                    MAX_DEPTH);
-    luaL_checkstack(L, 8, NULL);
+    luaL_checkstack(L, FEW_KEYS + 8, NULL);
     const void *tag = ln_metatable(L, index);
     bool tagged = tag && (tag == state->types->array || tag == state->types->map);
     bool is_array = false;
@@ -522,6 +551,7 @@ static int json_decode(lua_State *L) {
     state->parser = yajl_alloc(&callbacks, NULL, &r);
     if (!state->parser)
         return luaL_error(L, "%s", ln_status_text(-ENOMEM));
+    (void)yajl_config(state->parser, yajl_dont_validate_strings, 1); /* checked above */
     yajl_status status = yajl_parse(state->parser, (const unsigned char *)text, len);
     size_t at = status == yajl_status_ok ? len : yajl_get_bytes_consumed(state->parser);
     if (status == yajl_status_ok)

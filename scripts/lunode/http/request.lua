@@ -237,7 +237,7 @@ end
 ---The body, which is JSON: any other is answered with 400, and the handler ends here.
 ---@return any
 function methods:json()
-  local body = self:body()
+  local body = methods.body(self)
   local value, err = json.decode(body, #body > LARGE_JSON and { max_bytes = #body } or nil)
   if value == nil then
     refuse(400, "the body is no JSON: " .. err)
