@@ -374,7 +374,8 @@ function M.poll(client, args, group, on_push)
       attempts, ends = 0, nil
     end
     attempts, ends = attempts + 1, ends or loop.now() + (group and 0 or self.timeout)
-    if not err or FINAL[err.code] or self.is_closed or attempts >= #target.peers and loop.now() >= ends then
+    if not err or FINAL[err.code] or self.is_closed
+      or attempts >= #target.peers and (err.code == "EHANDLER" or loop.now() >= ends) then
       return batch, err
     end
     target.at = target.at == at and at % #target.peers + 1 or target.at
