@@ -10,6 +10,9 @@ local M = {}
 
 local compiled = {} -- by path: { raw, bytes }: nodes boot often, and mostly from the same files
 
+-- lunode's own modules do not change while it runs, and are most of what a node loads.
+local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)sim/code%.lua$" or "\0"
+
 -- Only to see whether the file has changed: decoding it again would cost more than the rest of a boot.
 local function read_raw(path)
   local file <close> = io.open(path, "rb")
@@ -21,7 +24,8 @@ end
 ---@return function? chunk
 ---@return string? err
 function M.load(path, environment)
-  local known, raw = compiled[path], read_raw(path)
+  local known = compiled[path]
+  local raw = known and path:sub(1, #LIBRARY) == LIBRARY and known.raw or read_raw(path)
   if not known or not raw or known.raw ~= raw then
     local text, err = text_file.read(path)
     if not text then
