@@ -10,13 +10,13 @@ local rows = require "lunode.service.rows"
 local M = {}
 
 ---Rows of a step without clients, and at least with them. Specs lower them.
-M.limits = { idle = 500, busy = 50 }
+M.limits = { idle = 1000, busy = 50 }
 local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
 -- While clients call, converting takes this share of a step's latency. So a step adds little to a commit, and slow
 -- disks or networks do not hold the migration back.
-local SHARE = 0.25
+local SHARE = 0.2
 -- A write that arrives while a step is being committed waits for it. So while clients call, the pause after a step is
--- a share of its latency, within these seconds. With SHARE, conversions take a sixth of the leader's time.
+-- a share of its latency, within these seconds. With SHARE, conversions take an eighth of the leader's time.
 local PAUSE, MIN_PAUSE, MAX_PAUSE = 0.5, 0.001, 1
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
