@@ -174,6 +174,7 @@ set(CORE_SOURCES
     core/store/engine_leveldb.c
     core/store/engine_memory.c
     core/store/engine_rocksdb.c
+    core/store/gaps.c
     core/store/overlay.c
     core/store/overlay_index.c
     core/store/overlay_pack.c
@@ -249,6 +250,7 @@ set(CORE_TESTS
     store/store_faults
     store/store_fill
     store/store_flush
+    store/store_gaps
     store/store_model
     store/store_new
     store/store_track

@@ -1123,6 +1123,7 @@ function handle:flush(fn) end
 ---@field flushed_bytes integer  keys and values, since open
 ---@field flush_time number      seconds that the last flush took
 ---@field purged integer         rows that deleted ranges took out of the engine
+---@field skipped integer        deleted rows in memory that scans have stepped over, since open
 ---@field cache_hits integer
 ---@field cache_misses integer
 ---@field cache_rows integer

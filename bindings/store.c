@@ -681,6 +681,7 @@ static int store_stats(lua_State *L) {
     ln_set_count(L, "durable", stats.durable);
     ln_set_count(L, "flushed_bytes", stats.flushed_bytes);
     ln_set_count(L, "purged", stats.purged);
+    ln_set_count(L, "skipped", stats.skipped);
     ln_set_count(L, "cache_hits", stats.cache_hits);
     ln_set_count(L, "cache_misses", stats.cache_misses);
     ln_set_count(L, "cache_rows", stats.cache_rows);

@@ -13,7 +13,11 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-enum { PACKS_PART = 8 /* of the cache: what ranges that are read again have in one piece */ };
+enum {
+    PACKS_PART = 8, /* of the cache: what ranges that are read again have in one piece */
+    PROBE_INTERVAL =
+        127, /* deletions; a prime, so that each of several alternating rows has its turn */
+};
 
 int ln_store_fail(const struct ln_store *s, struct ln_detail *detail, const char *doing, int status,
                   const char *cause) {
@@ -295,6 +299,8 @@ void ln_store_close(struct ln_store *s) {
     ln_row_cache_free(s->cache);
     free(s->key.data);
     free(s->uses);
+    ln_gaps_clear(&s->gaps);
+    ln_gaps_clear(&s->engine_gaps);
     ln_store_flusher_free(s);
     if (s->lock_fd >= 0)
         close(s->lock_fd);
@@ -499,6 +505,8 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
     size_t rows = s->active->rows.count;
     uint64_t hash = ln_store_hash(s, key, klen);
     use(s, hash);
+    if (s->gaps.count > 0)
+        ln_gaps_remove_key(&s->gaps, key, klen);
     ln_row_cache_fetch_slot(s->cache, hash); /* it comes while the overlay has work */
     uint64_t digest = next_digest(s, PUT, key, klen, value, vlen);
     rc = fn(&s->active->rows, hash, key, klen, value, vlen);
@@ -530,6 +538,8 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
     uint64_t hash = ln_store_hash(s, key, klen);
     ln_row_cache_fetch_slot(s->cache, hash);
     uint64_t digest = next_digest(s, DELETE, key, klen, "", 0);
+    if (++s->deletions % PROBE_INTERVAL == 0)
+        ln_store_probe_gap(s, key, klen); /* first: the key may be borrowed from the overlay */
     rc = ln_overlay_delete_hashed(&s->active->rows, hash, key, klen);
     if (rc == LN_OK)
         ln_row_cache_drop(s->cache, hash, key, klen);
@@ -558,9 +568,25 @@ void ln_store_begin(struct ln_store *s) {
     s->was_dirty = s->dirty;
 }
 
+static void cut_range(void *gaps, const struct ln_range *range) {
+    ln_gaps_remove(gaps, range);
+}
+
+static void cut_key(void *gaps, const char *key, size_t klen) {
+    ln_gaps_remove_key(gaps, key, klen);
+}
+
+/* Deleted rows come back, possibly into a gap that a scan has found since. */
+static void undo_writes(struct ln_store *s) {
+    if (s->gaps.count > 0)
+        ln_overlay_changed(&s->active->rows,
+                           &(struct ln_overlay_changes){cut_range, cut_key, &s->gaps});
+    ln_overlay_rollback(&s->active->rows);
+}
+
 void ln_store_rollback(struct ln_store *s) {
     ln_store_take_back(s);
-    ln_overlay_rollback(&s->active->rows);
+    undo_writes(s);
     s->dirty = s->was_dirty;
     s->digest = s->digest_at_mark;
 }
@@ -587,7 +613,7 @@ void ln_store_lend(struct ln_store *s, const void *prefix, size_t len) {
 void ln_store_take_back(struct ln_store *s) {
     s->lending = false;
     if (s->lent.len > 0)
-        ln_overlay_rollback(&s->active->rows);
+        undo_writes(s);
     s->lent.len = 0;
 }
 
@@ -717,7 +743,8 @@ void ln_store_stats(struct ln_store *s, struct ln_store_stats *out) {
                                    .cache_bytes = cache.bytes + ranges,
                                    .disk_bytes = s->engine ? s->ops->disk_bytes(s->engine) : 0,
                                    .engine = s->ops->name,
-                                   .full = s->full != LN_OK};
+                                   .full = s->full != LN_OK,
+                                   .skipped = s->skipped};
     for (size_t i = 0; i < s->frozen_count; i++)
         out->pending_bytes += s->frozen[i]->rows.bytes;
 }

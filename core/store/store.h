@@ -199,7 +199,8 @@ int ln_store_commit(struct ln_store *s, bool sync, struct ln_detail *detail);
 /* How many writes are not flushed or committed. */
 size_t ln_store_pending(const struct ln_store *s);
 
-/* ---- scans */
+/* ---- scans. They jump over runs of deleted rows that an earlier scan or deletion has come
+ * across (gaps.h). Scans of snapshots step over each. */
 
 /* Walks the rows with from <= key < to, backwards with reverse; to == NULL: no end. LN_OK or
  * -ENOMEM. */
@@ -323,6 +324,7 @@ struct ln_store_stats {
     uint64_t disk_bytes; /* about; the engine's log is not counted */
     const char *engine;  /* "leveldb" */
     bool full;           /* waits for disk space */
+    uint64_t skipped;    /* deleted rows in overlays that scans and walks have stepped over */
 };
 
 void ln_store_stats(struct ln_store *s, struct ln_store_stats *out);

@@ -4,6 +4,7 @@
 #define LUNODE_STORE_IMPL_H
 
 #include "engine.h"
+#include "gaps.h"
 #include "row_cache.h"
 #include "store.h"
 #include "store_sim.h"
@@ -110,6 +111,9 @@ struct ln_store {
     struct ln_layer *warm; /* NULL, or what the engine has in some ranges: see store_warm.c */
     uint64_t warm_hits, warm_loads, warm_pause;
     struct ln_overlay_packs packs;
+    struct ln_gaps gaps;        /* of the store as it is now; writes and rollbacks cut them */
+    struct ln_gaps engine_gaps; /* of the engine, as of engine_gaps_epoch */
+    uint64_t engine_gaps_epoch;
 
     struct ln_fresh fresh[LN_STORE_FRESH]; /* the oldest first */
     size_t fresh_count;
@@ -149,7 +153,7 @@ struct ln_store {
     uint32_t use_mark;
     bool digesting;
     uint64_t digest, digest_at_mark;
-    uint64_t batches, flushed_bytes, purged;
+    uint64_t batches, flushed_bytes, purged, skipped, deletions;
     int64_t flush_time;
     int lock_fd;
     char *dir; /* NULL: memory only */
@@ -300,6 +304,16 @@ void ln_store_maybe_settle(struct ln_store *s);
 void ln_store_stop_settling(struct ln_store *s);
 
 /* store_scan.c */
+
+/* Tests lower them: the deleted rows in a row, and the nanoseconds of a move of the engine's
+ * iterator, from which on a scan remembers a gap. */
+extern unsigned ln_scan_gap_rows;
+extern int64_t ln_scan_slow_move;
+
+/* Looks for a gap among the deleted rows next to key. Deletions do that now and then, so that they
+ * pay for it piece by piece, and the next scan does not stall on all of them at once. */
+void ln_store_probe_gap(struct ln_store *s, const char *key, size_t klen);
+
 void ln_scan_drop_iter(struct ln_scan *scan);
 void ln_scan_detach_all(struct ln_scan **scans);
 void ln_scan_drop_iters(struct ln_scan *scans);

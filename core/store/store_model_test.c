@@ -331,6 +331,8 @@ static void on_cancelled(struct ln_store_flush *f, int status, const struct ln_d
 
 /* Its cache has room for an overlay, or has not. */
 static struct ln_store *open_one(void) {
+    ln_scan_slow_move =
+        reopens % 2 ? INT64_MAX : 0; /* all of the engine's gaps are found, or none */
     return open_with(&(struct ln_store_options){.create = true,
                                                 .cache = below(2) ? 1 << 14 : 1 << 20,
                                                 .overlay = 2000,
@@ -405,6 +407,7 @@ static void run(const char *name) {
     ln_write_inline_rows = 5; /* so that marks are needed */
     ln_write_piece_rows = 2;  /* and purges are paused */
     ln_overlay_pack_rows = 2;
+    ln_scan_gap_rows = 2;
     s = open_one();
     advance();
     int count = getenv("LUNODE_FULL") ? 400000 : 40000;

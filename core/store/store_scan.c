@@ -5,8 +5,17 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
-enum { LAYERS = LN_STORE_FROZEN + LN_STORE_KEPT + 2 };
+enum {
+    LAYERS = LN_STORE_FROZEN + LN_STORE_KEPT + 2,
+    PROBE_ROWS = 320,   /* more than are deleted between two probes */
+    JUMP_COST = 8,      /* a jump over a gap takes as long as so many steps */
+    TOMBSTONE_NS = 100, /* an engine takes about so long to pass one */
+};
+
+unsigned ln_scan_gap_rows = 32;
+int64_t ln_scan_slow_move = 20000;
 
 /* A cursor over ordered sources, the newest first, the engine last. Each stands on its first row
  * not yet passed, or on the row handed out last (on). Where a source has changed since, its place
@@ -31,7 +40,11 @@ struct ln_scan {
     struct ln_key key; /* scratch */
     char *last;        /* forward: seek from here; reverse: before here. The last row is passed */
     size_t last_len, last_cap;
-    bool has_last; /* else: from the end of all rows backwards */
+    bool has_last;        /* else: from the end of all rows backwards */
+    uint64_t cost;        /* of the step in progress: deleted rows passed, or their equivalent */
+    struct ln_key origin; /* `last` as that step began, if it has moved on since */
+    size_t origin_len;
+    bool moved, has_origin;
     size_t end_len;
     bool has_end;
     char end[]; /* the bound that is walked towards: exclusive forward, inclusive backwards */
@@ -116,6 +129,7 @@ void ln_scan_close(struct ln_scan *scan) {
     if (scan->store)
         detach(scan);
     free(scan->key.data);
+    free(scan->origin.data);
     free(scan->last);
     free(scan);
 }
@@ -161,35 +175,141 @@ static int settle_iter(struct ln_scan *scan, struct ln_detail *detail) {
     return rc == LN_EOF ? LN_OK : rc;
 }
 
-/* To key, or before it. */
-static int seek_iter(struct ln_scan *scan, const void *key, size_t klen, struct ln_detail *detail) {
+/* Moves to the row just before key, if key is that row's key and a zero byte. LevelDB's own way
+ * back first goes forward to the next row, over all tombstones between. */
+static bool seek_predecessor(struct ln_engine_iter *iter, const char *key, size_t klen) {
+    struct ln_overlay_row row;
+    if (klen == 0 || key[klen - 1] != 0)
+        return false;
+    iter->ops->iter_seek(iter, key, klen - 1);
+    return iter->ops->iter_row(iter, NULL, &row) == LN_OK &&
+           ln_key_compare(row.key, row.klen, key, klen - 1) == 0;
+}
+
+/* To key, or before it. NULL is the end of all keys. */
+static int seek_iter(struct ln_scan *scan, const char *key, size_t klen, struct ln_detail *detail) {
     const struct ln_engine_ops *ops = scan->iter->ops;
-    const char *stored;
-    size_t len;
-    int rc = ln_stored_key(&scan->key, key, klen, &stored, &len);
-    if (rc != LN_OK)
-        return rc;
-    scan->on_iter = false;
-    if (scan->reverse)
-        ops->iter_seek_before(scan->iter, stored, len);
-    else
+    const char *stored = NULL;
+    size_t len = 0;
+    if (scan->reverse ? key && klen == 0 : !key) {
+        scan->iter_ended = true;
+        return LN_OK;
+    }
+    if (key && ln_stored_key(&scan->key, key, klen, &stored, &len) != LN_OK)
+        return -ENOMEM;
+    if (!key)
+        ops->iter_last(scan->iter);
+    else if (!scan->reverse)
         ops->iter_seek(scan->iter, stored, len);
+    else if (!seek_predecessor(scan->iter, stored, len))
+        ops->iter_seek_before(scan->iter, stored, len);
     return settle_iter(scan, detail);
 }
 
-static int place_iter(struct ln_scan *scan, struct ln_detail *detail) {
-    if (scan->has_last)
-        return seek_iter(scan, scan->last, scan->last_len, detail);
-    scan->on_iter = false;
-    scan->iter->ops->iter_last(scan->iter);
+static int step_iter(struct ln_scan *scan, struct ln_detail *detail) {
+    if (scan->reverse)
+        scan->iter->ops->iter_prev(scan->iter);
+    else
+        scan->iter->ops->iter_next(scan->iter);
     return settle_iter(scan, detail);
+}
+
+/* ---- gaps. Deleted rows stay as tombstones until they are flushed and compacted. A queue's scan
+ * would walk over all of them each time, so the ranges that they fill are remembered. */
+
+/* Where the scan goes on. NULL: from the end of all keys backwards. */
+static const char *position(const struct ln_scan *scan) {
+    return scan->has_last || !scan->reverse ? scan->last : NULL;
+}
+
+static int copy_key(struct ln_key *to, const char *key, size_t klen) {
+    if (klen >= to->cap) {
+        char *data = realloc(to->data, klen + 64);
+        if (!data)
+            return -ENOMEM;
+        *to = (struct ln_key){data, klen + 64};
+    }
+    if (klen)
+        memcpy(to->data, key, klen);
+    to->data[klen] = 0;
+    return LN_OK;
+}
+
+/* There is no row from the position `start` to `stop`: a row's key, or else the scan's end. */
+static void add_gap(struct ln_scan *scan, struct ln_gaps *gaps, const char *start, size_t start_len,
+                    const char *stop, size_t stop_len, bool is_row, uint64_t cost) {
+    struct ln_range gap = {.from = start, .from_len = start_len, .to = stop, .to_len = stop_len};
+    if (scan->reverse) {
+        if (copy_key(&scan->key, stop, stop_len) != LN_OK)
+            return;
+        gap = (struct ln_range){.from = scan->key.data,
+                                .from_len = stop_len + is_row,
+                                .to = start,
+                                .to_len = start_len};
+    }
+    ln_gaps_add(gaps, &gap, cost);
+}
+
+/* NULL: this scan has none. A layer hides what its flush changes until the epoch ends. */
+static struct ln_gaps *engine_gaps(const struct ln_scan *scan) {
+    struct ln_store *s = scan->store;
+    if (scan->snapshot || s->sim || !s->ops->durable)
+        return NULL;
+    if (s->engine_gaps_epoch != s->epoch)
+        ln_gaps_clear(&s->engine_gaps);
+    s->engine_gaps_epoch = s->epoch;
+    return &s->engine_gaps;
+}
+
+static int64_t clock_now(void) {
+    struct timespec t;
+    (void)clock_gettime(CLOCK_MONOTONIC, &t);
+    return (int64_t)t.tv_sec * LN_SECOND + t.tv_nsec;
+}
+
+static int row_of(struct ln_scan *scan, size_t i, struct ln_detail *detail,
+                  struct ln_overlay_row *row);
+
+/* An engine does not report the tombstones that it passes; only the time shows them. A move that
+ * was slow is therefore repeated: a read from disk is fast the second time, and they are not. */
+static int probe_gap(struct ln_scan *scan, struct ln_gaps *gaps, const char *key, size_t klen,
+                     struct ln_detail *detail) {
+    struct ln_overlay_row row = {0};
+    int64_t start = clock_now();
+    int rc = seek_iter(scan, key, klen, detail);
+    int64_t time = clock_now() - start;
+    if (rc != LN_OK || time < ln_scan_slow_move)
+        return rc;
+    rc = row_of(scan, scan->count, detail, &row);
+    if (rc != LN_OK && rc != LN_EOF)
+        return rc;
+    scan->cost += (uint64_t)time / TOMBSTONE_NS;
+    add_gap(scan, gaps, key, klen, row.key, row.klen, rc == LN_OK, 0);
+    return LN_OK;
+}
+
+/* Moves the engine's iterator to a position; adjacent: it stands on the row just passed. */
+static int move_iter(struct ln_scan *scan, const char *key, size_t klen, bool adjacent,
+                     struct ln_detail *detail) {
+    struct ln_gaps *gaps = engine_gaps(scan);
+    const struct ln_range *gap =
+        gaps && gaps->count > 0 ? ln_gaps_find(gaps, key, klen, scan->reverse) : NULL;
+    scan->on_iter = false;
+    if (gap) /* it ends at a row of the engine, so no tombstone is left to pass */
+        return scan->reverse ? seek_iter(scan, gap->from, gap->from_len, detail)
+                             : seek_iter(scan, gap->to, gap->to_len, detail);
+    int64_t start = gaps ? clock_now() : 0;
+    int rc = adjacent ? step_iter(scan, detail) : seek_iter(scan, key, klen, detail);
+    if (rc == LN_OK && gaps && clock_now() - start >= ln_scan_slow_move)
+        return probe_gap(scan, gaps, key, klen, detail);
+    return rc;
 }
 
 static int place_all(struct ln_scan *scan, struct ln_detail *detail) {
     for (size_t i = 0; i < scan->count; i++)
         place_node(scan, &scan->layers[i]);
     scan->skipped = false;
-    return scan->iter ? place_iter(scan, detail) : LN_OK;
+    return scan->iter ? move_iter(scan, position(scan), scan->last_len, false, detail) : LN_OK;
 }
 
 /* Whether memory has all that is still to come. */
@@ -257,14 +377,7 @@ static int advance(struct ln_scan *scan, struct ln_detail *detail) {
         else if (source->on)
             step_node(scan, source);
     }
-    if (!scan->on_iter)
-        return LN_OK;
-    scan->on_iter = false;
-    if (scan->reverse)
-        scan->iter->ops->iter_prev(scan->iter);
-    else
-        scan->iter->ops->iter_next(scan->iter);
-    return settle_iter(scan, detail);
+    return scan->on_iter ? move_iter(scan, scan->last, scan->last_len, true, detail) : LN_OK;
 }
 
 /* ---- the merge */
@@ -310,7 +423,7 @@ static int skip_range(struct ln_scan *scan, size_t i, const struct ln_range *r,
         return LN_OK;
     }
     if (key)
-        return seek_iter(scan, key, klen, detail);
+        return move_iter(scan, key, klen, false, detail);
     scan->iter_ended = true;
     return LN_OK;
 }
@@ -361,10 +474,10 @@ static int pick(struct ln_scan *scan, struct ln_detail *detail, struct ln_overla
     return any ? LN_OK : LN_EOF;
 }
 
-/* Remembers where to go on: forward from the smallest key after this one, which is it and a zero
- * byte. */
-static int remember(struct ln_scan *scan, const struct ln_overlay_row *row) {
-    size_t need = row->klen + 1;
+/* Remembers where to go on: at key, or with `after` at the smallest key after it, which is it and a
+ * zero byte. */
+static int remember(struct ln_scan *scan, const char *key, size_t klen, bool after) {
+    size_t need = klen + 1;
     if (need > scan->last_cap) {
         char *last = realloc(scan->last, need * 2);
         if (!last)
@@ -372,10 +485,10 @@ static int remember(struct ln_scan *scan, const struct ln_overlay_row *row) {
         scan->last = last;
         scan->last_cap = need * 2;
     }
-    if (row->klen)
-        memcpy(scan->last, row->key, row->klen);
-    scan->last[row->klen] = 0;
-    scan->last_len = scan->reverse ? row->klen : need;
+    if (klen)
+        memcpy(scan->last, key, klen);
+    scan->last[klen] = 0;
+    scan->last_len = klen + after;
     scan->has_last = true;
     return LN_OK;
 }
@@ -387,16 +500,79 @@ static bool past_end(const struct ln_scan *scan, const struct ln_overlay_row *ro
     return scan->reverse ? order < 0 : order >= 0;
 }
 
-static int step(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row) {
-    int rc;
-    do {
+static int keep_origin(struct ln_scan *scan) {
+    if (scan->moved)
+        return LN_OK;
+    int rc = copy_key(&scan->origin, scan->last, scan->last_len);
+    scan->origin_len = scan->last_len;
+    scan->has_origin = position(scan) != NULL;
+    scan->moved = rc == LN_OK;
+    return rc;
+}
+
+/* If the position lies in a known gap, moves it to the gap's end. LN_EOF: the scan ends there. */
+static int jump(struct ln_scan *scan, struct ln_detail *detail) {
+    struct ln_store *s = scan->store;
+    const struct ln_range *gap =
+        scan->snapshot || s->gaps.count == 0
+            ? NULL
+            : ln_gaps_find(&s->gaps, position(scan), scan->last_len, scan->reverse);
+    if (!gap)
+        return LN_OK;
+    const char *key = scan->reverse ? gap->from : gap->to;
+    size_t klen = scan->reverse ? gap->from_len : gap->to_len;
+    int order = key && scan->has_end ? ln_key_compare(key, klen, scan->end, scan->end_len) : 0;
+    scan->cost += JUMP_COST;
+    if (!key || (scan->has_end && (scan->reverse ? order <= 0 : order >= 0)))
+        return LN_EOF;
+    if (keep_origin(scan) != LN_OK || remember(scan, key, klen, false) != LN_OK)
+        return -ENOMEM;
+    return scan->started ? place_all(scan, detail) : LN_OK;
+}
+
+static int find_row(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row) {
+    int rc = scan->started ? LN_OK : jump(scan, detail);
+    while (rc == LN_OK) {
         rc = advance(scan, detail);
         if (rc == LN_OK)
             rc = pick(scan, detail, row);
         if (rc == LN_OK && past_end(scan, row))
             rc = LN_EOF;
-    } while (rc == LN_OK && row->deleted);
-    return rc == LN_OK ? remember(scan, row) : rc;
+        if (rc != LN_OK || !row->deleted)
+            break;
+        scan->cost++;
+        scan->store->skipped++;
+        if (keep_origin(scan) != LN_OK ||
+            remember(scan, row->key, row->klen, !scan->reverse) != LN_OK)
+            return -ENOMEM;
+        rc = jump(scan, detail);
+    }
+    return rc;
+}
+
+/* The step has found no row from its origin to `row`; NULL: to the scan's end. */
+static void learn(struct ln_scan *scan, const struct ln_overlay_row *row) {
+    if (scan->snapshot || scan->cost < ln_scan_gap_rows || keep_origin(scan) != LN_OK)
+        return;
+    const char *end = scan->has_end ? scan->end : NULL;
+    add_gap(scan, &scan->store->gaps, scan->has_origin ? scan->origin.data : NULL, scan->origin_len,
+            row ? row->key : end, row ? row->klen : scan->end_len, row != NULL, scan->cost);
+}
+
+static int step(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row) {
+    scan->cost = 0;
+    scan->moved = false;
+    int rc = find_row(scan, detail, row);
+    if (rc == LN_OK || rc == LN_EOF)
+        learn(scan, rc == LN_OK ? row : NULL);
+    if (rc == LN_OK)
+        rc = remember(scan, row->key, row->klen, !scan->reverse);
+    if (rc != LN_OK && scan->moved) { /* another try must see what is written there meanwhile */
+        memcpy(scan->last, scan->origin.data, scan->origin_len); /* it was there before */
+        scan->last_len = scan->origin_len;
+        scan->has_last = scan->has_origin;
+    }
+    return rc;
 }
 
 int ln_scan_next(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row) {
@@ -419,6 +595,40 @@ int ln_scan_next(struct ln_scan *scan, struct ln_detail *detail, struct ln_overl
     else if (rc != LN_EOF)
         ln_store_fail(scan->store, detail, "read from", rc, cause.text);
     return rc;
+}
+
+/* Moves over at most PROBE_ROWS tombstones, and returns their number; *last is the last of them. */
+static unsigned pass_tombstones(const struct ln_overlay *rows, struct ln_overlay_cursor at,
+                                void (*move)(struct ln_overlay_cursor *),
+                                struct ln_overlay_row *last) {
+    unsigned count = 0;
+    for (; count < PROBE_ROWS && ln_overlay_at(&at); move(&at), count++) {
+        struct ln_overlay_row row = ln_overlay_row(rows, ln_overlay_at(&at));
+        if (!row.deleted)
+            break;
+        *last = row;
+    }
+    return count;
+}
+
+void ln_store_probe_gap(struct ln_store *s, const char *key, size_t klen) {
+    const struct ln_overlay *rows = &s->active->rows;
+    struct ln_overlay_row first = {.key = key, .klen = klen}, last = first, row;
+    struct ln_scan *scan;
+    unsigned count =
+        pass_tombstones(rows, ln_overlay_seek_before(rows, key, klen), ln_overlay_prev, &first);
+    if (count < ln_scan_gap_rows) { /* they may be deleted from the last to the first */
+        struct ln_overlay_cursor at = ln_overlay_seek(rows, key, klen);
+        if (!ln_overlay_at(&at))
+            return;
+        first = ln_overlay_row(rows, ln_overlay_at(&at));
+        count = pass_tombstones(rows, at, ln_overlay_next, &last);
+    }
+    if (count < ln_scan_gap_rows ||
+        ln_store_scan(s, first.key, first.klen, last.key, last.klen, false, &scan) != LN_OK)
+        return;
+    (void)ln_scan_next(scan, NULL, &row);
+    ln_scan_close(scan);
 }
 
 /* ---- snapshots */

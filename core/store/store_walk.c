@@ -2,6 +2,8 @@
 #include "store_impl.h"
 
 #include <errno.h>
+#include <stdlib.h>
+#include <string.h>
 
 enum { LAYERS = LN_STORE_FROZEN + LN_STORE_KEPT + 2, NEAR = 4, ZIP = 16 };
 
@@ -160,7 +162,8 @@ static unsigned before_range(const struct source *s, const struct source *newer,
     return ln_overlay_run_count(&run) < count ? ln_overlay_run_count(&run) : count;
 }
 
-/* The rows that come before any of another source. REQUIRES: s was picked and is not covered. */
+/* The rows that come before any of another source. REQUIRES: s was picked; its row is neither
+ * covered nor deleted. */
 static int pass_run(struct walk *w, struct source *s) {
     unsigned count = ln_overlay_run_count(&s->rest);
     for (const struct source *other = w->sources; other < w->sources + w->count; other++)
@@ -172,7 +175,7 @@ static int pass_run(struct walk *w, struct source *s) {
     int rc = LN_OK;
     if (count > 1)
         rc = w->range->run(w->range->arg, s->rows, &run);
-    else if (!s->row.deleted)
+    else
         rc = w->range->row(w->range->arg, &s->row);
     w->shorts = count < NEAR ? w->shorts + 1 : 0;
     w->one_by_one = w->shorts > NEAR ? ZIP : 0;
@@ -180,9 +183,41 @@ static int pass_run(struct walk *w, struct source *s) {
     return rc;
 }
 
+/* Goes on at a row: the sources pass all that comes before it. */
+static void resume_at(struct walk *w, const struct ln_overlay_row *row) {
+    char *key = malloc(row->klen + 1);
+    if (!key)
+        return;
+    memcpy(key, row->key, row->klen);
+    key[row->klen] = 0; /* backwards, a seek goes to the row before a key */
+    for (size_t i = 0; i < w->count; i++)
+        if (w->sources[i].live)
+            seek(w, &w->sources[i], key, row->klen + w->range->reverse);
+    free(key);
+}
+
+/* Has a scan find the next row after a deleted one, because a scan knows the store's gaps. If the
+ * scan fails, the walk goes on row by row. LN_EOF: there is none. */
+static int skip_deleted(struct ln_store *s, struct walk *w, const struct ln_overlay_row *deleted) {
+    const struct ln_walk *r = w->range;
+    struct ln_overlay_row row;
+    struct ln_scan *scan;
+    int rc = r->reverse
+                 ? ln_store_scan(s, r->from, r->from_len, deleted->key, deleted->klen, true, &scan)
+                 : ln_store_scan(s, deleted->key, deleted->klen, r->to, r->to_len, false, &scan);
+    if (rc != LN_OK)
+        return LN_OK;
+    rc = ln_scan_next(scan, NULL, &row);
+    if (rc == LN_OK)
+        resume_at(w, &row);
+    ln_scan_close(scan);
+    return rc == LN_EOF ? LN_EOF : LN_OK;
+}
+
 int ln_store_walk(struct ln_store *s, const struct ln_walk *range) {
     struct walk w = {.range = range, .count = 0};
     struct source *at;
+    unsigned deleted = 0; /* rows in a row */
     int rc = LN_OK;
     add(&w, s->active);
     for (size_t i = s->frozen_count; i > 0; i--)
@@ -196,13 +231,24 @@ int ln_store_walk(struct ln_store *s, const struct ln_walk *range) {
     while (rc == LN_OK && (at = pick(&w))) {
         if (w.ranges && uncover(&w, at))
             continue;
+        if (at->row.deleted) {
+            const struct ln_overlay_row row = at->row;
+            s->skipped++;
+            pass(&w, at, 1);
+            if (++deleted != ln_scan_gap_rows)
+                continue;
+            if (skip_deleted(s, &w, &row) == LN_EOF)
+                break;
+            deleted = 0;
+            continue;
+        }
+        deleted = 0;
         if (range->run && w.one_by_one == 0) {
             rc = pass_run(&w, at);
             continue;
         }
         w.one_by_one -= w.one_by_one > 0;
-        if (!at->row.deleted)
-            rc = range->row(range->arg, &at->row);
+        rc = range->row(range->arg, &at->row);
         pass(&w, at, 1);
     }
     return rc;

@@ -455,6 +455,24 @@ local function contract(world, engine)
     assert.is_true(s:room())
   end)
 
+  it("does not step over the same deleted rows in each scan, at either end of a queue", function()
+    local s, count = new(), 2000
+    local function key(i) return ("q%05d"):format(i) end
+    for i = 1, count do
+      s:put(key(i), "")
+    end
+    assert.is_true(s:commit())
+    for i = 1, count // 2 do
+      assert.equal(key(i), (s:collect("q", "r", "keys", 1))[1])
+      assert.equal(key(count + 1 - i), (s:collect("q", "r", "keys", 1, 0, true))[1])
+      s:delete(key(i))
+      s:delete(key(count + 1 - i))
+    end
+    assert.equal("", rows(s, ""))
+    local skipped = s:stats().skipped
+    assert.is_true(skipped >= count and skipped < 20 * count, skipped) -- without gaps, a million
+  end)
+
   it("has room when nothing is pending, however small its limit is", function()
     for _, limit in ipairs { 1, 5000, 50000 } do
       local s = new { limit = limit }

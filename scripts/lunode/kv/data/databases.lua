@@ -15,7 +15,6 @@ local BOXES = { [keys.LIST] = "lists", [keys.SET] = "sets", [keys.ZSET] = "zsets
 -- What the object has of the database that it is: these change, and are taken back when another one is selected …
 local CHANGING = {
   "keys", "expires", "stored_keys", "stored_expires", "saved", "saved_keys", "saved_expires", "saved_version",
-  "expiry_cursor",
 }
 
 -- … and these do not.
@@ -35,7 +34,6 @@ local function open(db, place, counts)
     stored_keys = -1, stored_expires = -1, -- the counts as the store has them
     saved = false, -- the counts are not those of `begin` any more; these are, for `rollback`:
     saved_keys = 0, saved_expires = 0, saved_version = 0,
-    expiry_cursor = keys.expiry_start(place), -- no row of the index lies before it: spares walking over tombstones
     is_dirty = false,
   }
   if counts then
@@ -276,8 +274,7 @@ function M.find_due(db, now)
   local all = db.list
   for i = 1, #all do
     local own = all[i]
-    local present = own == db.own and db or own
-    if db.store:scan(present.expiry_cursor, keys.expiry_row(now, "", own.place))() then
+    if db.store:scan(keys.expiry_start(own.place), keys.expiry_row(now, "", own.place))() then
       return db.places:find(char(own.place), 1, true) - 1
     end
   end

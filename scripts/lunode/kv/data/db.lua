@@ -762,7 +762,7 @@ end
 local function forget_keys(self)
   keep_counts(self)
   self.collections:drop()
-  self.keys, self.expires, self.expiry_cursor = 0, 0, keys.expiry_start(self.place)
+  self.keys, self.expires = 0, 0
 end
 
 ---Deletes all keys at once, or those of all databases.
@@ -803,7 +803,6 @@ local function restore(self)
     self.saved = false
   end
   self.collections:rollback()
-  self.expiry_cursor = keys.expiry_start(self.place) -- rows that have been deleted are there again
 end
 
 ---It failed: undoes what it wrote.

@@ -54,9 +54,6 @@ local function add(db, row, expiry)
     due[head], due[#due + 1] = rows, head
   end
   rows[#rows + 1] = row
-  if head < db.expiry_cursor then
-    db.expiry_cursor = head
-  end
 end
 
 ---The time of a key has changed.
@@ -79,7 +76,6 @@ function M.changed(db, row, before, after)
   end
   if index then
     store:put(index, "")
-    db.expiry_cursor = index < db.expiry_cursor and index or db.expiry_cursor
   end
 end
 
@@ -89,9 +85,8 @@ end
 ---@param expire fun(db: lunode.kv.db, row: string, value: string)
 function M.expire_due(db, limit, expire)
   local store, count = db.store, 0
-  for index, value in store:scan(db.expiry_cursor, expiry_row(db.now, "", db.place)) do
+  for index, value in store:scan(keys.expiry_start(db.place), expiry_row(db.now, "", db.place)) do
     if count >= limit then
-      db.expiry_cursor = index
       return
     end
     store:delete(index)
@@ -110,7 +105,6 @@ function M.expire_due(db, limit, expire)
       end
     end
   end
-  db.expiry_cursor = expiry_row(db.now, "", db.place)
 end
 
 ---At the end of each entry of the log.

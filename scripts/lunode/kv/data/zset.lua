@@ -30,27 +30,24 @@ end
 
 -- ---- the set
 
--- What is remembered of a set while its collection is kept. Before `first` and from `last` on there are no rows: a
--- queue's deleted rows lie there, which need not be walked over again. The members that the next pops take are read
--- ahead, more of them with each time that they were all taken: so that a scan serves many pops.
+-- What is remembered of a set while its collection is kept. The members that the next pops take are read ahead, more of
+-- them with each time that they were all taken: so that a scan serves many pops.
 ---@class lunode.kv.zset
 ---@field members string     prefixes of its rows
 ---@field scores string
 ---@field scores_past string
----@field first string?      a key
----@field last string?
 ---@field ahead string[]?    keys, in the order of the pops that take them: all that there are up to the last of them
 ---@field at integer         the first of them that was not taken
 ---@field highest boolean    they are taken from the end
 ---@field reach integer      how many they were, as they were read
----@field low string?        what has a lower score than this, or the same, is near `first` and what is ahead from there
+---@field low string?        what has a lower score than this, or the same, may be among those that are read ahead
 ---@field high string?       the same at the end
 local function view(c)
   local z = c.index
   if not z then
     local prefix = c.prefix
     z = {
-      members = prefix .. "m", scores = prefix .. "s", scores_past = prefix .. "t", first = nil, last = nil,
+      members = prefix .. "m", scores = prefix .. "s", scores_past = prefix .. "t",
       ahead = nil, at = 1, highest = false, reach = 0, low = nil, high = nil,
     }
     c.index = z
@@ -79,11 +76,10 @@ local function score_of(key)
 end
 
 local function forget_ahead(z)
-  z.ahead, z.reach = nil, 0
-  z.low, z.high = score_of(z.first), score_of(z.last)
+  z.ahead, z.reach, z.low, z.high = nil, 0, nil, nil
 end
 
--- Whether a member with this score may be among those that are read ahead, or beyond the ends.
+-- Whether a member with this score may be among those that are read ahead.
 local function is_near_end(z, bytes)
   local low, high = z.low, z.high
   return low and bytes <= low or high and bytes >= high
@@ -98,17 +94,6 @@ local function changed(z, key)
       forget_ahead(z)
     end
   end
-end
-
--- A row has come near an end.
-local function widen(z, key)
-  if z.first and key < z.first then
-    z.first = key
-  end
-  if z.last and key >= z.last then
-    z.last = key .. "\0"
-  end
-  changed(z, key)
 end
 
 ---Gives a member a score, whether it is there or not.
@@ -126,7 +111,7 @@ function M.put(db, c, member, bytes)
     c.count = c.count + 1
   end
   if is_near_end(z, bytes) then
-    widen(z, bytes .. words(member))
+    changed(z, bytes .. words(member))
   end
   if old and is_near_end(z, old) then
     changed(z, old .. words(member))
@@ -187,14 +172,9 @@ local function reply(db, c, z, from, to, limit, offset, reverse, scores, protoco
   return db.store:reply(from, to, scores and "scores" or "keys", "array", known, skip, reverse, limit, offset, protocol)
 end
 
--- Keys between which all members are.
-local function ends(z)
-  return z.scores .. (z.first or ""), z.last and z.scores .. z.last or z.scores_past
-end
-
--- The same of the members with from <= key < to; nil: no end.
+-- The rows of the members with from <= key < to; nil: no end.
 local function keys_between(z, from, to)
-  local first, past = ends(z)
+  local first, past = z.scores, z.scores_past
   if from and z.scores .. from > first then
     first = z.scores .. from
   end
@@ -263,12 +243,12 @@ end
 ---@return any list  with a protocol: perhaps the reply; with `scored`: that
 function M.by_rank(db, c, first, last, reverse, scores, protocol, scored)
   local z, limit = view(c), last - first + 1
-  local from, past = ends(z)
+  local from, past = z.scores, z.scores_past
   local offset = 0
   if first > 0 then -- from the node before it, or from the end
     local low = reverse and c.count - 1 - last or first
     local key
-    key, offset = ranks.seek(db, c, z, low)
+    key, offset = ranks.seek(db, c, low)
     if offset > c.count - limit - low then -- the other end is nearer
       offset = c.count - limit - low
       if protocol and reverse then
@@ -366,7 +346,7 @@ end
 -- As pop: many of them.
 local function pop_many(db, c, highest, limit, protocol)
   local z = view(c)
-  local from, past = ends(z)
+  local from, past = z.scores, z.scores_past
   local list
   if protocol then
     list = reply(db, c, z, from, past, limit, 0, highest, true, protocol)
@@ -390,7 +370,7 @@ local function look_ahead(db, z, highest, limit)
     return ahead
   end
   z.reach = ahead and min(z.reach * 2, MOST_AHEAD) or 0
-  local from, past = ends(z)
+  local from, past = z.scores, z.scores_past
   ahead = db.store:collect(from, past, "keys", max(limit, z.reach), #z.scores, highest)
   if z.ahead and z.highest ~= highest then
     forget_ahead(z)
@@ -436,11 +416,6 @@ function M.pop(db, c, highest, limit, protocol)
     list[n + 1], list[n + 2] = take(db, c, z, ahead[i])
   end
   z.at = last + 1
-  if highest then
-    z.last = ahead[last]
-  else
-    z.first = ahead[last]
-  end
   if last > MOST_AHEAD then
     forget_ahead(z)
   end
@@ -453,7 +428,7 @@ end
 ---@return string bytes
 function M.common_score(db, c)
   local z = view(c)
-  local from, past = ends(z)
+  local from, past = z.scores, z.scores_past
   local first = db.store:collect(from, past, "keys", 1, #z.scores)
   return sub(first[1], 1, SCORE_BYTES)
 end

@@ -43,7 +43,7 @@ end
 local function insert_node(db, c, z, ranks, key)
   local command = db.collections.command
   local previous, _, span = ranks:at(key)
-  local before = db.store:count(z.scores .. (previous or z.first or ""), z.scores .. key)
+  local before = db.store:count(z.scores .. (previous or ""), z.scores .. key)
   if previous then
     ranks:add(command, previous, before - span)
     ranks:insert(command, key, span + 1 - before)
@@ -163,7 +163,7 @@ function M.rank(db, c, z, key)
     node, before = ranks:at(key)
   end
   if not node then
-    return db.store:count(z.scores .. (z.first or ""), z.scores .. key)
+    return db.store:count(z.scores, z.scores .. key)
   end
   return c.count - ranks:sum() + before + db.store:count(z.scores .. node, z.scores .. key)
 end
@@ -171,14 +171,13 @@ end
 ---A node from which the member with this rank is not far.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
----@param z lunode.kv.zset
 ---@param rank integer
 ---@return string key, integer offset  the member is so many members behind the first one at or behind `key`
-function M.seek(db, c, z, rank)
+function M.seek(db, c, rank)
   local ranks = c.more > 0 and (c.ranks or load(db, c))
   local rest = ranks and rank - (c.count - ranks:sum()) or -1
   if rest < 0 then
-    return z.first or "", rank
+    return "", rank
   end
   local node, before = ranks:with(rest)
   if not node then
