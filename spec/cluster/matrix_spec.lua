@@ -139,14 +139,20 @@ for number, one in ipairs(TOPOLOGIES) do
       assert(not difference, difference and d:describe(steps, difference) .. "\n" .. (cell.name or ""))
     end
 
-    it("keeps the keys and the user of all cells through a restart, a backup and a restore", function()
+    if topology == "cross-slot" and not FULL then -- it restarts and restores as "sharded" does
+      return
+    end
+
+    it("keeps the keys and the user through a restart, a backup and a restore", function()
       is_spent = true
       without_election(function()
         add_user()
         assert.is_nil(differ_of(nil, matrix.cells()[1]):run {})
         for index, role in ipairs(one.roles) do
-          for _, cell in ipairs(cells_of(index)) do
-            assert_same(role, cell, adapter:sequence(first_seed(cell, index) - 1, cell, topology, true))
+          for i, cell in ipairs(cells_of(index)) do
+            if FULL or i % #one.roles == index - 1 then -- the roles share the sample
+              assert_same(role, cell, adapter:sequence(first_seed(cell, index) - 1, cell, topology, true))
+            end
           end
         end
       end)
