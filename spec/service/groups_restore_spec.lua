@@ -51,15 +51,14 @@ describe("a sharded service", function()
     for key = 1, KEYS do
       assert.equal(1, tally:add(key, 1))
     end
-    assert.equal(0, (lunode.run { "backup", nodes[1].dir, dir .. "/backup1" })) -- has all keys
     succeed(nodes[1], "add-group", "g2")
-    assert.equal(0, (lunode.run { "backup", nodes[2].dir, dir .. "/backup2" })) -- has some of them, too
+    succeed(nodes[1], "backup", dir .. "/backup")
     local before = sums(nodes[1])
     server:kill()
     server = etcd.start()
     for i = 2, 1, -1 do
       nodes[i].process:kill "KILL"
-      nodes[i] = start(server, "g" .. i, dir .. "/backup" .. i)
+      nodes[i] = start(server, "g" .. i, dir .. "/backup/g" .. i)
       wait.till(function() return select(2, cluster(nodes[i], "groups")):find "g2" end, 60)
     end
     succeed(nodes[1], "groups")

@@ -26,6 +26,7 @@ usage: lunode cluster status [OPTION…]
        lunode cluster rebuild ID [--from ID] [OPTION…]
        lunode cluster recover DATA [--yes]
        lunode cluster groups|rebalance|add-group|remove-group|replace-group|move|cancel [ARGUMENT…] [OPTION…]
+       lunode cluster backup OUT [OPTION…]
 
 Looks after a cluster of `lunode kv` nodes, or of nodes of a service (`lunode run`). Any of them can be asked; changes
 are made by the leader.
@@ -53,6 +54,7 @@ Many groups share the slots where nodes have a --topology. These show what they 
                 nodes. It says what is lost, and fences the old cluster
   move          moves SLOTS, such as 0-100,200, to GROUP
   cancel        stops all moves, or the one with this ID: what has moved stays
+  backup        writes a consistent backup of all groups, with the map, to OUT/GROUP; it asks nothing
 
 options:
   --node HOST:PORT[,…]  where to ask, as clients do; those that answer name the rest, and the newest answer counts

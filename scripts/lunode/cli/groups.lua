@@ -86,7 +86,9 @@ local function ask_whole_group(group, ask)
       answers[id] = ask_node(group.nodes[id], ask)
     end)
   end
-  task.wait_all(tasks)
+  for _, asking in ipairs(tasks) do -- none, for a group that waits to be restored
+    asking:join()
+  end
   local found
   for _, id in ipairs(ids) do
     found = found and found.leader and found or answers[id] or found
@@ -326,7 +328,7 @@ end
 
 -- ---------------------------------------------------------------- the verbs
 
-M.VERBS = table.move(orders.VERBS, 1, #orders.VERBS, 2, { "groups" })
+M.VERBS = table.move(orders.VERBS, 1, #orders.VERBS, 3, { "groups", "backup" })
 
 -- What GROUPS is told.
 local function words_of(names, given)
@@ -343,6 +345,8 @@ end
 function M.fault(names, given)
   if names[1] == "groups" then
     return names[2] and "groups: nothing more is needed" or nil
+  elseif names[1] == "backup" then
+    return #names ~= 2 and "backup: the directory OUT is needed" or nil
   end
   return select(2, orders.read(words_of(names, given)))
 end
@@ -355,6 +359,10 @@ end
 function M.run(names, given, ask)
   if names[1] == "groups" then
     return show(given, ask)
+  elseif names[1] == "backup" then
+    return require("lunode.cli.groups_backup").run(names[2], function(...)
+      return ask_any(given, ask, "GROUPS", ...)
+    end, given.timeout)
   elseif names[1] == "replace-group" then
     return replace(given, ask, words_of(names, given), { table.unpack(names, 2) })
   elseif names[1] == "add-group" and adds_replacement(given, ask, names[2]) then

@@ -20,6 +20,7 @@ local PROBE_TIMEOUT = 2 -- seconds
 
 local WAITS = "group %s belongs to another cluster, so this one serves nothing. If the other one is lost, "
   .. "`lunode cluster replace-group %s` replaces it"
+local RESTORING = "group %s serves nothing until every group with slots is started from its backup"
 local UNKNOWN = "the map in etcd has no group %s, so this backup serves nothing and its data are kept. To restore a "
   .. "whole deployment, use an empty etcd or another --cluster name"
 local OWN_DATA = "group %s belongs to another cluster, and this one has data that are no backup of it; give another "
@@ -170,7 +171,7 @@ local function announce(self, latest)
   elseif not backup and place:store():scan(transitions.range(0, maps.SLOTS - 1))() then
     return complain(self, OWN_DATA)
   end
-  complain(self, WAITS)
+  complain(self, latest.map.restoring and RESTORING or WAITS)
   local own = backup and backup.map and backup.map.groups[place.name]
   self.topology:announce(disk, json.encode {
     disk = disk, nodes = { [self.driver.id] = place:own_address() }, backup = backup and backup.slots,

@@ -11,7 +11,10 @@
 --   FATE                    a source asks: → {keys, expires}: it was taken; {}: it never will be
 --   COMMON users            with a digest for the number: what all groups have in common, as common.lua has it
 --   LEADER                  → {its id, the ids of the members that are down}
+--
+-- The steps of a backup take the same route, with its id for the number: see export.lua.
 local commons = require "lunode.groups.common"
+local exports = require "lunode.groups.export"
 local logger = require "lunode.logger"
 local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
@@ -30,6 +33,7 @@ local LATE = 30 -- seconds for the log, which tells sooner if it has a leader
 ---@field source lunode.groups.moves_source
 ---@field target lunode.groups.moves_target
 ---@field common lunode.groups.common
+---@field export lunode.groups.export
 ---@field trouble string?  why the last slots have not come
 ---@field private leaders table<string, string>  group → address of who has answered last
 ---@field private numbers table<string, integer>  group → its number when that address was noted
@@ -46,6 +50,7 @@ function M.new(groups)
     groups = groups, leaders = {}, numbers = {}, failures = {}, worker = nil, inquirer = nil, trouble = nil,
   }, metatable)
   self.source, self.target, self.common = sources.new(self), targets.new(self), commons.new(self)
+  self.export = exports.new(groups)
   return self
 end
 
@@ -79,7 +84,9 @@ local function address_of(self, group)
   if known and known.number ~= self.numbers[group] then -- the address may be that of a replaced cluster
     self.leaders[group], self.numbers[group] = nil, known.number
   end
-  if failures == 0 or not known then
+  if group == self.groups.name then
+    return self.groups:address_of(group)
+  elseif failures == 0 or not known then
     return self.leaders[group] or self.groups:address_of(group)
   end
   local ids = sorted.keys(known.nodes)
@@ -95,6 +102,13 @@ end
 function methods:ask(group, what, ...)
   local address, err = address_of(self, group), nil
   local words = table.pack(what, self.groups.name, ...)
+  if group == self.groups.name and self.groups:leads() then -- a node has no link to itself
+    local done = task.event()
+    self:answer(what, group, { ... }, function(why, value)
+      done:resolve(value, why)
+    end)
+    return done:wait()
+  end
   for _ = 1, 3 do
     if not address then
       break
@@ -158,6 +172,7 @@ function methods:tick()
     self:stop()
     return
   end
+  self.export:tick()
   self.groups:may_leave() -- sees to it
   if not is_busy(self.worker) then
     local copy = transitions.copy(self.groups:store())
@@ -180,6 +195,7 @@ end
 function methods:stop()
   self.trouble = nil
   self.target:stop()
+  self.export:close()
   for _, name in ipairs { "worker", "inquirer" } do
     if self[name] then
       self[name]:cancel()
@@ -245,7 +261,9 @@ local AT_ONCE = {
 ---@param fn fun(err: string?, value: any)  value: true, or a list
 function methods:answer(what, group, numbers, fn)
   local number, a, b, c = numbers[1] or 0, numbers[2] or 0, numbers[3] or 0, numbers[4] or 0
-  if LATER[what] then
+  if exports.is_step(what) then
+    self.export:answer(what, number, fn)
+  elseif LATER[what] then
     LATER[what](self, group, number, a, b, function(err, value)
       fn(err, not err and (value or true) or nil)
     end)

@@ -54,6 +54,7 @@ M.REPLACED = "another cluster has replaced this one as group %s, so it serves no
 --- What a kind of node has itself:
 ---@field store fun(self): lunode.store_handle  the replicated state
 ---@field leads fun(self): boolean
+---@field driver fun(self): lunode.raft.driver
 ---@field own_leader fun(self): string?         the id of the member that leads this group
 ---@field own_address fun(self): string         "HOST:PORT", as the map is to have it
 ---@field submit fun(self, name: string, ...: string)  an entry of the log, by any member; one of a kind at a time
@@ -274,6 +275,9 @@ end
 function methods.has_locks()
   return false
 end
+
+---Delays new transactions over several groups for a second, if this kind of node has them.
+function methods.hold_transactions() end
 
 -- ---------------------------------------------------------------- where a slot is
 

@@ -201,7 +201,7 @@ end
 -- The groups that are replaced without a command, if they are down. A group with slots is replaced only by its own
 -- backup, and only together with all silent groups, because one of their backups may hold the only copy of a slot.
 local function due(map, rows, announced)
-  local counts = maps.counts(map)
+  local counts, owned = maps.counts(map), maps.counts(map)
   for _, move in ipairs(map.moves) do
     counts[move.to] = counts[move.to] + 1
   end
@@ -210,8 +210,10 @@ local function due(map, rows, announced)
     local one = announced[name] and announced[name].is_down and announced[name]
     if counts[name] > 0 and not rows["leaders/" .. name] then
       holders[#holders + 1] = name
-      is_complete = is_complete and one and one.backup and one.deployment == map.id
-        and one.number == map.groups[name].number and not may_hold_only_copy(map, one)
+      local is_own_backup = one and one.backup and one.deployment == map.id and one.number == map.groups[name].number
+        and not may_hold_only_copy(map, one)
+      -- The backup of a target that had not begun to copy looks like an empty cluster.
+      is_complete = is_complete and (is_own_backup or one and not one.backup and map.restoring and owned[name] == 0)
     elseif one and not (one.backup and one.backup[1]) then
       spare[#spare + 1] = name
     end

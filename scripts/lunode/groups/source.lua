@@ -135,6 +135,8 @@ function methods:leave(to, number, n, fn, tries)
     return fn(err)
   elseif not session.has_left and has_ended(self, session.move) then
     return fn "the move is cancelled"
+  elseif not session.has_left and self.moves.export:is_holding() then
+    return fn "a backup is being made" -- to wait would block the link, which the backup may need
   end
   self.moves:log("leave", { to, number, session.move, session.first, session.last }, function()
     local leaving = transitions.leaving(self.groups:store(), to)

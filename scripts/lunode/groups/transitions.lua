@@ -18,6 +18,8 @@ local COPY_ROW, COPY = "\xFFcopy", ">I8I4I8I2I2I8I8s1"
 local TAKEN_ROW, TAKEN_END, TAKEN = "\xFFtaken", "\xFFtakeo", ">I2I2I8I8s1"
 local LEAVING_ROW, LEAVING_END, LEAVING = "\xFFleaving/", "\xFFleaving0", ">I8I2I2"
 
+local LAST_SLOT = 16383
+
 local int = math.tointeger
 
 -- ---------------------------------------------------------------- rows
@@ -144,13 +146,18 @@ end
 M.entries = {}
 
 ---Those of them that a full disk takes, from its reserve: slots can leave it, and none stays without an owner.
-M.SMALL = { refuse = true, told = true, leave = true, stay = true, gone = true }
+M.SMALL = { refuse = true, told = true, leave = true, stay = true, gone = true, hold = true }
 
 local function add(name, run)
   M.entries[name] = function(groups, db, ...)
     return run(groups.ownership, db, groups, ...)
   end
 end
+
+-- A backup of all groups is being made: see lunode.groups.export.
+add("hold", function(_, _, groups)
+  groups:let_no_lock(0, LAST_SLOT)
+end)
 
 -- ---------------------------------------------------------------- the target
 

@@ -89,6 +89,10 @@ function methods:leads()
   return core ~= nil and core.role == "leader"
 end
 
+function methods:driver()
+  return self.member.driver
+end
+
 function methods:own_leader()
   local core = self.member.driver and self.member.driver.core
   return core and core.leader

@@ -98,6 +98,8 @@ end
 local function look_after_groups(member, from, ...)
   if (...) == "CHANGE" and not is_local(from) then
     error(errors.definite("EACCES", "slots are moved from the machine of one of the members: give its --node"), 0)
+  elseif (...) == "EXPORT" and not is_local(from) then
+    error(errors.definite("EACCES", "a backup is made on the machine of one of the members: give its --node"), 0)
   end
   local groups, words = groups_of(member), { ... }
   local what, text, err = table.remove(words, 1), nil, nil
@@ -109,8 +111,10 @@ local function look_after_groups(member, from, ...)
     text, err = answers.plan(groups, words, groups.topology)
   elseif what == "CHANGE" then
     text, err = answers.change(groups.topology, math.tointeger(tonumber(table.remove(words, 1))), words)
+  elseif what == "EXPORT" then
+    text, err = answers.export(groups, words)
   end
-  return text or error(errors.definite("EGROUPS", err or "it takes MAP, SELF, PLAN or CHANGE"), 0)
+  return text or error(errors.definite("EGROUPS", err or "it takes MAP, SELF, PLAN, CHANGE or EXPORT"), 0)
 end
 
 -- ---------------------------------------------------------------- calls of operations: none takes a task
@@ -225,7 +229,8 @@ function M.new(member)
     return groups_of(member):answer(...)
   end
   list["service.groups"] = function(ctx, ...)
-    check(ctx, (...) == "CHANGE" and "service.raft" or nil, (...) ~= "CHANGE")
+    local is_admin = (...) == "CHANGE" or (...) == "EXPORT"
+    check(ctx, is_admin and "service.raft" or nil, not is_admin)
     return look_after_groups(member, ctx.peer, ...)
   end
   list["service.raft"] = function(ctx, ...)

@@ -59,4 +59,17 @@ subcommand("CHANGE", -4, "version order [arg [arg ...]]",
     return later.NOTHING
   end)
 
+subcommand("EXPORT", 5, "group step id", "A step of `lunode cluster backup`; the reply is MessagePack",
+  "O(N), of rows", function(ctx, groups, ...)
+    local words = { ... }
+    local finish = later.begin(ctx)
+    if not finish then
+      return resp.error "ERR this command waits for others: send it alone, from a client's connection"
+    end
+    task.spawn(function()
+      finish(reply(answers.export(groups, words)))
+    end)
+    return later.NOTHING
+  end)
+
 help.command("GROUPS", { group = "cluster", since = VERSION })

@@ -157,6 +157,10 @@ function methods:leads()
   return self.node.writes.standing:leads()
 end
 
+function methods:driver()
+  return self.node.cluster
+end
+
 function methods:own_leader()
   return members.last_leader(self.node)
 end
@@ -200,6 +204,12 @@ end
 
 function methods:has_locks()
   return self.parts.count > 0
+end
+
+function methods:hold_transactions()
+  if self.node.writes:has_current_format() then -- release 0.1.0 does not know the entry
+    self:submit "hold"
+  end
 end
 
 methods.let_no_lock = parts.let_no_lock

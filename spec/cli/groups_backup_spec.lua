@@ -1,0 +1,97 @@
+-- `lunode cluster backup`: one consistent backup of all groups. The long spec runs with LUNODE_FULL=1.
+
+local etcd = require "spec.support.etcd"
+local groups = require "spec.support.groups"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local redis = require "lunode.redis"
+local task = require "lunode.task"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local ACCOUNTS = 20
+
+local full_it = os.getenv "LUNODE_FULL" == "1" and it or function() end
+
+-- The nodes may be in this process, so it must not block.
+local function run(...)
+  local child = process.start { lunode.bin, ... }
+  local code = child:wait(120)
+  return code, child:stdout() .. child:stderr()
+end
+
+local function cluster(node, ...)
+  return run("cluster", "--yes", "--node", "127.0.0.1:" .. node.port, ...)
+end
+
+local function succeed(node, ...)
+  local words = { ... }
+  wait.till(function() return cluster(node, table.unpack(words)) == 0 end, 120)
+end
+
+local function start(server, group, dir)
+  local member = "127.0.0.1:" .. ports.free()
+  return lunode.kv { dir = dir, "--id", "n1", "--cluster-listen", member, "--cluster-init", "n1=" .. member,
+    "--topology", server.endpoints[1], "--group", group, "--redirect-port", tostring(ports.free()),
+    "--cross-slot", "yes" }
+end
+
+describe("lunode cluster backup", function()
+  it("writes every group's data through one node, and overwrites nothing", function()
+    local nodes, out = groups.start(2).nodes, tmp.dir() .. "/out"
+    local client <close> = redis.connect("127.0.0.1:" .. nodes[1].port, { timeout = 60 })
+    wait.till(function()
+      return select(2, pcall(client.call, client, "MSET", "alice", "a", "bob", ("b"):rep(1500000))) == "OK"
+    end, 60)
+    local code, output = cluster(nodes[1], "backup", out)
+    assert.equal(0, code, output)
+    assert.matches("backed up 2 groups of shop", output)
+    assert.matches("alice", (select(2, run("dump", out .. "/g1"))))
+    assert.matches("1 key.*no damage", (select(2, run("check", out .. "/g2"))))
+    code, output = cluster(nodes[2], "backup", out)
+    assert.same({ 1, "is not empty" }, { code, output:match "is not empty" })
+  end)
+
+  full_it("keeps a bank's total during transfers and a move, and is restored with an empty etcd", function()
+    local server, out, accounts = etcd.start(), tmp.dir() .. "/out", {}
+    local nodes = { start(server, "g1"), start(server, "g2"), start(server, "g3") }
+    succeed(nodes[1], "add-group", "g1")
+    succeed(nodes[1], "add-group", "g2")
+    local client <close> = redis.connect("127.0.0.1:" .. nodes[1].port, { timeout = 60 })
+    for i = 1, ACCOUNTS do
+      accounts[i] = "account" .. i
+      client:call("MSET", accounts[i], 100, "filler" .. i, ("x"):rep(50000))
+    end
+    local transfers, is_over = 0, false
+    local transferring = task.spawn(function()
+      while not is_over do
+        transfers = transfers + 1
+        client:call "MULTI"
+        client:call("DECRBY", accounts[transfers % ACCOUNTS + 1], transfers)
+        client:call("INCRBY", accounts[transfers * 7 % ACCOUNTS + 1], transfers)
+        pcall(client.call, client, "EXEC")
+      end
+    end)
+    succeed(nodes[1], "add-group", "g3", "--no-wait", "--rate", "20kb")
+    wait.till(function() return transfers > ACCOUNTS end, 60)
+    local code, output = cluster(nodes[3], "backup", out)
+    is_over = true
+    transferring:join()
+    assert.equal(0, code, output)
+
+    server:kill()
+    server = etcd.start()
+    for i = 1, #nodes do
+      nodes[i]:kill9()
+      assert.equal(0, (run("restore", out .. "/g" .. i, out .. "/data" .. i)))
+      nodes[i] = start(server, "g" .. i, out .. "/data" .. i)
+    end
+    wait.till(function() return nodes[1]:client():call "DBSIZE" == 2 * ACCOUNTS end, 60)
+    local total = 0
+    for _, balance in ipairs(nodes[2]:client():call("MGET", table.unpack(accounts))) do
+      total = total + tonumber(balance)
+    end
+    assert.equal(100 * ACCOUNTS, total)
+  end)
+end)
