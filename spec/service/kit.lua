@@ -81,6 +81,9 @@ end
 ---  step_seconds: virtual time that each step of a handler takes; is_pipelined: a single call runs on pending rows
 function M.start(world, script, options)
   options = options or {}
+  if options.step_seconds then
+    require("lunode.sim.order").disable_cache()
+  end
   local self = setmetatable({
     world = world, options = options, members = {}, names = {}, is_released = {}, clients = 0, signals = {},
     visits = {}, requirepass = options.requirepass,

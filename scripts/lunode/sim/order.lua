@@ -78,10 +78,16 @@ local function sort_keys(self, t)
 end
 
 -- Most tables that code iterates over are records with a few recurring sets of keys, so their sorted keys are cached.
--- The cache is a trie over string keys in the order of Lua's own `next`. It affects only speed.
-local MAX_SHAPE_KEYS, MAX_SHAPE_NODES = 16, 20000
+-- The cache is a trie over string keys in the order of Lua's own `next`.
+local MAX_SHAPE_NODES = 20000
 local KEYS = {} -- the key of a trie node's sorted list
-local shapes, shape_nodes = {}, 0
+local shapes, shape_nodes, max_shape_keys = {}, 0, 16
+
+---Turns the cache off for this process. With it, the number of instructions that `pairs` takes depends on earlier
+---worlds and on the hash seed, so a test that turns instructions into virtual time would not be reproducible.
+function M.disable_cache()
+  shapes, max_shape_keys = { [KEYS] = {} }, 0
+end
 
 -- The caller must not change the list.
 local function sorted_keys(self, t)
@@ -89,7 +95,7 @@ local function sorted_keys(self, t)
   for key in next, t do
     local child = shape[key]
     if not child then
-      if count == MAX_SHAPE_KEYS or type(key) ~= "string" or #key > 40 then
+      if count == max_shape_keys or type(key) ~= "string" or #key > 40 then
         return sort_keys(self, t)
       elseif shape_nodes == MAX_SHAPE_NODES then
         shapes, shape_nodes = {}, 0
