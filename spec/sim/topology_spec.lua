@@ -172,6 +172,21 @@ describe("groups whose map is in etcd", function()
     agree(world, groups, "nobody has ended the move", function(map) return #map.moves == 0 end)
   end)
 
+  sim_it("write their report again after a deposed leader has overwritten it", { seeds = 1 }, function(world)
+    local store, key = placed.start(world, { g1 = 1 }), "/lunode/shop/reports/g1"
+    store:run(2)
+    local report = assert(store.etcd:get(key))
+    world:node("deposed", function(endpoints)
+      require("lunode.task").run(function()
+        local client <close> = require("lunode.etcd").connect { endpoints = endpoints }
+        client:put(key, "{}")
+        client:delete(key) -- as when its lease ends
+      end)
+    end, { store.etcd.endpoints })
+    store:run(3)
+    assert.equal(report, store.etcd:get(key))
+  end)
+
   sim_it("have a controller that changes nothing once another one has its key", { seeds = 1 }, function(world)
     local store = placed.start(world, { g1 = 1 })
     world:node("another", function(endpoints)

@@ -45,11 +45,10 @@ local function keep(self)
       self.changed = task.event()
       self.changed:wait()
     else
-      local value = self.wanted[key]
-      if self.client:put(key, value, { lease = lease }) then
+      self.told[key] = self.wanted[key] -- before the reply, which a watch's news of a later write may overtake
+      if self.client:put(key, self.wanted[key], { lease = lease }) then
+        self.told[key] = nil
         task.sleep(PAUSE)
-      elseif lease == self.lease then
-        self.told[key] = value
       end
     end
   end
@@ -88,6 +87,12 @@ function methods:was_seen(key, value)
     self.told[key] = nil
     self.changed:resolve()
   end
+end
+
+---A watch has missed changes, so any of the keys may be gone.
+function methods:write_again()
+  self.told = {}
+  self.changed:resolve()
 end
 
 ---They are no longer so: their keys go, where nobody else has written them meanwhile.

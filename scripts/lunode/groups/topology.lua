@@ -68,7 +68,7 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field controller lunode.groups.controller
 ---@field leaders table<string, {leader: string}>  by group
 ---@field reachable boolean?  whether etcd has answered last; nil: it was not asked yet
----@field private watches lunode.etcd.watch[]  of the map and the leaders, while this node leads
+---@field private watches lunode.etcd.watch[]  of the map, the leaders and its report, while this node leads
 ---@field private report_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.topology" }
@@ -159,6 +159,7 @@ local function follow_leaders(self)
   local own = "leaders/" .. self.host.group
   return follow(self, "leaders/", function()
     self.leaders, self.has_leaders = {}, true
+    self.office:write_again()
   end, function(key, value)
     local group = key:match "^leaders/(.+)$"
     self.leaders[group] = value and { leader = value } or nil
@@ -167,6 +168,15 @@ local function follow_leaders(self)
     end
     self.changes = self.changes + 1
     self.host.take(self.host.map(), self.leaders)
+  end)
+end
+
+-- A deposed leader's late write replaces this group's report, which then goes with that leader's lease.
+local function follow_report(self)
+  return follow(self, "reports/" .. self.host.group, function()
+    self.office:write_again()
+  end, function(key, value)
+    self.office:was_seen(self.prefix .. key, value)
   end)
 end
 
@@ -185,7 +195,7 @@ end
 
 local function take_office(self)
   self.office = facts.new(self.client, LEADER_TTL)
-  self.watches = { follow_map(self), follow_leaders(self) }
+  self.watches = { follow_map(self), follow_leaders(self), follow_report(self) }
 end
 
 local function leave_office(self)
