@@ -2,6 +2,9 @@
 #include "batch.h"
 #include "common.h"
 #include "decoder.h"
+#include "resp_names.h"
+#include "resp_value.h"
+#include "store_rows.h"
 #include "view.h"
 
 #include <errno.h>
@@ -190,6 +193,148 @@ static int batch_next(lua_State *L) {
     return lua_gettop(L) - 1;
 }
 
+/* ---- batch.run */
+
+enum { BYTES = 1, POSITION, LIMIT, PROTOCOL, OPTIONS, NAMES, HANDLER, ON_ERROR, AHEAD, VALUE };
+enum { RUN_OUTPUT = 64 << 10 }; /* bytes of replies after which it returns */
+
+struct run {
+    const uint8_t *data;
+    size_t len, at;
+    lua_Integer count, limit;
+    const struct ln_resp_names *names;
+    const struct ln_resp_types *types;
+    const struct ln_rows *rows; /* NULL: nothing is prefetched */
+    bool has_value;
+    int protocol;
+    struct ln_buffer out;
+    struct ln_resp_span spans[LN_RESP_LISTED]; /* of the current command's arguments */
+};
+
+/* Prefetches the keys of the next commands, as the decoder does. A first argument that is no key
+ * only costs the attempt. */
+static void look_ahead(const struct run *r) {
+    struct ln_store_key keys[LN_STORE_AHEAD];
+    size_t at = r->at, count = 0;
+    uint32_t words = 0, len = 0;
+    const char *word = NULL;
+    while (count < LN_STORE_AHEAD && (lua_Integer)count < r->limit - r->count &&
+           ln_batch_next(r->data, r->len, &at, &words) > 0 && words > 1) {
+        for (uint32_t i = 0; i < words; i++) {
+            if (ln_batch_word(r->data, r->len, &at, &word, &len) != LN_OK)
+                return;
+            if (i == 1)
+                keys[count++] = (struct ln_store_key){word, len};
+        }
+    }
+    if (count > 1)
+        ln_store_rows_ahead(r->rows, keys, count);
+}
+
+/* Pushes the next command as the decoder pushes a short message, and moves past it. Returns the
+ * number of values, or 0 if it is no short message. */
+static int push_command(lua_State *L, struct run *r, int values) {
+    size_t at = r->at;
+    uint32_t words = 0, len = 0;
+    const char *word = NULL, *base = (const char *)r->data + at;
+    if (ln_batch_next(r->data, r->len, &at, &words) <= 0 || words > 1 + LN_RESP_LISTED ||
+        ln_batch_word(r->data, r->len, &at, &word, &len) != LN_OK)
+        return 0;
+    uint32_t count = words - 1;
+    int place = ln_resp_names_find(r->names, word, len, count);
+    if (place < 0)
+        return 0;
+    for (uint32_t i = 0; i < count; i++) {
+        if (ln_batch_word(r->data, r->len, &at, &word, &len) != LN_OK || at - r->at > UINT32_MAX)
+            return 0;
+        r->spans[i] = (struct ln_resp_span){(uint32_t)(word - base), len};
+    }
+    r->at = at;
+    ln_views_end();
+    if (r->has_value)
+        lua_pushvalue(L, values);
+    else
+        lua_rawgeti(L, values, place + 1);
+    return 1 + ln_resp_names_push_arguments(L, ln_resp_names_at(r->names, place),
+                                            &(struct ln_view_list){base, r->spans, count});
+}
+
+/* Arguments: the run, the handler, and the value or the values of the names. */
+static int run_commands(lua_State *L) {
+    struct run *r = lua_touserdata(L, 1);
+    while (r->count < r->limit && ln_buffer_len(&r->out) < RUN_OUTPUT) {
+        if (r->rows && r->count % LN_STORE_AHEAD == 1) /* the first may be no short message */
+            look_ahead(r);
+        lua_settop(L, 3);
+        lua_pushvalue(L, 2);
+        int count = push_command(L, r, 3);
+        if (count == 0)
+            break;
+        r->count++;
+        lua_call(L, count, 1);
+        ln_resp_encode(L, r->types, &r->out, -1, r->protocol);
+    }
+    return 0;
+}
+
+static int push_output(lua_State *L) {
+    struct run *r = lua_touserdata(L, 1);
+    size_t len = ln_buffer_len(&r->out);
+    lua_pushlstring(L, len > 0 ? ln_buffer_data(&r->out) : "", len);
+    return 1;
+}
+
+static void check_run(lua_State *L, struct run *r) {
+    r->data = (const uint8_t *)luaL_checklstring(L, BYTES, &r->len);
+    lua_Integer position = luaL_checkinteger(L, POSITION);
+    luaL_argcheck(L, position >= 1 && (lua_Unsigned)position <= r->len + 1, POSITION,
+                  "outside of the batch");
+    r->at = (size_t)position - 1;
+    r->count = 0;
+    r->limit = luaL_checkinteger(L, LIMIT);
+    lua_Integer protocol = luaL_checkinteger(L, PROTOCOL);
+    luaL_argcheck(L, protocol == 2 || protocol == 3, PROTOCOL, "must be 2 or 3");
+    r->protocol = (int)protocol;
+    luaL_checktype(L, OPTIONS, LUA_TTABLE);
+    r->types = ln_resp_push_types(L);
+    lua_settop(L, OPTIONS);
+    lua_getfield(L, OPTIONS, "names");
+    r->names = ln_resp_names_test(L, NAMES);
+    luaL_argcheck(L,
+                  r->names && lua_getfield(L, OPTIONS, "handler") == LUA_TFUNCTION &&
+                      lua_getfield(L, OPTIONS, "on_error") == LUA_TFUNCTION,
+                  OPTIONS, "names, handler and on_error are required");
+    lua_getfield(L, OPTIONS, "ahead");
+    r->rows = ln_store_rows_test(L, AHEAD);
+    r->has_value = lua_getfield(L, OPTIONS, "value") != LUA_TNIL;
+}
+
+static int batch_run(lua_State *L) {
+    struct run r;
+    check_run(L, &r);
+    ln_buffer_init(&r.out); /* from here until it is freed, only protected calls may raise */
+    lua_pushcfunction(L, run_commands);
+    lua_pushlightuserdata(L, &r);
+    lua_pushvalue(L, HANDLER);
+    if (r.has_value)
+        lua_pushvalue(L, VALUE);
+    else
+        lua_getiuservalue(L, NAMES, 1);
+    bool failed = lua_pcall(L, 3, 1, ON_ERROR) != LUA_OK;
+    ln_views_end(); /* they refer to this frame */
+    lua_pushinteger(L, (lua_Integer)r.at + 1);
+    lua_pushinteger(L, r.count);
+    lua_pushcfunction(L, push_output);
+    lua_pushlightuserdata(L, &r);
+    int rc = lua_pcall(L, 1, 1, 0);
+    ln_buffer_free(&r.out);
+    if (rc != LUA_OK)
+        return lua_error(L);
+    lua_pushboolean(L, failed);
+    lua_pushvalue(L, VALUE + 1);
+    return 5;
+}
+
 static const luaL_Reg batch_methods[] = {
     {"add", batch_add},     {"add_list", batch_add_list},
     {"bytes", batch_bytes}, {"commands", batch_commands},
@@ -200,6 +345,7 @@ static const luaL_Reg batch_methods[] = {
 static const luaL_Reg batch_functions[] = {
     {"new", batch_new},
     {"next", batch_next},
+    {"run", batch_run},
     {NULL, NULL},
 };
 

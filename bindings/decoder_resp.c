@@ -68,18 +68,9 @@ static int push_short(lua_State *L, struct resp_decoder *d, int place) {
     const struct ln_resp_reader *r = &d->reader;
     d->base.kind = LN_SHORT_MESSAGE;
     lua_rawgeti(L, d->base.values, place + 1);
-    if (r->argc - 1 >= ln_resp_names_at(d->names, place)->listed) {
-        ln_view_push_list(L, 1, &(struct ln_view_list){r->base, r->argv + 1, r->argc - 1});
-        return 2;
-    }
-    for (uint32_t i = 1; i < r->argc; i++) {
-        const char *data = r->base + r->argv[i].off;
-        if (i >= ln_resp_names_at(d->names, place)->views)
-            ln_view_push(L, (int)i, data, r->argv[i].len);
-        else
-            lua_pushlstring(L, data, r->argv[i].len);
-    }
-    return (int)r->argc;
+    return 1 +
+           ln_resp_names_push_arguments(L, ln_resp_names_at(d->names, place),
+                                        &(struct ln_view_list){r->base, r->argv + 1, r->argc - 1});
 }
 
 /* The place of a name that makes it a short message, or -1. */

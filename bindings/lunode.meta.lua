@@ -2454,6 +2454,28 @@ function batch.new() end
 ---@return string|string[]|lunode.code? ...  its arguments; those of a command of more than 4096 words as one list. "EPROTO" where the bytes are malformed
 function batch.next(bytes, position) end
 
+---@class lunode.batch_run_options
+---@field names lunode.resp.names  the commands that are short messages
+---@field handler fun(value: any, a: any, b: any, c: any): any
+---@field on_error fun(err: any): any  a message handler, as of xpcall
+---@field ahead? lunode.rows  as the option of a connection
+---@field value? any  what `handler` gets instead of the value of a command's name
+
+---Calls `handler` with each command from `position` on, as a connection calls `on_short_message`, and encodes its
+---results as replies. Stops after `limit` commands, 64 KiB of replies or an error, and before a command that `names`
+---does not make a short message or that is malformed. Ends the views that exist.
+---@param bytes string
+---@param position integer
+---@param limit integer
+---@param protocol integer  2 or 3
+---@param options lunode.batch_run_options
+---@return integer next      where the next command begins
+---@return integer count     commands that were called
+---@return string replies
+---@return boolean failed    the last of them has raised, and has no reply
+---@return any err           what `on_error` has returned then
+function batch.run(bytes, position, limit, protocol, options) end
+
 ---Adds a command.
 ---@param name string
 ---@param ... any  strings and views; a list of strings, or a view of one, for all that are in it; nil at the end: none

@@ -4,6 +4,7 @@
 #define LUNODE_BINDINGS_RESP_NAMES_H
 
 #include "common.h"
+#include "view.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -32,6 +33,24 @@ struct ln_resp_names;
 int ln_resp_names_find(const struct ln_resp_names *names, const char *name, size_t len,
                        size_t count);
 const struct ln_resp_name *ln_resp_names_at(const struct ln_resp_names *names, int place);
+
+/* Pushes the arguments of a short message as its name is bound: strings, views, or one view of all.
+ * Returns the number of values. The views borrow from `args` until ln_views_end. */
+static inline int ln_resp_names_push_arguments(lua_State *L, const struct ln_resp_name *name,
+                                               const struct ln_view_list *args) {
+    if (args->count >= name->listed) {
+        ln_view_push_list(L, 1, args);
+        return 1;
+    }
+    for (size_t i = 0; i < args->count; i++) {
+        const char *data = args->base + args->spans[i].off;
+        if (i + 1 >= name->views)
+            ln_view_push(L, (int)i + 1, data, args->spans[i].len);
+        else
+            lua_pushlstring(L, data, args->spans[i].len);
+    }
+    return (int)args->count;
+}
 
 /* Pushes a new, empty one. */
 int ln_resp_names_new(lua_State *L);

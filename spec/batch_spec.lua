@@ -102,6 +102,34 @@ describe("a batch", function()
     assert.equal(before + 1, position)
   end)
 
+  it("runs short commands until its limit, an error, or a command that is not short", function()
+    local resp, b = require "lunode.resp", batch.new()
+    local names, view = resp.names(), nil
+    names:bind("echo", "echo", 1, 1, true)
+    names:bind("count", "count", 0, 9, "list")
+    local function handler(name, a)
+      view = a
+      return name == "count" and resp.count(a) or resp.words(a) ~= "raise" and a or error("raised", 0)
+    end
+    local function run(bytes, position, limit)
+      return batch.run(bytes, position, limit, 2, { names = names, handler = handler, on_error = string.upper })
+    end
+    for _, words in ipairs {
+      { "echo", "a" }, { "count", "1", "2", "3", "4" }, { "echo", "raise" }, { "echo", "b" }, { "echo", "c", "d" },
+    } do
+      b:add(table.unpack(words))
+    end
+    local bytes = b:take()
+    assert.same({ 9, 1, "$1\r\na\r\n", false }, { run(bytes, 1, 1) })
+    assert.has_error(function() resp.words(view) end)
+    local results = { run(bytes, 1, 9) }
+    assert.same({ 3, "$1\r\na\r\n:4\r\n", true, "RAISED" }, { table.unpack(results, 2) })
+    assert.same({ results[1] + 8, 1, "$1\r\nb\r\n", false }, { run(bytes, results[1], 9) })
+    for cut = 0, 7 do
+      assert.same({ 1, 0, "", false }, { run(bytes:sub(1, cut), 1, 9) })
+    end
+  end)
+
   it("refuses malformed bytes", function()
     local b = batch.new()
     b:add("SET", "key", "value")
