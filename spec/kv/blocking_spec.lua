@@ -243,7 +243,7 @@ describe("where commands wait for their entry, a client that finds no element", 
     node:finish_turn()
     node.replica:commit_all()
     assert.equal(1, pusher:reply())
-    node.writes:submit(nil, command.find("LPOP"), { "a" })
+    node.writes:submit { entry = command.find("LPOP"), args = { "a" } }
     node:finish_turn()
   end
 

@@ -204,7 +204,7 @@ describe("CLIENT", function()
     assert.equal(1, client("CLIENT", "KILL", "TYPE", "pubsub"))
     assert.is_true(third.conn.closed)
     assert.equal(1, client("CLIENT", "KILL", "LADDR", "127.0.0.1:6380", "SKIPME", "no", "ID", "1"))
-    assert.is_true(client.session.leaving) -- after this reply
+    assert.is_true(client.session.order.is_leaving) -- after this reply
   end)
 
   it("KILL refuses what Redis refuses", function()

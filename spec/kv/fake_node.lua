@@ -20,6 +20,7 @@ local gate = require "lunode.kv.node.gate"
 local monitor = require "lunode.kv.path.monitor"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
+local routers = require "lunode.kv.path.router"
 local save = require "lunode.kv.node.save"
 local session = require "lunode.kv.path.session"
 local stats = require "lunode.kv.node.stats"
@@ -244,6 +245,7 @@ end
 
 function node_methods:set_password(password)
   self.requirepass = password ~= "" and password or nil
+  self.acl.users:set_password(self.requirepass)
 end
 
 ---Commits, closes the store and opens it anew.
@@ -365,7 +367,7 @@ function M.new(options)
     started = 1700000000000,
     stats = stats.new(),
   }, { __index = node_methods })
-  self.blocking = blocking.new(self)
+  self.router, self.blocking = routers.new(self), blocking.new(self)
   self.acl, self.gate = acl.new(self), gate.new(self)
   self.monitors, self.timing, self.tracking = monitor.new(self), timing.new(self), tracking.new(self)
   self.changes = changes.new(self)

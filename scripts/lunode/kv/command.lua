@@ -163,12 +163,16 @@ local function home_of(name, options)
   return home, container, own_name
 end
 
--- Has connections look up the name in the bytes that come, where there is a handler for what comes so.
-local function bind(name, entry, options)
+---Adds a command to a table of short messages, if it has a handler for them.
+---@param names lunode.resp.names
+---@param name string
+---@param entry lunode.kv.entry
+function M.bind(names, name, entry)
+  local options = entry.options
   if options.list then
-    return M.names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "list")
+    return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "list")
   elseif options.long then
-    return M.names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "long")
+    return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "long")
   end
   local few, most = options.views or options.short, SHORT
   if few then
@@ -176,9 +180,9 @@ local function bind(name, entry, options)
   end
   if entry.short and entry.min <= most then
     local views = options.views and 1 or options.short and 2
-    M.names:bind(name, entry, entry.min, math.min(entry.max, most), views or false, options.member)
+    names:bind(name, entry, entry.min, math.min(entry.max, most), views or false, options.member)
   else
-    M.names:unbind(name)
+    names:unbind(name)
   end
 end
 
@@ -204,7 +208,7 @@ function M.add(name, options, make)
   if home ~= by_name then
     return
   end
-  bind(own_name, entry, entry.options)
+  M.bind(M.names, own_name, entry)
 end
 
 ---Adds a built-in command. Its handler runs on each member and in each replay, so it must be deterministic; kv.command
@@ -236,7 +240,7 @@ local function rename(name, new)
   entry.called = new:lower()
   if new ~= "" then
     by_name[new:upper()], by_name[new:lower()] = entry, entry
-    bind(new, entry, entry.options)
+    M.bind(M.names, new, entry)
   end
 end
 

@@ -29,6 +29,8 @@ local M = {}
 ---@field allows_busy boolean  it runs also while a script lasts (kv.path.lasting)
 ---@field lasts "SCRIPT"|"FUNCTION"|nil  it runs a script, which may last, and is killed so
 ---@field becomes_another boolean?  `arrive` is called in any case, and gives what runs
+---@field replicated? fun(args: string[]): lunode.kv.entry?, any  the form that a replicated log takes, and its
+---   arguments; or nil and an error
 ---@field queued? fun(node: lunode.kv.node, name: string, args: string[]): lunode.kv.entry, string, string[]  what a
 ---   transaction has in its place
 ---@field reading lunode.kv.entry?  what runs in place of it where a write would have to wait, or be refused
@@ -174,20 +176,6 @@ function M.new(name, options, container)
     wrong_arity = resp.error(("ERR wrong number of arguments for '%s' command"):format(name)),
     options = options,
   }
-end
-
-local function refuse(_, args)
-  return args.refusal
-end
-
-local REFUSING = M.new("?", { variadic = true, run = refuse })
-
----A command that does nothing but to refuse, where that has to wait for the replies before it.
----@param refusal any
----@return lunode.kv.entry entry
----@return table args
-function M.refusing(refusal)
-  return REFUSING, { refusal = refusal }
 end
 
 return M

@@ -47,11 +47,58 @@ function M.subcommand_syntax(ctx, container)
     container)
 end
 
+---An error that guarantees that its command did not run, so that the command can be retried.
+---@class lunode.kv.refusal
+---@field code "MOVED"|"TRYAGAIN"|"CLUSTERDOWN"|"MISCONF"
+---@field slot integer?     of MOVED
+---@field address string?   of MOVED
+
+local refusals = setmetatable({}, { __mode = "k" }) -- by error reply
+local REFUSING = { MOVED = true, TRYAGAIN = true, CLUSTERDOWN = true, MISCONF = true }
+
+---Makes an error reply that is a refusal.
+---@param code string
+---@param message string
+---@return lunode.resp.raw
+function M.refusal(code, message)
+  local reply = resp.error(code .. " " .. message)
+  refusals[reply] = { code = assert(REFUSING[code] and code) }
+  return reply
+end
+
+---@param slot integer
+---@param address string
+---@return lunode.resp.raw
+function M.moved(slot, address)
+  local reply = M.refusal("MOVED", ("%d %s"):format(slot, address))
+  refusals[reply].slot, refusals[reply].address = slot, address
+  return reply
+end
+
+---@param reply any
+---@return lunode.kv.refusal?
+function M.refusal_of(reply)
+  return refusals[reply]
+end
+
+---Reads a refusal that another node or the log has in encoded form.
+---@param bytes string
+---@return lunode.kv.refusal?
+function M.decode_refusal(bytes)
+  local code, slot, address = bytes:match "^%-(%u+) ?(%d*) ?([^ \r]*)"
+  return REFUSING[code] and { code = code, slot = math.tointeger(slot), address = code == "MOVED" and address or nil }
+    or nil
+end
+
+M.DOWN = M.refusal("CLUSTERDOWN", "The cluster is down: there is no leader now, and the command was not executed")
+M.NOT_SERVED = M.refusal("CLUSTERDOWN", "Hash slot not served")
+M.UNKNOWN = resp.error("UNKNOWN the leadership was lost: the command may or may not have been executed")
+
 ---What commands that write get while the disk has no room for them.
 ---@param err string
 ---@return lunode.resp.raw
 function M.misconf(err)
-  return resp.error("MISCONF Errors writing to the log: " .. err)
+  return M.refusal("MISCONF", "Errors writing to the log: " .. err)
 end
 
 ---The first word of an error reply, as INFO errorstats counts them; nil: the value is none.

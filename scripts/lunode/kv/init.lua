@@ -21,6 +21,7 @@ local options_of = require "lunode.kv.options"
 local parameters = require "lunode.kv.node.parameters"
 local replicas = require "lunode.replica"
 local replicated_watches = require "lunode.kv.cluster.watches"
+local routers = require "lunode.kv.path.router"
 local save = require "lunode.kv.node.save"
 local servers = require "lunode.kv.node.servers"
 local stats_module = require "lunode.kv.node.stats"
@@ -105,7 +106,8 @@ local REMEDIES = {
 ---@field watches lunode.kv.watches
 ---@field channels lunode.kv.channels
 ---@field executor lunode.kv.executor
----@field writes table  lunode.kv.writes, or on a member lunode.kv.replicated
+---@field writes lunode.kv.log
+---@field router lunode.kv.router
 ---@field scripts lunode.kv.script_runner?
 ---@field lasting lunode.kv.lasting?
 ---@field groups lunode.kv.groups?
@@ -138,6 +140,7 @@ local function new_node(options)
     ctx = nil,
     executor = nil, -- runs commands
     writes = nil, -- says when those that write run
+    router = nil, -- says where they run
     changes = nil,
     save = nil,
     copies = nil,
@@ -176,6 +179,7 @@ local function new_node(options)
   if options.maxmemory_clients then
     parameters.parameters["maxmemory-clients"].set(self, tostring(options.maxmemory_clients))
   end
+  self.router = routers.new(self)
   self.blocking = blocking.new(self)
   self.monitors = monitor.new(self)
   self.acl = acl.new(self)
@@ -184,6 +188,17 @@ local function new_node(options)
   self.tracking = tracking.new(self)
   self.changes = changes.new(self)
   return self
+end
+
+---Creates what needs the open data.
+---@private
+---@param new_log fun(node: lunode.kv.node, ...: any): lunode.kv.log
+---@param ... any
+function methods:use_log(new_log, ...)
+  self.ctx = context.new(self, self.db)
+  self.started = self:read_clock()
+  self.writes = new_log(self, ...)
+  self.replica, self.save = self.replica or self.writes, save.new(self)
 end
 
 -- ---- sessions
@@ -269,6 +284,9 @@ function methods:commit()
       self.eviction:end_turn()
     end
     self.writes:end_turn(self.ctx.now or self:read_clock())
+  end
+  if self.blocking.released[1] and not self.lasting then
+    loop.defer(function() end) -- closing the entry has answered commands that others wait for
   end
   self.end_turn()
   limits.end_turn(self)
@@ -369,10 +387,7 @@ function open_data(node, options)
   end
   node.db, err, code = database.open(node.replica.store)
   if node.db then
-    node.ctx = context.new(node, node.db)
-    node.started = node:read_clock()
-    node.writes = writes.new(node, node.replica)
-    node.save = save.new(node)
+    node:use_log(writes.new, node.replica)
     if options.replay_as then
       err, code = select(2, require("lunode.kv.groups").attach_for_replay(node, options.replay_as))
     end
@@ -472,9 +487,6 @@ function methods:close()
     return
   end
   self.closing = true
-  if self.lasting and not self.cluster then
-    self.lasting.killed = true
-  end
   self.copies:close()
   self.server:close()
   self.channels:close()
@@ -483,15 +495,13 @@ function methods:close()
   end
   self.timers = {}
   self.blocking:close()
-  if self.cluster then
-    cluster.hand_over(self)
-  end
+  self.writes:stop()
   local open = self:list_sessions()
   if #open == 0 and not self:is_waiting() then
     return self:finish()
   end
   for _, session in ipairs(open) do
-    session:leave() -- it sends nothing more
+    session.order:leave() -- it sends nothing more
   end
   self.timers.grace = loop.timer(CLOSE_GRACE, function(timer)
     timer:close()
@@ -508,7 +518,7 @@ end
 ---Whether commands wait for the disk, or for a script.
 ---@return boolean
 function methods:is_waiting()
-  return self.lasting ~= nil and not self.cluster or self.replica.waiting > 0 or self.writes.stalled ~= nil
+  return self.writes:count_waiting() > 0 or self.router:is_waiting()
 end
 
 -- Nothing waits any more: every reply is on its way.

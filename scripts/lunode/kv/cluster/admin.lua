@@ -20,7 +20,7 @@ local function later(ctx, fn, ...)
   end
   local finish = later_reply.begin(ctx)
   if not finish then
-    return later_reply.ALONE
+    return later_reply.NO_CLIENT
   end
   fn(admin, finish, ...)
   return later_reply.NOTHING

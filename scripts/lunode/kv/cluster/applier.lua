@@ -18,7 +18,6 @@ local REST, REST_EVERY = 0.005, 0.1
 ---@field index integer       of the entry that is applied
 ---@field term integer        of that entry
 ---@field waiting_since number?  while that entry waits for a recording
----@field requests lunode.kv.request[]?  of this member's clients, whose commands it has
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.applier" }
 
@@ -28,7 +27,7 @@ local metatable = { __index = methods, __name = "lunode.kv.applier" }
 ---@return lunode.kv.applier
 function M.new(node, driver, apply)
   return setmetatable({
-    node = node, driver = driver, run = apply, thread = nil, index = 0, term = 0, requests = nil,
+    node = node, driver = driver, run = apply, thread = nil, index = 0, term = 0,
     waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
     pinned = nil, -- while it pauses: see command.pin
     goes_on = false, -- in the next turn
@@ -165,7 +164,7 @@ function methods:abandon()
     return
   end
   node.writes:release_waiting()
-  for _, request in ipairs(not self.waiting_since and self.requests or {}) do
+  for _, request in ipairs(node.writes.applying and node.writes.applying.requests or {}) do
     if request.session and request.session.conn then
       request.session.conn:abort()
     end

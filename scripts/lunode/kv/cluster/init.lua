@@ -7,7 +7,6 @@
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local admin = require "lunode.raft.admin"
 local canonical = require "lunode.kv.cluster.canonical"
-local context = require "lunode.kv.path.context"
 local database = require "lunode.kv.data.db"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
@@ -15,8 +14,6 @@ local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
 local places = require "lunode.node.member"
 local replicated = require "lunode.kv.cluster.replicated"
-local save = require "lunode.kv.node.save"
-local vocabulary = require "lunode.kv.cluster.vocabulary"
 
 local M = {}
 
@@ -30,56 +27,6 @@ M.NAME = NAME
 local FORMAT = 4
 local ANNOUNCE_AGAIN = 1.0 -- seconds
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
-
--- ---------------------------------------------------------------- the replica
-
-local function close(node)
-  if node.heart then
-    node.heart:close()
-  end
-  if node.topology then
-    node.topology:close()
-  end
-  node.admin:close()
-  if node.groups then
-    node.groups:close()
-  end
-  node.cluster:close()
-end
-
--- What others of the node look at in its replica.
-local function stand_in(node)
-  local member = node.cluster
-  local fields = {
-    store = function()
-      return member.store
-    end,
-    applied = function()
-      return member.applied
-    end,
-    waiting = function()
-      return node.writes:count_waiting() + (node.handing_over and 1 or 0)
-        + (node.groups and node.groups.router.pool:count_waiting() or 0)
-    end,
-  }
-  return setmetatable({
-    sync = "always",
-    dir = node.dir,
-    log = member.storage.log,
-    commits_at_once = function()
-      return false
-    end,
-    close = function()
-      close(node)
-      return true
-    end,
-    abandon = function()
-      close(node)
-    end,
-  }, { __index = function(_, name)
-    return fields[name] and fields[name]()
-  end })
-end
 
 -- ---------------------------------------------------------------- what the driver tells
 
@@ -100,7 +47,7 @@ local function attach(node, store)
     node.writes.applier:abandon()
     local ok, err, code = node.db:attach(store)
     if ok then
-      node.writes:was_replaced()
+      node.writes:was_replaced(store)
       node.acl:load()
       node.blocking:touch_all() -- what clients wait for may have come with it
       if node.groups then
@@ -172,11 +119,7 @@ function M.open(node, options)
   if not node.cluster then
     return nil, err, code, reason
   end
-  node.ctx = context.new(node, node.db)
-  node.replica = stand_in(node)
-  node.started = node:read_clock()
-  node.writes = replicated.new(node, node.cluster, places.patience(given))
-  node.save = save.new(node)
+  node:use_log(replicated.new, node.cluster, places.patience(given))
   if given.groups then
     err = require("lunode.kv.cluster.adopt").shard_refusal(node.db, options.dir)
     if err then
@@ -188,14 +131,13 @@ function M.open(node, options)
       return nil, err, code
     end
   end
-  node.vocabulary = vocabulary.new(node.cluster)
   node.admin = admin.new(node.cluster, function(id)
     local host, port = members.client_address(node, id)
     return host and ("%s:%d"):format(host, port)
   end)
   node.admin.integrity.contents.walk = canonical.walk
   talk:add(node.writes.proposals, "forward", "refused")
-  talk:add(node.vocabulary, "commands")
+  talk:add(node.writes.vocabulary, "commands")
   talk:add(node.admin, "admin")
   talk:add(node.writes, "replies")
   talk:add(node.writes.applier, "kill")
@@ -223,9 +165,8 @@ function M.start(node, options)
     node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, groups.topology,
       node.talk)
   end
-  node.heart = loop.timer(heartbeat, function() -- beats until the end, as what waits may have to be given up
+  node.writes.heart = loop.timer(heartbeat, function() -- beats until the end, as what waits may have to be given up
     announce(node)
-    node.vocabulary:tick()
     if node.groups then
       node.groups:tick()
     end
@@ -237,16 +178,6 @@ function M.start(node, options)
   node.timers.watches = loop.timer(LOOK, function()
     node.writes.watching:forget(math.floor(loop.time() * 1000))
   end, LOOK)
-end
-
----A leader that ends hands the leadership over first.
----@param node lunode.kv.node
-function M.hand_over(node)
-  node.handing_over = true
-  node.admin:hand_over(function()
-    node.handing_over = false
-    loop.defer(function() end) -- the turn's end looks whether the node can end
-  end)
 end
 
 return M

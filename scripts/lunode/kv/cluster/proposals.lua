@@ -33,11 +33,9 @@ local MARK_AGAIN = 0.5 -- seconds
 local LATE = 0.3 -- seconds after which a member that lacks an entry is told what its commands were answered here
 local MOST_LATE = 1000 -- entries for which that is kept
 
-M.UNKNOWN = resp.error("UNKNOWN the leadership was lost: the command may or may not have been executed")
-M.DOWN = resp.error("CLUSTERDOWN The cluster is down: there is no leader now, and the command was not executed")
-
 ---@class lunode.kv.proposal
 ---@field requests lunode.kv.request[]  of its commands, and of those that read between them; in order
+---@field commands integer  in them
 ---@field payload string  the batch
 ---@field arrived integer  the last read that came before it was closed
 ---@field deadline number
@@ -104,7 +102,7 @@ end
 function methods:commands()
   local count = 0
   for i = self.first, self.last do
-    count = count + #self.list[i].requests
+    count = count + self.list[i].commands
   end
   return count
 end
@@ -315,7 +313,11 @@ function methods:pass_on()
     if is_missing and loop.now() < one.at + LATE then
       break
     elseif is_missing then
-      one.answer { "replies", one.number, one.replies }
+      local bytes, replies, at = table.concat(one.replies), {}, 1
+      while at <= #bytes do
+        replies[#replies + 1], at = resp.split(bytes, at)
+      end
+      one.answer { "replies", one.number, replies }
     end
     count = i
   end
@@ -338,7 +340,7 @@ function methods:take(number)
   for i = self.first, self.sent do
     if self.list[i].number == number then
       while self.first < i do -- never sent so that this can be
-        give_up(self, M.DOWN)
+        give_up(self, errors.DOWN)
       end
       return take_first(self)
     end
@@ -363,11 +365,11 @@ end
 ---@param behind boolean  this member does not learn for now what is committed
 function methods:expire(now, behind)
   while (self.settling or behind) and in_flight(self) > 0 and self.list[self.first].deadline <= now do
-    give_up(self, M.UNKNOWN)
+    give_up(self, errors.UNKNOWN)
   end
   while not self.flows and in_flight(self) == 0 and self.first <= self.last
     and self.list[self.first].deadline <= now do
-    give_up(self, self.refusal or M.DOWN)
+    give_up(self, self.refusal or errors.DOWN)
   end
 end
 
@@ -376,7 +378,7 @@ end
 ---A snapshot took the place of the state. What is in flight may be in it.
 function methods:was_replaced()
   while in_flight(self) > 0 do
-    give_up(self, M.UNKNOWN)
+    give_up(self, errors.UNKNOWN)
   end
   settled(self)
 end

@@ -35,6 +35,13 @@ local lengths = {
   end,
 }
 
+---Whether `refusal` needs a command's arguments.
+---@param entry table
+---@return boolean
+function M.limits(entry)
+  return lengths[entry.name] ~= nil
+end
+
 ---Why a command cannot be written to the cluster's log; nil: it can.
 ---@param db lunode.kv.db
 ---@param entry table

@@ -3,9 +3,8 @@
 -- on its way run behind that, so that replies keep the order of the commands.
 
 local committed = require "lunode.kv.path.committed"
-local entries = require "lunode.kv.entry"
+local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
-local proposals = require "lunode.kv.cluster.proposals"
 
 local M = {}
 
@@ -13,6 +12,7 @@ local M = {}
 ---@field arrived integer  the number of the last one
 ---@field private next integer  that of the first one that waits
 ---@field private asked integer  up to this one, the leader was asked
+---@field private questions integer  read index requests in flight
 ---@field private fails boolean  there was no read index to be had
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.reads" }
@@ -22,7 +22,7 @@ local metatable = { __index = methods, __name = "lunode.kv.reads" }
 ---@return lunode.kv.reads
 function M.new(node, driver)
   return setmetatable({
-    node = node, driver = driver, arrived = 0, next = 1, asked = 0, fails = false,
+    node = node, driver = driver, arrived = 0, next = 1, asked = 0, questions = 0, fails = false,
     requests = {}, -- by number
   }, metatable)
 end
@@ -33,7 +33,7 @@ end
 function methods:add(request, bound, patience)
   self.arrived = self.arrived + 1
   self.requests[self.arrived] = request
-  request.bound, request.deadline = bound, request.deadline or loop.now() + patience
+  request.bound, request.expires = bound, loop.now() + patience
 end
 
 ---The one that has come last, while it waits.
@@ -76,10 +76,8 @@ end
 function methods:fail(upto)
   while self.next <= upto do
     local request = self.requests[self.next]
-    if request.entry.reads then
-      request.entry, request.args = entries.refusing(proposals.DOWN)
-    end
-    self:run(self.next)
+    self.requests[self.next], self.next = nil, self.next + 1
+    committed.refuse(self.node, request, errors.DOWN)
   end
 end
 
@@ -88,11 +86,13 @@ end
 function methods:ask(again)
   if self.asked >= self.arrived or self.next > self.arrived or self.fails and not again then
     return
+  elseif self.questions > 0 and self.node.writes:leads() then
+    return -- a leader confirms one round at a time, so asking now would only cost more
   end
   local upto = self.arrived
-  self.asked = upto
+  self.asked, self.questions = upto, self.questions + 1
   self.driver:read(function(ok)
-    self.fails = not ok
+    self.fails, self.questions = not ok, self.questions - 1
     if ok and not self.node.lasting then -- else the store has writes that must not be seen yet
       self:run(upto)
       self.node.end_turn()
@@ -106,7 +106,7 @@ end
 ---@param now number
 ---@param behind boolean  this member does not learn for now what is committed
 function methods:expire(now, behind)
-  while (self.fails or behind) and self:count() > 0 and self.requests[self.next].deadline <= now do
+  while (self.fails or behind) and self:count() > 0 and self.requests[self.next].expires <= now do
     self:fail(self.next)
   end
 end

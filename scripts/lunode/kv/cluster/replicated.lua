@@ -1,5 +1,5 @@
--- When the commands of a member run: `node.writes` in a cluster, in the place of kv.path.writes. None runs at once;
--- what runs them then is the same as on a single node (kv.path.committed). Knows neither commands nor consensus.
+-- The log of a cluster member (lunode.kv.log). No write runs at once: kv.path.committed runs it when its entry is
+-- committed, as on a standalone node that waits for its disk. Knows neither commands nor consensus.
 --
 -- The commands of a turn that write are one proposal, and so one entry. It is proposed here where this member leads,
 -- else it is told to the leader, who proposes it. Each member runs the entry when it is committed, and the one whose
@@ -26,7 +26,6 @@ local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
 local declarations = require "lunode.kv.custom.declarations"
-local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local frees = require "lunode.kv.path.freeing"
 local log_commands = require "lunode.kv.path.log_commands"
@@ -38,10 +37,12 @@ local recording = require "lunode.kv.custom.recording"
 local recordings = require "lunode.kv.cluster.recordings"
 local replicated_watches = require "lunode.kv.cluster.watches"
 local resp = require "lunode.resp"
+local sequences = require "lunode.kv.cluster.sequences"
 local standings = require "lunode.kv.cluster.standing"
+local vocabulary = require "lunode.kv.cluster.vocabulary"
 local writes = require "lunode.kv.path.writes"
 
-local DOWN = proposals.DOWN
+local DOWN, NO_ARGS = errors.DOWN, {}
 local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES
 
 local M = {}
@@ -52,10 +53,13 @@ local FULL = 256 << 10 -- bytes of a proposal, at which another one begins
 local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single command
 local MOST_BYTES = 64 << 20 -- of proposals that are not done: past it, clients send no more before they have replies
 
-local BEHIND = resp.error "CLUSTERDOWN This member is behind the others: ask another one; the command was not executed"
+local BEHIND = errors.refusal("CLUSTERDOWN",
+  "This member is behind the others: ask another one; the command was not executed")
 local TOO_LARGE = resp.error("ERR the command is too large for an entry of the cluster's log, of 16 MiB")
 
----@class lunode.kv.replicated
+---It is also the member's `node.replica`.
+---@class lunode.kv.replicated: lunode.kv.log
+---@field standing lunode.kv.standing
 local methods = {}
 local metatable = { __name = "lunode.kv.replicated", __index = methods }
 
@@ -72,10 +76,14 @@ function M.new(node, driver, patience)
     driver = driver,
     patience = patience,
     origin = origin,
-    state = "waiting", -- as kv.path.writes has it: no command runs at once
-    is_open = false,
-    waits_always = true,
-    batch = batch.new(), -- the commands of this turn that write
+    is_replicated = true,
+    sync = "always", dir = node.dir, log = driver.storage.log, store = node.db.store, applied = driver.applied,
+    waiting = 0, -- this and `applied` are as of the end of the last turn
+    batch = batch.new(), -- encodes one command
+    vocabulary = vocabulary.new(driver),
+    sequences = nil,
+    heart = nil, -- the timer that calls `tick`
+    is_handing_over = false,
     proposals = nil,
     filling = nil, -- the proposal of this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
@@ -97,7 +105,7 @@ function M.new(node, driver, patience)
   self.applier = appliers.new(node, driver, function(entry)
     apply(self, entry)
   end)
-  self.watching = replicated_watches.attach(node, origin)
+  self.watching, self.sequences = replicated_watches.attach(node, origin), sequences.new(node, self)
   return self
 end
 
@@ -108,15 +116,50 @@ function methods.ready()
   return false
 end
 
-methods.open = methods.ready
+methods.open, methods.commits_at_once = methods.ready, methods.ready
+
+function methods:runs_now(session, entry)
+  return not entry.write and self.standing:may_answer(session, entry)
+end
+
+function methods:leads()
+  return self.standing:leads()
+end
+
+function methods:redirection(request)
+  return self.standing:redirection(request.session, request.entry, request.args)
+end
+
+function methods:prepare(session, entry, args)
+  if entry.replicated then
+    return entry.replicated(args)
+  elseif entry.name == "watch" and not session.is_node or entry.guard and session.watch_id then
+    return self.watching:replace(session, entry, args)
+  end
+  return entry, args
+end
+
+---Not in a shard, and only once all members support them.
+function methods:has_databases()
+  local node, executor = self.node, self.node.executor
+  if node.db.writing or node.ctx.in_transaction and executor.ordinal then -- all members must decide alike
+    return not (executor.is_legacy or executor.groups)
+  end
+  return not node.groups and self:has_current_format()
+end
+
+function methods:may_slice()
+  local executor = self.node.executor
+  return executor.ordinal ~= nil and executor.applying.write and executor.applying.lasts ~= nil
+end
 
 ---Keys whose time has come are deleted by the leader, in the background.
 function methods.delete_expired() end
 
 local function new_proposal(self)
   return {
-    requests = {}, payload = nil, arrived = 0, deadline = loop.now() + self.patience, number = nil, term = nil,
-    behind = nil, done = false, frees = true, refusal = nil, gathers_until = nil,
+    requests = {}, commands = 0, chunks = {}, bytes = 0, payload = nil, arrived = 0, number = nil, term = nil,
+    deadline = loop.now() + self.patience, behind = nil, done = false, frees = true, refusal = nil, gathers_until = nil,
   }
 end
 
@@ -124,15 +167,9 @@ local function close_proposal(self)
   local proposal = self.filling
   if proposal then
     self.filling = nil
-    proposal.payload, proposal.arrived = self.batch:take(), self.reads.arrived
+    proposal.payload, proposal.chunks, proposal.arrived = table.concat(proposal.chunks), nil, self.reads.arrived
     self.proposals:add(proposal)
   end
-end
-
--- The proposal behind which a session's next command has to run, if any.
-local function proposal_of(session)
-  local proposal = session and session.proposal
-  return proposal and not proposal.done and proposal or nil
 end
 
 -- Nobody else knows sooner that the leader's disk is full, or those of a majority: others learn it from its refusals. A
@@ -150,36 +187,12 @@ local function is_full(self)
   return self.full
 end
 
-local function refuse(request, reply)
-  request.entry, request.args = entries.refusing(reply)
-end
-
--- Its reply comes behind those that its session waits for, and before those to come.
-local function refuse_later(self, request, reply)
-  refuse(request, reply)
-  if not request.session or request.session.waiting <= 1 then -- it waits for nothing else
-    return committed.answer(self.node, request)
-  elseif request.session.proposal == self.filling then
-    close_proposal(self)
-  end
-  self.reads:add(request, proposal_of(request.session), self.patience)
-end
-
--- What is the node's own is dropped, and comes again.
-local function refuse_write(self, request, refusal)
-  if request.on_done then
-    request.on_done()
-  else
-    refuse_later(self, request, refusal)
-  end
-end
-
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry lunode.kv.entry
 ---@param args string[]
 ---@return lunode.resp.raw?
 function methods:log_refusal(entry, args)
-  return self.node.vocabulary:refusal(entry, self) or reach.refusal(self.node.db, entry, args)
+  return self.vocabulary:refusal(entry, self) or reach.refusal(self.node.db, entry, args)
 end
 
 ---Whether all members support recordings and databases.
@@ -188,90 +201,56 @@ function methods:has_current_format()
   return self.driver:format() >= RECORDED
 end
 
+local function encode(self, request, entry, args)
+  local name = entry.log_name
+  if declarations.any() and recording.may_be_needed(entry) and self:has_current_format() then
+    name, args = recording.NAME, recording.wrap(entry, args, "")
+  end
+  self.batch:add_list(log_commands.name_in(request.database or 0, name), args)
+  return self.batch:take()
+end
+
+local function join(proposal, request)
+  proposal.requests[#proposal.requests + 1], proposal.commands = request, proposal.commands + (request.count or 1)
+end
+
 local function take_write(self, request)
-  local refusal = self:log_refusal(request.entry, request.args)
-  if refusal then
-    return refuse_write(self, request, refusal)
-  elseif not frees(request.entry, request.args) and is_full(self) then
-    return refuse_write(self, request, self.full)
-  elseif not request.on_done and self.driver:is_behind() then
-    return refuse_later(self, request, BEHIND)
-  end
-  local name, args = request.entry.log_name, request.args
-  if declarations.any() and recording.may_be_needed(request.entry) and self:has_current_format() then
-    name, args = recording.NAME, recording.wrap(request.entry, args, "")
-  end
-  name = log_commands.name_in(request.database or 0, name)
-  local bytes = self.batch:add_list(name, args)
-  if bytes > FULL and self.filling then -- it is one too many
-    self.batch:undo()
+  local session, entry, args = request.session, committed.logged(request)
+  local is_freeing = frees(entry, args or NO_ARGS)
+  local refusal = self:log_refusal(entry, args) or not is_freeing and is_full(self)
+    or session and self.driver:is_behind() and BEHIND
+  local bytes = not refusal and (request.payload or encode(self, request, entry, args))
+  if refusal or #bytes > LARGEST then
+    return committed.refuse(self.node, request, refusal or TOO_LARGE)
+  elseif self.filling and self.filling.bytes + #bytes > FULL then
     close_proposal(self)
-    bytes = self.batch:add_list(name, args)
-  end
-  if bytes > LARGEST then
-    self.batch:undo()
-    return refuse_later(self, request, TOO_LARGE)
   end
   local proposal = self.filling or new_proposal(self)
-  self.filling = proposal
-  proposal.requests[#proposal.requests + 1] = request
-  proposal.frees = proposal.frees and frees(request.entry, request.args)
-  proposal.gathers_until = proposal.gathers_until or request.entry.custom and loop.now() + GATHER
-  local session = request.session
+  self.filling, proposal.chunks[#proposal.chunks + 1], proposal.bytes = proposal, bytes, proposal.bytes + #bytes
+  join(proposal, request)
+  proposal.frees = proposal.frees and is_freeing
+  proposal.gathers_until = proposal.gathers_until or entry.custom and loop.now() + GATHER
   if session then
     session.proposal = proposal
-    if self.proposals.bytes + bytes > MOST_BYTES and session.conn then
-      session:crowd()
-    end
+  end
+  if request.order and self.proposals.bytes + proposal.bytes > MOST_BYTES then
+    request.order:crowd()
   end
 end
 
----Takes a command; its reply comes later.
----@param session lunode.kv.session?
----@param entry lunode.kv.entry
----@param args string[]
-function methods:submit(session, entry, args)
-  if entry.name == "watch" and not session.is_node or entry.guard and session.watch_id then
-    entry, args = self.watching:replace(session, entry, args)
-  end
-  local groups, refusal = self.node.groups, nil
-  if groups and session then
-    local taken
-    taken, refusal = groups.router:meet(session, entry, args)
-    if taken then
-      return
-    end
-  end
-  if session then
-    session:wait()
-  end
-  self:take(session, entry, args, refusal)
-end
-
----Takes a command that its session waits for already.
----@param session lunode.kv.session?
----@param entry lunode.kv.entry
----@param args string[]
----@param refusal? lunode.resp.raw  its reply
-function methods:take(session, entry, args, refusal)
-  local request = {
-    session = session, entry = entry, args = args, database = session and session.database or self.node.db.number,
-    bound = nil, deadline = nil, on_done = nil,
-  }
-  local idle = session == nil or session.waiting <= 1
-  refusal = refusal or self.standing:redirection(session, entry, args)
-  if refusal then
-    refuse(request, refusal)
-  end
+---Takes a command that reads or writes; its reply comes later.
+---@param request lunode.kv.request
+function methods:submit(request)
+  local session, order = request.session, request.order
+  local proposal = session and session.proposal -- a read runs after it
   if request.entry.write then
     take_write(self, request)
-  elseif self.filling and session and session.proposal == self.filling then
-    local list = self.filling.requests
-    list[#list + 1] = request
-  elseif idle and self.standing:may_answer(session, request.entry) then
+  elseif proposal and proposal == self.filling then
+    join(proposal, request)
+  elseif (not order or order.flying == 1) and self.standing:may_answer(session, request.entry) then
     committed.answer(self.node, request)
   else
-    self.reads:add(request, proposal_of(request.session), self.patience)
+    self.reads:add(request, proposal, self.patience)
   end
 end
 
@@ -317,35 +296,30 @@ end
 ---@return integer
 function methods:count_waiting()
   return self.proposals:count() + self.reads:count() + (self.filling and 1 or 0)
-    + (self.applying and self.applier.waiting_since and 1 or 0)
+    + (self.applying and self.applier.waiting_since and 1 or 0) + (self.is_handing_over and 1 or 0)
 end
 
 -- ---------------------------------------------------------------- proposals end
 
-local function run_behind(self, proposal, refusal)
-  for _, request in ipairs(proposal.behind or {}) do
-    if refusal and request.entry.reads then
-      refuse(request, refusal)
-    end
-    committed.answer(self.node, request)
+-- Runs the reads that waited for a proposal, or refuses them.
+local function conclude(self, proposal, refusal)
+  local behind = proposal.behind
+  proposal.done, proposal.behind, proposal.requests, proposal.payload = true, nil, {}, nil -- sessions still refer to it
+  for _, request in ipairs(behind or NO_ARGS) do
+    committed[refusal and "refuse" or "answer"](self.node, request, refusal)
   end
-  proposal.behind = nil
 end
 
 ---Answers all commands of a proposal, and the reads that came before it, without running them.
 ---@param proposal lunode.kv.proposal
 ---@param reply any
 function methods:give_up(proposal, reply)
-  self:release_waiting() -- replies keep the order of the commands
+  self:release_waiting()
   self.reads:fail(proposal.arrived)
   for _, request in ipairs(proposal.requests) do
-    if request.entry.write or request.entry.reads then
-      refuse(request, request.entry.write and reply or DOWN)
-    end
-    committed.answer(self.node, request)
+    committed.refuse(self.node, request, request.entry.write and reply or DOWN)
   end
-  proposal.done = true
-  run_behind(self, proposal, proposal.is_answered and DOWN) -- what was acknowledged is not here yet
+  conclude(self, proposal, proposal.is_answered and DOWN) -- what was acknowledged is not here yet
 end
 
 ---If this member's entry waits for a recording, answers its remaining commands now. The entry is still applied later,
@@ -356,25 +330,15 @@ function methods:release_waiting()
     return
   end
   self.applying = nil
-  local remaining, written = {}, 0
-  for _, request in ipairs(proposal.requests) do
-    local is_write = request.entry.write
-    if written > self.node.executor.ordinal or is_write and written == self.node.executor.ordinal then
-      local copy = { session = request.session, on_done = request.on_done }
-      refuse(copy, is_write and proposals.UNKNOWN or DOWN)
-      remaining[#remaining + 1] = copy
-      request.session, request.on_done = nil, nil
-      if not is_write then
-        refuse(request, DOWN)
-      end
+  for i = proposal.requests.at, #proposal.requests do
+    local request, copy = proposal.requests[i], {}
+    for field, value in pairs(request) do
+      copy[field] = value
     end
-    written = written + (is_write and 1 or 0)
+    request.session, request.order, request.on_done, request.is_dropped = nil, nil, nil, true
+    committed.refuse(self.node, copy, copy.entry.write and errors.UNKNOWN or DOWN)
   end
-  for _, request in ipairs(remaining) do
-    committed.answer(self.node, request)
-  end
-  proposal.done = true
-  run_behind(self, proposal, DOWN)
+  conclude(self, proposal, DOWN)
 end
 
 -- Whether the leader's replies are those that clients would get here. A transaction's have to be made for a session.
@@ -382,11 +346,11 @@ local function may_take_replies(proposal, replies)
   for _, request in ipairs(proposal.requests) do
     local session, entry = request.session, request.entry
     if not entry.write or entry.guard or entry.log_name == "\0exec" or entry.log_name == "\0watched_exec"
-      or session and not (session.conn and session.protocol == 2 and not session.tracking) then
+      or request.whole or session and not (session.conn and request.protocol == 2 and not session.tracking) then
       return false
     end
   end
-  return #replies == #proposal.requests
+  return #replies == proposal.commands
 end
 
 ---This member lags, and the leader tells what the commands of a proposal were answered there.
@@ -399,13 +363,13 @@ function methods:was_answered(_, what)
     or not may_take_replies(proposal, replies) then
     return -- they wait as if nothing had been said
   end
-  local requests = proposal.requests
+  local requests, at = proposal.requests, 1
   proposal.requests, proposal.is_answered = {}, true
-  for i, request in ipairs(requests) do
-    refuse(request, resp.raw(replies[i]))
-    committed.answer(self.node, request)
+  for _, request in ipairs(requests) do
+    local count = request.count or 1
+    committed.finish(self.node, request, table.concat(replies, "", at, at + count - 1), count)
+    at = at + count
   end
-  self.node.end_turn()
 end
 
 function apply(self, entry)
@@ -414,7 +378,6 @@ function apply(self, entry)
     return -- it was appended too late; where it comes from, it counts as lost
   end
   local proposal = origin == self.origin and self.proposals:take(number) or nil
-  self.applier.requests = proposal and proposal.requests
   self.applying, self.node.executor.is_legacy = proposal, entry.format < RECORDED
   entry.at = entry.at + TAG_BYTES
   if proposal then
@@ -423,8 +386,7 @@ function apply(self, entry)
   committed.apply(self.node, entry, proposal and proposal.requests or entry.context)
   self.applying = nil
   if proposal then
-    proposal.done = true
-    run_behind(self, proposal)
+    conclude(self, proposal)
   end
   self.node.end_turn() -- the clock was the entry's, and the session, too
 end
@@ -440,6 +402,7 @@ end
 
 ---Several times in an election timeout.
 function methods:tick()
+  self.vocabulary:tick()
   self.standing:look()
   self.proposals:pass_on()
   if self.node.lasting or self.applier.waiting_since then
@@ -470,11 +433,12 @@ local function is_worth_sending(self)
   if gathers_until and (self.applying or self.proposals:count() > 0) and loop.now() < gathers_until then
     return false
   end
-  return #self.filling.requests * 2 >= self.proposals:commands()
+  return self.filling.commands * 2 >= self.proposals:commands()
 end
 
 ---At the end of each turn of the loop.
 function methods:end_turn()
+  self.sequences:seal()
   if self.filling and is_worth_sending(self) then
     close_proposal(self)
   end
@@ -483,6 +447,7 @@ function methods:end_turn()
     self.proposals:pump()
   end
   self.reads:ask()
+  self.applied, self.waiting = self.driver.applied, self:count_waiting()
 end
 
 ---There is room again, perhaps.
@@ -493,8 +458,9 @@ end
 -- ---------------------------------------------------------------- what the driver tells
 
 ---A snapshot took the place of the state.
-function methods:was_replaced()
-  self.applying = nil
+---@param store lunode.store_handle
+function methods:was_replaced(store)
+  self.store, self.applying = store, nil
   self.watching:read()
   self.proposals:was_replaced()
   self.node.end_turn()
@@ -505,5 +471,30 @@ function methods:role_changed()
   self.standing:look()
   self.proposals:role_changed()
 end
+
+-- ---------------------------------------------------------------- closing
+
+---A leader hands the leadership over first.
+function methods:stop()
+  self.is_handing_over = true
+  self.node.admin:hand_over(function()
+    self.is_handing_over = false
+    loop.defer(function() end) -- the turn's end looks whether the node can end
+  end)
+end
+
+---@return true
+function methods:close()
+  local node = self.node
+  for _, part in ipairs { self.heart or false, node.topology or false, node.admin, node.groups or false } do
+    if part then
+      part:close()
+    end
+  end
+  self.driver:close()
+  return true
+end
+
+methods.abandon = methods.close
 
 return M

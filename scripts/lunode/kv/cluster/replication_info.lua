@@ -105,7 +105,7 @@ function M.replication(node)
     { "raft_applied", applied },
     { "raft_lag", math.max(0, commit - applied) },
     { "raft_members", core and #core.config.ids or 0 },
-    { "raft_waiting", node.replica.waiting },
+    { "raft_waiting", node.writes:count_waiting() },
   } do
     lines[#lines + 1] = line
   end

@@ -1,11 +1,10 @@
 -- Where a member stands: whether it leads, when it has heard from who does, and what that means for a client's command.
 -- Runs none.
 
+local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.path.getkeys"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
-local proposals = require "lunode.kv.cluster.proposals"
-local resp = require "lunode.resp"
 local slot = require "lunode.slot"
 
 local M = {}
@@ -64,8 +63,11 @@ function methods:may_answer(session, entry)
   return session and session.read_mode and is_fresh(self, session) or false
 end
 
--- Clients of Redis Cluster's that may read old state have said so.
-local function is_sent_away(self, session, entry)
+---Whether a client is to ask the leader. Cluster-aware clients that may read old state have said so.
+---@param session lunode.kv.session?
+---@param entry lunode.kv.entry
+---@return boolean
+function methods:is_sent_away(session, entry)
   if not (entry.write or entry.reads) or session == nil or self:leads() then
     return false
   end
@@ -82,7 +84,7 @@ end
 ---@param args string[]
 ---@return lunode.resp.raw?
 function methods:redirection(session, entry, args)
-  if not is_sent_away(self, session, entry) then
+  if not self:is_sent_away(session, entry) then
     return nil
   end
   local leader, groups = self.driver.core and self.driver.core.leader, self.node.groups
@@ -93,11 +95,11 @@ function methods:redirection(session, entry, args)
     host, port = members.client_address(self.node, leader)
   end
   if not host then
-    return proposals.DOWN
+    return errors.DOWN
   end
   local found = getkeys.has_keys(entry) and getkeys.find(entry, args)
   local at = found and found[1] and slot.of(args[found[1].at]) or 0
-  return resp.error(("MOVED %d %s:%d"):format(at, host, port))
+  return errors.moved(at, ("%s:%d"):format(host, port))
 end
 
 return M

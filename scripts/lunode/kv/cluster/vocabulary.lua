@@ -6,6 +6,7 @@
 -- a restart while that member is down. A member that has never reported counts as knowing the built-in commands. Custom
 -- commands wait for it while the log has no recordings, because it would have to run them itself.
 local command = require "lunode.kv.command"
+local errors = require "lunode.kv.errors"
 local facts = require "lunode.raft.facts"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
@@ -117,7 +118,7 @@ function methods:refusal(entry, writes)
       return resp.error(("ERR the member %s does not know '%s' yet: it is of another version, or lacks a script")
         :format(id, entry.name))
     elseif not set and id ~= self.member.id and not command.built_in(entry) and not writes:has_current_format() then
-      return resp.error(("TRYAGAIN the member %s has not reported whether it knows '%s': start it, or remove it")
+      return errors.refusal("TRYAGAIN", ("the member %s has not reported whether it knows '%s': start it, or remove it")
         :format(id, entry.name))
     end
   end

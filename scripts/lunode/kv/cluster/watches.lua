@@ -301,7 +301,7 @@ end
 function methods:leave(session)
   local id = session.watch_id
   session.watch_id = nil
-  if id and not (self.node.groups and self.node.groups.router:unwatch(session, id)) then
+  if id and not self.node.router:unwatch(session, id) then
     self.node.writes:submit_own("unwatch", id)
   end
 end

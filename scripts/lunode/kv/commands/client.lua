@@ -30,7 +30,7 @@ local function flags_of(session)
   local flags = (session.monitors and "O" or "") .. (channels.class(session) == "pubsub" and "P" or "")
     .. (session.multi and "x" or "") .. (is_blocked and "b" or "") .. (session.tracking and "t" or "")
     .. (session.tracking and session.tracking.bcast and "B" or "") .. (session:has_dirty_keys() and "d" or "")
-    .. (session.leaving and "c" or "") .. (session.no_evict and "e" or "")
+    .. (session.order.is_leaving and "c" or "") .. (session.no_evict and "e" or "")
     .. ((session.conn:peer() or ""):find("^unix:") and "U" or "")
   return flags ~= "" and flags or "N"
 end
@@ -94,7 +94,7 @@ command.command("CLIENT|SETNAME", {
   summary = "Set the current connection name",
   run = function(ctx, name)
     connection.check_name(name)
-    ctx.session.name = name
+    ctx.session:set_name(name)
     return resp.OK
   end,
 })
@@ -235,7 +235,7 @@ local function kill(ctx, tests, skip)
     if session == ctx.session then
       hit = not skip
     else
-      hit = not session.leaving -- as good as gone
+      hit = not session.order.is_leaving -- as good as gone
     end
     for _, test in ipairs(tests) do
       hit = hit and test(session)

@@ -18,16 +18,10 @@ local ADMIN = { "admin", "noscript", "loading", "stale" }
 -- It counts from where it stands among the commands: so it takes effect as it arrives.
 local function reply_mode(session, word)
   word = word:upper()
-  if word == "ON" then
-    session.silence = nil
-  elseif word == "OFF" then
-    session.silence = "off"
-  elseif word == "SKIP" then
-    session.silence = session.silence == "off" and "off" or "skip"
-  else
+  if word ~= "ON" and word ~= "OFF" and word ~= "SKIP" then
     return session.silence and NOTHING or errors.SYNTAX
   end
-  session:update()
+  session:set_silence(word ~= "ON" and (word == "SKIP" and session.silence ~= "off" and "skip" or "off") or nil)
   return word == "ON" and resp.OK or NOTHING
 end
 
@@ -52,9 +46,7 @@ local function unpause(node)
   node.paused = nil
   for _, session in ipairs(node:list_sessions()) do
     session:update()
-    if session.postponed and not session.blocked then
-      node.blocking:release(session)
-    end
+    session.order:release()
   end
 end
 

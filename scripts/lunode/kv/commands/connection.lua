@@ -71,7 +71,7 @@ local function take_hello_options(session, ...)
       i = i + 3
     elseif option == "SETNAME" and i + 1 <= #args then
       M.check_name(args[i + 1])
-      session.name = args[i + 1]
+      session:set_name(args[i + 1])
       i = i + 2
     else
       error(errors.quoting("ERR Syntax error in HELLO option '%s'", args[i]), 0)
@@ -135,24 +135,15 @@ command.command("QUIT", {
 command.command("RESET", {
   arity = 1, flags = HANDSHAKE, group = "connection", since = "6.2.0", complexity = "O(1)",
   summary = "Reset the connection", immediate = true,
-  arrive = function(session) -- what follows is in no transaction, and in database 0
-    session.multi, session.watched = nil, false
-    session:select(0)
-    session:update()
-  end,
   run = function(ctx)
-    local session = ctx.session
-    if session.waiting == 0 then -- else it may have selected another one since
-      session:select(0)
-    end
-    session:reset()
+    ctx.session:reset()
     return RESET
   end,
 })
 
 local function select(node, session, text)
   local index = numbers.int32(text)
-  if index ~= 0 and not node.executor:has_databases() then
+  if index ~= 0 and not node.writes:has_databases() then
     return NOT_IN_CLUSTER
   elseif index < 0 or index >= keys.DATABASES then
     return errors.DB_RANGE

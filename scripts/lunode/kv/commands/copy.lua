@@ -84,7 +84,7 @@ command.command("COPY", {
   run = function(ctx, args)
     local source, target = args[1], args[2]
     local database, replace = copy_options(ctx, args)
-    if database ~= 0 and not ctx.node.executor:has_databases() then
+    if database ~= 0 and not ctx.node.writes:has_databases() then
       return NO_COPY
     elseif source == target and database == ctx.db.number then
       return SAME
@@ -106,7 +106,7 @@ command.command("MOVE", {
   since = "1.0.0", complexity = "O(1)", summary = "Move a key to another database",
   touches = false,
   run = function(ctx, key, index)
-    if not ctx.node.executor:has_databases() then
+    if not ctx.node.writes:has_databases() then
       return NO_MOVE
     end
     local db, database = ctx.db, check_range(numbers.int32(index))
@@ -142,7 +142,7 @@ command.command("SWAPDB", {
   summary = "Swaps two Redis databases",
   touches = false,
   run = function(ctx, first, second)
-    if not ctx.node.executor:has_databases() then
+    if not ctx.node.writes:has_databases() then
       return NO_SWAP
     end
     local a, b = parse_index(first, BAD_FIRST), parse_index(second, BAD_SECOND)

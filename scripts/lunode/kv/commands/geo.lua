@@ -47,7 +47,7 @@ end
 ---@param ctx lunode.kv.ctx
 ---@return boolean
 function M.is_exact(ctx)
-  return ctx.db.writing and ctx.node.cluster ~= nil
+  return ctx.db.writing and ctx.node.writes.is_replicated
 end
 
 ---@param metres number

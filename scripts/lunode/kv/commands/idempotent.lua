@@ -15,7 +15,6 @@ local dedup = require "lunode.node.dedup"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.path.getkeys"
 local hash = require "lunode.hash"
-local key_slots = require "lunode.kv.groups.key_slots"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -84,7 +83,7 @@ local function once(ctx, args, find)
   args[2] = own_name -- for the log
   local sum = hash.of(0, entry.name, table.unpack(own, 1, math.min(#own, 200)))
   local known = records:find(ctx.db.store, id, sum) -- in a group: without a key, or from before it became one
-  local at = known == nil and ctx.node.groups and ctx.node.groups.number and key_slots.of(entry, own)
+  local at = known == nil and ctx.node.executor:slot_of(entry, own)
   if at then
     id = IN_SLOT:pack(at) .. id
     known = records:find(ctx.db.store, id, sum)
@@ -123,27 +122,24 @@ end, {
 })
 
 -- In a cluster only what all members can run goes into the log.
-local function arrive(session, args)
-  if not session.node.cluster then
-    return nil
-  end
+local function replicated(args)
   local _, _, refusal, own_name = inner(args, command.find)
   if refusal then
-    return refusal
+    return nil, refusal
   end
   args[2] = own_name
-  return nil, LOGGED, args
+  return LOGGED, args
 end
 
 command.command("ONCE", {
   arity = -3, variadic = true, flags = { "write", "denyoom" }, getkeys = keys_of, group = "generic", since = "1.0.0",
   complexity = "that of the command", summary = "Applies a command once, however often it is sent with this id",
   syntax = "id command [arg...]",
-  arrive = arrive,
   run = function(ctx, args)
     return once(ctx, args, ctx.session and command.find or command.find_logged)
   end,
 })
+command.find("ONCE").replicated = replicated
 
 -- ---------------------------------------------------------------- slots that move
 

@@ -13,7 +13,6 @@ local log_commands = require "lunode.kv.path.log_commands"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 
-local LATER = resp.raw ""
 
 -- What the two counts are over that the confirmations tell: channels and patterns together, shard channels alone.
 local function count_of(session, kind)
@@ -104,22 +103,16 @@ local function publisher(name, deliver, keys)
     return deliver(ctx.node.channels, channel, message)
   end
   local replicated = log_commands.add(name, run, { touches = false, counted_as = name, keys = keys })
-  local function arrive(session, args)
-    if session.node.cluster then
-      return nil, replicated, args
-    end
-  end
   local function send(ctx, channel, message)
-    if ctx.node.groups and not keys then -- a transaction or a script runs in one of them
-      ctx.node.groups.router:publish(channel, message)
+    if not keys then -- a transaction or a script runs in one shard
+      ctx.node.router:publish(channel, message)
     end
     return run(ctx, channel, message)
   end
-  return arrive, function(ctx, channel, message)
-    if ctx.node.cluster and not ctx.in_transaction and ctx.session then
-      ctx.node.writes:submit(ctx.session, replicated, { channel, message })
-      return LATER
-    elseif ctx.db.writing then
+  return function(args)
+    return replicated, args
+  end, function(ctx, channel, message)
+    if ctx.db.writing then
       return custom.publish(ctx, function()
         return send(ctx, channel, message)
       end)
@@ -128,7 +121,7 @@ local function publisher(name, deliver, keys)
   end
 end
 
-local arrive, run = publisher("publish", function(registry, channel, message)
+local replicated, run = publisher("publish", function(registry, channel, message)
   return registry:publish(channel, message)
 end)
 
@@ -136,10 +129,11 @@ command.command("PUBLISH", {
   arity = 3, flags = { "pubsub", "loading", "stale", "fast" }, group = "pubsub", since = "2.0.0",
   complexity = "O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number "
     .. "of subscribed patterns (by any client).",
-  summary = "Post a message to a channel", may_replicate = true, arrive = arrive, run = run,
+  summary = "Post a message to a channel", may_replicate = true, run = run,
 })
+command.find("PUBLISH").replicated = replicated
 
-arrive, run = publisher("spublish", function(registry, channel, message)
+replicated, run = publisher("spublish", function(registry, channel, message)
   return registry:publish_shard(channel, message)
 end, { 1, 1, 1 })
 
@@ -147,8 +141,9 @@ command.command("SPUBLISH", {
   arity = 3, flags = { "pubsub", "loading", "stale", "fast" }, keys = { 1, 1, 1 }, access = "not_key",
   group = "pubsub", since = "7.0.0",
   complexity = "O(N) where N is the number of clients subscribed to the receiving shard channel.",
-  summary = "Post a message to a shard channel", may_replicate = true, arrive = arrive, run = run,
+  summary = "Post a message to a shard channel", may_replicate = true, run = run,
 })
+command.find("SPUBLISH").replicated = replicated
 
 -- ---- PUBSUB
 

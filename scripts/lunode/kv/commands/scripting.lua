@@ -50,7 +50,7 @@ local function remember(ctx, cache, sha, words)
     cache:forget() -- others may have to go
     script_rows.add(db, sha, text, false)
   elseif not ctx.in_transaction then
-    (writes.submit_own or writes.internal)(writes, "script", text)
+    writes:submit_own("script", text)
   end
 end
 

@@ -234,8 +234,9 @@ function M.begin(router, way, call)
     metatable)
   for i, part in ipairs(parts) do
     router:send {
-      session = call.session, entry = part.entry or call.entry, args = part.args, number = call.number,
-      group = part.group, whole = whole, place = i, address = nil, deadline = call.deadline, tries = 0, delay = 0,
+      session = call.session, order = call.order, number = call.number, protocol = call.protocol,
+      entry = part.entry or call.entry, args = part.args, group = part.group, whole = whole, place = i,
+      deadline = call.deadline,
     }
   end
   if way.is_by_group and call.entry.write then

@@ -50,7 +50,7 @@ subcommand("CHANGE", -4, "version order [arg [arg ...]]",
     local words = { ... }
     local finish = later.begin(ctx)
     if not finish then
-      return later.ALONE
+      return later.NO_CLIENT
     end
     task.spawn(function()
       local ok, text, err = pcall(answers.change, ctx.node.topology, math.tointeger(tonumber(version)), words)
@@ -64,7 +64,7 @@ subcommand("EXPORT", 5, "group step id", "A step of `lunode cluster backup`; the
     local words = { ... }
     local finish = later.begin(ctx)
     if not finish then
-      return resp.error "ERR this command waits for others: send it alone, from a client's connection"
+      return later.NO_CLIENT
     end
     task.spawn(function()
       finish(reply(answers.export(groups, words)))

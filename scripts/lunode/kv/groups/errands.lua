@@ -2,7 +2,7 @@
 -- group has another leader, or none for now, is sent again (kv.groups.router).
 local loop = require "lunode.loop"
 local log_commands = require "lunode.kv.path.log_commands"
-local places = require "lunode.kv.groups.places"
+local orders = require "lunode.kv.path.order"
 local sessions = require "lunode.kv.path.session"
 
 local M = {}
@@ -12,17 +12,14 @@ local BRIEFLY = 0.2 -- seconds: enough to find a group's leader
 local function ignore() end
 
 local function send(router, group, entry, args, fn, protocol, patience)
-  local session = sessions.without_connection(router.node, {
-    protocol = protocol, redirects = false, waiting = 1, asked = 1, answered = 0, places = nil, crowd = ignore,
-  })
-  places.of(session):send_away(1)
-  router:send {
-    session = session, entry = entry, args = args, number = 1, slot = nil, group = group,
-    whole = { add = function(_, _, bytes)
-      fn(bytes)
-    end },
-    place = 1, address = nil, deadline = loop.now() + patience, tries = 0, delay = 0,
-  }
+  local session = sessions.without_connection(router.node, { protocol = protocol, redirects = false, epoch = 0 })
+  session.order = orders.new(session)
+  local request = session.order:add(entry, args, 1)
+  request.group, request.deadline = group, loop.now() + patience
+  request.whole = { add = function(_, _, bytes)
+    fn(bytes)
+  end }
+  router:send(request)
 end
 
 ---Sends a command of the node's own to a group, this one's own included.

@@ -143,12 +143,12 @@ local function let_listen(self, by_address)
   self.waiting = {}
   for _, one in ipairs(waiting) do
     local call = one.call
-    if not call.session.closed and call.session.answered < call.number then
+    if not call.session.closed and call.order.answered < call.number then
       self.waiting[#self.waiting + 1] = one
     end
     if not one.runs and (is_ready(self, one, by_address) or loop.now() >= call.deadline) then
       one.runs = true
-      self.router:run_here(call)
+      self.router:run_locally(call)
     end
   end
 end
@@ -332,7 +332,7 @@ end
 ---@param call lunode.kv.group_call
 ---@param wants string[]
 function methods:listen(call, wants)
-  call.session:postpone_next()
+  call.order:drain()
   self.waiting[#self.waiting + 1] = { call = call, wants = wants, runs = false }
   self:update()
 end

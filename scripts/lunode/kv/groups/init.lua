@@ -5,6 +5,7 @@
 --   cluster = { …, groups = { name = "g1", map = {…} } }      kv.start; a map that never changes is all that is needed
 local common = require "lunode.kv.groups.common"
 local copying = require "lunode.kv.groups.moves"
+local errors = require "lunode.kv.errors"
 local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
 local keys = require "lunode.kv.keys"
@@ -15,7 +16,6 @@ local pieces = require "lunode.kv.groups.pieces"
 local places = require "lunode.groups.place"
 local parts = require "lunode.kv.groups.transactions.parts"
 local resolver = require "lunode.kv.groups.transactions.resolver"
-local resp = require "lunode.resp"
 local routers = require "lunode.kv.groups.router"
 local slot = require "lunode.slot"
 local strays = require "lunode.kv.groups.strays"
@@ -27,10 +27,10 @@ local M = {}
 
 local LEAP = 1 << 28 -- more collections than there were since a backup
 
-local TRY_AGAIN = resp.error "TRYAGAIN The slot is just changing hands; the command was not executed"
+local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is just changing hands; the command was not executed")
 
 ---@class lunode.kv.groups: lunode.groups.place
----@field router lunode.kv.router
+---@field router lunode.kv.shard_router
 ---@field links table<string, lunode.kv.link>  by address: of leaders, for moves
 ---@field parts lunode.kv.transaction_parts  of transactions over several groups
 ---@field homing lunode.task?  sees to it that slots can leave
@@ -91,10 +91,7 @@ function methods:moved(at)
     return TRY_AGAIN
   end
   local address = name and name ~= self.name and self:address_of(name)
-  if not address then
-    return resp.error "CLUSTERDOWN Hash slot not served"
-  end
-  return resp.error(("MOVED %d %s"):format(at, address))
+  return address and errors.moved(at, address) or errors.NOT_SERVED
 end
 
 -- ---------------------------------------------------------------- commands
@@ -102,12 +99,13 @@ end
 ---Why a command cannot run here: a key of it is elsewhere. nil: it can.
 ---@param entry lunode.kv.entry
 ---@param args string[]
+---@param is_legacy boolean?  see key_slots.visit
 ---@return lunode.resp.raw?
-function methods:refusal(entry, args)
+function methods:refusal(entry, args, is_legacy)
   local served = self.ownership.served
   return key_slots.visit(entry, args, function(at)
     return not served[at] and self:moved(at) or nil
-  end)
+  end, is_legacy)
 end
 
 ---Raises what a client is told where a key of a command that is about to run is not here.
@@ -118,10 +116,15 @@ function methods:check(entry, args)
   if position and self.ownership.served[slot_of(args[position])] then
     return
   end
-  local refusal = entry.name ~= "ssubscribe" and self:refusal(entry, args) -- the other group tells this node, then
+  local is_legacy = entry.write and self.node.executor.is_legacy -- all members must decide alike
+  local refusal = entry.name ~= "ssubscribe" and self:refusal(entry, args, is_legacy) -- the other group tells this node
   if refusal then
     error(refusal, 0)
   end
+end
+
+function methods.slot_of(_, entry, args)
+  return key_slots.of(entry, args)
 end
 
 ---Raises while slots change hands: what a command did to their keys now, their new group would not know.
@@ -281,6 +284,7 @@ function M.open(node, given)
     self:set_map(given.map)
   end
   self.router, self.moves = routers.new(node, self), moving.new(self)
+  node.router = self.router
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)
   end

@@ -1,5 +1,6 @@
 -- In which slots a command's keys are, its queued commands' of a transaction included. Knows no groups.
 local getkeys = require "lunode.kv.path.getkeys"
+local log_commands = require "lunode.kv.path.log_commands"
 local slot = require "lunode.slot"
 
 local M = {}
@@ -11,11 +12,11 @@ local positions = setmetatable({}, { __mode = "k" })
 M.single = setmetatable({}, { __mode = "k" })
 
 -- Calls `fn` with each of a transaction's commands, until it returns something, which is returned.
-local function each_queued(args, at, fn)
+local function each_queued(args, at, fn, is_legacy)
   local command = require "lunode.kv.command"
   while at <= #args do
     local count = math.tointeger(args[at])
-    local entry = command.find_logged(args[at + 1])
+    local entry = command.find_logged(args[at + 1]) or not is_legacy and log_commands.find_own(args[at + 1]:sub(2))
     if entry and not entry.direct then
       entry = command.subcommand(entry, args[at + 2])
     end
@@ -28,10 +29,10 @@ local function each_queued(args, at, fn)
 end
 
 -- Calls `visit` with the slot of each key of a transaction's commands.
-local function visit_queued(args, at, visit)
+local function visit_queued(args, at, visit, is_legacy)
   return each_queued(args, at, function(entry, own)
     return M.visit(entry, own, visit)
-  end)
+  end, is_legacy)
 end
 
 ---Calls `fn` with a command; with each of a transaction's.
@@ -68,11 +69,11 @@ end
 
 -- Commands that hold others.
 local HOLDS = {
-  exec = function(args, visit)
-    return visit_queued(args, 1, visit)
+  exec = function(args, visit, is_legacy)
+    return visit_queued(args, 1, visit, is_legacy)
   end,
-  watched_exec = function(args, visit) -- behind the id of the watch
-    return visit_queued(args, 2, visit)
+  watched_exec = function(args, visit, is_legacy) -- behind the id of the watch
+    return visit_queued(args, 2, visit, is_legacy)
   end,
   scan_from = function(args, visit) -- kv.groups.all_keys
     return visit(math.tointeger(args[1]))
@@ -99,14 +100,15 @@ end
 ---@param entry lunode.kv.entry
 ---@param args string[]
 ---@param visit fun(slot: integer): T?
+---@param is_legacy boolean?  skip a restricted user's scripts in a transaction, as entries before format 4 do
 ---@return T?
-function M.visit(entry, args, visit)
+function M.visit(entry, args, visit, is_legacy)
   local position = positions[entry]
   if position == nil then
     position = position_of(entry)
   end
   if HOLDS[entry.name] then
-    return HOLDS[entry.name](args, visit)
+    return HOLDS[entry.name](args, visit, is_legacy)
   elseif position == true then
     for _, key in ipairs(getkeys.find(entry, args) or {}) do
       local found = visit(slot.of(args[key.at]))

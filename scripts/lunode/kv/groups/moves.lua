@@ -143,7 +143,7 @@ function M.let_waiting_go(groups, first, last)
     return a.session.id < b.session.id
   end)
   for _, waiter in ipairs(waiters) do
-    groups.node.blocking:finish(waiter, resp.encode(groups:moved(known[waiter])))
+    groups.node.blocking:finish(waiter, groups:moved(known[waiter]))
   end
 end
 

@@ -4,8 +4,8 @@
 --
 -- Where the groups have no secret, only those get so far who may do everything anyway.
 local auth = require "lunode.raft.auth"
+local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
-local entries = require "lunode.kv.entry"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
@@ -25,14 +25,6 @@ local PASSED_ON = {
   ["\0part_fate"] = true, ["\0part_forget"] = true, ["\0acl"] = true, ["\0publish"] = true, ["\0spublish"] = true,
   ["\0once"] = true, ["\0read_all"] = true, ["\0flush_all"] = true, ["\0scan_from"] = true,
 }
-
-local UNBLOCK = entries.new("unblock", {
-  variadic = true, counted_as = false,
-  run = function(ctx)
-    ctx.session.unblocks = nil
-    return resp.raw ""
-  end,
-})
 
 local function credentials(node)
   local groups = node.groups
@@ -117,7 +109,7 @@ local REFUSED = resp.error("NOPERM another group's node has to know the secret o
 ---@return lunode.kv.entry?
 function M.find(name, args)
   if name == sessions.UNBLOCK then
-    return UNBLOCK
+    return blocking.UNBLOCK
   elseif name == order.RESUME.log_name then
     return order.RESUME
   elseif not PASSED_ON[name] then

@@ -1,32 +1,31 @@
--- Where a client's command goes, on a node of one of many groups. Clients that know Redis Cluster are told who serves
--- their keys. For all others this node passes commands on to the groups that have the keys, by connections that they
--- share, and gives the replies in the order of the commands (kv.groups.places).
+-- The routing stage of a shard. Cluster-aware clients are told which node serves their keys. For all others this node
+-- forwards commands to the groups that have the keys, over links that they share.
 --
---   meet ─┬─ it runs here
---         ├─ a refusal
---         └─ a call: send ─┬─ to another group ─ its reply
---                          ├─ here, as a part of a command for several groups (kv.groups.across)
---                          └─ it was refused, and not done: its slot has moved, or nobody leads there for now
+--   route ─┬─ an error
+--          ├─ this group's log ───────────────────┬─ the reply
+--          └─ send ─┬─ a link to another group ───┴─ a refusal: the request is parked
+--                   └─ parts, for several groups (kv.groups.across, all_keys, transactions)
 --
--- What was refused is sent again, until `deadline`. Before that, all that the session has under way comes back, and
--- what it sends meanwhile waits: so its commands for a slot stay in their order (kv.groups.order). The same becomes of
--- commands that only read when a connection is lost; of one that writes it is not known then whether it was done.
+-- Parked requests are retried until their deadline, after all that their connection has in flight has returned. So a
+-- connection's commands for a slot stay in order (kv.groups.order). If a link is lost, reads are retried too, but the
+-- outcome of a write that was sent is unknown.
 local across = require "lunode.kv.groups.across"
 local all_keys = require "lunode.kv.groups.all_keys"
 local blocking = require "lunode.kv.path.blocking"
 local errands = require "lunode.kv.groups.errands"
+local errors = require "lunode.kv.errors"
 local feeding = require "lunode.kv.groups.feeds"
 local key_slots = require "lunode.kv.groups.key_slots"
 local loop = require "lunode.loop"
 local order = require "lunode.kv.groups.order"
-local places_of = require("lunode.kv.groups.places").of
 local pools = require "lunode.kv.groups.pool"
-local proposals = require "lunode.kv.cluster.proposals"
 local resp = require "lunode.resp"
+local routers = require "lunode.kv.path.router"
 local sessions = require "lunode.kv.path.session"
 local slot_of = require("lunode.slot").of
+local wire = require "lunode.kv.groups.wire"
 
-local single = key_slots.single
+local base, single = routers.methods, key_slots.single
 
 local M = {}
 
@@ -35,57 +34,56 @@ local TO_PLAIN = "CROSSSLOT Keys in request don't hash to the same slot: give th
   .. "prefix {app} does"
 local CROSS_SLOT_TO_PLAIN = resp.error(TO_PLAIN)
 local CROSS_SLOT_IN_EXEC = resp.error(TO_PLAIN .. ", or start all nodes with --cross-slot yes")
-local NOT_SERVED = resp.encode(resp.error "CLUSTERDOWN Hash slot not served")
-local DOWN, UNKNOWN = resp.encode(proposals.DOWN), resp.encode(proposals.UNKNOWN)
+local NOT_SERVED = errors.refusal_of(errors.NOT_SERVED)
 local OF_TRANSACTIONS = { exec = true, watch = true, watched_exec = true }
 local UNWATCH = { log_name = "\0unwatch" }
-local MINUS, PUSH = ("-"):byte(), (">"):byte()
 
--- After these a command was not done. Seconds until it is sent again.
+-- Seconds until a command is retried, by the code of its refusal.
 local AGAIN = { MOVED = 0, TRYAGAIN = 0.005, CLUSTERDOWN = 0.05 }
 local MOST_MOVES = 3 -- in a row without a pause: two nodes may each think that the other one leads
 local MOST_BYTES = 64 << 20 -- of commands under way to one node: past it, clients send no more before they have replies
-local MOST_WORDS = 1000 -- that a function is given
 
----A command, or a part of one, that is not simply run here.
----@class lunode.kv.group_call : lunode.kv.link_call
----@field session lunode.kv.session
----@field entry lunode.kv.entry
----@field args string[]
----@field number integer     of the command in its session
+---A request, or a part of one, that is not simply run here.
+---@class lunode.kv.group_call : lunode.kv.link_call, lunode.kv.request
 ---@field slot integer?      of a transaction without keys
 ---@field group string?      that it is for, whatever its keys
 ---@field whole lunode.kv.whole?  that it is a part of
----@field place integer      in that
 ---@field address string?    where it was sent away to
 ---@field asked table<string, boolean>?  the groups that kv.groups.all_keys asks
 ---@field is_early boolean?  it came before this group knew the store's users
 ---@field deadline number
----@field tries integer
----@field delay number       before it is sent again
+---@field tries integer?
 
----@class lunode.kv.router
+-- The router's state for a connection, while that has unanswered requests.
+---@class lunode.kv.route
+---@field links table<string, lunode.kv.link>  by which its commands have gone to each group
+---@field alone lunode.kv.group_call?  one that takes several rounds: it counts as in flight until its end
+---@field guarded table<integer, integer>  slot → a request for several slots (kv.groups.order)
+---@field stalled table<integer, integer>  slot → the first parked request
+---@field in_doubt integer  the last write whose link was lost
+---@field delay number  before the parked requests are retried
+---@field timer lunode.timer?
+
+---@class lunode.kv.shard_router: lunode.kv.router
 ---@field crossing lunode.kv.crossing?  what crosses slots does so as a whole
 ---@field feeds lunode.kv.feeds  what clients here listen for in other groups
 ---@field pool lunode.kv.link_pool
 ---@field private pauses table<lunode.timer, boolean>   after which something is sent again
 ---@field private closed boolean
-local methods = {}
-local metatable = { __index = methods, __name = "lunode.kv.router" }
+local methods = setmetatable({}, { __index = base })
+local metatable = { __index = methods, __name = "lunode.kv.shard_router" }
 
 ---@param node lunode.kv.node
 ---@param groups lunode.kv.groups
----@return lunode.kv.router
+---@return lunode.kv.shard_router
 function M.new(node, groups)
   local self = setmetatable({
     node = node, groups = groups, pool = nil, feeds = nil, crossing = nil, pauses = {}, closed = false,
+    is_sharded = true,
   }, metatable)
   self.feeds = feeding.new(self)
-  self.pool = pools.new(node, function(call, bytes, link)
-    if bytes:byte() == MINUS and call.session and AGAIN[bytes:match "%u+"] then
-      order.resume(groups, link)
-    end
-    self:was_answered(call, bytes)
+  self.pool = pools.new(node, function(...)
+    self:was_answered(...)
   end, function(...)
     self:was_lost(...)
   end)
@@ -140,7 +138,7 @@ end
 -- A member that does not lead hears of a lock too late to keep a client's commands in order: one may meet it in the
 -- log, and the next one not. So where there are locks, it passes them on to its leader as to another group.
 local function is_for_leader(self, session, entry)
-  return session.conn and not session.redirects and not session.read_mode
+  return self.crossing and session.conn and not session.redirects and not session.read_mode
     and (entry.write or entry.reads) and not self.groups:leads()
 end
 
@@ -149,145 +147,145 @@ local function not_in_transaction(code, entry, about)
     :format(code, entry.name:upper():gsub("|", " "), about))
 end
 
----A command has come.
----@param session lunode.kv.session
----@param entry lunode.kv.entry
----@param args string[]
----@return boolean taken  its reply comes from elsewhere
----@return lunode.resp.raw? refusal
-function methods:meet(session, entry, args)
-  if not session.conn then
-    return false
-  elseif session.is_node then
-    local refusal = self:refusal(session, entry, args) or self.node.writes.standing:redirection(session, entry, args)
-    return false, order.admit(session, entry, args, refusal)
+-- Whether a command with one key can go straight to this group's log, as most do.
+local function is_served_here(self, request)
+  local session, entry, route = request.session, request.entry, request.order.route
+  local position = single[entry]
+  return position and self.groups.ownership.served[slot_of(request.args[position])] and not entry.blocks
+    and (session.redirects or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry)
+      or route and order.follows(route.guarded, request)))
+end
+
+-- These two return whether a request has to be sent; if not, it runs here unless they also return an error.
+local function plan_parts(self, request, way)
+  if way.prepare then
+    way.prepare(request.session, request.args)
   end
-  local served, position = self.groups.ownership.served, single[entry]
-  local is_in_order = session.redirects
-    or not (order.could_overtake(self.groups, session) or self.crossing and is_for_leader(self, session, entry))
-  if is_in_order and position and served[slot_of(args[position])] and not entry.blocks then
-    return false -- as most are
+  if #request.args % way.step ~= 0 then
+    return false, request.entry.wrong_arity -- before it is split
   end
-  local way, at, wants = way_of(self, entry), nil, nil
-  if way and (not session.redirects or way.of_all_clients) then
-    if way.prepare then
-      way.prepare(session, args)
-    end
-    if #args % way.step ~= 0 then
-      return false, entry.wrong_arity -- before it is split
-    elseif way:is_here(self.groups, args) and (is_in_order or not way:group(self.groups, args)) then
-      return false
-    end
-  else
-    at = key_slots.of(entry, args)
-    if session.redirects and not may_wait(self, session, at) then
-      return false, refusal_of(self, session, entry, args, at)
-    end
-    at = watched_slot(session, entry, at)
-    wants = self.feeds:wants_of(entry, args)
-    if at == false then
-      return false, OF_TRANSACTIONS[entry.name] and not self.crossing and CROSS_SLOT_IN_EXEC or CROSS_SLOT_TO_PLAIN
-    end
-    local own = at and not session.redirects and OF_TRANSACTIONS[entry.name] and key_slots.of_connection(entry, args)
-    if own then
-      return false, not_in_transaction("ERR", own, "the connection")
-    elseif (at == nil or served[at] and is_in_order) and not (wants or entry.blocks and session.places) then
-      if entry.name == "hello" and session.waiting > 0 then
-        session:postpone_next() -- what follows gets its replies in another protocol
-      end
-      return false
-    end
+  return not way:is_here(self.groups, request.args) or way:group(self.groups, request.args) ~= nil -- else: no keys
+end
+
+local function plan_whole(self, request)
+  local session, entry, args = request.session, request.entry, request.args
+  local at = key_slots.of(entry, args)
+  if session.redirects and not may_wait(self, session, at) then
+    return false, refusal_of(self, session, entry, args, at)
   end
-  session:wait()
-  places_of(session):send_away(session.asked)
-  session.command = entry
-  local call = {
-    session = session, entry = entry, args = args, number = session.asked, slot = at, group = nil, whole = nil,
-    place = 0, address = nil, deadline = loop.now() + self.node.writes.patience, tries = 0, delay = 0,
-  }
+  at = watched_slot(session, entry, at)
+  if at == false then
+    return false, OF_TRANSACTIONS[entry.name] and not self.crossing and CROSS_SLOT_IN_EXEC or CROSS_SLOT_TO_PLAIN
+  end
+  local own = at and not session.redirects and OF_TRANSACTIONS[entry.name] and key_slots.of_connection(entry, args)
+  if own then
+    return false, not_in_transaction("ERR", own, "the connection")
+  end
+  request.slot, request.wants = at, self.feeds:wants_of(entry, args)
+  return request.wants or at and (entry.write or entry.reads or not self.groups.ownership.served[at])
+end
+
+---@param request lunode.kv.request
+function methods:route(request)
+  local session, entry, args = request.session, request.entry, request.args
+  if session.is_node then
+    local refusal = self:refusal(session, entry, args) or self.node.writes:redirection(request)
+    return self:run_here(request, order.admit(session, entry, args, refusal))
+  elseif not request.order or is_served_here(self, request) then
+    return base.route(self, request)
+  end
+  local way = way_of(self, entry)
+  local is_sent, err = (way and (not session.redirects or way.of_all_clients) and plan_parts or plan_whole)(self,
+    request, way)
+  if not is_sent then
+    return self:run_here(request, err or self.node.writes:redirection(request))
+  end
+  request.deadline = loop.now() + self.node.writes.patience
   if session.tracking then
     self.node.tracking:sees_elsewhere(session, entry, args)
   end
-  if wants then
-    self.feeds:listen(call, wants)
+  if request.wants then
+    self.feeds:listen(request, request.wants)
   else
-    self:send(call)
+    self:send(request)
   end
-  return true
 end
 
 -- ---------------------------------------------------------------- they go
 
-local function request_of(entry, args)
-  if #args <= MOST_WORDS then
-    return resp.command(entry.log_name, table.unpack(args))
-  end
-  local pieces = { ("*%d\r\n"):format(#args + 1), resp.encode(entry.log_name) }
-  for i, word in ipairs(args) do
-    pieces[i + 2] = resp.encode(word)
-  end
-  return table.concat(pieces)
+---@return lunode.kv.route
+local function route_of(call)
+  call.order.route = call.order.route or { links = {}, guarded = {}, stalled = {}, in_doubt = 0, delay = 0 }
+  return call.order.route
 end
 
----A command, or a part of one, runs here. A part has no reply of its own: somebody stands for the session.
+---A command, or a part of one, runs in this group after all.
 ---@param call lunode.kv.group_call
-function methods:run_here(call)
-  local session, writes = call.session, self.node.writes
-  local places = session.places
-  if session.closed then
-    return
-  elseif not call.whole then
-    places:take_back(call)
-    return writes:take(session, call.entry, call.args)
+function methods:run_locally(call)
+  if not call.session.closed then
+    self:run_here(call, not call.whole and self.node.writes:redirection(call))
   end
-  places.flying = places.flying + 1
-  local proxy = sessions.without_connection(self.node, {
-    id = session.id, name = session.name, protocol = session.protocol, proposal = session.proposal, redirects = false,
-    answer = function(_, bytes)
-      self:was_answered(call, bytes)
-    end,
-  })
-  writes:take(proxy, call.entry, call.args)
-  session.proposal = proxy.proposal
 end
 
--- Sends it once all that its session has under way is back.
-local function hold_back(self, places, call)
-  places.refused[#places.refused + 1] = call
-  if call.session.conn then
-    call.session:postpone_next()
+-- Retries a connection's parked requests, once it has nothing in flight.
+local function retry_soon(self, of)
+  local route = of.route
+  if self.closed or not of.parked[1] or route.timer or of.flying > 0 then
+    return
   end
-  self:go_on(places)
+  route.timer = loop.timer(route.delay, function(timer)
+    timer:close()
+    self.pauses[timer], route.timer, route.delay, route.links, route.stalled = nil, nil, 0, {}, {}
+    for _, call in ipairs(of:unpark()) do
+      self:send(call)
+    end
+  end)
+  self.pauses[route.timer] = true
+end
+
+local function park(self, call, delay)
+  local route = route_of(call)
+  route.delay, call.place = math.max(route.delay, delay), call.place or 0
+  order.mark(route.stalled, call)
+  call.order:park(call)
+  retry_soon(self, call.order)
 end
 
 -- Its group has no node that could be asked, or does not serve its slot for now.
-local function wait_for_group(self, places, call)
+local function wait_for_group(self, call)
   if loop.now() >= call.deadline then
-    return self:finish(call, NOT_SERVED)
+    return self:finish(call, resp.encode(errors.NOT_SERVED))
   end
-  call.delay = self.groups.parts.count > 0 and AGAIN.TRYAGAIN or AGAIN.CLUSTERDOWN
-  hold_back(self, places, call)
+  park(self, call, self.groups.parts.count > 0 and AGAIN.TRYAGAIN or AGAIN.CLUSTERDOWN)
+end
+
+local function end_round(call)
+  local route = call.order.route
+  if route and route.alone == call then
+    route.alone = nil
+    call.order:land(1)
+  end
 end
 
 ---Sends it once more, when a slot that is changing hands may have done so.
 ---@param call lunode.kv.group_call
 function methods:send_soon(call)
-  call.delay, call.session.places.alone = AGAIN.TRYAGAIN, nil
-  hold_back(self, call.session.places, call)
+  end_round(call)
+  park(self, call, AGAIN.TRYAGAIN)
 end
 
--- A command for several groups. What may take several rounds waits until nothing else of its session is under way.
+-- A command for several groups. What may take several rounds waits until nothing else of its session is in flight.
 local function send_across(self, way, call)
-  local places = call.session.places
   if not (way.of_all_keys or self.crossing and way.is_by_keys) then
     return across.begin(self, way, call)
-  elseif not places:is_quiet() then
-    return hold_back(self, places, call)
+  elseif call.order.flying > 0 then
+    return park(self, call, 0)
   elseif not self.groups.holders[1] then
-    return wait_for_group(self, places, call)
+    return wait_for_group(self, call)
   end
-  places.alone = call
-  call.session:postpone_next()
+  route_of(call).alone = call
+  call.order:launch(1)
+  call.order:drain()
   if way.of_all_keys then
     all_keys.begin(self, way, call)
   else
@@ -295,73 +293,69 @@ local function send_across(self, way, call)
   end
 end
 
----@param call lunode.kv.group_call
-function methods:send(call)
-  local session, entry, groups = call.session, call.entry, self.groups
-  local places, name, is_served = session.places, call.group, true
-  if groups:is_new() then
-    call.is_early = true
-    return wait_for_group(self, places, call)
-  elseif call.is_early and session.closed then -- it may have been turned out: kv.groups.common
-    return
-  elseif places.refused[1] or places.alone or order.could_overtake(groups, session) then
-    return hold_back(self, places, call)
+local function forward(self, call, name, address)
+  local route, of = route_of(call), call.order
+  local link = call.entry.blocks and self.pool:own(call.session, address) or self.pool:shared(address, call.protocol)
+  if route.links[name] and route.links[name] ~= link and of.flying > 0 then
+    return park(self, call, 0) -- another node leads the group: what is on its way to the one before comes first
   end
-  local way = not name and way_of(self, entry)
-  if way then
-    name = way:group(groups, call.args)
-    if not name or way.of_transactions and key_slots.of_connection(entry, call.args) then
-      return send_across(self, way, call)
-    end
-  elseif not name then
-    local at = key_slots.of(entry, call.args) or call.slot
-    name = not at and groups.name or groups:route(at) or call.address -- its map may know of no owner yet
-    is_served = not at or name ~= groups.name or groups.ownership.served[at]
-  end
-  local address = call.address or name and groups:address_of(name)
-  call.address = nil
-  if not address or not is_served then
-    return wait_for_group(self, places, call)
-  elseif entry.blocks and session.waiting > 1 then
-    return hold_back(self, places, call)
-  elseif name == groups.name and (call.group or not self.crossing or not is_for_leader(self, session, entry)) then
-    return self:run_here(call)
-  end
-  local link = entry.blocks and self.pool:own(session, address) or self.pool:shared(address, session.protocol)
-  if places.links[name] ~= link and places.links[name] and places.flying > 0 then
-    return hold_back(self, places, call) -- another node leads it: what is on its way to the one before comes first
-  end
-  places.links[name], places.flying = link, places.flying + 1
-  call.request = request_of(entry, call.args)
+  route.links[name], call.request = link, wire.encode_request(call)
+  of:launch(1)
   link:send(call)
   if link.bytes > MOST_BYTES then
-    session:crowd()
+    of:crowd()
   end
 end
 
----Sends again what was refused, where nothing else of the session is under way.
----@param places lunode.kv.places
-function methods:go_on(places)
-  if self.closed or not places.refused[1] or places.timer or not places:is_quiet() then
+-- The group that is to run a command with at most one slot. nil: none can for now.
+local function group_of(groups, call)
+  local at = key_slots.of(call.entry, call.args) or call.slot
+  local name = not at and groups.name or groups:route(at) or call.address -- its map may know of no owner yet
+  return (not at or name ~= groups.name or groups.ownership.served[at]) and name or nil
+end
+
+local function deliver(self, call)
+  local groups, entry = self.groups, call.entry
+  local way = not call.group and way_of(self, entry)
+  local name = call.group or way and way:group(groups, call.args) or not way and group_of(groups, call)
+  local is_here = name == groups.name and (call.group or not is_for_leader(self, call.session, entry))
+  if way and (not name or not is_here and way.of_transactions and key_slots.of_connection(entry, call.args)) then
+    return send_across(self, way, call)
+  end
+  local address = name and (call.address or groups:address_of(name))
+  call.address = nil
+  if is_here then
+    self:run_locally(call)
+  elseif address then
+    forward(self, call, name, address)
+  else
+    wait_for_group(self, call)
+  end
+end
+
+local function must_wait(self, call, route)
+  local of = call.order
+  return of.parked[1] or route.alone or order.could_overtake(self.groups, call.session)
+    or order.follows(route.guarded, call) or call.entry.blocks and of.waiting > 1
+end
+
+---Starts a request, or retries it.
+---@param call lunode.kv.group_call
+function methods:send(call)
+  local route = route_of(call)
+  if self.groups:is_new() then
+    call.is_early = true
+    return wait_for_group(self, call)
+  elseif call.is_early and call.session.closed then -- it may have been turned out: kv.groups.common
     return
+  elseif not call.entry.write and call.number < route.in_doubt then -- it might see that later write
+    return self:finish(call, resp.encode(errors.DOWN))
+  elseif must_wait(self, call, route) then
+    return park(self, call, 0)
+  elseif not call.whole and key_slots.of(call.entry, call.args) == false then
+    order.mark(route.guarded, call)
   end
-  local delay = 0
-  for _, call in ipairs(places.refused) do
-    delay = math.max(delay, call.delay)
-  end
-  places.timer = loop.timer(delay, function(timer)
-    timer:close()
-    self.pauses[timer] = nil
-    local refused = places.refused
-    places.timer, places.refused, places.links = nil, {}, {}
-    table.sort(refused, function(a, b)
-      return a.number < b.number or a.number == b.number and a.place < b.place
-    end)
-    for _, call in ipairs(refused) do
-      self:send(call)
-    end
-  end)
-  self.pauses[places.timer] = true
+  deliver(self, call)
 end
 
 -- ---------------------------------------------------------------- their replies come
@@ -369,66 +363,84 @@ end
 ---@param call lunode.kv.group_call
 ---@param bytes string
 function methods:finish(call, bytes)
-  local session = call.session
-  local places = session.places
+  end_round(call)
   if call.whole then
     call.whole:add(call.place, bytes)
-    return self:go_on(places)
+  else
+    call.order:complete(call.number, bytes, 1)
   end
-  places:fill(call.number, bytes)
-  if session.postponed and session:is_answered() then
-    self.node.blocking:release(session)
-  end
+  retry_soon(self, call.order)
 end
 
--- A script has used a key that it was not given, and that is elsewhere.
-local function is_of_script(call, at)
-  return call.entry.lasts and math.tointeger(at) ~= key_slots.of(call.entry, call.args)
-end
-
--- Whether a reply says that a command was not done, and will be elsewhere or later.
-local function is_to_be_sent_again(self, call, bytes)
-  local kind, at, address = bytes:match "^%-(%u+) ?(%d*) ?([^ \r]*)"
-  local delay = AGAIN[kind]
-  if not delay or loop.now() >= call.deadline or kind == "MOVED" and is_of_script(call, at) then
-    return false
-  end
-  call.tries = call.tries + 1
-  call.delay = call.tries > MOST_MOVES and math.max(delay, AGAIN.CLUSTERDOWN) or delay
-  if kind == "MOVED" then
-    call.address = address
+-- Returns the delay after which a refused command is retried, or nil if the refusal is its reply.
+local function delay_of(self, call, refusal)
+  local delay, at = AGAIN[refusal.code], refusal.slot
+  call.deadline = call.deadline or loop.now() + self.node.writes.patience
+  -- An earlier release also sends MOVED for a script that has used a key that it was not given.
+  if not delay or loop.now() >= call.deadline
+    or refusal.address and call.entry.lasts and at ~= key_slots.of(call.entry, call.args) then
+    return nil
+  elseif refusal.address then
+    call.address = refusal.address
     -- A member that only points to its leader may name any slot.
-    self.groups:leads_at(address, key_slots.visit(call.entry, call.args, function(own)
-      return own == math.tointeger(at) and own
+    self.groups:leads_at(refusal.address, key_slots.visit(call.entry, call.args, function(own)
+      return own == at and own
     end) or nil)
   end
-  return true
+  call.tries = (call.tries or 0) + 1
+  return call.tries > MOST_MOVES and math.max(delay, AGAIN.CLUSTERDOWN) or delay
 end
 
--- The keys that its client waits for have left, and the node there says how it goes on: > "moved" address argument…
-local function waits_elsewhere(self, call, bytes)
-  local what = resp.decode(bytes)
-  call.address, call.args = what[2] ~= "" and what[2] or nil, table.move(what, 3, #what, 1, {})
-  call.deadline, call.tries, call.delay = loop.now() + self.node.writes.patience, 0, 0
-end
-
----@param call lunode.kv.group_call
----@param bytes string
-function methods:was_answered(call, bytes)
-  if not call.session then
-    return -- nobody waits for it
+local function conclude(self, call, bytes, refusal)
+  local delay, route = refusal and delay_of(self, call, refusal), call.order.route
+  if not (delay or refusal or call.entry.write) and route and order.follows(route.stalled, call) then
+    call.deadline, delay = call.deadline or loop.now() + self.node.writes.patience, 0
   end
-  local places = call.session.places
-  places.flying = places.flying - 1
-  local first = bytes:byte()
-  if first == PUSH then
-    waits_elsewhere(self, call, bytes)
-    hold_back(self, places, call)
-  elseif first == MINUS and is_to_be_sent_again(self, call, bytes) then
-    hold_back(self, places, call)
+  if delay then
+    park(self, call, delay)
   else
     self:finish(call, bytes)
   end
+end
+
+-- Whether a refusal by this group concerns a slot, so that a retry may help. Cluster-aware clients follow MOVED.
+local function is_of_slot(call, refusal)
+  return (refusal.code == "TRYAGAIN" or not call.session.redirects and (refusal.address or refusal == NOT_SERVED))
+    and key_slots.of(call.entry, call.args) ~= nil
+end
+
+---A request has returned from this group's log.
+---@param call lunode.kv.group_call
+---@param bytes string
+---@param refusal lunode.kv.refusal?
+function methods:settle(call, bytes, _, refusal)
+  call.order:land(1)
+  if not call.session.is_node then
+    return conclude(self, call, bytes, refusal and (call.whole or is_of_slot(call, refusal)) and refusal or nil)
+  elseif refusal and AGAIN[refusal.code] then
+    order.fence(call.session, call.entry, call.args)
+  end
+  self:finish(call, call.entry.write and not refusal and wire.encode_result(bytes) or bytes)
+end
+
+---A request has returned from a link.
+---@param call lunode.kv.group_call
+---@param message string
+---@param link lunode.kv.link
+function methods:was_answered(call, message, link)
+  if not call.session then
+    return -- nobody waits for it
+  end
+  local bytes, refusal, rest = wire.decode_reply(message)
+  call.order:land(1)
+  if rest then
+    call.address, call.args = refusal.address, rest
+    call.deadline, call.tries = loop.now() + self.node.writes.patience, 0
+    return park(self, call, 0)
+  elseif refusal and AGAIN[refusal.code] then
+    order.resume(self.groups, link)
+  end
+  conclude(self, call, bytes, refusal)
 end
 
 ---@param call lunode.kv.group_call
@@ -439,73 +451,61 @@ function methods:was_lost(call, was_sent, address)
   if not call.session then
     return
   end
-  local places, entry = call.session.places, call.entry
-  places.flying = places.flying - 1
-  if was_sent and entry.write then
-    return self:finish(call, UNKNOWN)
-  elseif loop.now() >= call.deadline then
-    return self:finish(call, DOWN)
+  call.order:land(1)
+  if was_sent and call.entry.write then
+    route_of(call).in_doubt = call.number
+    return self:finish(call, resp.encode(errors.UNKNOWN))
   end
-  call.delay = AGAIN.CLUSTERDOWN
-  hold_back(self, places, call)
+  conclude(self, call, resp.encode(errors.DOWN), errors.refusal_of(errors.DOWN))
 end
 
----A command that has run here has this reply.
----@param session lunode.kv.session
----@param entry lunode.kv.entry
----@param args string[]
----@param bytes string
----@return boolean taken  its slot has gone meanwhile: the reply comes from elsewhere
-function methods:follows(session, entry, args, bytes)
-  if session.is_node and AGAIN[bytes:match "^%-(%u+)"] then
-    order.fence(session, entry, args)
-  end
-  local is_told = session.redirects and (session.is_node or not bytes:find "^%-TRYAGAIN ")
-  if bytes:byte() ~= MINUS or is_told or not session.conn or entry.name == "?" then
-    return false
-  end
-  local has_gone = bytes:find "^%-MOVED " or bytes:find "^%-TRYAGAIN " or bytes == NOT_SERVED
-  if not has_gone or key_slots.of(entry, args) == nil then
-    return false
-  end
-  local places = places_of(session)
-  local number = places:next_own()
-  local call = places.returned[number] or {
-    session = session, entry = entry, args = args, number = number, group = nil, whole = nil, place = 0, address = nil,
-    deadline = loop.now() + self.node.writes.patience, tries = 0, delay = 0,
-  }
-  if not is_to_be_sent_again(self, call, bytes) then
-    return false
-  end
-  places:send_away(number)
-  hold_back(self, places, call)
-  return true
-end
+-- ---------------------------------------------------------------- what other modules ask
 
----The waiting of a client for elements ends with this reply. Where its keys have left it goes on there, for the rest of
----its time.
+---The waiting of a client for elements ends. If its keys have left, it continues there for the rest of its time.
 ---@param waiter lunode.kv.blocking_waiter
----@param bytes string
+---@param refusal lunode.kv.refusal?  that it ends with
 ---@return boolean taken
-function methods:waits_on(waiter, bytes)
-  local session, address = waiter.session, bytes:match "^%-MOVED %d+ ([^ \r]+)"
-  if not address and bytes ~= NOT_SERVED or session.redirects and not session.is_node then
+function methods:waits_on(waiter, refusal)
+  local session, address = waiter.session, refusal and refusal.address
+  if not address and refusal ~= NOT_SERVED or session.redirects and not session.is_node then
     return false
   end
   local args = blocking.rest(waiter)
   if session.is_node then
     session:write(resp.encode(resp.push(blocking.join({ "moved", address or "" }, args)), 3))
-    self.node.blocking:release(session)
+    session.order:release()
     return true
   end
-  session.quiet = waiter.quiet
-  session:wait()
-  places_of(session):send_away(session.asked)
-  self:send {
-    session = session, entry = waiter.entry, args = args, number = session.asked, group = nil, whole = nil, place = 0,
-    address = address, deadline = loop.now() + self.node.writes.patience, tries = 0, delay = 0,
-  }
+  local call = session.order:add(waiter.entry, args, 1) -- session.quiet is still that of its command
+  call.address, call.deadline = address, loop.now() + self.node.writes.patience
+  session.order:drain(true)
+  self:send(call)
   return true
+end
+
+---Ends the waiting of a client that is blocked in another group.
+---@param session lunode.kv.session
+---@param how "TIMEOUT"|"ERROR"
+---@return boolean? done
+function methods.unblock(_, session, how)
+  if session:waits_elsewhere() then
+    session.own_link:say(resp.command(sessions.UNBLOCK, how))
+    return true
+  end
+end
+
+---A session has ended.
+---@param session lunode.kv.session
+function methods.forget(_, session)
+  if session.own_link then
+    session.own_link:abort()
+  end
+end
+
+---Whether other nodes have yet to answer.
+---@return boolean
+function methods:is_waiting()
+  return self.pool:count_waiting() > 0
 end
 
 ---A transaction or a script that this group runs has published something: its leader tells the other groups.
@@ -541,8 +541,7 @@ end
 ---@return boolean taken  that was in another group
 function methods:unwatch(session, id)
   if session.watched_keys then
-    self.crossing:unwatch(id, session.watched_keys)
-    session.watched_keys = nil
+    self.crossing:unwatch(id, self.crossing.take_watched(session))
     return true
   end
   local at = session.watched_slot

@@ -143,7 +143,7 @@ end
 ---To be called at the end of each turn of the loop, before its commands become an entry.
 function methods:end_turn()
   local node = self.node
-  if loop.now() < self.rests_until or node.cluster and not node.writes.standing:leads() then
+  if loop.now() < self.rests_until or not node.writes:leads() then
     return
   end
   self.rests_until = 0

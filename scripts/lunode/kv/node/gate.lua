@@ -12,6 +12,7 @@
 -- provided that its log has no later change of them, so that operators can inspect a cluster that has lost its quorum.
 -- So does a server that has not reached its cluster or its shard map yet, and has no data; it runs administrative
 -- commands only for clients that have given a password.
+local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 
@@ -20,7 +21,7 @@ local M = {}
 ---Returned instead of a refusal if the command has to wait.
 M.HOLD = {}
 
-local STANDALONE_INTERVAL, STANDALONE_PATIENCE = 0.1, 3 -- seconds
+local STANDALONE_INTERVAL = 0.1 -- seconds
 
 local UNKNOWN_USERS = "this node does not know its current users yet"
 local LOADING = resp.error(("LOADING %s, and the command was not executed; retry, or use `lunode attach`")
@@ -32,7 +33,6 @@ local LOADING = resp.error(("LOADING %s, and the command was not executed; retry
 ---@field password string?    that the session authenticated with
 ---@field is_confirmed boolean  a read index that was requested after the ticket was issued has been reached
 ---@field deadline number?    set while a command is held
----@field has_paused boolean  the gate has paused the connection
 ---@field refuses_until number  commands are refused instead of held, so that a pipeline does not time out one by one
 
 ---@class lunode.kv.gate
@@ -55,10 +55,6 @@ function M.new(node)
   }, metatable)
 end
 
-local function patience(node)
-  return node.cluster and node.writes.patience or STANDALONE_PATIENCE
-end
-
 -- ---------------------------------------------------------------- what the node knows
 
 -- Entries contain command names verbatim. A value that merely looks like one errs on the safe side.
@@ -73,7 +69,7 @@ local function has_unapplied_change(self, driver)
 end
 
 local function has_waited(self)
-  return loop.now() >= self.started + patience(self.node) / 2
+  return loop.now() >= self.started + self.node.writes.patience / 2
 end
 
 local function may_fall_back(self)
@@ -132,8 +128,7 @@ function methods:watch(session, password)
     local ticket = session.ticket
     if not ticket then
       ticket = {
-        session = session, is_waiting = true, is_confirmed = false, deadline = nil, has_paused = false,
-        refuses_until = -math.huge,
+        session = session, is_waiting = true, is_confirmed = false, deadline = nil, refuses_until = -math.huge,
       }
       session.ticket, self.tickets[#self.tickets + 1] = ticket, ticket
     end
@@ -173,10 +168,10 @@ function methods:refusal(session, entry)
   elseif loop.now() < ticket.refuses_until then
     ticket.deadline = nil
     local is_down = node.cluster and needs_leader(node, session, entry)
-    return is_down and require("lunode.kv.cluster.proposals").DOWN or LOADING -- that module requires this one
+    return is_down and errors.DOWN or LOADING
   end
-  ticket.deadline, ticket.has_paused = ticket.deadline or loop.now() + patience(node), true
-  session.conn:pause() -- the size limits for what follows depend on whether an AUTH among the held commands succeeds
+  ticket.deadline = ticket.deadline or loop.now() + node.writes.patience
+  session.order:gate(true) -- the size limits for what follows depend on whether a held AUTH succeeds
   return M.HOLD
 end
 
@@ -197,16 +192,11 @@ local function advance(self, ticket, knows_users)
   end
   if ticket.deadline then
     if loop.now() >= ticket.deadline then
-      ticket.refuses_until = loop.now() + patience(self.node) / 10
+      ticket.refuses_until = loop.now() + self.node.writes.patience / 10
     end
-    session:run_postponed() -- the command proceeds, is refused, or is held again
+    session.order:resume() -- the command proceeds, is refused, or is held again
   end
-  if ticket.has_paused and not (ticket.deadline and session.ticket == ticket) then
-    ticket.has_paused = false
-    if not (session.crowded or session.leaving or session.closed) then
-      session.conn:resume()
-    end
-  end
+  session.order:gate(ticket.deadline ~= nil and session.ticket == ticket)
   return session.ticket == ticket
 end
 

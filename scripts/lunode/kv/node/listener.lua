@@ -50,7 +50,7 @@ function M.callbacks(node, redirects)
       node.channels:set_limit(all[conn])
     end,
     names = command.names,
-    ahead = node.db.rows,
+    ahead = not node.writes.sequences and node.db.rows or nil, -- sequences prefetch when they run
     on_message = of_messages.on_message,
     on_short_message = of_messages.on_short_message,
     on_long_message = of_messages.on_long_message,

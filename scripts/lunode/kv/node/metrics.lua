@@ -126,7 +126,7 @@ function M.collect(node, writer)
   put_databases(writer, node.ctx)
   put(writer, "slowlog_length", "Commands in the slow log", #node.timing.log)
   writer:put("lunode_waiting_entries", "gauge", "Entries that wait for the disk or for other members",
-    node.replica.waiting)
+    node.writes:count_waiting())
   local scripts = node.scripts
   put(writer, "number_of_cached_scripts", "Scripts of clients, compiled", scripts and scripts.cache.compiled_count or 0)
   writer:put("lunode_scripts_memory_bytes", "gauge", "Memory that scripts of clients have",

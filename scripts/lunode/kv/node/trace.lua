@@ -132,21 +132,21 @@ local function uses_key(self, entry, args)
 end
 
 -- A command comes from a client.
-local function on_submit(self, submit, writes, session, entry, args)
-  if not uses_key(self, entry, args) then
-    return submit(writes, session, entry, args)
+local function on_submit(self, submit, writes, request)
+  local args = request.args
+  if not (args and request.session and uses_key(self, request.entry, args)) then
+    return submit(writes, request)
   end
-  local time, text = loop.time(), describe(session, entry, args)
-  submit(writes, session, entry, args)
+  local time, text = loop.time(), describe(request.session, request.entry, args)
+  submit(writes, request)
   local proposal = writes.filling
-  local request = proposal and proposal.requests[#proposal.requests]
-  if not request or request.args ~= args then
-    proposal, request = nil, writes.reads:last()
-  end
+  proposal = proposal and proposal.requests[#proposal.requests] == request and proposal or nil
   local seen = { events = { { time, text } } }
-  if request and request.args == args then
-    request.on_done = function()
+  if proposal or writes.reads:last() == request then
+    local on_done = request.on_done or function() end
+    request.on_done = function(...)
       add(seen, "answered", loop.time())
+      on_done(...)
     end
   else
     add(seen, "answered from what is here", loop.time())
@@ -267,6 +267,8 @@ function M.start(node, key, seconds)
     end)
   end
   before(node.writes, "submit", on_submit)
+  before(node.writes, "runs_now", function() end) -- every command has to pass `submit`, with its arguments
+  before(node.writes.sequences, "accepts", function() end)
   before(node.writes.applier, "run", on_apply)
   before(node.writes.proposals, "pump", on_pump)
   before(node.writes.proposals, "was_told", on_forwarded)

@@ -8,8 +8,9 @@
 --
 -- Each key's clients are served in the order in which they came, after the command (or the transaction) that made the
 -- key ready, and before the next one. What a client sends behind a command that may block is postponed
--- (session.postponed), and runs at the end of the turn in which it is served.
+-- (kv.path.order), and runs at the end of the turn in which it is served.
 local command = require "lunode.kv.command"
+local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.path.log_commands"
@@ -28,9 +29,7 @@ local NOT_A_TIME = resp.error("ERR timeout is not a float or out of range")
 local NEGATIVE_TIME = resp.error("ERR timeout is negative")
 local UNBLOCKED = resp.error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
 
--- After these it is known that nothing was popped, and only that.
-local DEFINITE = { ["-MISCONF"] = true, ["-CLUSTERDOWN"] = true, ["-TRYAGAIN"] = true }
-local RETRY = 1 -- seconds, after one of them
+local RETRY = 1 -- seconds, after a refusal
 
 local M = {}
 
@@ -51,7 +50,7 @@ local M = {}
 ---@field places table<string, integer>  key, tagged with the database → where it stands in that key's queue
 ---@field proxy table      stands for the session in the command that serves it
 ---@field busy string?     the key of the pop that is under way
----@field ending string?   the reply with which it ends once that has come to nothing
+---@field ending any       the reply with which it ends once that has come to nothing
 ---@field gone boolean     its client has left
 ---@field quiet boolean    it wants no reply
 ---@field timer lunode.timer?
@@ -104,7 +103,7 @@ function M.join(...)
   return all
 end
 
--- What stands for the client while it is being served. It is told in which way that ended.
+-- What stands for the client while it is being served.
 local function new_proxy(self, waiter)
   local session = waiter.session
   return sessions.without_connection(self.node, {
@@ -112,9 +111,6 @@ local function new_proxy(self, waiter)
     waiter = waiter, missed = false,
     quit = function()
       session:quit()
-    end,
-    answer = function(_, bytes)
-      self:settle(waiter, bytes)
     end,
   })
 end
@@ -144,12 +140,12 @@ local function park(session, request)
   waiter.deadline = loop.now() + waiter.timeout / 1000
   if waiter.timeout > 0 then
     waiter.timer = loop.timer(waiter.timeout / 1000, function()
-      self:finish(waiter, resp.encode(resp.null_array, session.protocol))
+      self:finish(waiter, resp.null_array)
     end)
   end
   self.count = self.count + 1
   session.blocked = waiter
-  session:postpone_next()
+  session.order:suspend()
   self.node.changes:update()
   if session.unblocks then -- that came while the command was on its way
     self:unblock(session, session.unblocks)
@@ -181,7 +177,7 @@ function M.wait_for_end(session)
   local waiter = { name = session.command.name, keys = {}, timeout = 0 }
   return park(session, waiter), function(bytes)
     if session.blocked == waiter then
-      session.node.blocking:finish(waiter, bytes)
+      session.node.blocking:finish(waiter, resp.raw(bytes))
     end
   end
 end
@@ -208,21 +204,21 @@ end
 
 ---Ends a client's waiting with a reply; once its pop has come to nothing, where one is under way.
 ---@param waiter lunode.kv.blocking_waiter
----@param bytes string
-function methods:finish(waiter, bytes)
+---@param reply any
+---@param refusal lunode.kv.refusal?  if the reply is one in encoded form
+function methods:finish(waiter, reply, refusal)
   local session = waiter.session
   if waiter.busy then
-    waiter.ending = bytes
+    waiter.ending = reply
     return
   end
   remove(self, waiter)
   session.blocked = nil
-  local groups = self.node.groups
-  if not session.closed and not (groups and groups.router:waits_on(waiter, bytes)) then
+  if not session.closed and not self.node.router:waits_on(waiter, refusal or errors.refusal_of(reply)) then
     if not waiter.quiet then
-      session:write(bytes)
+      session:write(resp.encode(reply, session.protocol))
     end
-    self:release(session)
+    session.order:release()
   end
 end
 
@@ -234,7 +230,7 @@ function M.rest(waiter)
   return waiter.args(waiter.keys, left > 0 and ("%.3f"):format(left / 1000) or "0", ("%d"):format(left))
 end
 
----What a session has sent meanwhile may run, at the end of this turn.
+---Resumes a session's order at the end of this turn.
 ---@param session lunode.kv.session
 function methods:release(session)
   self.released[#self.released + 1] = session
@@ -307,14 +303,18 @@ local function attempt(self, waiter, key, tagged)
   if waiter.entry.write and not writes:ready() then
     waiter.busy = tagged
     self.queues[tagged].busy = self.queues[tagged].busy + 1
-    writes:submit(proxy, waiter.entry, args)
-    return
+    return writes:submit {
+      session = proxy, entry = waiter.entry, args = args, database = proxy.database, protocol = proxy.protocol,
+      on_done = function(bytes, refusal)
+        self:settle(waiter, bytes, refusal)
+      end,
+    }
   end
   ctx.session, proxy.command = proxy, waiter.entry
   local refusal = waiter.entry.write and writes:refusal_of(waiter.entry, args, proxy)
   local bytes = refusal and resp.encode(refusal) or self.node.executor:execute(waiter.entry, args, proxy.protocol)
   ctx.session = nil
-  self:settle(waiter, bytes)
+  self:settle(waiter, bytes, errors.refusal_of(refusal))
 end
 
 local function is_here(session)
@@ -333,7 +333,7 @@ local function serve_key(self, tagged)
       elseif served == true then
         attempt(self, waiter, key, tagged)
       elseif served then
-        self:finish(waiter, resp.encode(served))
+        self:finish(waiter, served)
       end
     end
   end
@@ -363,7 +363,7 @@ local function put_back(self, waiter, bytes)
       if writes:ready() then
         writes:internal(name, ...)
       else
-        writes:submit(nil, log_commands.find_own(name), { ... })
+        writes:submit { entry = log_commands.find_own(name), args = { ... }, database = waiter.session.database }
       end
     end)
   end
@@ -381,8 +381,9 @@ end
 ---The command that was to serve a client has this reply.
 ---@param waiter lunode.kv.blocking_waiter
 ---@param bytes string
-function methods:settle(waiter, bytes)
-  local busy, refused = waiter.busy, DEFINITE[bytes:match("^%-%u+")]
+---@param refusal lunode.kv.refusal?
+function methods:settle(waiter, bytes, refusal)
+  local busy, refused = waiter.busy, refusal and refusal.code ~= "MOVED"
   if busy then
     waiter.busy = nil
     self.queues[busy].busy = self.queues[busy].busy - 1
@@ -391,7 +392,7 @@ function methods:settle(waiter, bytes)
     retry_later(self)
   elseif not waiter.proxy.missed then
     if not waiter.gone then
-      return self:finish(waiter, bytes)
+      return self:finish(waiter, resp.raw(bytes), refusal)
     end
     put_back(self, waiter, bytes)
   end
@@ -413,9 +414,7 @@ function methods:end_turn()
     local released = self.released
     self.released = {}
     for _, session in ipairs(released) do
-      if not session.closed and not session.blocked then
-        session:run_postponed()
-      end
+      session.order:resume()
     end
   end
 end
@@ -437,15 +436,20 @@ local REPLIES = { TIMEOUT = resp.null_array, ERROR = UNBLOCKED }
 ---@param how "TIMEOUT"|"ERROR"
 ---@return boolean done
 function methods:unblock(session, how)
-  if session.blocked then
-    self:finish(session.blocked, resp.encode(REPLIES[how], session.protocol))
-  elseif session:waits_elsewhere() then
-    session.own_link:say(resp.command(sessions.UNBLOCK, how))
-  else
-    return false
+  if not session.blocked then
+    session.unblocks = session.is_node and session.order.waiting > 0 and how or nil -- its command has yet to block
+    return self.node.router:unblock(session, how) or false
   end
+  session.unblocks = nil
+  self:finish(session.blocked, REPLIES[how])
   return true
 end
+
+---What another group's node sends with sessions.UNBLOCK. It has taken effect on arrival.
+M.UNBLOCK = entries.new("unblock", { variadic = true, counted_as = false, run = function(ctx)
+  ctx.session.unblocks = nil
+  return NOTHING
+end })
 
 local BAD_REASON = resp.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
 

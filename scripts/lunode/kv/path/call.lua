@@ -1,7 +1,7 @@
 -- Runs a command as a client's is run, for code inside of the node: checks, the write path, the reply. In a task: it
 -- waits until what the command wrote is committed. Not for commands about the connection itself, as there is none.
-local acl = require "lunode.kv.acl"
 local command = require "lunode.kv.command"
+local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
@@ -38,18 +38,23 @@ local function settle(node)
 end
 
 -- The reply's bytes.
-local function run(node, entry, args)
+local function run(node, request)
   local writes = node.writes
-  if entry.write or writes.waits_always or node.replica.sync == "always" then
+  if request.entry.write or node.replica.sync == "always" then
     scheduler.check_wait() -- before anything is done
   end
-  if writes.waits_always or entry.write and not writes:ready() then
+  request.entry, request.args = writes:prepare(request.session, request.entry, request.args)
+  if not request.entry then
+    return resp.encode(request.args)
+  elseif writes.is_replicated or not writes:runs_now(nil, request.entry) then
     local done = task.event()
-    writes:submit(sessions.without_connection(node, { protocol = PROTOCOL, answer = function(_, bytes)
+    function request.on_done(bytes)
       done:resolve(bytes)
-    end }), entry, args)
+    end
+    node.router:route(request)
     return done:wait()
   end
+  local entry, args = committed.logged(request)
   node.ctx.session = nil
   node.interrupt()
   node.executor:select(0)
@@ -61,20 +66,14 @@ local function run(node, entry, args)
   return bytes
 end
 
--- What a user runs in the place of a command, by the rules of that user; or what it is refused.
-local function under(node, name, entry, args)
+-- Returns the error if a user may not run the request.
+local function authorize(node, name, request)
   local user = node.acl:find(name)
   if not user then
-    return nil, nil, errors.quoting("ERR there is no user '%s'", name)
+    return errors.quoting("ERR there is no user '%s'", name)
   end
-  local session = sessions.without_connection(node, { user = user, user_name = name })
-  local refusal = node.acl:refusal(session, entry, args)
-  if refusal or not entry.lasts then
-    return entry, args, refusal
-  end
-  local _
-  entry, _, args = acl.under(session, entry, args)
-  return entry, args
+  request.user = request.entry.lasts and user
+  return node.acl:refusal(sessions.without_connection(node, { user = user }), request.entry, request.args)
 end
 
 ---Runs a command as one of the users may, and waits for its reply.
@@ -87,9 +86,9 @@ function M.call_as(node, user, name, ...)
   local args
   name, args = command.words(name, ...)
   local entry, refusal = find(name, args)
-  if entry and user then
-    entry, args, refusal = under(node, user, entry, args)
-  end
+  local session = sessions.without_connection(node, { protocol = PROTOCOL })
+  local request = { session = session, entry = entry, args = args, protocol = PROTOCOL }
+  refusal = refusal or user and authorize(node, user, request)
   while node.lasting and node.lasting.is_hold and not node.lasting:is_late() and not node.closing do
     task.sleep(HOLD_POLL)
   end
@@ -104,7 +103,7 @@ function M.call_as(node, user, name, ...)
     if not node.ctx.now then
       node:read_clock()
     end
-    bytes = run(node, entry, args)
+    bytes = run(node, request)
   end
   if node.failed then
     error("call: the node has stopped: " .. node.failed, 2)

@@ -7,70 +7,105 @@
 --   GET x   SET a   GET a   INCR b   GET b
 --
 -- the reads run before, between and behind the commands of the entry.
+local acl = require "lunode.kv.acl"
 local batch = require "lunode.batch"
 local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local lasting = require "lunode.kv.path.lasting"
 local log_commands = require "lunode.kv.path.log_commands"
 local recordings = require "lunode.kv.custom.recording"
+local resp = require "lunode.resp"
 
 local M = {}
 
--- A command that waits.
----@class lunode.kv.request
----@field session lunode.kv.session?  who gets the reply
----@field entry lunode.kv.entry
----@field args string[]
----@field database integer?  nil: 0
----@field on_done? fun(bytes: string)  with the reply
+---A request's command as the log and other shards get it: a script's user is encoded in it.
+---@param request lunode.kv.request
+---@return lunode.kv.entry entry, string[] args
+function M.logged(request)
+  if not request.user then
+    return request.entry, request.args
+  end
+  local entry, _, args = acl.under(request, request.entry, request.args)
+  return entry, args
+end
+
+---The next `count` commands of a request have these replies.
+---@param node lunode.kv.node
+---@param request lunode.kv.request
+---@param bytes string
+---@param count integer
+---@param refusal lunode.kv.refusal?  if they did not run
+function M.finish(node, request, bytes, count, refusal)
+  if request.on_done then
+    request.on_done(bytes, refusal)
+  end
+  if request.order then
+    node.router:settle(request, bytes, count, refusal)
+  end
+end
+
+---Answers all commands of a request with an error, without running them.
+---@param node lunode.kv.node
+---@param request lunode.kv.request
+---@param err lunode.resp.raw
+function M.refuse(node, request, err)
+  local count = request.count or 1
+  for _ = 1, request.session and count or 0 do
+    node.executor:look_for_error(nil, err)
+  end
+  M.finish(node, request, resp.encode(err, request.protocol):rep(count), count, errors.refusal_of(err))
+end
 
 local function run(node, request, entry, args, database)
-  local session = request and request.session
+  local session, protocol = request and request.session, request and request.protocol
   node.ctx.session = session
   node.executor:select(database or 0)
   if session then
     session.command = entry
   end
   node.executor.applying = entry
-  local bytes, failed, faulty = node.executor:execute(entry, args, session and session.protocol)
+  local bytes, _, faulty, refusal = node.executor:execute(entry, args, protocol)
   if bytes == errors.LASTS then
     bytes, faulty = lasting.run(node, session, entry, args)
   end
-  session = request and request.session -- it may have been answered while the entry waited
-  if request and request.on_done then
-    request.on_done(bytes)
-  end
-  if session and not (failed and node.groups
-    and node.groups.router:follows(session, entry.custom and request.entry or entry, args, bytes)) then
-    session:answer(bytes)
-    if session.postponed and session:is_answered() then
-      node.blocking:release(session)
-    end
-    if faulty then
+  if request then
+    M.finish(node, request, bytes, 1, refusal)
+    if faulty and request.session then -- it may have been answered while the entry waited
       session:quit()
     end
   end
 end
 
----Runs a request that only reads, or that is refused.
+---Runs a request that has no command in an entry.
 ---@param node lunode.kv.node
 ---@param request lunode.kv.request
 function M.answer(node, request)
   if not node.ctx.now then
     node:read_clock()
   end
-  run(node, request, request.entry, request.args, request.database)
+  if not request.payload then
+    local entry, args = M.logged(request)
+    return run(node, request, entry, args, request.database)
+  end
+  local position = 1
+  while request.count > 0 do
+    local count
+    position, count = node.writes.sequences:run(request, request.payload, position, request.count)
+    assert(count > 0, "a sequence has a command that is not short")
+  end
 end
 
--- The requests that only read, up to the next one that writes.
-local function answer_reads(node, requests, at)
-  local request = requests[at]
+-- Runs the requests that only read, and returns the next one that writes.
+local function next_write(node, requests)
+  local request = requests[requests.at]
   while request and not request.entry.write do
-    run(node, request, request.entry, request.args, request.database)
-    at = at + 1
-    request = requests[at]
+    if not request.is_dropped then
+      M.answer(node, request)
+    end
+    requests.at = requests.at + 1
+    request = requests[requests.at]
   end
-  return at
+  return request
 end
 
 -- Runs a command that may reach custom commands. Their handlers do not run here: the recording says what they did.
@@ -80,7 +115,7 @@ local function run_recorded(node, request, name, args, database, declarations, u
   log_commands.verify(entry, args)
   recording:decode(units)
   recording.rest = rest
-  if node.cluster then
+  if node.writes.recordings then
     node.writes.recordings:load(recording)
   end
   node.executor.recording = recording
@@ -88,68 +123,74 @@ local function run_recorded(node, request, name, args, database, declarations, u
   node.executor:set { recording = false }
 end
 
--- The next command of the entry, as batch.next gives it: (where the one behind it begins, the place of the request
--- behind it).
-local function step(node, requests, at, bytes, position, name, first, ...)
+-- Runs the next command of the entry, as batch.next gives it. Returns the position after it.
+local function step(node, request, bytes, position, name, first, ...)
   if not position then
-    if name then
-      error("an entry of the log holds no commands: " .. name, 0)
-    end
-    return nil, at
+    error("an entry of the log holds no commands: " .. name, 0)
   end
-  at = answer_reads(node, requests, at)
-  local request = requests[at]
+  local own = request and not request.user and request.args
   local database
   database, name = log_commands.database_of(name)
-  if name == recordings.NAME then
-    local all = type(first) == "table" and first or { first, ... }
-    run_recorded(node, request, all[3], request and request.args or table.move(all, 4, #all, 1, {}), database, all[1],
-      all[2], { bytes = bytes, position = position })
-    return position, at + 1
-  end
-  local args = request and request.args or type(first) == "table" and first or { first, ... }
-  local entry = log_commands.find(name, args[1])
-  if node.cluster and recordings.may_be_needed(entry) and not node.executor.is_legacy then
+  local args = name ~= recordings.NAME and own or type(first) == "table" and first or { first, ... }
+  local entry = name ~= recordings.NAME and log_commands.find(name, args[1])
+  if not entry then
+    run_recorded(node, request, args[3], own or table.move(args, 4, #args, 1, {}), database, args[1], args[2],
+      { bytes = bytes, position = position })
+  elseif node.writes.recordings and recordings.may_be_needed(entry) and not node.executor.is_legacy then
     run_recorded(node, request, name, args, database, "", "", { bytes = bytes, position = position })
   else
     log_commands.verify(entry, args)
     run(node, request, entry, args, database)
   end
-  return position, at + 1
+  node.executor.ordinal = node.executor.ordinal + 1
+  return position
 end
 
-local NOBODY = {}
+-- Runs the commands of a request; without one, the rest of the entry. Returns the position after them.
+local function run_writes(node, request, bytes, position)
+  local left, executor = request and (request.count or 1) or math.maxinteger, node.executor
+  local sequences = not (request and request.args or executor.is_legacy or executor.groups) and node.writes.sequences
+  while left > 0 and position <= #bytes do
+    local count = 0
+    if sequences and not node.ctx.notifies then -- short forms send no keyspace events
+      position, count = sequences:run(request, bytes, position, left)
+    end
+    if count == 0 then
+      position, count = step(node, request, bytes, batch.next(bytes, position)), 1
+    end
+    left = left - count
+  end
+  return position
+end
 
 ---Requests of another member's entry: nobody waits here, but its replies are kept.
----@param replies string[]  where they go, in the order of the commands
+---@param replies string[]  where they go, in the order of the commands; an element may have several
 ---@return table requests
 function M.listening(replies)
-  local request = { session = nil, entry = { write = true }, args = nil, on_done = function(bytes)
+  return { { entry = { write = true }, count = math.maxinteger, on_done = function(bytes)
     replies[#replies + 1] = bytes
-  end }
-  return setmetatable({}, { __index = function()
-    return request
-  end })
+  end } }
 end
 
 ---Applies a committed entry.
 ---@param node lunode.kv.node
 ---@param entry lunode.entry
----@param requests? lunode.kv.request[]  whose commands it has, and those that wait with them; nil: a replay
+---@param requests? lunode.kv.request[]  whose commands it has, and those that wait with them; nil: a replay. Its field
+---  `at` is the index of the one that runs
 function M.apply(node, entry, requests)
   local ctx, db, executor = node.ctx, node.db, node.executor
-  local bytes, position, at = entry.bytes or entry.payload, entry.at or 1, 1
+  local bytes, position = entry.bytes or entry.payload, entry.at or 1
   local records = executor.records
-  requests = requests or NOBODY
+  requests = requests or {}
   ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed
   executor:set { records = false }
-  executor.ordinal = 0
-  repeat
-    position, at = step(node, requests, at, bytes, batch.next(bytes, position))
-    executor.ordinal = executor.ordinal + 1
-  until not position
+  executor.ordinal, requests.at = 0, 1
+  while position <= #bytes do
+    position = run_writes(node, next_write(node, requests), bytes, position)
+    requests.at = requests.at + 1
+  end
   db:save_counts()
-  answer_reads(node, requests, at)
+  next_write(node, requests)
   executor:select(0)
   executor:set { records = records }
   executor.ordinal = nil

@@ -101,7 +101,7 @@ function M.callable(name, args, find)
   local entry, refusal = command.entry_for(name, args, find)
   if not entry then
     error(refusal, 0)
-  elseif not entry.may_replicate and (not (entry.write or entry.reads) or entry.blocks or entry.arrive) then
+  elseif not entry.may_replicate and (not (entry.write or entry.reads) or entry.blocks or entry.replicated) then
     error(("call: %s is no command that only reads or writes keys, or publishes"):format(entry.name), 3)
   end
   return entry
@@ -138,7 +138,7 @@ end
 ---@return 2|3
 function methods:protocol()
   local session = self.session
-  if self.keeps and self.node.cluster and self:is_logged() then -- all members store it, and only one has the client
+  if self.keeps and self.node.writes.is_replicated and self:is_logged() then -- only one member has the client
     return 2
   end
   return session and session.protocol or 2

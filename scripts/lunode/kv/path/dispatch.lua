@@ -1,12 +1,10 @@
--- From a connection's messages to the executor: who sends, what it is, whether it runs now or waits. What connections
--- call is made here; what these functions return is the reply, and without any value it comes later.
+-- Takes a connection's commands through the stages of the request path: authorize, route, order, execute, reply. The
+-- connections' callbacks return the reply, or no value if it comes later.
 --
--- Most commands come short: the decoder has found their entry, their arguments are views or strings, and nothing has to
--- be asked about them or their session. That way makes no table, no closure and no string. All others, and these where
--- their session is in a special mode, take `receive`, with the arguments as a list.
+-- Most commands are short: the decoder has found their definition, their arguments are views or strings, and their
+-- session is plain. They create no table, closure or string. All others take `receive`, with a list of arguments.
 local acl = require "lunode.kv.acl"
 local admission = require "lunode.kv.path.admission"
-local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
 local lasting = require "lunode.kv.path.lasting"
@@ -21,9 +19,16 @@ local M = {}
 
 local NOTHING = resp.raw ""
 local RAW = getmetatable(resp.OK)
+local MAX_SEQUENCE = 64 << 10 -- bytes
 
--- Runs a command now.
+-- These depend on no earlier command, and have had their effect on later ones on arrival.
+local INDEPENDENT = { ping = true, echo = true, select = true, resume = true }
+
 local function run(node, session, entry, args)
+  if session.user and entry.lasts then
+    local _
+    entry, _, args = acl.under(session, entry, args)
+  end
   session.command = entry
   local refusal = entry.write and node.writes:refusal_of(entry, args, session)
   if refusal then
@@ -33,58 +38,72 @@ local function run(node, session, entry, args)
   return node.executor:perform(entry, args)
 end
 
--- All steps of a command. Nothing is returned where the reply comes later.
-local function receive(node, session, name, args)
-  if session.postponed then
-    if session.is_node and name == UNBLOCK then
-      session.unblocks = args[1]
-      node.blocking:unblock(session, args[1])
-    end
-    return session:postpone(name, args)
+-- Replies without running anything.
+local function answer(node, session, reply)
+  local order = session.order
+  node.executor:look_for_error(nil, reply)
+  if order.waiting == 0 then
+    return session.quiet and NOTHING or reply
   end
-  local entry, reply = admission.admit(session, name, args)
-  if reply == HOLD then
-    session:postpone_next()
-    return session:postpone(name, args)
-  elseif session.user and entry and entry.lasts then
-    entry, name, args = acl.under(session, entry, args)
-  end
-  local quiet = false
-  if session.special or entry and entry.becomes_another then
-    if entry and node.lasting then
-      local waits
-      waits, entry, reply = node.lasting:meet(session, entry)
-      if waits then
-        session:postpone_next()
-        return session:postpone(name, args)
-      end
-    end
-    if entry and node.paused and modes.is_paused(session, entry) then
-      session:postpone_next()
-      return session:postpone(name, args)
-    end
-    modes.update_quiet(session, entry)
-    quiet = session.quiet
-    entry, reply, args = modes.apply(session, entry, reply, name, args)
-  end
-  local writes = node.writes
-  if entry and entry.reading and not (writes:ready() and writes.state == "open") then
+  order:complete(order:add(nil, nil, 1).number, resp.encode(reply, session.protocol), 1)
+end
+
+-- Starts an authorized command.
+local function start(node, session, entry, args)
+  local order, writes, is_barrier = session.order, node.writes, args.is_barrier
+  entry, args = writes:prepare(session, entry, args)
+  if not entry then
+    return answer(node, session, args)
+  elseif entry.reading and not (writes:ready() and writes.state == "open") then
     entry = entry.reading
   end
-  if session.waiting > 0 or writes.waits_always or entry and entry.write and not writes:ready() then
-    if not entry then
-      entry, args = entries.refusing(reply) -- behind the replies that the session waits for
-    elseif entry.blocks or args.selects then
-      session:postpone_next()
+  if order.waiting == 0 and not node.router.is_sharded and writes:runs_now(session, entry) then
+    local quiet, reply = session.quiet, run(node, session, entry, args) -- in this order: RESET changes it
+    return quiet and NOTHING or reply
+  elseif order.waiting > 0 and not (entry.write or entry.reads or INDEPENDENT[entry.name]) then
+    order:drain()
+    return order:postpone(entry.name, args, entry)
+  end
+  local request = order:add(entry, args, 1)
+  session.command, request.user = entry, entry.lasts and session.user
+  if entry.blocks or is_barrier then
+    order:drain(entry.blocks)
+  end
+  node.router:route(request)
+end
+
+-- Returns whether the command has to wait; if not, the command to run, or nil and the reply.
+local function authorize(node, session, name, args)
+  local entry, reply = admission.admit(session, name, args)
+  local waits = reply == HOLD
+  if waits or not (session.special or entry and entry.arrive) then
+    return waits, entry, reply, args
+  elseif entry and node.lasting then
+    waits, entry, reply = node.lasting:meet(session, entry)
+  end
+  if waits or entry and node.paused and modes.is_paused(session, entry) then
+    return true
+  end
+  modes.update_quiet(session, entry)
+  return false, modes.apply(session, entry, reply, name, args)
+end
+
+local function receive(node, session, name, args)
+  local order = session.order
+  if order.state ~= "ready" then
+    if session.is_node and name == UNBLOCK then
+      node.blocking:unblock(session, args[1])
     end
-    return writes:submit(session, entry, args)
+    return order:postpone(name, args)
   end
-  if entry then
-    reply = run(node, session, entry, args)
-  else
-    node.executor:look_for_error(nil, reply)
+  local waits, entry, reply, own = authorize(node, session, name, args)
+  if waits then
+    order:suspend()
+    return order:postpone(name, args)
+  elseif entry then
+    return start(node, session, entry, own)
   end
-  return quiet and NOTHING or reply
+  return answer(node, session, reply)
 end
 
 ---Makes what the connections of a node call, and what the node calls: node.receive for a command that was postponed,
@@ -95,9 +114,18 @@ function M.callbacks(node)
   local sessions, ctx, writes = node.sessions, node.ctx, node.writes
   local db, executor, change = node.db, node.executor, node.executor.change
   local current, session -- the connection whose commands are running, and its session
+  local sequences, collecting = writes.sequences, nil -- the last command of the open sequence
+
+  local function seal()
+    collecting = nil
+    sequences:seal()
+  end
 
   -- Commands come in batches: what is the same for a batch is looked up once.
   local function switch_to(conn)
+    if collecting then
+      seal()
+    end
     if node.blocking.ready and not node.lasting then
       node.blocking:serve()
     end
@@ -109,9 +137,14 @@ function M.callbacks(node)
     session.last = ctx.now or node:read_clock()
   end
 
-  local function on_long_message(conn, name, args)
+  local function on_long_message(conn, name, args, entry)
     if conn ~= current then
       switch_to(conn)
+    elseif collecting then
+      seal()
+    end
+    if entry then
+      return start(node, session, entry, args)
     end
     return receive(node, session, name, args)
   end
@@ -143,6 +176,32 @@ function M.callbacks(node)
     return reply
   end
 
+  local buffer = sequences and sequences.buffer
+  local add = buffer and buffer.add
+
+  local function accepts(conn, entry)
+    if conn ~= current then
+      switch_to(conn)
+    end
+    collecting = sequences:accepts(session, entry)
+    session.command = collecting or session.command
+    return collecting
+  end
+
+  local function collect(conn, entry, a, b, c)
+    if entry == collecting and conn == current or accepts(conn, entry) then
+      if add(buffer, entry.log_name, a, b, c) <= MAX_SEQUENCE then
+        return
+      end
+      buffer:undo()
+    end
+    seal()
+    if writes:runs_now(session, entry) and not entry.replicated then
+      return on_short_message(conn, entry, a, b, c)
+    end
+    return receive(node, session, entry.called, list(a, b, c))
+  end
+
   local function on_error(conn, err)
     local sender = sessions[conn]
     if err == errors.LASTS then
@@ -150,14 +209,16 @@ function M.callbacks(node)
     end
     current = nil -- who is asked is looked up again
     local value, faulty = node.executor:fail(sender.command, err)
-    if faulty then
+    if sender.order.waiting > 0 then -- a fault of the request path: its reply would be out of order
+      conn:abort()
+    elseif faulty then
       sender:quit()
     end
     return sender.quiet and NOTHING or value
   end
 
-  function node.receive(sender, name, args)
-    local results = table.pack(xpcall(on_long_message, errors.with_traceback, sender.conn, name, args))
+  function node.receive(sender, name, args, entry)
+    local results = table.pack(xpcall(on_long_message, errors.with_traceback, sender.conn, name, args, entry))
     local value = results[2]
     if not results[1] then
       value = on_error(sender.conn, value)
@@ -183,7 +244,8 @@ function M.callbacks(node)
     on_message = function(conn, name, ...)
       return on_long_message(conn, name, { ... })
     end,
-    on_long_message = on_long_message, on_short_message = on_short_message, on_error = on_error,
+    on_long_message = on_long_message, on_error = on_error,
+    on_short_message = sequences and collect or on_short_message,
   }
 end
 

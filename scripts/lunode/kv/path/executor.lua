@@ -2,18 +2,8 @@
 -- difference: a client's, one of a transaction, of a client that was blocked, of another command (ctx:call), of the
 -- console, one that a replay or another member has in its log.
 --
--- The way of a command:
---
---   decoder ─ dispatch ─ admission    may it run: arity, password, transaction, subscriber, …
---                │
---                ├─ now ───────────── executor.run ── into this turn's entry ── the log, at the end of the turn
---                │                                    (writes)
---                └─ later: `submit` ─ the log ─────── committed.apply ── executor.run ── session:answer
---                   (writes, or on a member cluster.replicated)
---
--- A single node and a member differ in when a command runs, and that is decided by `node.writes` alone. What comes
--- short, as most commands do, skips steps of this way: its entry is known by the decoder, its arguments become no list,
--- its handler is the short form, and of `run` it needs only `change`, or the call.
+-- A short command skips steps: its arguments become no list, its handler is the short form, and of `run` it needs only
+-- `change`, or the call.
 --
 --   change    runs a command that writes as a unit, which becomes a part of the entry of this turn where it `records`
 --   run       runs any command, counts it, and takes its time
@@ -116,7 +106,11 @@ local function changer(self)
       end
       return value
     elseif self.does_more then
-      return settle(self, entry, value, a, b, c)
+      if self.records or self.watched then
+        return settle(self, entry, value, a, b, c)
+      end
+      self.recorded, db.writing, ctx.seed = false, false, nil
+      return value
     end
     local bytes = add(batch, entry.log_name, a, b, c)
     db.writing = false -- not before: what raises up to here is undone
@@ -171,16 +165,12 @@ function methods:select(number)
   end
 end
 
----Whether databases other than 0 can be used: not in a shard, and in a cluster only once all members support them.
----@return boolean
-function methods:has_databases()
-  local node = self.node
-  if not node.cluster then
-    return true
-  elseif self.db.writing or self.ctx.in_transaction and self.ordinal then -- all members must decide alike
-    return not (self.is_legacy or self.groups)
-  end
-  return not node.groups and node.writes:has_current_format()
+---The slot that a command's own rows move with, in a shard.
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return integer|false|nil
+function methods:slot_of(entry, args)
+  return self.groups and self.groups:slot_of(entry, args)
 end
 
 ---Calls a handler, for whoever it is. Raises what it raises: then `fail`.
@@ -282,6 +272,7 @@ end
 ---@return any bytes   the reply; errors.LASTS
 ---@return boolean failed
 ---@return boolean faulty  by a fault of the handler's
+---@return lunode.kv.refusal? refusal  if it was undone, and may succeed later or elsewhere
 function methods:execute(entry, args, protocol)
   local seed = self.ctx.seed
   local ok, result = xpcall(perform_and_encode, with_traceback, self, entry, args, protocol)
@@ -295,7 +286,8 @@ function methods:execute(entry, args, protocol)
     return result, true, false
   end
   local value, faulty = self:fail(entry, result)
-  return resp.encode(value, protocol), true, faulty
+  local bytes = resp.encode(value, protocol)
+  return bytes, true, faulty, errors.refusal_of(value) or self.recording and errors.decode_refusal(bytes) or nil
 end
 
 ---The command that runs has failed, or the reply of the one that has just run cannot be encoded: as if it had never

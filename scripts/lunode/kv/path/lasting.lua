@@ -50,13 +50,8 @@ local metatable = { __name = "lunode.kv.lasting", __index = methods }
 function M.is_possible(ctx, session)
   local node = ctx.node
   local executor = node.executor
-  if node.lasting or ctx.in_transaction or executor.recording and executor.recording.has_waited then
-    return false
-  elseif node.cluster then
-    return executor.ordinal ~= nil and executor.applying.write and executor.applying.lasts ~= nil
-  end
-  return session ~= nil and session.conn ~= nil and session.command.lasts ~= nil and executor.records
-    and node.writes.state ~= "waiting"
+  return not (node.lasting or ctx.in_transaction or executor.recording and executor.recording.has_waited)
+    and node.writes:may_slice(session)
 end
 
 -- Everybody has to ask from now on whether there is one, or no more.
@@ -96,7 +91,7 @@ function methods:finish()
   node.lasting, self.held = nil, {}
   update_sessions(node)
   for _, session in ipairs(held) do
-    node.blocking:release(session)
+    session.order:release()
   end
 end
 
@@ -228,9 +223,7 @@ function methods:refuse_held()
   local held = self.held
   self.held = {}
   for _, session in ipairs(held) do
-    if not session.closed and not session.blocked then
-      session:run_postponed()
-    end
+    session.order:resume()
   end
 end
 

@@ -4,21 +4,19 @@ local resp = require "lunode.resp"
 local M = {}
 
 M.NOTHING = resp.raw("") -- what such a command returns
-M.ALONE = resp.error("ERR this command waits for others: send it alone, when all replies before it have come")
+M.NO_CLIENT = resp.error("ERR this command waits for others, and needs a client's connection")
 
 ---@param ctx lunode.kv.ctx
----@return (fun(reply: any))? finish  nil: other commands of this connection wait, and so M.ALONE is the reply
+---@return (fun(reply: any))? finish  nil: the reply is M.NO_CLIENT
 function M.begin(ctx)
-  local session = ctx.session
-  -- In a cluster a session always counts one, and this command counts, too.
-  if not session or session.waiting > 2 then
+  local order = ctx.session and ctx.session.order
+  if not order then
     return nil
   end
-  session:wait()
-  session.crowded = true
-  session.conn:pause()
+  local request = order:add(ctx.session.command, nil, 1)
+  order:drain()
   return function(reply)
-    session:answer(resp.encode(reply, session.protocol))
+    order:complete(request.number, resp.encode(reply, request.protocol), 1)
   end
 end
 

@@ -2,22 +2,13 @@
 -- commands.
 local channels = require "lunode.kv.node.channels"
 local keys = require "lunode.kv.keys"
-local logger = require "lunode.logger"
-local loop = require "lunode.loop"
+local orders = require "lunode.kv.path.order"
 
 local M = {}
-
--- Commands of one connection that wait: then it sends no more, until half of them have their replies.
-local MOST_WAITING = 1024
-
--- What it has sent behind a command that blocks: past that, it is closed.
-local MOST_POSTPONED_BYTES = 64 << 20
 
 ---Another group's node sends it for a client whose command waits here, and is to wait no longer: TIMEOUT or ERROR. It
 ---has no reply of its own, and is postponed like all that comes behind such a command: then nothing is left to do.
 M.UNBLOCK = "\0unblock"
-
-local COMMAND_BYTES = 256 -- of a command, beside its words
 
 ---@class lunode.kv.session
 ---@field node lunode.kv.node
@@ -33,13 +24,14 @@ local COMMAND_BYTES = 256 -- of a command, beside its words
 ---@field created integer    milliseconds since the epoch
 ---@field last integer       when its last command came
 ---@field command table?     its last command
----@field waiting integer    commands whose replies are still to come
----@field special boolean   more has to be asked about what it sends: it waits for replies, or is in a transaction, or …
+---@field order lunode.kv.order  of its commands and replies
+---@field quiet boolean     the current command gets no reply
+---@field is_plain boolean  it is in no mode that its commands have to be checked against, such as a transaction
+---@field special boolean   it is not plain, or its order is busy: its commands cannot take the fast path
 ---@field multi table?       what it has queued since MULTI
 ---@field subscriptions table?  the names and the counts of its subscriptions (kv.channels)
 ---@field watching table<string, table>?  the keys that it watches
 ---@field blocked lunode.kv.blocking_waiter?  it waits for an element
----@field postponed table?   what it has sent behind a command that may block
 ---@field closed boolean
 ---@field proposal lunode.kv.proposal?  in a cluster: with the last command of it that writes
 ---@field watch_id string?  in a cluster: of what it watches (kv.replicated_watches)
@@ -49,7 +41,6 @@ local COMMAND_BYTES = 256 -- of a command, beside its words
 ---@field is_node boolean  in one of many groups: it is another group's node, which passes on what its clients send
 ---@field find? fun(name: string, args: string[]): lunode.kv.entry?  then: which commands it has
 ---@field handshake lunode.raft.handshake?  while that is being found out (kv.groups.peers)
----@field places lunode.kv.places?  while commands of it are under way in other groups
 ---@field own_link lunode.kv.link?  to another group's node: for commands of it that block
 ---@field unblocks "TIMEOUT"|"ERROR"|nil  of another group's node: its command that is on its way is not to wait
 ---@field epoch integer  of the ways that its commands under way have taken (kv.groups.order)
@@ -61,12 +52,13 @@ local session_mt = { __name = "lunode.kv.session", __index = methods }
 
 ---What stands for the session of a command whose client has no connection.
 ---@param node lunode.kv.node
----@param fields {answer: fun(self, bytes: string)}  and whatever else differs
+---@param fields table  those that differ from the defaults
 ---@return table session
 function M.without_connection(node, fields)
   local session = {
-    node = node, id = 0, name = "", protocol = 2, database = 0, authenticated = true, waiting = 0,
-    wait = function() end,
+    node = node, id = 0, name = "", protocol = 2, database = 0, authenticated = true,
+    set_busy = function() end,
+    set_name = methods.set_name,
     quit = function() end,
     select = function(_, number)
       node.executor:select(number)
@@ -99,26 +91,21 @@ function M.new(node, conn, id, now, redirects)
     created = now,
     last = now,
     command = nil,
-    waiting = 0,
+    order = nil,
+    is_busy = false,
+    is_plain = true,
     special = false,
     gets_names = false, -- its commands come with their names as they were sent
     multi = nil,
     subscriptions = nil,
     watching = nil,
     blocked = nil,
-    postponed = nil,
-    postponed_bytes = 0,
     silence = nil, -- "off": it wants no replies; "skip": not the next one
     quiet = false, -- the command under way gets none
-    asked = 0, -- of the commands that have ever waited: how many there were,
-    answered = 0, -- how many have been answered,
-    muted = nil, -- and the numbers of those that get no reply
     monitors = false, -- it sees what the others send
     no_evict = nil,
     tracking = nil,
     watched = false, -- it has sent WATCH since the last EXEC or DISCARD: so `watching` may still be filled
-    crowded = false, -- too many wait
-    leaving = false,
     closed = false,
     proposal = nil,
     watch_id = nil,
@@ -129,7 +116,6 @@ function M.new(node, conn, id, now, redirects)
     is_node = false,
     find = nil,
     handshake = nil,
-    places = nil,
     own_link = nil,
     unblocks = nil,
     epoch = 0,
@@ -137,6 +123,7 @@ function M.new(node, conn, id, now, redirects)
     watched_slot = nil,
     watched_keys = nil,
   }, session_mt)
+  self.order = orders.new(self)
   node.acl:welcome(self)
   self:update()
   return self
@@ -145,15 +132,20 @@ end
 ---To be called when one of these has changed.
 function methods:update()
   local node = self.node
-  self.special = self.waiting > 0 or self.multi ~= nil or self.postponed ~= nil or self:is_listener()
-    or self.silence ~= nil or node.paused ~= nil or node.lasting ~= nil or node.monitors.count > 0
-    or self.tracking ~= nil or not self.authenticated or self.user ~= nil or self.ticket ~= nil
-    or node.cluster ~= nil -- there all commands wait
-  local gets_names = node.monitors.count > 0 or node.cluster ~= nil -- or it would cost more than it saves
+  local gets_names = node.monitors.count > 0 or node.router.is_sharded -- they need all arguments as strings
+  self.is_plain = not (gets_names or self.multi or self:is_listener() or self.silence or node.paused or node.lasting
+    or self.tracking or not self.authenticated or self.user or self.ticket)
+  self.special = self.is_busy or not self.is_plain
   if gets_names ~= self.gets_names then
     self.gets_names = gets_names
     self.conn:set { short_messages = not gets_names }
   end
+end
+
+---For its order.
+---@param is_busy boolean
+function methods:set_busy(is_busy)
+  self.is_busy, self.special = is_busy, is_busy or not self.is_plain
 end
 
 ---Whether it has subscriptions, and a protocol in which messages look like replies.
@@ -166,6 +158,17 @@ end
 function methods:set_authenticated(authenticated)
   self.authenticated = authenticated
   self.conn:set { authenticated = authenticated } -- until then, commands are bounded tightly
+  self:update()
+end
+
+---@param name string
+function methods:set_name(name)
+  self.name = name
+end
+
+---@param silence "off"|"skip"|"skipped"|nil
+function methods:set_silence(silence)
+  self.silence = silence
   self:update()
 end
 
@@ -191,8 +194,9 @@ function methods:become_node(name, find)
   self:set_authenticated(true)
 end
 
----Back to how a new connection is: RESET. Its database is that already (kv.commands.connection).
+---Back to how a new connection is: RESET.
 function methods:reset()
+  self:select(0)
   self.name, self.read_mode, self.redirects = "", nil, self.redirects_at_first
   self.multi, self.watched, self.silence, self.quiet, self.no_evict = nil, false, nil, false, nil
   self:unwatch()
@@ -204,30 +208,15 @@ function methods:reset()
   self:set_protocol(2)
 end
 
----Takes no further commands.
-function methods:leave()
-  self.leaving = true
-  self.conn:pause()
-end
-
----Takes no further commands, and closes once the reply of this one is sent.
+---Takes no further commands, and closes after the last reply.
 function methods:quit()
-  self:leave()
-  if self.places then
-    self.places.ends = true
-    return
-  end
-  loop.defer(function()
-    self.conn:close()
-  end)
+  self.order:quit()
 end
 
 ---Its connection has closed.
 function methods:end_()
   self.closed = true
-  if self.own_link then
-    self.own_link:abort()
-  end
+  self.node.router:forget(self)
   self:unwatch()
   self.node.monitors:remove(self)
   self.node.tracking:stop(self)
@@ -244,7 +233,7 @@ end
 ---Whether it may be closed because it has sent nothing for long: `timeout`.
 ---@return boolean
 function methods:may_time_out()
-  return not (self.is_node or self.blocked or self.monitors or self.places) and channels.class(self) == "normal"
+  return not (self.is_node or self.blocked or self.monitors or self.order.route) and channels.class(self) == "normal"
 end
 
 -- ---- keys that it watches
@@ -291,57 +280,7 @@ function methods:unwatch()
   return same
 end
 
--- ---- commands that wait
-
----One more command waits.
-function methods:wait()
-  self.waiting, self.asked = self.waiting + 1, self.asked + 1
-  self.special = true
-  if self.quiet then
-    self.muted = self.muted or {}
-    self.muted[self.asked] = true
-  end
-  if self.waiting >= MOST_WAITING then
-    self:crowd()
-  end
-end
-
----It sends no more before it has replies.
-function methods:crowd()
-  self.crowded = true
-  self.conn:pause()
-end
-
----Replies to the command that has waited longest, of those that run here.
----@param bytes string
-function methods:answer(bytes)
-  if self.places then
-    self.places:fill(self.places:next_own(), bytes)
-  else
-    self:reply(bytes)
-  end
-end
-
----Replies to the command that has waited longest.
----@param bytes string
-function methods:reply(bytes)
-  self.waiting, self.answered = self.waiting - 1, self.answered + 1
-  if self.waiting == 0 and not self.node.cluster then
-    self:update()
-  end
-  local muted = self.muted
-  if muted and muted[self.answered] then
-    muted[self.answered] = nil
-  else
-    self:write(bytes)
-  end
-  if self.crowded and self.waiting <= MOST_WAITING // 2 then
-    self.crowded = false
-    if not (self.leaving or self.closed) then
-      self.conn:resume()
-    end
-  end
-end
+-- ---- output
 
 ---Sends bytes that are replies. They queue up where the client does not read: it may send a whole pipeline first. What
 ---that may take is bounded in kv.node.limits.
@@ -349,52 +288,6 @@ end
 function methods:write(bytes)
   if not self.closed then
     self.conn:write(bytes)
-  end
-end
-
--- ---- commands behind one that may block
-
----What comes from now on waits until `run_postponed`. Connections are read on, as else nobody would see them close.
-function methods:postpone_next()
-  self.postponed = self.postponed or {}
-  self.special = true
-end
-
----Whether the command that they wait for has its reply: it was the last one to be sent.
----@return boolean
-function methods:is_answered()
-  return not self.blocked and self.waiting == 0
-end
-
----@param name string
----@param args string[]
-function methods:postpone(name, args)
-  local postponed = self.postponed
-  postponed[#postponed + 1] = { name = name, args = args }
-  self.postponed_bytes = self.postponed_bytes + COMMAND_BYTES + #name
-  for i = 1, #args do
-    self.postponed_bytes = self.postponed_bytes + #args[i]
-  end
-  if self.postponed_bytes > MOST_POSTPONED_BYTES then
-    logger.warn("closed a connection that has sent %d commands behind one that blocks", #postponed)
-    self.conn:abort()
-  end
-end
-
----Runs what was postponed, up to the next command that blocks.
-function methods:run_postponed()
-  local postponed = self.postponed or {}
-  self.postponed, self.postponed_bytes = nil, 0
-  self:update()
-  for i, one in ipairs(postponed) do
-    if self.closed then
-      return
-    elseif self.postponed then
-      self:postpone(one.name, one.args)
-    else
-      self.node.receive(self, one.name, one.args)
-    end
-    postponed[i] = false
   end
 end
 

@@ -52,10 +52,10 @@ end
 function M.update_quiet(session, entry)
   local silence = session.silence
   if silence == "skip" then
-    session.silence = "skipped" -- until the next one is here: then it is known that this one is done
+    session:set_silence "skipped" -- until the next one is here: then it is known that this one is done
   elseif silence == "skipped" then
-    session.silence, silence = nil, nil
-    session:update()
+    silence = nil
+    session:set_silence(nil)
   end
   session.quiet = silence ~= nil and not (entry and is_answered(session, entry.name, silence))
 end

@@ -103,7 +103,7 @@ function methods:saw(session, entry, args)
   if not entry.name:find("^client|") and not self.node.ctx.in_transaction then
     modes.caching = nil -- that was for this one
   end
-  local all = self.node.groups and not session.redirects -- as for those that other groups run
+  local all = self.node.router.is_sharded and not session.redirects -- as for those that other groups run
   modes.remembers = not modes.bcast and (all or not (modes.optin and not caching or modes.optout and caching == false))
   if modes.remembers then
     remember(self, session, entry, args)
@@ -179,13 +179,13 @@ end
 
 -- While replies are on their way from other groups, one may be older than the change: it would be kept for good.
 local function tell(self, session, keys)
-  if not session.places or session:waits_elsewhere() then
+  if not session.order.route or session:waits_elsewhere() then
     return send(self, session, keys)
   end
   local owed = self.owing[session] or {}
-  self.owing[session], owed[#owed + 1] = owed, { keys = keys, behind = session.asked }
+  self.owing[session], owed[#owed + 1] = owed, { keys = keys, behind = session.order.asked }
   if #owed > MOST_OWED then
-    self.owing[session] = { { keys = resp.null, behind = session.asked } }
+    self.owing[session] = { { keys = resp.null, behind = session.order.asked } }
   end
 end
 
@@ -193,7 +193,7 @@ local function tell_late(self)
   for _, session in ipairs(ordered_sessions(self.owing)) do
     local owed, rest = self.owing[session], {}
     for _, one in ipairs(owed) do
-      if session.places and session.answered < one.behind then
+      if session.order.route and session.order.answered < one.behind then
         rest[#rest + 1] = one
       elseif not session.closed then
         send(self, session, one.keys)

@@ -9,6 +9,7 @@
 --
 --   args of exec = (count name argument…)…      count: of the words that follow
 local SUBSCRIBERS_PING = require("lunode.kv.path.session_modes").SUBSCRIBERS_PING
+local acl = require "lunode.kv.acl"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local frees = require "lunode.kv.path.freeing"
@@ -169,9 +170,11 @@ function M.queue(session, entry, name, args)
   local multi = session.multi
   local words = multi.words
   local node = session.node
-  local router = node.groups and node.groups.router
-  local refusal = entry.write and node.cluster and node.writes:log_refusal(entry, args)
-    or router and router:refusal_in_transaction(session, entry, args)
+  if session.user and entry.lasts then -- the words are what the log gets
+    entry, name, args = acl.under(session, entry, args)
+  end
+  local refusal = entry.write and node.writes:log_refusal(entry, args)
+    or node.router:refusal_in_transaction(session, entry, args)
   if refusal then
     multi.broken = true
     return refusal
@@ -180,12 +183,12 @@ function M.queue(session, entry, name, args)
   words[#words + 1] = command.is_renamed(entry) and entry.log_name or name -- as it was typed: MONITOR shows it
   table.move(args, 1, #args, #words + 1, words)
   multi.count = multi.count + 1
-  multi.writes = multi.writes or entry.write or node.cluster and entry.may_replicate or false
+  multi.writes = multi.writes or entry.write or node.writes.is_replicated and entry.may_replicate or false
   multi.reads = multi.reads or entry.reads
   multi.frees = multi.frees and (frees(entry, args) or not (entry.write or entry.may_replicate))
   multi.replicates = multi.replicates or entry.write or entry.may_replicate
   words.nests = words.nests or recordings.may_be_needed(entry)
-  words.selects = words.selects or entry.name == "select" -- so what follows EXEC has to wait for it
+  words.is_barrier = words.is_barrier or not (entry.write or entry.reads or entry.may_replicate) -- as SELECT or AUTH
   multi.bytes = multi.bytes + bytes_of(args) + #name + 2 * WORD_BYTES
   if multi.bytes > MOST_BYTES then
     logger.warn("closed a connection whose transaction had grown to %d bytes", multi.bytes)
@@ -216,7 +219,7 @@ local function exec(session)
     return nil, EXEC_BROKEN, {}
   end
   -- In a cluster it is where the entry is applied that keys are known to have changed.
-  local in_log = multi.writes or watched and session.node.cluster
+  local in_log = multi.writes or watched and session.node.writes.is_replicated
   local kind = in_log and "writes" or multi.reads and "reads" or "neither"
   multi.words.bytes, multi.words.frees = in_log and multi.bytes or nil, multi.frees
   return nil, (watched and EXEC_WATCHED or EXEC)[kind], multi.words
@@ -225,13 +228,19 @@ end
 -- EXEC where it cannot be: what was queued is discarded all the same.
 local function refused(refusal)
   local why = resp.encode(refusal):match("^%-(.-)\r\n$"):gsub("^ERR ", "")
-  return entries.new("exec", {
-    variadic = true, counted_as = false, immediate = true, is_refusal = true, arrive = ends,
+  local entry
+  entry = entries.new("exec", {
+    variadic = true, counted_as = false, immediate = true, is_refusal = true,
+    arrive = function(session)
+      ends(session)
+      return nil, entry, {} -- the client's arguments are no queued commands
+    end,
     run = function(ctx)
       ctx.session:unwatch()
       return resp.error("EXECABORT Transaction discarded because of: " .. why)
     end,
   })
+  return entry
 end
 
 local DISCARDED = entries.new("discard", { variadic = true, run = function(ctx)

@@ -1,4 +1,4 @@
--- When the commands of a single node run. Those that write become one entry of the log for each turn of the loop:
+-- The log of a standalone node (lunode.kv.log). The writes of each turn of the loop become one entry:
 --
 --   state      a command that writes …
 --   "new"      … first makes sure of room in the log, and begins the entry of this turn: then it is "open" or "full"
@@ -12,7 +12,6 @@
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
 local custom = require "lunode.kv.custom"
-local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local executor = require "lunode.kv.path.executor"
 local frees = require "lunode.kv.path.freeing"
@@ -24,10 +23,9 @@ local M = {}
 local RESERVE = 1 << 20 -- bytes of the log, made sure of before the first write of a turn
 local TO_FREE = 64 << 10 -- bytes of them that stay, for what frees space on a full disk
 
----@class lunode.kv.writes
+---@class lunode.kv.writes: lunode.kv.log
 ---@field state "new"|"open"|"full"|"waiting"
 ---@field is_open boolean  `open` has said so, and nothing has changed since
----@field waits_always boolean  on a member: there no command runs at once
 local methods = {}
 local writes_mt = { __name = "lunode.kv.writes", __index = methods }
 
@@ -56,7 +54,8 @@ function M.new(node, replica)
     replica = replica,
     state = replica:commits_at_once() and "new" or "waiting",
     is_open = false,
-    waits_always = false,
+    is_replicated = false,
+    patience = 3,
     batch = batch.new(), -- the commands of this turn
     refusal = nil, -- while "full"
     time = 0, -- of the entry of this turn
@@ -78,7 +77,31 @@ function M.new(node, replica)
   return self
 end
 
+-- ---- a standalone node takes every command as it is
+
+function methods.prepare(_, _, entry, args)
+  return entry, args
+end
+
+function methods.leads()
+  return true
+end
+
+function methods.redirection() end
+
+methods.has_databases, methods.log_refusal = methods.leads, methods.redirection
+
 -- ---- at once
+
+function methods:runs_now(_, entry)
+  return not entry.write or self:ready()
+end
+
+---Not if the log has the script already.
+function methods:may_slice(session)
+  return session ~= nil and session.conn ~= nil and session.command.lasts ~= nil and self.node.executor.records
+    and self.state ~= "waiting"
+end
 
 -- Before the first write of a turn.
 local function begin_entry(self)
@@ -142,15 +165,8 @@ end
 -- ---- later
 
 ---Lets a command wait: one that writes for its entry, one that only reads for whatever its session waits for already.
----@param session lunode.kv.session?
----@param entry lunode.kv.entry
----@param args string[]
-function methods:submit(session, entry, args)
-  local database = session and session.database or self.node.db.number
-  local request = { session = session, entry = entry, args = args, database = database }
-  if session then
-    session:wait()
-  end
+---@param request lunode.kv.request
+function methods:submit(request)
   if self.stalled then
     self.stalled[#self.stalled + 1] = request
   else
@@ -158,15 +174,11 @@ function methods:submit(session, entry, args)
   end
 end
 
-local function refuse(request, refusal)
-  request.entry, request.args = entries.refusing(refusal)
-end
-
 -- Into this turn's batch. Without room: (nil, err, code).
 local function add_to_batch(self, request)
   local room = self.node.executor.room
-  local bytes = self.batch:add_list(log_commands.name_in(request.database, request.entry.log_name),
-    request.args)
+  local entry, args = committed.logged(request)
+  local bytes = self.batch:add_list(log_commands.name_in(request.database or 0, entry.log_name), args)
   if bytes <= room then
     return true
   end
@@ -182,7 +194,7 @@ local function add_to_batch(self, request)
 end
 
 -- A command whose guard looks at the keys as they are when it runs: nothing that could change them may be under way,
--- and everything else waits behind it until then. False: it is among the stalled.
+-- and everything else waits behind it until then. False: it is stalled, or answered.
 local function pass_guard(self, request)
   if self.newest then
     self.stalled, self.draining = { request }, true
@@ -190,9 +202,9 @@ local function pass_guard(self, request)
   end
   local refusal = request.entry.guard(request.session)
   if refusal then
-    refuse(request, refusal)
+    committed.refuse(self.node, request, refusal)
   end
-  return true
+  return not refusal
 end
 
 -- A command with a recording cannot be logged before it has run. It waits, with all that follows, for the end of a
@@ -209,11 +221,12 @@ local function run_first(self, request)
     return
   end
   local refusal = self:refusal_of(request.entry, request.args, request.session)
-  if refusal then
-    refuse(request, refusal)
-  end
   self.state = "waiting" -- so that a script does not continue in slices
-  committed.answer(self.node, request)
+  if refusal then
+    committed.refuse(self.node, request, refusal)
+  else
+    committed.answer(self.node, request)
+  end
   if self.batch:commands() > 0 then
     record(self)
   end
@@ -237,7 +250,7 @@ function methods:propose(request)
       self.stalled = { request }
       return
     else
-      refuse(request, errors.misconf(err)) -- not before the replies that its session waits for
+      return committed.refuse(self.node, request, errors.misconf(err))
     end
   end
   if self.newest then
@@ -269,7 +282,7 @@ end
 function methods:internal(name, ...)
   local entry, args = log_commands.find_own(name), { ... }
   if not self:ready() then
-    self:submit(nil, entry, args)
+    self:submit { entry = entry, args = args, database = self.node.db.number }
     return false
   elseif self.refusal then
     return false
@@ -277,6 +290,8 @@ function methods:internal(name, ...)
   local _, failed = self.node.executor:execute(entry, args)
   return not failed
 end
+
+methods.submit_own = methods.internal
 
 ---A command that reads has met a key whose time has come.
 ---@param row string
@@ -346,6 +361,17 @@ function methods:end_turn(now)
   self.node.executor.room, self.refusal = 0, nil
   self.is_open = false
   self.state = (self.stalled or not self.replica:commits_at_once()) and "waiting" or "new"
+end
+
+---A script that runs in slices counts, because its entry is not written yet.
+function methods:count_waiting()
+  return self.replica.waiting + ((self.stalled or self.node.lasting) and 1 or 0)
+end
+
+function methods:stop()
+  if self.node.lasting then
+    self.node.lasting.killed = true
+  end
 end
 
 return M

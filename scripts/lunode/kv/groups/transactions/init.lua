@@ -52,7 +52,7 @@ local NO_REPLIES = resp.encode(resp.error
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.crossing" }
 
-methods.way_of, methods.refusal = ways.of, ways.refusal
+methods.way_of, methods.refusal, methods.take_watched = ways.of, ways.refusal, ways.take_watched
 
 -- ---------------------------------------------------------------- where slots are
 

@@ -46,8 +46,17 @@ end
 -- keys are watched, as they may be in groups that have nothing else to do with it.
 local watched_exec = { step = 1, is_by_keys = true, of_transactions = true }
 
+---Returns the keys that a session watches, and forgets them.
+---@param session lunode.kv.session
+---@return string[]
+function M.take_watched(session)
+  local list = session.watched_keys or {}
+  session.watched_keys = nil
+  return list
+end
+
 function watched_exec.prepare(session, args)
-  args.watched, session.watched_keys = session.watched_keys or {}, nil
+  args.watched = M.take_watched(session)
 end
 
 -- The slot of all keys; nil: they are in several. Clients that know Redis Cluster have none of these.

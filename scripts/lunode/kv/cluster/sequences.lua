@@ -1,0 +1,175 @@
+-- The fast path of a member. Consecutive short commands of one connection that all read, or all write, form a sequence:
+-- they are copied from the received bytes into a batch, and travel as one request. After the commit or the read index,
+-- batch.run gives their handlers views, as the decoder does on a standalone node. No command costs a table or a string.
+local batch = require "lunode.batch"
+local command = require "lunode.kv.command"
+local committed = require "lunode.kv.path.committed"
+local errors = require "lunode.kv.errors"
+local frees = require "lunode.kv.path.freeing"
+local reach = require "lunode.kv.cluster.reach"
+local recordings = require "lunode.kv.custom.recording"
+local resp = require "lunode.resp"
+
+local M = {}
+
+local NO_ARGS = {}
+
+---@class (partial) lunode.kv.request
+---@field payload string?  the batch of a sequence
+---@field names lunode.resp.names?  the commands in it if they read, as they were defined when they arrived
+---@field is_mixed boolean?  not all of them are its `entry`
+
+---@class lunode.kv.sequences
+---@field buffer lunode.batch_builder  the open sequence
+---@field private node lunode.kv.node
+---@field private log lunode.kv.replicated
+---@field private session lunode.kv.session?  whose sequence is open
+---@field private entry lunode.kv.entry?  its first command
+---@field private kinds table<lunode.kv.entry, "read"|"write"|"free">  of the commands that sequences can have
+---@field private reads lunode.resp.names  the same by their names in the log
+---@field private writes lunode.resp.names
+---@field private registered integer  command.registered when these were made
+---@field private is_mixed boolean
+---@field private reader function
+---@field private writer function
+---@field private options lunode.batch_run_options
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.sequences" }
+
+local function new_reader(executor)
+  return function(entry, a, b, c)
+    executor.applying = entry
+    local reply = executor:run(entry, entry.short, a, b, c)
+    if not entry.simple then
+      executor:look_for_error(entry, reply)
+    end
+    return reply
+  end
+end
+
+-- The ordinal is that of the command before: see `run`.
+local function new_writer(executor)
+  local change = executor.change
+  return function(entry, a, b, c)
+    local left = entry.left
+    executor.applying = entry
+    executor.ordinal = executor.ordinal + 1
+    if left <= 0 then -- this call is timed
+      return executor:run(entry, entry.short, a, b, c)
+    end
+    entry.left = left - 1
+    return change(entry, entry.short, a, b, c)
+  end
+end
+
+---@param node lunode.kv.node
+---@param log lunode.kv.replicated
+---@return lunode.kv.sequences
+function M.new(node, log)
+  return setmetatable({
+    node = node, log = log, buffer = batch.new(), session = nil, entry = nil, kinds = {}, reads = nil, writes = nil,
+    registered = -1, is_mixed = false, reader = new_reader(node.executor), writer = new_writer(node.executor),
+    options = { on_error = errors.with_traceback },
+  }, metatable)
+end
+
+-- Finds the commands that need nothing but their handler.
+---@private
+function methods:index()
+  self.registered, self.kinds, self.reads, self.writes = command.registered, {}, resp.names(), resp.names()
+  for _, name in ipairs(command.logged_names()) do
+    local entry = command.find_logged(name)
+    if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
+      and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry) or reach.limits(entry)) then
+      self.kinds[entry] = entry.reads and "read" or frees(entry, NO_ARGS) and "free" or "write"
+      command.bind(entry.reads and self.reads or self.writes, name, entry)
+    end
+  end
+end
+
+-- ---- collecting
+
+---Returns the command if the caller may add it to `buffer`. Seals the open sequence if the command is of another kind.
+---REQUIRES: any open sequence is this session's.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry
+---@return lunode.kv.entry?
+function methods:accepts(session, entry)
+  if self.registered ~= command.registered then
+    self:seal()
+    self:index()
+  end
+  local kind = self.kinds[entry]
+  if self.entry and kind ~= self.kinds[self.entry] then
+    self:seal()
+  end
+  if not kind or not session.is_plain or session.order.state ~= "ready" or entry.reads and session.read_mode
+    or self.log.standing:is_sent_away(session, entry)
+    or entry.write and (session.database ~= 0 or self.log:log_refusal(entry, NO_ARGS)) then
+    return nil
+  end
+  self.session, self.entry, self.is_mixed = session, self.entry or entry, self.entry ~= nil
+  return entry
+end
+
+---Makes the open sequence a request.
+function methods:seal()
+  local session, entry, count = self.session, self.entry, self.buffer:commands()
+  self.session, self.entry = nil, nil
+  if session and entry and count > 0 then
+    local request = session.order:add(entry, nil, count)
+    request.payload, request.names, request.is_mixed = self.buffer:take(), entry.reads and self.reads or nil,
+      self.is_mixed
+    self.node.router:run_here(request)
+  end
+end
+
+-- ---- executing
+
+---Runs up to `limit` commands of a batch, and stops before the first one that needs the general path.
+---@param request lunode.kv.request?  that gets the replies
+---@param bytes string
+---@param position integer
+---@param limit integer
+---@return integer position, integer count
+function methods:run(request, bytes, position, limit)
+  local node, executor = self.node, self.node.executor
+  if self.registered ~= command.registered then
+    self:seal()
+    self:index()
+  end
+  local session, protocol = request and request.session, request and request.protocol or 2
+  node.ctx.session = session
+  executor:select(request and request.database or 0)
+  local options, names = self.options, request and request.names
+  local only = request and names and not request.is_mixed and request.entry
+  only = only and only.simple and only.left > 0 and only -- its handler is called directly, unless a call is to be timed
+  options.names, options.ahead, options.value = names or self.writes, node.db.rows, only and node.ctx or nil
+  options.handler = only and only.short or names and self.reader or self.writer
+  local ordinal = executor.ordinal
+  if not names then
+    executor.ordinal = ordinal - 1
+  end
+  local next_position, count, replies, failed, err = batch.run(bytes, position, limit, protocol, options)
+  if not names then
+    executor.ordinal = ordinal + count
+  elseif only then
+    executor.applying, only.left = only, only.left - count
+  end
+  local faulty = false
+  if failed then
+    local entry = assert(executor.applying)
+    local reply
+    reply, faulty = executor:fail(entry, err)
+    replies = replies .. resp.encode(reply, protocol)
+  end
+  if request and count > 0 then
+    committed.finish(node, request, replies, count)
+  end
+  if faulty and session then
+    session:quit()
+  end
+  return next_position, count
+end
+
+return M

@@ -1,0 +1,25 @@
+---@meta
+-- The interface of `node.writes`, which decides when a command runs. kv.path.writes implements it for a standalone
+-- node, and kv.cluster.replicated for a member of a cluster.
+
+---@class lunode.kv.log
+---@field is_replicated boolean  other members execute the entries too, so everything that they need must be in them
+---@field patience number  seconds that a command waits for a leader
+---@field sequences lunode.kv.sequences?  collects short commands, if none of them can run at once
+---@field prepare fun(self, session: table, entry: table, args: string[]): table?, any  the form of a command that the
+---  log takes, and its arguments; or nil and an error
+---@field redirection fun(self, request: lunode.kv.request): any  the error that sends the client to the leader
+---@field log_refusal fun(self, entry: table, args: string[]): any  why a write can never be logged
+---@field runs_now fun(self, session: table?, entry: table): boolean  whether an idle session's command runs at once
+---@field ready fun(self): boolean  whether writes run at once
+---@field submit fun(self, request: lunode.kv.request)  queues a read or a write; kv.path.committed finishes it
+---@field internal fun(self, name: string, ...: string): boolean  runs a command of the node's own, if the node leads
+---@field submit_own fun(self, name: string, ...: string)  the same on any member
+---@field leads fun(self): boolean
+---@field has_databases fun(self): boolean  whether databases other than 0 can be used
+---@field may_slice fun(self, session: table?): boolean  whether the running script may continue in time slices
+---@field count_waiting fun(self): integer  entries and reads that are not done
+---@field end_turn fun(self, now: integer)  makes the writes of this event loop iteration an entry
+---@field resume fun(self)  the disk may have room again
+---@field set_sync fun(self, sync: string)
+---@field stop fun(self)  the node begins to close

@@ -1,0 +1,264 @@
+-- The order of one connection's commands: when the next one may start, and when a reply may leave. Runs no commands.
+--
+--   state       an arriving command   the state ends
+--   ready       starts                -
+--   draining    joins the backlog     when all requests are answered
+--   suspended   joins the backlog     when the module that suspended it calls `resume` or `release`
+--
+-- A request has a number from `add` until `complete`. In between it is in flight (`launch` to `land`) or parked for a
+-- retry, any number of times. A reply that arrives before those of earlier requests is buffered.
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+
+local M = {}
+
+local MAX_WAITING = 1024 -- unanswered commands; the connection is then paused until half of them are answered
+local MAX_BUFFERED = 1 << 20 -- bytes of buffered replies, at which it is paused likewise
+local MAX_BACKLOG = 64 << 20 -- bytes, at which it is closed
+local COMMAND_BYTES = 256 -- the cost of a command in the backlog, besides its arguments
+
+---A command that does not run at once.
+---@class lunode.kv.request
+---@field session lunode.kv.session?
+---@field entry lunode.kv.entry
+---@field args string[]?  nil in a sequence (kv.cluster.sequences)
+---@field count integer?  commands that it stands for (default 1)
+---@field user lunode.acl.user?  whose rules its script runs under
+---@field database integer?  (default 0)
+---@field protocol integer?  of its reply (default 2)
+---@field order lunode.kv.order?  that waits for it
+---@field number integer?  in that order
+---@field place integer?  among the parts of a request that is split
+---@field on_done? fun(bytes: string, refusal: lunode.kv.refusal?)
+
+---@class lunode.kv.order
+---@field state "ready"|"draining"|"suspended"
+---@field asked integer  the last number
+---@field answered integer  the replies up to this number have been sent
+---@field waiting integer  the difference
+---@field flying integer  commands in flight
+---@field parked lunode.kv.request[]
+---@field route table?  the router's state, dropped when all requests are answered
+---@field is_leaving boolean  the connection takes no more commands
+---@field private session lunode.kv.session
+---@field private replies table<integer, {bytes: string, count: integer}>  buffered, by number
+---@field private buffered integer  their bytes
+---@field private muted table<integer, boolean>  numbers whose replies are dropped (CLIENT REPLY)
+---@field private backlog table  a queue from `first` to `last`, of `bytes` in all
+---@field private may_block boolean  it drains for a command that can wait indefinitely
+---@field private is_crowded boolean
+---@field private is_gated boolean
+---@field private is_paused boolean
+---@field private is_quitting boolean
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.order" }
+
+---@param session lunode.kv.session
+---@return lunode.kv.order
+function M.new(session)
+  return setmetatable({
+    session = session, state = "ready", asked = 0, answered = 0, waiting = 0, flying = 0, parked = {}, route = nil,
+    replies = {}, buffered = 0, muted = {}, backlog = { first = 1, last = 0, bytes = 0 }, may_block = false,
+    is_leaving = false, is_crowded = false, is_gated = false, is_paused = false, is_quitting = false,
+  }, metatable)
+end
+
+-- A client that blocks is still read, because nothing else would show that it has disconnected.
+---@private
+function methods:update()
+  local session = self.session
+  local pauses = self.is_leaving or self.is_crowded or self.is_gated or self.state == "draining" and not self.may_block
+  session:set_busy(self.waiting > 0 or self.state ~= "ready")
+  if pauses ~= self.is_paused and session.conn and not session.closed then
+    self.is_paused = pauses
+    session.conn[pauses and "pause" or "resume"](session.conn)
+  end
+end
+
+-- ---- requests
+
+---Numbers the next command, or the next `count` commands.
+---@param entry lunode.kv.entry
+---@param args string[]?
+---@param count integer
+---@return lunode.kv.request
+function methods:add(entry, args, count)
+  local session, number = self.session, self.asked + 1
+  self.asked, self.waiting, self.muted[number] = self.asked + count, self.waiting + count, session.quiet or nil
+  session:set_busy(true)
+  if self.waiting >= MAX_WAITING then
+    self:crowd()
+  end
+  return {
+    session = session, entry = entry, args = args, count = count, database = session.database,
+    protocol = session.protocol, order = self, number = number,
+    user = nil, payload = nil, names = nil, is_mixed = nil, bound = nil, expires = nil, -- so that it need not grow
+  }
+end
+
+---@param count integer
+function methods:launch(count)
+  assert(not self.parked[1], "a command overtakes a retry")
+  self.flying = self.flying + count
+end
+
+---@param count integer
+function methods:land(count)
+  assert(count <= self.flying, "a command returns twice")
+  self.flying = self.flying - count
+end
+
+---Keeps a request until `unpark`. No other command starts before then.
+---@param request lunode.kv.request
+function methods:park(request)
+  self.parked[#self.parked + 1] = request
+  self:drain()
+end
+
+---Returns the parked requests in their original order.
+---@return lunode.kv.request[]
+function methods:unpark()
+  assert(self.flying == 0, "a retry starts while commands are in flight")
+  local parked = self.parked
+  self.parked = {}
+  table.sort(parked, function(a, b)
+    return a.number < b.number or a.number == b.number and a.place < b.place
+  end)
+  return parked
+end
+
+---@private
+---@param bytes string
+---@param count integer
+function methods:send(bytes, count)
+  local number = self.answered + 1
+  self.answered, self.waiting = self.answered + count, self.waiting - count
+  if self.muted[number] then
+    self.muted[number] = nil
+  else
+    self.session:write(bytes)
+  end
+end
+
+---Takes the replies of `count` commands.
+---@param number integer  of the first one
+---@param bytes string
+---@param count integer
+function methods:complete(number, bytes, count)
+  local replies = self.replies
+  assert(number > self.answered and number + count - 1 <= self.asked and not replies[number], "a second reply")
+  if number > self.answered + 1 then
+    replies[number], self.buffered = { bytes = bytes, count = count }, self.buffered + #bytes
+    return self.buffered > MAX_BUFFERED and self:crowd() or nil
+  end
+  self:send(bytes, count)
+  while replies[self.answered + 1] do
+    local reply = replies[self.answered + 1]
+    replies[self.answered + 1], self.buffered = nil, self.buffered - #reply.bytes
+    self:send(reply.bytes, reply.count)
+  end
+  self.is_crowded = self.is_crowded and (self.waiting > MAX_WAITING // 2 or self.buffered > MAX_BUFFERED)
+  if self.waiting == 0 then
+    assert(self.flying == 0 and not self.parked[1], "a command is answered before it has returned")
+    self.route = nil
+    if self.is_quitting then
+      self:quit()
+    elseif self.state == "draining" then
+      self:release()
+    end
+  end
+  self:update()
+end
+
+-- ---- later commands
+
+---Later commands wait until all requests are answered.
+---@param may_block boolean?  the last request can wait indefinitely
+function methods:drain(may_block)
+  self.state, self.may_block = "draining", self.may_block or may_block or false
+  self:update()
+end
+
+---Later commands wait until `resume`.
+function methods:suspend()
+  self.state = self.waiting > 0 and self.state == "draining" and "draining" or "suspended"
+  self:update()
+end
+
+---Adds a command to the backlog.
+---@param name string
+---@param args string[]
+---@param entry lunode.kv.entry?  if it is authorized already
+function methods:postpone(name, args, entry)
+  assert(self.state ~= "ready", "a command is postponed for nothing")
+  local backlog, bytes = self.backlog, COMMAND_BYTES + #name
+  for i = 1, #args do
+    bytes = bytes + #args[i]
+  end
+  -- A command that `resume` has just taken out keeps its place.
+  local at = backlog.is_running and backlog.first - 1 or backlog.last + 1
+  backlog.first, backlog.last = math.min(backlog.first, at), math.max(backlog.last, at)
+  backlog[at], backlog.bytes = { name = name, args = args, entry = entry, bytes = bytes }, backlog.bytes + bytes
+  if backlog.bytes > MAX_BACKLOG and backlog.last > backlog.first then
+    logger.warn("closed a connection that has sent %d commands behind one that blocks", backlog.last - backlog.first)
+    self.session.conn:abort()
+  end
+end
+
+---Calls `resume` at the end of this event loop iteration.
+function methods:release()
+  if self.state ~= "ready" then
+    self.session.node.blocking:release(self.session)
+  end
+end
+
+---Runs the backlog, unless the connection still has to wait. Each stage suspends it again if its reason remains.
+function methods:resume()
+  local session, backlog = self.session, self.backlog
+  if session.closed or session.blocked or self.state == "draining" and self.waiting > 0 then
+    return
+  end
+  self.state, self.may_block = "ready", false
+  while self.state == "ready" and backlog[backlog.first] and not (session.closed or self.is_quitting) do
+    local one = backlog[backlog.first]
+    backlog[backlog.first], backlog.first, backlog.bytes = nil, backlog.first + 1, backlog.bytes - one.bytes
+    backlog.is_running = true
+    session.node.receive(session, one.name, one.args, one.entry)
+    backlog.is_running = false
+  end
+  self:update()
+end
+
+-- ---- backpressure and closing
+
+---Pauses the connection until replies have been sent.
+function methods:crowd()
+  self.is_crowded = self.waiting > 0
+  self:update()
+end
+
+---Pauses the connection for kv.node.gate, or ends that.
+---@param is_gated boolean
+function methods:gate(is_gated)
+  self.is_gated = is_gated
+  self:update()
+end
+
+---Takes no more commands.
+function methods:leave()
+  self.is_leaving = true
+  self:update()
+end
+
+---Takes no more commands, and closes the connection after the last reply.
+function methods:quit()
+  self.is_quitting = true
+  self:leave()
+  if self.waiting == 0 then
+    loop.defer(function()
+      self.session.conn:close()
+    end)
+  end
+end
+
+return M

@@ -1,0 +1,82 @@
+-- A connection's commands take effect in the order in which it sent them, and at most once, on members and on shards.
+
+local cluster_kit = require "spec.sim.kv_cluster_kit"
+local kv_kit = require "spec.sim.kv_kit"
+local moves_kit = require "spec.sim.moves_kit"
+local resp = require "lunode.resp"
+local session = require "spec.sim.session"
+
+local OK = { ok = "OK" }
+local HOME, LOCKED, FREE = moves_kit.key(0), moves_kit.key(10000), moves_kit.key(10001) -- in g1, g2 and g2
+
+-- Starts a transaction that locks LOCKED in g2 for about half a second, and then sets it to "v". Returns when the lock
+-- is in g2's log, but not applied yet.
+local function lock(world, moving)
+  local node = moving.groups.g2:is_up "g2-1"
+  world:fault { kind = "disk_latency", nodes = { "g1-1", "g2-1" }, seconds = 0.2, duration = 1 }
+  local last = node.cluster.core.log.last
+  session.open(world, moving.places[1]):send { "MSET", HOME, "v", LOCKED, "v" }
+  assert(world:run_until(function()
+    return node.cluster.core.log.last > last
+  end, 5))
+end
+
+for where, index in pairs { ["its own group"] = 2, ["another group"] = 1 } do
+  sim_it("a command that meets a lock in " .. where .. " is not overtaken", { seeds = 1, full = 10 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true })
+    local writer, watcher = session.open(world, moving.places[index]), session.open(world, moving.places[index])
+    writer:call { "SET", FREE, "old" }
+    watcher:call { "PING" }
+    lock(world, moving)
+    writer:send({ "DEL", FREE, LOCKED }, { "SET", FREE, "new" }, { "GET", FREE })
+    watcher:send({ "WATCH", FREE, LOCKED }, { "GET", FREE })
+    assert.equal("new", writer:reply())
+    assert.equal("new", writer:call { "GET", FREE })
+    local seen = watcher:reply()
+    local reply = watcher:call({ "MULTI" }, { "GET", FREE }, { "EXEC" })
+    assert.is_true(reply == resp.null or reply[1] == seen)
+  end)
+end
+
+sim_it("a script that has written is not run again, whatever its error", { seeds = 1 }, function(world)
+  local moving = moves_kit.start(world, { g1 = 1, g2 = 1 })
+  local errors = { "TRYAGAIN later", "CLUSTERDOWN Hash slot not served", "MOVED 10000 g2-1:16380" }
+  for i, place in ipairs(moving.places) do
+    for k, err in ipairs(errors) do
+      local script = "redis.call('incr', KEYS[1]) return redis.error_reply(ARGV[1])"
+      assert.same({ { err = err }, tostring((i - 1) * #errors + k) },
+        kv_kit.ask_at(world, place, { "EVAL", script, "1", LOCKED, err }, { "GET", LOCKED }))
+    end
+  end
+end)
+
+sim_it("a restricted user's script in a transaction goes to the group of its keys", { seeds = 1 }, function(world)
+  local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true })
+  local client = session.open(world, moving.places[1])
+  assert.same(OK, client:call { "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous" })
+  assert.same({ -1, 1 }, client:call({ "AUTH", "app", "pw" }, { "MULTI" }, { "DECR", HOME },
+    { "EVAL", "return redis.call('incr', KEYS[1])", "1", LOCKED }, { "EXEC" }))
+end)
+
+sim_it("members answer a mixed pipeline in order, under the user of each command", { seeds = 1 }, function(world)
+  local cluster = cluster_kit.cluster(world, 3)
+  cluster:leader()
+  local large, noperm = ("x"):rep(40000), { err = "NOPERM this user has no permissions to run the 'del' command" }
+  local wrong_type = { err = "WRONGTYPE Operation against a key holding the wrong kind of value" }
+  kv_kit.ask_at(world, cluster.places[1], { "ACL", "SETUSER", "reader", "on", ">pw", "~*", "+get" })
+  for _, place in ipairs(cluster.places) do
+    local commands, expected = {}, {}
+    for i, step in ipairs {
+      { { "SET", "n", "1" }, OK }, { { "INCR", "n" }, 2 }, { { "LPUSH", "n", "x" }, wrong_type },
+      { { "INCR", "n" }, 3 }, { { "GET", "n" }, "3" }, { { "LLEN", "n" }, wrong_type }, { { "STRLEN", "n" }, 1 },
+      { { "GET" }, { err = "ERR wrong number of arguments for 'get' command" } }, { { "PING" }, { ok = "PONG" } },
+      { { "SET", "l", large }, OK }, { { "SET", "l", large }, OK }, { { "GET", "l" }, large },
+      { { "GET", "l" }, large }, { { "GET", "l" }, large }, { { "DEL", "l" }, 1 }, { { "GET", "l" }, resp.null },
+      { { "AUTH", "reader", "pw" }, OK }, { { "DEL", "n" }, noperm }, { { "GET", "n" }, "3" },
+    } do
+      commands[i], expected[i] = step[1], step[2]
+    end
+    assert.same(expected, kv_kit.ask_at(world, place, table.unpack(commands)))
+  end
+  cluster:agree()
+end)
