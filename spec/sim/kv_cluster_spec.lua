@@ -27,7 +27,7 @@ describe("a cluster of key-value nodes", function()
   end)
 
   for what, kinds in pairs { processes = worlds.PROCESSES, disks = worlds.DISKS, networks = worlds.NETWORK } do
-    sim_it(("is linearizable where %s fail"):format(what), { seeds = 1, full = 100 }, function(world)
+    sim_it(("is linearizable where %s fail"):format(what), { seeds = 2, full = 100 }, function(world)
       add(worlds.linearizable(world, 3, kinds))
     end)
   end
