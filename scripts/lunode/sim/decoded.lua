@@ -80,7 +80,7 @@ local function msgpack_text(message)
 end
 
 local function resp_text(message, bytes, position)
-  if bytes:byte(position) == 42 and type(message[1]) == "string" then -- "*": a command
+  if bytes:byte(position) == 42 and type(message) == "table" and type(message[1]) == "string" then -- "*": a command
     return message[1]:upper() .. (#message > 1 and " " .. values_text(message, 2) or "")
   end
   return "= " .. value_text(message, 0)
