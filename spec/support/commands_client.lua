@@ -266,6 +266,12 @@ return {
     ~ m: <
     ~ m: <
     ~ m: <
+    w: EVAL "redis.pcall('append', KEYS[1], 'v') return redis.call('del', KEYS[1])" 1 c
+    ~ m: <
+    ~ m: <
+    w: EVAL_RO "return redis.call('get', KEYS[1])" 1 c
+    ~ m: <
+    ~ m: <
     w: SET a 1
     ~ m: <
     m: RESET
@@ -282,8 +288,7 @@ return {
     <
   ]] },
 
-  { "the keys that a script or a transaction reads are tracked, also for a restricted user",
-    unsharded = "known fault: a restricted user's script in another group", [[
+  { "the keys that a script or a transaction reads are tracked, also for a restricted user", [[
     ACL SETUSER x on nopass +@all -append ~*
     ~ HELLO 3 AUTH x any
     CLIENT TRACKING on
@@ -298,6 +303,25 @@ return {
     EXEC
     1: SET b 1
     <
+  ]] },
+
+  { "a pause of writes holds back scripts and transactions, also those of a restricted user", [[
+    ACL SETUSER x on nopass +@all -append ~*
+    ~ w: HELLO 3 AUTH x any
+    t: MULTI
+    t: INCR a
+    CLIENT PAUSE 100000 WRITE
+    w: > EVAL "return redis.call('incr', KEYS[1])" 1 b
+    t: > EXEC
+    u: > INCR c
+    EVAL_RO "return redis.call('get', KEYS[1])" 1 b
+    MGET a b c
+    MGET a b c
+    CLIENT UNPAUSE
+    w: <
+    t: <
+    u: <
+    MGET a b c
   ]] },
 
   { "what a client that tracks is told", unsharded = LATE, [[

@@ -82,7 +82,7 @@ return {
     <
   ]] },
 
-  { "MULTI, EXEC, DISCARD, WATCH out of place", unsharded = "known fault: a refused EXEC", [[
+  { "MULTI, EXEC, DISCARD, WATCH out of place", [[
     EXEC
     DISCARD
     EXEC x
@@ -185,7 +185,7 @@ return {
     x
   ]] },
 
-  { "keys that are watched", unsharded = "known fault: a refused EXEC", [[
+  { "keys that are watched", [[
     WATCH a
     1: SET a 5
     MULTI
@@ -298,7 +298,7 @@ return {
     ! "*1\r\n$4\r\nEXEC\r\n*1\r\n$4\r\nPING\r\n*2\r\n$4\r\nECHO\r\n$1\r\na\r\n"
   ]] },
 
-  { "subscribers of RESP2 may send little", unsharded = "known fault: a refused EXEC", [[
+  { "subscribers of RESP2 may send little", [[
     SUBSCRIBE c1 c2
     <
     PING
@@ -455,7 +455,7 @@ return {
     x
   ]] },
 
-  { "a password that is required", unsharded = "known fault: a refused EXEC", [[
+  { "a password that is required", [[
     CONFIG SET requirepass secret
     PING
     1: PING

@@ -162,9 +162,6 @@ end
 local CONTROL = set_of "MULTI EXEC DISCARD"
 local CHANGES_SESSION = set_of "HELLO AUTH RESET"
 
--- Known fault: behind a command that waits for the log, these take effect after later commands were admitted.
-local SESSION_CHANGES_WAIT = true
-
 -- The generated steps, each command with its `keys`. The cell decides about transactions.
 local function generate(self, seed)
   local steps, queries = {}, {}
@@ -253,9 +250,7 @@ function methods:sequence(seed, cell, topology, keeps)
     if is_kept then
       steps[#steps + 1] = step
       if CHANGES_SESSION[step[1][1]:upper()] then -- one command in the changed session, then back to the cell's
-        local back = { { "GET", "a" }, M.hello(cell), alone = true }
-        step.pause, back.pause = SESSION_CHANGES_WAIT, SESSION_CHANGES_WAIT
-        steps[#steps + 1] = back
+        steps[#steps + 1] = { { "GET", "a" }, M.hello(cell), alone = true }
       end
     end
   end
