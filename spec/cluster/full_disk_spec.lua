@@ -60,34 +60,35 @@ describe("where the disks of all members are full, a cluster", function()
       return clients[1]:call("SET", "a", "1").ok
     end, 60, "a leader")
     local term = term_of(clients[1])
-    local value, count, reply = ("x"):rep(500000), 0, nil
+    local value, count, refusals = ("x"):rep(500000), 0, 0
     wait.till(function()
       count = count + 1
-      reply = clients[1]:call("SET", "fill" .. count, value)
-      return reply.err and reply.err:find "^MISCONF"
+      local err = clients[count % 3 + 1]:call("SET", "fill" .. count, value).err
+      refusals = err and err:find "^MISCONF" and refusals + 1 or 0
+      return refusals == 3
     end, 120, "the disks to be full")
     assert.is_true(count > 20, "full after " .. count)
+    local current -- a member whose disk filled first lacks committed entries, and refuses reads
     wait.till(function()
-      return clients[1]:call("GET", "a") == "1" and clients[2]:call("SET", "b", "1").err
-    end, 60)
-    for i, client in ipairs(clients) do
+      current = {}
+      for _, client in ipairs(clients) do
+        current[#current + 1] = client:call("GET", "a") == "1" and client or nil
+      end
+      return current[2]
+    end, 60, "a majority to serve reads")
+    for i, client in ipairs(current) do
       assert.equal("1", client:call("GET", "a"))
       assert.matches("^MISCONF", client:call("SET", "b", value).err)
       assert.equal(1, client:call("DEL", "fill" .. i))
+      client:call "MULTI"
+      client:call("DEL", "fill" .. i + 3)
+      assert.same({ 1 }, client:call "EXEC")
     end
-    for i = 2, 3 do
-      clients[i]:call "MULTI"
-      clients[i]:call("DEL", "fill" .. i + 2)
-      assert.same({ 1 }, clients[i]:call "EXEC")
-    end
-    assert.same({ ok = "OK" }, clients[2]:call "FLUSHALL")
-    assert.equal(0, clients[3]:call "DBSIZE")
-    wait.till(function()
-      return clients[1]:call("SET", "after", value).ok
-    end, 60, "writes to go on")
-    for i = 1, 10 do
+    assert.same({ ok = "OK" }, current[2]:call "FLUSHALL")
+    assert.equal(0, current[1]:call "DBSIZE")
+    for i = 0, 10 do
       wait.till(function()
-        return clients[1]:call("SET", "again" .. i, value).ok
+        return current[1]:call("SET", "again" .. i, value).ok
       end, 60, "writes to go on")
     end
     assert.is_true(term_of(clients[1]) <= term + handovers(nodes), "an election that no handover explains")
