@@ -2,6 +2,7 @@
 
 local kit = require "spec.sim.moves_kit"
 local kv_kit = require "spec.sim.kv_kit"
+local session = require "spec.sim.session"
 
 -- Counts every few milliseconds, and waits for no reply: the n-th one has to be n.
 local function count(place, key, seen)
@@ -64,6 +65,21 @@ describe("a node that passes commands on", function()
         end
       end)
   end
+
+  sim_it("follows a new leader with a restricted user's script", { seeds = 1 }, function(world)
+    local moving = kit.start(world, { g1 = 1, g2 = 3 })
+    kv_kit.ask_at(world, moving.places[1], { "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous" })
+    local client, admin = session.open(world, moving.places[1]), session.open(world, moving.places[2])
+    local expected = { client:call { "AUTH", "app", "pw" } }
+    admin:send { "RAFT", "TRANSFER", moving.groups.g2:leader() == "g2-1" and "g2-2" or "g2-1" }
+    for i = 1, 20 do
+      client:send { "EVAL", "return redis.call('incr', KEYS[1])", "1", kit.key(10000) }
+      expected[i + 1] = i
+    end
+    client:reply()
+    assert.is_nil(admin:reply().err)
+    assert.same(expected, client.replies)
+  end)
 
   sim_it("keeps a client's in order while their slot moves", { seeds = 1, full = 30 }, function(world)
     local moving = kit.start(world, { g1 = 1, g2 = 3, g3 = 1 })

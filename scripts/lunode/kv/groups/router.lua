@@ -376,9 +376,7 @@ end
 local function delay_of(self, call, refusal)
   local delay, at = AGAIN[refusal.code], refusal.slot
   call.deadline = call.deadline or loop.now() + self.node.writes.patience
-  -- An earlier release also sends MOVED for a script that has used a key that it was not given.
-  if not delay or loop.now() >= call.deadline
-    or refusal.address and call.entry.lasts and at ~= key_slots.of(call.entry, call.args) then
+  if not delay or loop.now() >= call.deadline then
     return nil
   elseif refusal.address then
     call.address = refusal.address
@@ -423,6 +421,13 @@ function methods:settle(call, bytes, _, refusal)
   self:finish(call, call.entry.write and not refusal and wire.encode_result(bytes) or bytes)
 end
 
+-- An earlier release also sends MOVED for a script that has run, and used a key of another group that it was not given.
+-- A member that points to its own leader has run nothing, whichever slot it names.
+local function is_from_script(self, call, refusal, link)
+  return refusal.address and call.entry.lasts and refusal.slot ~= key_slots.of(call.entry, call.args)
+    and not self.groups:is_same_group(link.address, refusal.address)
+end
+
 ---A request has returned from a link.
 ---@param call lunode.kv.group_call
 ---@param message string
@@ -439,6 +444,9 @@ function methods:was_answered(call, message, link)
     return park(self, call, 0)
   elseif refusal and AGAIN[refusal.code] then
     order.resume(self.groups, link)
+    if is_from_script(self, call, refusal, link) then
+      return self:finish(call, bytes)
+    end
   end
   conclude(self, call, bytes, refusal)
 end
