@@ -91,6 +91,15 @@ local STORIES = {
     a SET k 2
     a GET k
     b SET k 3]],
+  ["what was read again just after the client's own change"] = [[
+    a CLIENT TRACKING on NOLOOP
+    a SET k 1; GET k
+    b SET k 2
+    a EVAL redis.call('set',KEYS[1],1)return(redis.call('get',KEYS[1])) 1 k
+    b SET k 3
+    a GET k
+    a SET k 4
+    b SET k 5]],
   ["prefixes"] = [[
     a CLIENT TRACKING on BCAST PREFIX user: PREFIX item:
     b SET user:1 1

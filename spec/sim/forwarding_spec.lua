@@ -81,6 +81,30 @@ describe("a node that passes commands on", function()
     assert.same(expected, client.replies)
   end)
 
+  sim_it("does not send an invalidation of all keys back to the group that it came from", { seeds = 1 }, function(world)
+    local moving, heard = kit.start(world, { g1 = 1, g2 = 1 }), { "", "" }
+    for i, place in ipairs(moving.places) do
+      world:node("cache" .. i, function()
+        local resp = require "lunode.resp"
+        require("lunode.tcp_client").connect(place.host, 6380, {
+          on_connect = function(connection)
+            connection:write(resp.command("HELLO", "3") .. resp.command("CLIENT", "TRACKING", "ON"))
+          end,
+          on_read = function(_, bytes)
+            heard[i] = heard[i] .. bytes
+          end,
+        })
+      end)
+    end
+    moving:run(0.5)
+    heard[1], heard[2] = "", ""
+    kv_kit.ask_at(world, moving.places[1], { "FLUSHALL" })
+    moving:run(0.5)
+    for _, bytes in ipairs(heard) do
+      assert.equal(2, select(2, bytes:gsub("invalidate\r\n_", ""))) -- one for each group
+    end
+  end)
+
   sim_it("keeps a client's in order while their slot moves", { seeds = 1, full = 30 }, function(world)
     local moving = kit.start(world, { g1 = 1, g2 = 3, g3 = 1 })
     local check = start_counting(moving)

@@ -158,7 +158,7 @@ local take = {}
 function take.invalidate(self, _, keys)
   local tracking = self.node.tracking
   if keys == resp.null then
-    return tracking:touch_all()
+    return tracking:touch_all_elsewhere()
   end
   for _, key in ipairs(keys) do
     tracking:touch(key, nil, true)
@@ -209,7 +209,7 @@ local function was_told(self, feed, bytes)
   elseif type(what) == "table" and what.ok then -- CLIENT TRACKING: what was read before may have changed
     if feed.asked[KEYS] then
       feed.there[KEYS] = true
-      self.node.tracking:touch_all()
+      self.node.tracking:touch_all_elsewhere()
     end
   elseif take[what[1]] then
     take[what[1]](self, feed, table.unpack(what, 2, 4))
@@ -254,7 +254,7 @@ local function lose(self, address, feed)
     self.moved[at] = where ~= address and where or nil
   end
   if feed.there[KEYS] then
-    self.node.tracking:touch_all()
+    self.node.tracking:touch_all_elsewhere()
   end
 end
 

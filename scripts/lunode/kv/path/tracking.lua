@@ -30,10 +30,11 @@ function M.new(node)
     node = node,
     count = 0,
     sessions = {}, -- as keys
-    readers = {}, -- key → sessions, as keys, that have read it
+    readers = {}, -- key → session → the turn in which it last read the key
+    turn = 0,
     keys = 0, -- how many are remembered
     changed = nil, -- keys that have changed in this turn, in order: { key, by: the session that did it }
-    is_flushed = false, -- all of them have
+    flushed = nil, -- all of them have: "here", or only "elsewhere", in another group
     owing = {}, -- session → what it is told once it has all replies that are older
   }, tracking_mt)
 end
@@ -74,18 +75,21 @@ function methods:stop(session)
   end
 end
 
+local function add_reader(self, key, session, turn)
+  local readers = self.readers[key]
+  if not readers then
+    readers = {}
+    self.readers[key], self.keys = readers, self.keys + 1
+  end
+  readers[session] = turn
+end
+
 local function remember(self, session, entry, args, is_elsewhere)
   if not (entry.reads or is_elsewhere and entry.lasts) or not getkeys.has_keys(entry) then
     return
   end
   for _, key in ipairs(getkeys.find(entry, args) or {}) do
-    local name = args[key.at]
-    local readers = self.readers[name]
-    if not readers then
-      readers = {}
-      self.readers[name], self.keys = readers, self.keys + 1
-    end
-    readers[session] = true
+    add_reader(self, args[key.at], session, self.turn)
   end
   local limit = self.node.settings.tracked_keys
   if limit > 0 and self.keys > limit then
@@ -152,7 +156,15 @@ function methods:touch_all()
   if self.count == 0 then
     return
   end
-  self.changed, self.is_flushed = self.changed or {}, true
+  self.changed, self.flushed = self.changed or {}, "here"
+end
+
+---All keys of another group may have changed. Other nodes are not notified: they listen to that group themselves, and
+---two that listen to each other would exchange the message forever.
+function methods:touch_all_elsewhere()
+  if self.count > 0 then
+    self.changed, self.flushed = self.changed or {}, self.flushed or "elsewhere"
+  end
 end
 
 -- To the session itself, or to the one that it wants them sent to.
@@ -210,8 +222,11 @@ local function tell_readers(self, changed)
     if readers then
       self.readers[one.key], self.keys = nil, self.keys - 1
       for _, session in ipairs(ordered_sessions(readers)) do
-        if session.tracking and not session.closed and not (session.tracking.noloop and one.by == session) then
+        local modes = not session.closed and session.tracking
+        if modes and not (modes.noloop and one.by == session) then
           tell(self, session, { one.key })
+        elseif modes and readers[session] == self.turn then -- it may have read and cached its own change
+          add_reader(self, one.key, session, self.turn)
         end
       end
     end
@@ -237,24 +252,30 @@ local function tell_prefixes(self, changed)
   end
 end
 
+local function tell_changes(self)
+  local changed, flushed = self.changed, self.flushed
+  self.changed, self.flushed = nil, nil
+  tell_readers(self, changed)
+  tell_prefixes(self, changed)
+  if flushed then
+    self.readers, self.keys = {}, 0
+    for _, session in ipairs(ordered_sessions(self.sessions)) do
+      if flushed == "here" or not session.is_node then
+        tell(self, session, resp.null)
+      end
+    end
+  end
+end
+
 ---At the end of a turn: sends what has changed in it.
 function methods:end_turn()
   if next(self.owing) then
     tell_late(self)
   end
-  local changed, is_flushed = self.changed, self.is_flushed
-  if not changed then
-    return
+  if self.changed then
+    tell_changes(self)
   end
-  self.changed, self.is_flushed = nil, false
-  tell_readers(self, changed)
-  tell_prefixes(self, changed)
-  if is_flushed then
-    self.readers, self.keys = {}, 0
-    for _, session in ipairs(ordered_sessions(self.sessions)) do
-      tell(self, session, resp.null)
-    end
-  end
+  self.turn = self.turn + 1
 end
 
 -- ---- CLIENT TRACKING, CACHING, TRACKINGINFO, GETREDIR
