@@ -31,6 +31,15 @@ local function adapt(node, options)
   return adapted
 end
 
+-- The binding blames a bad argument on the line that called it, which is in this file. REQUIRES: a tail call.
+local function blame_caller(ok, ...)
+  if ok then
+    return ...
+  end
+  local message = type((...)) == "string" and (...):match "^[^\n]-/sim/store%.lua:%d+: (.*)$"
+  error(message or (...), message and 2 or 0)
+end
+
 local function check_dir(dir, name)
   if type(dir) ~= "string" and type(dir) ~= "number" then
     error(("bad argument #1 to '%s' (string expected, got %s)"):format(name, dir == nil and "no value" or type(dir)), 3)
@@ -45,7 +54,9 @@ function M.module(node)
   local module = {}
 
   function module.open(dir, options)
-    return core.open(dir, adapt(node, options), hosts.new(node))
+    return blame_caller(pcall(function()
+      return core.open(dir, adapt(node, options), hosts.new(node))
+    end))
   end
 
   function module.inspect(dir)
