@@ -131,7 +131,7 @@ local function take(node, conn, kind, ...)
   if not kind then
     return false
   end
-  return true, node.callbacks[HANDLERS[kind]](conn, ...)
+  return true, node.dispatcher[HANDLERS[kind]](conn, ...)
 end
 
 -- Takes the messages that the decoder has, and sends the replies, as a connection does.
@@ -143,7 +143,7 @@ local function take_all(node, conn)
       return results[1], results.n > 1 and decoder:encode(results[2]) or ""
     end, with_traceback))
     if not results[1] then
-      conn:write(decoder:encode(node.callbacks.on_error(conn, results[2])))
+      conn:write(decoder:encode(node.dispatcher.on_error(conn, results[2])))
     elseif not results[2] then
       return
     elseif results[3] ~= "" then
@@ -200,7 +200,7 @@ function node_methods:finish_turn()
   self.blocking:end_turn()
   self.tracking:end_turn()
   self.writes:end_turn(self.clock)
-  self.end_turn()
+  self.dispatcher.end_turn()
   self:read_clock()
   for _, one in ipairs(self:list_sessions()) do -- what they had sent while they were paused
     take_all(self, one.conn)
@@ -276,7 +276,7 @@ function node_methods:open()
   self.ctx = context.new(self, self.db)
   self.writes = writes.new(self, self.replica)
   self:read_clock()
-  self.callbacks = dispatch.callbacks(self)
+  self.dispatcher = dispatch.new(self)
 end
 
 -- ---- what stands for the replica

@@ -31,6 +31,18 @@ describe("lunode kv --tls-port", function()
     end)
   end
 
+  it("keeps the session of a plain client apart from those of the TLS port", function()
+    local path = certificate.make "node"
+    local node = lunode.kv { "--tls-port", "0", "--tls-cert-file", path }
+    local client = node:client()
+    node.tls_port = client:call("CONFIG", "GET", "tls-port")[2]
+    client:call("SELECT", 1)
+    client:call("SET", "where", "database 1")
+    local id = client:call("CLIENT", "ID")
+    assert.equal("OK\n", cli(node, { "--cacert", path, "SET", "where", "database 0" }))
+    assert.same({ "database 1", id }, { client:call("GET", "where"), client:call("CLIENT", "ID") })
+  end)
+
   it("takes only those whose certificate is of an authority that it was given", function()
     local path, ours, other = certificate.make "node", certificate.make "client", certificate.make "other"
     local node = start(path, "--tls-ca-cert-file", ours)

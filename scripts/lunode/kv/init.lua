@@ -11,6 +11,7 @@ local command = require "lunode.kv.command"
 local context = require "lunode.kv.path.context"
 local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
+local dispatch = require "lunode.kv.path.dispatch"
 local gate = require "lunode.kv.node.gate"
 local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
@@ -105,6 +106,7 @@ local REMEDIES = {
 ---@field maxclients integer
 ---@field watches lunode.kv.watches
 ---@field channels lunode.kv.channels
+---@field dispatcher lunode.kv.dispatcher
 ---@field executor lunode.kv.executor
 ---@field writes lunode.kv.log
 ---@field router lunode.kv.router
@@ -138,6 +140,7 @@ local function new_node(options)
     topology = nil, -- lunode.groups.topology, where etcd has their map
     db = nil,
     ctx = nil,
+    dispatcher = nil, -- receives commands
     executor = nil, -- runs commands
     writes = nil, -- says when those that write run
     router = nil, -- says where they run
@@ -165,9 +168,6 @@ local function new_node(options)
     stats = stats_module.new(),
     server = nil,
     hook = nil,
-    end_turn = nil, -- the dispatcher's, as are these
-    interrupt = nil,
-    receive = nil,
     timers = {},
     closing = false,
     closed = false,
@@ -198,6 +198,7 @@ function methods:use_log(new_log, ...)
   self.ctx = context.new(self, self.db)
   self.started = self:read_clock()
   self.writes = new_log(self, ...)
+  self.dispatcher = dispatch.new(self)
   self.replica, self.save = self.replica or self.writes, save.new(self)
 end
 
@@ -288,7 +289,7 @@ function methods:commit()
   if self.blocking.released[1] and not self.lasting then
     loop.defer(function() end) -- closing the entry has answered commands that others wait for
   end
-  self.end_turn()
+  self.dispatcher.end_turn()
   limits.end_turn(self)
   if self.closing and not self:is_waiting() then
     self:say_goodbye()

@@ -103,12 +103,12 @@ function methods:apply(entry)
   if not ok then
     error(type(done) == "string" and debug.traceback(self.thread, done) or done, 0)
   elseif self.waiting_since then
-    self.node.end_turn()
+    self.node.dispatcher.end_turn()
     if lasting and lasting.held[1] and lasting:is_late() then
       lasting:refuse_held()
     end
   elseif lasting then
-    self.node.end_turn()
+    self.node.dispatcher.end_turn()
     if not lasting.verdict.ended or lasting.verdict:update() or lasting.verdict.given then
       go_on_soon(self)
     end

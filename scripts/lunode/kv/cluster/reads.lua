@@ -95,7 +95,7 @@ function methods:ask(again)
     self.fails, self.questions = not ok, self.questions - 1
     if ok and not self.node.lasting then -- else the store has writes that must not be seen yet
       self:run(upto)
-      self.node.end_turn()
+      self.node.dispatcher.end_turn()
     else
       self.asked = math.min(self.asked, self.next - 1)
     end

@@ -388,7 +388,7 @@ function apply(self, entry)
   if proposal then
     conclude(self, proposal)
   end
-  self.node.end_turn() -- the clock was the entry's, and the session, too
+  self.node.dispatcher.end_turn() -- the clock was the entry's, and the session, too
 end
 
 ---Applies a committed entry, on every member.
@@ -410,7 +410,7 @@ function methods:tick()
   end
   if self.applier.waiting_since and loop.now() > self.applier.waiting_since + self.patience then
     self:release_waiting()
-    self.node.end_turn()
+    self.node.dispatcher.end_turn()
   end
   if self:count_waiting() > 0 then
     self.proposals.pausing = false
@@ -421,7 +421,7 @@ function methods:tick()
     local now = loop.now() + (behind and 0.9 * self.patience or 0)
     self.proposals:expire(now, behind)
     self.reads:expire(now, behind)
-    self.node.end_turn()
+    self.node.dispatcher.end_turn()
   end
 end
 
@@ -463,7 +463,7 @@ function methods:was_replaced(store)
   self.store, self.applying = store, nil
   self.watching:read()
   self.proposals:was_replaced()
-  self.node.end_turn()
+  self.node.dispatcher.end_turn()
 end
 
 ---The role, the term or the leader has changed.

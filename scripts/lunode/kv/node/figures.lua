@@ -77,7 +77,7 @@ end
 local function step(node, database, cursor, pattern, found)
   local ends, last, next_cursor = loop.time() + STEP, nil, nil
   local now = node.ctx.now or node:read_clock()
-  node.interrupt()
+  node.dispatcher.interrupt()
   node.executor:select(database)
   local db = node.db
   if cursor >> 32 >= db:slots() then

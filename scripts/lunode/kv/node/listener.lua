@@ -1,6 +1,5 @@
 -- Who may connect to the node, and what a connection calls: its messages go to kv.path.dispatch.
 local command = require "lunode.kv.command"
-local dispatch = require "lunode.kv.path.dispatch"
 local limits = require "lunode.kv.node.limits"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
@@ -25,7 +24,7 @@ end
 ---@return table callbacks  for tcp_server.listen
 function M.callbacks(node, redirects)
   local all, stats = node.sessions, node.stats
-  local of_messages = dispatch.callbacks(node)
+  local of_messages = node.dispatcher
   return {
     decoder = "resp",
     cap = OUTPUT_CAP,

@@ -256,7 +256,7 @@ local function make_ready(self, tagged)
     self.is_ready[tagged] = true
     self.ready = self.ready or {}
     self.ready[#self.ready + 1] = tagged
-    self.node.interrupt() -- before the next command
+    self.node.dispatcher.interrupt() -- before the next command
   end
 end
 

@@ -56,7 +56,7 @@ local function run(node, request)
   end
   local entry, args = committed.logged(request)
   node.ctx.session = nil
-  node.interrupt()
+  node.dispatcher.interrupt()
   node.executor:select(0)
   local refusal = entry.write and writes:refusal_of(entry, args, nil)
   local bytes = refusal and resp.encode(refusal) or node.executor:execute(entry, args, PROTOCOL)

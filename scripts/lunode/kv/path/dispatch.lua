@@ -106,11 +106,16 @@ local function receive(node, session, name, args)
   return answer(node, session, reply)
 end
 
----Makes what the connections of a node call, and what the node calls: node.receive for a command that was postponed,
----node.interrupt where something has to be done before the next command, node.end_turn.
+---The callbacks of all connections (see lunode.conn_callbacks), and the node's calls into the request path.
+---@class lunode.kv.dispatcher
+---@field receive fun(session: lunode.kv.session, name: string, args: string[], entry: table?)  a postponed command
+---@field interrupt fun()  something has to be done before the next command
+---@field end_turn fun()  the same, and the next command reads the clock again
+
+---A node has one dispatcher for all of its ports, because the dispatcher remembers whose session is in `ctx`.
 ---@param node lunode.kv.node
----@return table callbacks  on_message, on_long_message, on_short_message, on_error: see lunode.conn_callbacks
-function M.callbacks(node)
+---@return lunode.kv.dispatcher
+function M.new(node)
   local sessions, ctx, writes = node.sessions, node.ctx, node.writes
   local db, executor, change = node.db, node.executor, node.executor.change
   local current, session -- the connection whose commands are running, and its session
@@ -217,7 +222,15 @@ function M.callbacks(node)
     return sender.quiet and NOTHING or value
   end
 
-  function node.receive(sender, name, args, entry)
+  local self = {
+    on_message = function(conn, name, ...)
+      return on_long_message(conn, name, { ... })
+    end,
+    on_long_message = on_long_message, on_error = on_error,
+    on_short_message = sequences and collect or on_short_message,
+  }
+
+  function self.receive(sender, name, args, entry)
     local results = table.pack(xpcall(on_long_message, errors.with_traceback, sender.conn, name, args, entry))
     local value = results[2]
     if not results[1] then
@@ -228,25 +241,18 @@ function M.callbacks(node)
     end
   end
 
-  function node.interrupt()
+  function self.interrupt()
     current = nil
   end
 
-  -- The next command looks at the clock again.
-  function node.end_turn()
+  function self.end_turn()
     current, ctx.now = nil, nil
     if db.number ~= 0 then
       executor:select(0) -- what the node does by itself begins there
     end
   end
 
-  return {
-    on_message = function(conn, name, ...)
-      return on_long_message(conn, name, { ... })
-    end,
-    on_long_message = on_long_message, on_error = on_error,
-    on_short_message = sequences and collect or on_short_message,
-  }
+  return self
 end
 
 return M

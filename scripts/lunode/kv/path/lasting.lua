@@ -71,7 +71,7 @@ local function new(node, session, entry, args)
   }, metatable)
   node.lasting = self
   update_sessions(node)
-  node.interrupt()
+  node.dispatcher.interrupt()
   return self
 end
 
@@ -81,7 +81,7 @@ end
 function M.hold(node)
   node.lasting = setmetatable({ node = node, is_hold = true, busy = WAITING, began = loop.now(), held = {} }, metatable)
   update_sessions(node)
-  node.interrupt()
+  node.dispatcher.interrupt()
   return node.lasting
 end
 
@@ -107,7 +107,7 @@ function methods:resume(thread)
   local results = table.pack(coroutine.resume(thread, self.killed))
   self.database, self.session = db.number, ctx.session
   if node.lasting == self then
-    node.end_turn()
+    node.dispatcher.end_turn()
     ctx.session = nil
     if self.held[1] and self:is_late() then
       self:refuse_held()
@@ -145,7 +145,7 @@ local function step(self, thread, on_end)
     end)
   end
   self.node.writes:end_entry() -- what follows has another time
-  self.node.end_turn()
+  self.node.dispatcher.end_turn()
   self:finish()
   on_end(bytes, faulty)
 end

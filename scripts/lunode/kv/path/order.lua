@@ -223,7 +223,7 @@ function methods:resume()
     local one = backlog[backlog.first]
     backlog[backlog.first], backlog.first, backlog.bytes = nil, backlog.first + 1, backlog.bytes - one.bytes
     backlog.is_running = true
-    session.node.receive(session, one.name, one.args, one.entry)
+    session.node.dispatcher.receive(session, one.name, one.args, one.entry)
     backlog.is_running = false
   end
   self:update()

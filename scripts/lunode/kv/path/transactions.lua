@@ -106,7 +106,7 @@ local function run(ctx, args)
   end
   if session then
     session.command = outer
-    node.interrupt() -- it may have selected another database
+    node.dispatcher.interrupt() -- it may have selected another database
     if faulty then
       session:quit()
     end
