@@ -81,6 +81,17 @@ describe("a node that passes commands on", function()
     assert.same(expected, client.replies)
   end)
 
+  sim_it("does not forward to itself after it has lost the leadership", { seeds = 1 }, function(world)
+    local moving = kit.start(world, { g1 = 2 }, { cross_slot = true })
+    local leader = moving.groups.g1:leader()
+    local client = session.open(world, moving.places[leader == "g1-1" and 1 or 2])
+    client:call { "PING" }
+    world:partition { { "g1-1" }, { "g1-2" } }
+    moving:run(1)
+    assert.matches("^CLUSTERDOWN .*not executed", client:call({ "INCR", kit.key(5) }).err)
+    assert.equal(0, select(2, world:trace():gsub("give each member an id of its own", "")))
+  end)
+
   sim_it("does not send an invalidation of all keys back to the group that it came from", { seeds = 1 }, function(world)
     local moving, heard = kit.start(world, { g1 = 1, g2 = 1 }), { "", "" }
     for i, place in ipairs(moving.places) do

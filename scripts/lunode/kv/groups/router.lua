@@ -252,9 +252,9 @@ local function park(self, call, delay)
 end
 
 -- Its group has no node that could be asked, or does not serve its slot for now.
-local function wait_for_group(self, call)
+local function wait_for_group(self, call, err)
   if loop.now() >= call.deadline then
-    return self:finish(call, resp.encode(errors.NOT_SERVED))
+    return self:finish(call, resp.encode(err or errors.NOT_SERVED))
   end
   park(self, call, self.groups.parts.count > 0 and AGAIN.TRYAGAIN or AGAIN.CLUSTERDOWN)
 end
@@ -322,10 +322,13 @@ local function deliver(self, call)
   if way and (not name or not is_here and way.of_transactions and key_slots.of_connection(entry, call.args)) then
     return send_across(self, way, call)
   end
-  local address = name and (call.address or groups:address_of(name))
+  local given = call.address
+  local address = name and (given or groups:address_of(name))
   call.address = nil
   if is_here then
     self:run_locally(call)
+  elseif name == groups.name and not given and groups:leader_of(name) == groups:driver().id then
+    wait_for_group(self, call, errors.DOWN) -- this member no longer leads, and knows of no successor
   elseif address then
     forward(self, call, name, address)
   else
