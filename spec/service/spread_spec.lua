@@ -1,5 +1,6 @@
 -- Services whose operations have keys, spread over groups.
 
+local kit = require "spec.service.kit"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
 
@@ -185,4 +186,18 @@ describe("a service that is spread", function()
       assert.equal(160, calls)
       assert.equal(calls, sums[1] + sums[2])
     end)
+end)
+
+sim_it("a shard's leader that stops listening hands over without an error", { seeds = 1 }, function(world)
+  local cluster = kit.start(world, SCRIPT, { members = { g1 = 2 } })
+  cluster.groups:order("add-group", "g1")
+  cluster:wait_for_moves()
+  local leader = cluster:roles()
+  world:fault { kind = "latency", nodes = cluster.names, latency = 0.05 } -- so that the handover spans several ticks
+  cluster:inside(leader, function(member)
+    member:stop()
+  end)
+  cluster:till("the leader to stop", function()
+    return cluster.members[leader].closed
+  end)
 end)

@@ -99,6 +99,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field private pump lunode.service.pump
 ---@field private timers lunode.service.timers
 ---@field private servers table[]  one a protocol, the first that of `listen`
+---@field private bound string?  the address of `listen`; kept, because it is still asked for during a shutdown
 local methods = {}
 M.methods = methods
 local metatable = { __index = methods, __name = "lunode.service.member" }
@@ -406,6 +407,7 @@ local function open_servers(self, options)
   local err, code = add(rpc.serve(options.listen, rpc_methods.new(self), {
     concurrency = CALLS.concurrency, total_concurrency = CALLS.total_concurrency, tls = options.tls,
   }))
+  self.bound = not err and self.servers[1]:address() or nil
   if not err and options.redis_listen then
     err, code = add(require("lunode.service.redis_clients").serve(self, options.redis_listen, options.tls))
   end
@@ -605,7 +607,7 @@ end
 ---Where it listens.
 ---@return string address
 function methods:address()
-  return self.servers[1]:address()
+  return (assert(self.bound))
 end
 
 return M
