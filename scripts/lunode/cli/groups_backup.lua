@@ -16,6 +16,7 @@ local POLL = 0.02 -- seconds
 local PAUSE = 2 -- seconds between attempts, in which delayed transactions and handovers can run
 local ATTEMPTS = 10
 local BUSY = "slot handovers or cross-group transactions did not pause"
+local TOO_OLD = "its leader runs release 0.1.0, which cannot take part; upgrade it first"
 
 ---@alias lunode.cli.ask_groups fun(...: string): string?, string?  sends the arguments of GROUPS to a node
 
@@ -30,7 +31,8 @@ local BUSY = "slot handovers or cross-group transactions did not pause"
 local function step(attempt, name, what)
   local text, err = attempt.ask("EXPORT", name, what, attempt.id)
   if not text then
-    return nil, ("group %s: %s"):format(name, err)
+    local is_too_old = err and err:find("groups do not ask that of each other", 1, true)
+    return nil, ("group %s: %s"):format(name, is_too_old and TOO_OLD or err)
   end
   return (msgpack.decode(text))
 end
@@ -155,7 +157,7 @@ local function snapshot_all(ask, timeout)
     in_all(attempt, step, headers and "RELEASE" or "CLOSE")
     if headers then
       return attempt, headers
-    elseif loop.now() + PAUSE >= ends then
+    elseif loop.now() + PAUSE >= ends or failure and failure:find(TOO_OLD, 1, true) then
       break
     end
     task.sleep(PAUSE)
