@@ -49,9 +49,9 @@ describe("places", function()
       return client("ZSCORE", "near", "Palermo"), client("ZSCORE", "near", "Catania")
     end
     local alone = { store() }
-    node.cluster = {}
+    node.writes.is_replicated = true
     local together = { store() }
-    node.cluster = nil
+    node.writes.is_replicated = false
     for i, text in ipairs(alone) do
       assert.near(tonumber(text), tonumber(together[i]), 1e-12)
     end

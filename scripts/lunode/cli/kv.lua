@@ -379,10 +379,10 @@ local CHANGES = {
     return replace_users(node, settings.aclfile, text)
   end,
   redirect = function(node, how)
-    node.redirects = how == "moved"
+    return node.cluster and node.writes.standing:set_redirect(how)
   end,
   announce = function(node, address)
-    require("lunode.kv.cluster").announce_as(node, address)
+    return node.cluster and node.writes.standing:announce_as(address)
   end,
 }
 

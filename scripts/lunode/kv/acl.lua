@@ -66,8 +66,7 @@ end
 
 -- What it is from now on.
 local function set_user(session, user)
-  session.user_name = user.name
-  session.user = not check.is_unrestricted(user) and user or nil
+  session:set_user(user.name, not check.is_unrestricted(user) and user or nil)
 end
 
 local function is_local(conn)
@@ -87,8 +86,7 @@ end
 function methods:welcome(session)
   self.node.gate:watch(session)
   if not self.users.rules[DEFAULT] and not self.node.requirepass then
-    session.user_name, session.user = DEFAULT, nil
-    return
+    return session:set_user(DEFAULT)
   end
   local user = self:find(DEFAULT)
   set_user(session, user)

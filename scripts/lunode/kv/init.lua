@@ -157,7 +157,6 @@ local function new_node(options)
     paused = nil, -- CLIENT PAUSE: { mode, until_ }
     monitors = nil,
     timing = nil,
-    trace = nil, -- RAFT TRACE
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
     tracking = nil,
     scripts = nil, -- lunode.kv.script_runner, once there is a script
@@ -190,6 +189,14 @@ local function new_node(options)
   return self
 end
 
+---@private
+---@return true? ok, string? err, lunode.code? code
+function methods:open_keys(store, is_replicated)
+  local err, code
+  self.db, err, code = database.open(store, is_replicated)
+  return self.db and true, err, code
+end
+
 ---Creates what needs the open data.
 ---@private
 ---@param new_log fun(node: lunode.kv.node, ...: any): lunode.kv.log
@@ -200,6 +207,7 @@ function methods:use_log(new_log, ...)
   self.writes = new_log(self, ...)
   self.dispatcher = dispatch.new(self)
   self.replica, self.save = self.replica or self.writes, save.new(self)
+  self.copies = self.save.copies
 end
 
 -- ---- sessions
@@ -345,7 +353,8 @@ local function found_cluster(adopt, options)
   return ok, err, code
 end
 
--- Opens the replica and the keys in its store, and applies what the log has beyond that.
+-- Opens the replica and the keys in its store, and applies what the log has beyond that. Returns the function that
+-- starts the log's background work.
 function open_data(node, options)
   local err, code, reason
   if options.cluster then
@@ -386,18 +395,18 @@ function open_data(node, options)
   if not node.replica then
     return nil, err, code, reason
   end
-  node.db, err, code = database.open(node.replica.store)
+  err, code = select(2, node:open_keys(node.replica.store))
   if node.db then
     node:use_log(writes.new, node.replica)
     if options.replay_as then
       err, code = select(2, require("lunode.kv.groups").attach_for_replay(node, options.replay_as))
     end
     if not err then
-      local ok, count = replicated_watches.replay(node, node.replica.recover, node.replica)
+      local ok, fault = replicated_watches.replay(node, node.replica.recover, node.replica)
       if ok then
-        return count
+        return function() end
       end
-      err, code = count, "ECORRUPT"
+      err, code = fault, "ECORRUPT"
     end
   end
   node.replica:abandon()
@@ -432,12 +441,13 @@ function M.start(options)
     end
   end
   local node = new_node(options)
-  local replayed, err, code, reason = open_data(node, options)
-  if not replayed then
+  local start_log, err, code, reason = open_data(node, options)
+  if not start_log then
     return nil, err, code, reason
   end
   node.acl:load()
-  node.maxclients = limits.maxclients(node.maxclients, node.db.store:stats().engine)
+  local maxclients = limits.maxclients(node.maxclients, node.db.store:stats().engine)
+  parameters.parameters.maxclients.set(node, ("%d"):format(maxclients))
   node.server, err, code, reason = servers.open(node, options.tls, (options.cluster or {}).redirect_port)
   if not node.server then
     node.replica:abandon()
@@ -454,10 +464,7 @@ function M.start(options)
     node.acl:enforce_password()
   end
   start_timers(node)
-  if node.cluster then
-    cluster.start(node, options)
-    node.gate:wake()
-  end
+  start_log()
   return node
 end
 

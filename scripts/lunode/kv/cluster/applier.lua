@@ -169,7 +169,10 @@ function methods:abandon()
       request.session.conn:abort()
     end
   end
-  self.thread, node.scripts, node.executor.ordinal, node.db.writing = nil, nil, nil, false
+  if node.scripts then
+    node.scripts:discard()
+  end
+  self.thread, node.executor.ordinal, node.db.writing = nil, nil, false
   self.waiting_since, self.pinned, node.executor.recording, node.executor.part = nil, nil, false, 0
   if node.lasting then
     node.lasting:finish()

@@ -7,7 +7,6 @@
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local admin = require "lunode.raft.admin"
 local canonical = require "lunode.kv.cluster.canonical"
-local database = require "lunode.kv.data.db"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -25,7 +24,6 @@ M.NAME = NAME
 -- long lists lie in chunks: all members can take over such keys. From 4 on, custom commands are recorded, no
 -- reply that a script sees depends on the member, and an unsharded cluster has all databases.
 local FORMAT = 4
-local ANNOUNCE_AGAIN = 1.0 -- seconds
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
 
 -- ---------------------------------------------------------------- what the driver tells
@@ -34,7 +32,6 @@ local function on_role(node, role, term, leader)
   local member = node.cluster
   logger.info("cluster: id=%s role=%s term=%d leader=%s applied=%d", member.id, role, term, leader or "none",
     member.applied)
-  node.known_leader = leader or node.known_leader
   if node.groups then
     node.groups.epoch = node.groups.epoch + 1
   end
@@ -56,9 +53,7 @@ local function attach(node, store)
     end
     return ok, err, code
   end
-  local err, code
-  node.db, err, code = database.open(store, true)
-  return node.db and true, err, code
+  return node:open_keys(store, true)
 end
 
 -- ---------------------------------------------------------------- members
@@ -67,23 +62,34 @@ log_commands.add("member", function(ctx, id, address)
   ctx.db:put_own(members.row(id), address)
 end)
 
--- All have to know where clients reach this one.
-local function announce(node)
-  local core, now = node.cluster.core, loop.now()
-  if core and core.leader and core.config.members[node.cluster.id] and now >= node.announce_at then
-    if node.db.store:get(members.row(node.cluster.id)) ~= node.announced then
-      node.announce_at = now + ANNOUNCE_AGAIN
-      node.writes:submit_own("member", node.cluster.id, node.announced)
-    end
-  end
-end
-
 -- ---------------------------------------------------------------- opening
+
+local function start(node, given, talk)
+  local heartbeat, standing = node.cluster.options.heartbeat, node.writes.standing
+  standing:announce_as(given.announce)
+  if given.groups and given.groups.topology then
+    node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, given.groups.topology, talk)
+  end
+  node.writes.heart = loop.timer(heartbeat, function() -- beats until the end, as what waits may have to be given up
+    standing:announce()
+    if node.groups then
+      node.groups:tick()
+    end
+    if node.topology and node.cluster.core then
+      node.topology:tick()
+    end
+    node.writes:tick()
+  end, heartbeat)
+  node.timers.watches = loop.timer(LOOK, function()
+    node.writes.watching:forget(math.floor(loop.time() * 1000))
+  end, LOOK)
+  node.gate:wake()
+end
 
 ---Opens the member, and with it the node's keys.
 ---@param node lunode.kv.node
 ---@param options lunode.kv.options
----@return true? ok
+---@return fun()? start  to be called once the node listens
 ---@return string? err, lunode.code? code
 ---@return string? reason  as kv.start
 function M.open(node, options)
@@ -126,8 +132,8 @@ function M.open(node, options)
       node.cluster:close()
       return nil, err, "EINVAL"
     end
-    node.groups, err, code = require("lunode.kv.groups").open(node, given.groups)
-    if not node.groups then
+    err, code = select(2, require("lunode.kv.groups").open(node, given.groups))
+    if err then
       return nil, err, code
     end
   end
@@ -141,43 +147,10 @@ function M.open(node, options)
   talk:add(node.admin, "admin")
   talk:add(node.writes, "replies")
   talk:add(node.writes.applier, "kill")
-  node.talk = talk
-  node.redirects, node.cluster_name, node.known_leader = given.redirect == "moved", given.name or NAME, nil
-  return true
-end
-
----Where the other members say that clients reach it, from now on.
----@param node lunode.kv.node
----@param address? string  (default: as it listens)
-function M.announce_as(node, address)
-  node.announced = address or places.client_address(node.cluster, node.host, node.port)
-  node.announce_at = loop.now()
-end
-
----The node listens: it begins to take part.
----@param node lunode.kv.node
----@param options lunode.kv.options
-function M.start(node, options)
-  local heartbeat = node.cluster.options.heartbeat
-  M.announce_as(node, options.cluster.announce)
-  local groups = options.cluster.groups
-  if groups and groups.topology then
-    node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, groups.topology,
-      node.talk)
+  node.writes.standing:set_redirect(given.redirect)
+  return function()
+    start(node, given, talk)
   end
-  node.writes.heart = loop.timer(heartbeat, function() -- beats until the end, as what waits may have to be given up
-    announce(node)
-    if node.groups then
-      node.groups:tick()
-    end
-    if node.topology and node.cluster.core then
-      node.topology:tick()
-    end
-    node.writes:tick()
-  end, heartbeat)
-  node.timers.watches = loop.timer(LOOK, function()
-    node.writes.watching:forget(math.floor(loop.time() * 1000))
-  end, LOOK)
 end
 
 return M

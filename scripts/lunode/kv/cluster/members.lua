@@ -18,7 +18,7 @@ end
 ---@return string
 function M.node_id(node, id, group)
   group = node.groups and (group or node.groups.name) .. "/" or ""
-  local name = node.cluster_name .. "/" .. group .. id
+  local name = node.cluster.options.cluster .. "/" .. group .. id
   return ("%016x%016x%08x"):format(hash.of(1, name), hash.of(2, name), hash.of(3, name) & 0xFFFFFFFF)
 end
 
@@ -27,7 +27,7 @@ end
 ---@return string? id
 function M.last_leader(node)
   local core = node.cluster.core
-  return core and core.leader or node.known_leader
+  return core and core.leader or node.writes.standing.last_leader
 end
 
 ---@class lunode.kv.member

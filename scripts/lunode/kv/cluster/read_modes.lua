@@ -13,8 +13,7 @@ command.command("READONLY", {
   arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", complexity = "O(1)", acl = { "connection" },
   summary = "Enables read queries for a connection to a cluster replica node",
   run = of_member(function(ctx)
-    local session = ctx.session
-    session.read_mode, session.max_age, session.redirects = "stale", math.huge, true
+    ctx.session:set_read_mode("stale", nil, true)
     return resp.OK
   end),
 })
@@ -23,7 +22,7 @@ command.command("READWRITE", {
   arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", complexity = "O(1)", acl = { "connection" },
   summary = "Disables read queries for a connection to a cluster replica node",
   run = of_member(function(ctx)
-    ctx.session.read_mode, ctx.session.redirects = nil, true
+    ctx.session:set_read_mode(nil, nil, true)
     return resp.OK
   end),
 })
@@ -57,15 +56,10 @@ command.command("READMODE", {
       return mode_of(session)
     elseif ... or age and (word ~= "STALE" or not milliseconds or milliseconds < 0) then
       return BAD_MODE
-    elseif word == "LINEARIZABLE" then
-      session.read_mode = nil
-    elseif word == "LEADER" then
-      session.read_mode = "leader"
-    elseif word == "STALE" then
-      session.read_mode, session.max_age = "stale", milliseconds and milliseconds / 1000 or math.huge
-    else
+    elseif word ~= "LINEARIZABLE" and word ~= "LEADER" and word ~= "STALE" then
       return BAD_MODE
     end
+    session:set_read_mode(word ~= "LINEARIZABLE" and word:lower() or nil, milliseconds and milliseconds / 1000)
     return resp.OK
   end,
 })

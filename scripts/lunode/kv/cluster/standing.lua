@@ -5,12 +5,16 @@ local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.path.getkeys"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
+local places = require "lunode.node.member"
 local slot = require "lunode.slot"
 
 local M = {}
 
+local ANNOUNCE_AGAIN = 1.0 -- seconds
+
 ---@class lunode.kv.standing
----@field private met boolean  a leader has been heard since the start
+---@field last_leader string?  nil until a leader has been heard
+---@field address string?  where clients reach this member, once it listens
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.standing" }
 
@@ -18,13 +22,36 @@ local metatable = { __index = methods, __name = "lunode.kv.standing" }
 ---@param driver lunode.raft.driver
 ---@return lunode.kv.standing
 function M.new(node, driver)
-  return setmetatable({ node = node, driver = driver, met = false }, metatable)
+  return setmetatable({
+    node = node, driver = driver, last_leader = nil, redirects = false, address = nil, announce_at = 0,
+  }, metatable)
 end
 
 ---To be called several times in an election timeout, and when the role has changed.
 function methods:look()
   local core = self.driver.core
-  self.met = self.met or core ~= nil and core.leader ~= nil
+  self.last_leader = core and core.leader or self.last_leader
+end
+
+---@param how "forward"|"moved"|nil  what a follower does for a client that has not chosen
+function methods:set_redirect(how)
+  self.redirects = how == "moved"
+end
+
+---@param address? string  where the other members send this one's clients (default: where it listens)
+function methods:announce_as(address)
+  self.address = address or places.client_address(self.driver, self.node.host, self.node.port)
+  self.announce_at = loop.now()
+end
+
+---Logs this member's client address, unless the state has it already.
+function methods:announce()
+  local core, id, now = self.driver.core, self.driver.id, loop.now()
+  if core and core.leader and core.config.members[id] and now >= self.announce_at
+    and self.node.db.store:get(members.row(id)) ~= self.address then
+    self.announce_at = now + ANNOUNCE_AGAIN
+    self.node.writes:submit_own("member", id, self.address)
+  end
 end
 
 ---@return boolean
@@ -37,7 +64,7 @@ end
 ---@return number
 function methods:silence()
   local core = self.driver.core
-  if not core or not self.met then
+  if not core or not self.last_leader then
     return math.huge
   end
   return core.role == "leader" and 0 or loop.now() - core.heard
@@ -73,7 +100,7 @@ function methods:is_sent_away(session, entry)
   end
   local redirects = session.redirects
   if redirects == nil then
-    redirects = self.node.redirects
+    redirects = self.redirects
   end
   return redirects and (entry.write or session.read_mode ~= "stale")
 end

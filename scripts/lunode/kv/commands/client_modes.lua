@@ -114,8 +114,7 @@ command.command("CLIENT|NO-EVICT", {
     if word ~= "on" and word ~= "off" then
       return errors.SYNTAX
     end
-    ctx.session.no_evict = word == "on" or nil
-    ctx.node.channels:set_limit(ctx.session)
+    ctx.session:set_no_evict(word == "on")
     return resp.OK
   end,
 })

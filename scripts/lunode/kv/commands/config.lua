@@ -86,8 +86,7 @@ command.command("CONFIG|SET", {
     for i = 1, #args, 2 do
       local name = args[i]:lower()
       parameters[name].set(ctx.node, args[i + 1])
-      ctx.node.changed = ctx.node.changed or {}
-      ctx.node.changed[name] = not parameters[name].is_option or nil
+      ctx.node.settings.changed[name] = not parameters[name].is_option or nil
     end
     return resp.OK
   end,

@@ -3,9 +3,11 @@ local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
+local modes = require "lunode.kv.path.session_modes"
 local numbers = require "lunode.kv.numbers"
 local replication = require "lunode.kv.cluster.replication_info"
 local resp = require "lunode.resp"
+local transactions = require "lunode.kv.path.transactions"
 
 local PONG = resp.status("PONG")
 local RESET = resp.status("RESET")
@@ -136,7 +138,9 @@ command.command("RESET", {
   arity = 1, flags = HANDSHAKE, group = "connection", since = "6.2.0", complexity = "O(1)",
   summary = "Reset the connection", immediate = true,
   run = function(ctx)
+    transactions.reset(ctx.session)
     ctx.session:reset()
+    modes.update_quiet(ctx.session)
     return RESET
   end,
 })

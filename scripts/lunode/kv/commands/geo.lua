@@ -43,13 +43,6 @@ function M.place(longitude, latitude)
   return x, y
 end
 
----Whether distances have to be the same on each machine: members of a cluster may keep what follows from them.
----@param ctx lunode.kv.ctx
----@return boolean
-function M.is_exact(ctx)
-  return ctx.db.writing and ctx.node.writes.is_replicated
-end
-
 ---@param metres number
 ---@param unit number
 ---@return string
@@ -125,7 +118,7 @@ command.command("GEOADD", {
 
 local function distance_between(ctx, key, a, b, metres)
   local from, to = zsets.score(ctx, key, a), zsets.score(ctx, key, b)
-  return from and to and M.distance(geo.distance(from, to, M.is_exact(ctx)), metres) or null
+  return from and to and M.distance(geo.distance(from, to, ctx:must_be_portable()), metres) or null
 end
 
 command.command("GEODIST", {

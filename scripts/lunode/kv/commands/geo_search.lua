@@ -138,7 +138,7 @@ end
 local function find(search)
   local ctx, value = search.ctx, search.value
   local db, most = ctx.db, search.any and search.count or nil
-  local shape = geo.shape(search.longitude, search.latitude, places.is_exact(ctx), search.width, search.height)
+  local shape = geo.shape(search.longitude, search.latitude, ctx:must_be_portable(), search.width, search.height)
   if keys.is_packed(value) then
     return shape:find(db.zsets:unpack(value, keys.payload_start(value)), most)
   end

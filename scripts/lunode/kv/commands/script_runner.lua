@@ -233,7 +233,7 @@ function methods:run(one, words, keys, read_only, brief)
     error(BEHIND_WRITES, 0)
   end
   local reads = read_only or one.read_only
-  local asks = reads or self.executor.watched or ctx.as ~= nil or self.executor.groups ~= false
+  local asks = reads or ctx.as ~= nil or self.executor:needs_every_call()
   self.database = db.number
   local seed, protocol = seed_of(self, writing), session and ctx:protocol() or 2
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)
@@ -269,6 +269,11 @@ function M.of(ctx)
     node.scripts = runner
   end
   return runner
+end
+
+---Abandons the interpreter in the middle of a script: the next script gets a new runner.
+function methods:discard()
+  self.node.scripts = nil
 end
 
 ---Raises where a command for a script cannot have so many keys.

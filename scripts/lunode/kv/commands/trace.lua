@@ -10,9 +10,11 @@ local NO_CLUSTER = resp.error("ERR This instance is no member of a cluster")
 local STARTING = resp.error("LOADING this member is reading its log")
 local BAD_SECONDS = resp.error("ERR seconds must be an integer from 0 to 3600")
 
+local traces = setmetatable({}, { __mode = "k" }) -- by node
+
 local function tell(node)
   local list = {}
-  for i, seen in ipairs(node.trace and node.trace.seen or {}) do
+  for i, seen in ipairs(traces[node] and traces[node].seen or {}) do
     local events = {}
     for n, event in ipairs(seen.events) do
       events[n] = { ("%.6f"):format(event[1]), event[2] }
@@ -39,11 +41,11 @@ command.command("RAFT|TRACE", {
     if not seconds or seconds < 0 or seconds > MOST_SECONDS then
       return BAD_SECONDS
     end
-    if node.trace then
-      node.trace:close()
+    if traces[node] then
+      traces[node]:close()
     end
     if seconds > 0 then
-      node.trace = require("lunode.kv.node.trace").start(node, key, seconds)
+      traces[node] = require("lunode.kv.node.trace").start(node, key, seconds)
     end
     return resp.OK
   end,

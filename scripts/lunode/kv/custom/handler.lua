@@ -11,7 +11,6 @@ local resp = require "lunode.resp"
 local M = {}
 
 M.INSTRUCTIONS = 100000000
-local MEMBER_INSTRUCTIONS = 25000000 -- so that an endless loop ends within the default election timeout
 local MEMORY = 1 << 30 -- bytes of all strings that a handler creates
 local SECONDS = 5 -- for built-in commands, whose instructions are not counted
 local CALL_BYTES = 32 -- counted for each recorded call, in addition to its arguments
@@ -164,9 +163,7 @@ function ctx_methods:call(...)
   local entry = context.callable(name, args, command.find_registered)
   if entry.custom then
     check_usable(run)
-    if run.ctx.node.groups then
-      run.ctx.node.groups:check(entry, args)
-    end
+    run.ctx.node.executor:check_keys(entry, args)
     return context.decode(entry.custom.run(self, args))
   elseif run.in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
@@ -289,7 +286,7 @@ function M.run(ctx, handler, args, options)
     ctx = ctx, facade = {}, calls = options.logged and {} or nil, max_bytes = options.max_bytes, bytes = 0,
     deadline = loop.time() + SECONDS, exceeded = nil, call_failed = false, on_script = options.on_script, ended = false,
     in_script = options.in_script,
-    instructions = ctx.node.cluster and math.min(M.INSTRUCTIONS, MEMBER_INSTRUCTIONS) or M.INSTRUCTIONS,
+    instructions = math.min(M.INSTRUCTIONS, ctx.node.writes.max_instructions or M.INSTRUCTIONS),
   }
   run.facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
   -- The handler gets a copy, because the original arguments go into the log after it has run.

@@ -18,8 +18,7 @@ local resp = require "lunode.resp"
 
 local M = {}
 
-local MAX_BYTES = 512 << 20 -- of a reply, or of a recording on a standalone node
-local MAX_CLUSTER_BYTES = 12 << 20 -- of a recording in a cluster, where an entry has at most 16 MiB
+local MAX_BYTES = 512 << 20 -- of a reply, or of a recording if the log has no limit of its own
 local SLACK = 32 << 10 -- bytes of the log, for the declarations and for steps that record a refusal
 local SCRIPT_STEPS = 30000000 -- charged to a calling script for each second that a handler takes
 
@@ -67,7 +66,7 @@ end
 ---@param recording lunode.kv.recording?
 ---@return integer bytes  that the next step may take
 local function room_for_step(ctx, recording)
-  return recording and (ctx.node.cluster and MAX_CLUSTER_BYTES or MAX_BYTES) - recording.bytes or MAX_BYTES
+  return recording and (ctx.node.writes.max_recording or MAX_BYTES) - recording.bytes or MAX_BYTES
 end
 
 -- A step is {kind, value, cost, calls}; see lunode.kv.custom.outcome.
@@ -89,8 +88,8 @@ local function run_handler(ctx, name, args, recording, publishes, call)
   end
   local began = loop.time()
   local outcome = as_handler(publishes, handler.run, ctx, function(facade, own_args)
-    if entry.options.getkeys and ctx.node.groups then -- a function, which the logged declaration lacks
-      ctx.node.groups:check(entry, own_args)
+    if entry.options.getkeys then -- a function, which the logged declaration lacks
+      ctx.node.executor:check_keys(entry, own_args)
     end
     return entry.custom.run(facade, own_args)
   end, args, {
@@ -157,7 +156,7 @@ local function replay_or_record(ctx, name, args, recording, call)
     error(NOT_RECORDED, 0)
   end
   -- In slices a script can be killed, and each member would learn that at another point.
-  local may_wait = recording.pending[part] or ctx.node.cluster and not ctx.node.lasting
+  local may_wait = recording.pending[part] or ctx.node.writes.recordings and not ctx.node.lasting
   error(may_wait and errors.NEEDS_RECORDING or TOO_LATE, 0)
 end
 

@@ -75,7 +75,7 @@ end
 ---@return string? address  "HOST:PORT"; nil: it ends
 function methods:own_address()
   local node = self.node
-  local host = members.split(node.announced)
+  local host = members.split(node.writes.standing.address)
   local bound, port = node.server.redirecting:sock()
   return bound and ("%s:%d"):format(host, port) or nil
 end
@@ -284,7 +284,7 @@ function M.open(node, given)
     self:set_map(given.map)
   end
   self.router, self.moves = routers.new(node, self), moving.new(self)
-  node.router = self.router
+  node.groups, node.router = self, self.router
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)
   end

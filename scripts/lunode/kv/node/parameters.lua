@@ -259,6 +259,7 @@ function M.defaults()
     keepalive = 300, -- seconds
     timeout = 0, -- seconds
     protected = false,
+    changed = {}, -- the names that CONFIG SET has set, for CONFIG REWRITE
     maxmemory_clients = tostring(client_limits.CLIENT_MEMORY),
     client_memory = client_limits.CLIENT_MEMORY, -- bytes; 0: no limit
   }

@@ -112,7 +112,7 @@ end
 ---@param on_end fun(err: string?)
 function M.rewrite(node, on_end)
   local path, changed = node.config_file, {}
-  for name in next, node.changed or {} do
+  for name in next, node.settings.changed do
     changed[name] = parameters.parameters[name].get(node)
   end
   local users = not node.aclfile and node.acl:list() or nil -- else they are in that file

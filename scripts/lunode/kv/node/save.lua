@@ -51,14 +51,13 @@ end
 ---@param node lunode.kv.node
 ---@return lunode.kv.save
 function M.new(node)
-  node.copies = copies.new(function()
-    return node.replica.store
-  end, function()
-    return estimate(node.db)
-  end)
   return setmetatable({
     node = node,
-    copies = node.copies,
+    copies = copies.new(function()
+      return node.replica.store
+    end, function()
+      return estimate(node.db)
+    end),
     last = node.started // 1000,
     ok = true,
     slot = nil,

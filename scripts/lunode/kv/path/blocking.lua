@@ -310,9 +310,9 @@ local function attempt(self, waiter, key, tagged)
       end,
     }
   end
-  ctx.session, proxy.command = proxy, waiter.entry
   local refusal = waiter.entry.write and writes:refusal_of(waiter.entry, args, proxy)
-  local bytes = refusal and resp.encode(refusal) or self.node.executor:execute(waiter.entry, args, proxy.protocol)
+  local bytes = refusal and resp.encode(refusal)
+    or self.node.executor:execute_for(proxy, waiter.entry, args, proxy.protocol)
   ctx.session = nil
   self:settle(waiter, bytes, errors.refusal_of(refusal))
 end

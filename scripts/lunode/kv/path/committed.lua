@@ -58,13 +58,9 @@ end
 
 local function run(node, request, entry, args, database)
   local session, protocol = request and request.session, request and request.protocol
-  node.ctx.session = session
   node.executor:select(database or 0)
-  if session then
-    session.command = entry
-  end
   node.executor.applying = entry
-  local bytes, _, faulty, refusal = node.executor:execute(entry, args, protocol)
+  local bytes, _, faulty, refusal = node.executor:execute_for(session, entry, args, protocol)
   if bytes == errors.LASTS then
     bytes, faulty = lasting.run(node, session, entry, args)
   end

@@ -134,6 +134,13 @@ function methods:is_logged()
   return self.db.writing and not self.node.executor.is_legacy
 end
 
+---Whether other machines run the command too, so that floating-point results must be the same on all of them.
+---@private
+---@return boolean
+function methods:must_be_portable()
+  return self.db.writing and self.node.writes.is_replicated
+end
+
 ---Of the replies of whoever sent the command.
 ---@return 2|3
 function methods:protocol()

@@ -173,6 +173,19 @@ function methods:slot_of(entry, args)
   return self.groups and self.groups:slot_of(entry, args)
 end
 
+---Raises if this node does not serve the keys of a command that bypasses `run`.
+---@param entry lunode.kv.entry
+---@param args string[]
+function methods:check_keys(entry, args)
+  return self.node.groups and self.node.groups:check(entry, args)
+end
+
+---Whether each call of a script has to go through `run`.
+---@return boolean
+function methods:needs_every_call()
+  return self.watched or self.groups ~= false
+end
+
 ---Calls a handler, for whoever it is. Raises what it raises: then `fail`.
 ---@param entry lunode.kv.entry
 ---@param handler function  the entry's `run`, with a list of arguments, or its `short`, with those of a short message
@@ -288,6 +301,21 @@ function methods:execute(entry, args, protocol)
   local value, faulty = self:fail(entry, result)
   local bytes = resp.encode(value, protocol)
   return bytes, true, faulty, errors.refusal_of(value) or self.recording and errors.decode_refusal(bytes) or nil
+end
+
+---As `execute`, as the current command of a session. After a command of a transaction, that is EXEC again.
+---@param session lunode.kv.session?
+function methods:execute_for(session, entry, args, protocol)
+  local outer = session and self.ctx.in_transaction and session.command
+  self.ctx.session = session
+  if session then
+    session.command = entry
+  end
+  local bytes, failed, faulty, refusal = self:execute(entry, args, protocol)
+  if outer then
+    session.command = outer
+  end
+  return bytes, failed, faulty, refusal
 end
 
 ---The command that runs has failed, or the reply of the one that has just run cannot be encoded: as if it had never

@@ -154,8 +154,7 @@ local function begin(self, on_end)
   if begin_entry(self) then
     local session = self.session
     return step(self, coroutine.create(function()
-      session.command = self.entry
-      return self.node.executor:execute(self.entry, self.args, session.protocol)
+      return self.node.executor:execute_for(session, self.entry, self.args, session.protocol)
     end), on_end)
   end
   loop.timer(RETRY, function(timer)

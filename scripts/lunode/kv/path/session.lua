@@ -10,6 +10,7 @@ local M = {}
 ---has no reply of its own, and is postponed like all that comes behind such a command: then nothing is left to do.
 M.UNBLOCK = "\0unblock"
 
+---Each field has one module that writes it. The optional fields of other modules are absent from a new session.
 ---@class lunode.kv.session
 ---@field node lunode.kv.node
 ---@field conn lunode.conn
@@ -30,6 +31,7 @@ M.UNBLOCK = "\0unblock"
 ---@field special boolean   it is not plain, or its order is busy: its commands cannot take the fast path
 ---@field multi table?       what it has queued since MULTI
 ---@field subscriptions table?  the names and the counts of its subscriptions (kv.channels)
+---@field tracking table?  its modes of CLIENT TRACKING (kv.path.tracking)
 ---@field watching table<string, table>?  the keys that it watches
 ---@field blocked lunode.kv.blocking_waiter?  it waits for an element
 ---@field closed boolean
@@ -58,7 +60,7 @@ function M.without_connection(node, fields)
   local session = {
     node = node, id = 0, name = "", protocol = 2, database = 0, authenticated = true,
     set_busy = function() end,
-    set_name = methods.set_name,
+    set_name = methods.set_name, set_read_mode = methods.set_read_mode,
     quit = function() end,
     select = function(_, number)
       node.executor:select(number)
@@ -87,41 +89,27 @@ function M.new(node, conn, id, now, redirects)
     authenticated = true,
     user_name = "default",
     user = nil,
-    ticket = nil,
     created = now,
     last = now,
-    command = nil,
     order = nil,
     is_busy = false,
     is_plain = true,
     special = false,
     gets_names = false, -- its commands come with their names as they were sent
-    multi = nil,
-    subscriptions = nil,
     watching = nil,
-    blocked = nil,
     silence = nil, -- "off": it wants no replies; "skip": not the next one
     quiet = false, -- the command under way gets none
     monitors = false, -- it sees what the others send
     no_evict = nil,
-    tracking = nil,
     watched = false, -- it has sent WATCH since the last EXEC or DISCARD: so `watching` may still be filled
     closed = false,
-    proposal = nil,
-    watch_id = nil,
     read_mode = nil,
     max_age = 0,
     redirects = redirects,
     redirects_at_first = redirects,
     is_node = false,
     find = nil,
-    handshake = nil,
-    own_link = nil,
-    unblocks = nil,
     epoch = 0,
-    fenced = nil,
-    watched_slot = nil,
-    watched_keys = nil,
   }, session_mt)
   self.order = orders.new(self)
   node.acl:welcome(self)
@@ -166,6 +154,25 @@ function methods:set_name(name)
   self.name = name
 end
 
+---@param name string
+---@param user lunode.acl.user?  nil if the user may do everything
+function methods:set_user(name, user)
+  self.user_name, self.user = name, user
+end
+
+---@param mode "leader"|"stale"|nil
+---@param max_age number?  seconds (default: no limit)
+---@param redirects true?  the client has shown that it is cluster-aware
+function methods:set_read_mode(mode, max_age, redirects)
+  self.read_mode, self.max_age, self.redirects = mode, max_age or math.huge, redirects or self.redirects
+end
+
+---@param is_on boolean
+function methods:set_no_evict(is_on)
+  self.no_evict = is_on or nil
+  self.node.channels:set_limit(self)
+end
+
 ---@param silence "off"|"skip"|"skipped"|nil
 function methods:set_silence(silence)
   self.silence = silence
@@ -194,16 +201,15 @@ function methods:become_node(name, find)
   self:set_authenticated(true)
 end
 
----Back to how a new connection is: RESET.
+---RESET. The caller has ended its transaction.
 function methods:reset()
   self:select(0)
-  self.name, self.read_mode, self.redirects = "", nil, self.redirects_at_first
-  self.multi, self.watched, self.silence, self.quiet, self.no_evict = nil, false, nil, false, nil
+  self.name, self.read_mode, self.redirects, self.silence = "", nil, self.redirects_at_first, nil
   self:unwatch()
   self.node.monitors:remove(self)
   self.node.tracking:stop(self)
   self.node.channels:forget(self)
-  self.node.channels:set_limit(self)
+  self:set_no_evict(false)
   self.node.acl:welcome(self)
   self:set_protocol(2)
 end

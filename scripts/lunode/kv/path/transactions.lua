@@ -67,16 +67,13 @@ local function run_each(ctx, args, seed)
     if entry.custom and seed then
       node.executor:require_recording() -- a replay must know whether the command wrote
     end
-    if session then
-      session.command = entry
-      entry = entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
-    end
+    entry = session and entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
     if session or entry.write or entry.may_replicate or entry.name == "select" then
       if session and session.conn and node.monitors.count > 0 then
         node.monitors:show(session, entry, name, own)
       end
       db.writing, ctx.seed, node.executor.part = false, seed and seed + at, at
-      local bytes, _, at_fault = node.executor:execute(entry, own, session and session.protocol)
+      local bytes, _, at_fault = node.executor:execute_for(session, entry, own, session and session.protocol)
       replies[#replies + 1] = bytes
       changed, faulty = changed or db.changed, faulty or at_fault
     end
@@ -91,7 +88,7 @@ local function ignore() end
 local function run(ctx, args)
   local node, db, session = ctx.node, ctx.db, ctx.session
   local executor, on_expired, records, writing = node.executor, db.on_expired, node.executor.records, db.writing
-  local outer, database = session and session.command, db.number
+  local database = db.number
   db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
   executor:set { records = false }
   ctx.in_transaction, executor.transaction_bytes = true, args.bytes or 0
@@ -105,7 +102,6 @@ local function run(ctx, args)
     error(replies, 0)
   end
   if session then
-    session.command = outer
     node.dispatcher.interrupt() -- it may have selected another database
     if faulty then
       session:quit()
@@ -207,6 +203,7 @@ local function ends(session)
   session.multi, session.watched = nil, false
   session:update()
 end
+M.reset = ends
 
 -- EXEC as it arrives: (its reply), or (nil, the entry to run, its arguments).
 local function exec(session)
