@@ -80,3 +80,19 @@ sim_it("members answer a mixed pipeline in order, under the user of each command
   end
   cluster:agree()
 end)
+
+sim_it("members put a slow command that fails into the slow log", { seeds = 1 }, function(world)
+  local cluster, value = cluster_kit.cluster(world, 3), ("v"):rep(100)
+  cluster:leader()
+  for _, place in ipairs(cluster.places) do
+    kv_kit.ask_at(world, place, { "CONFIG", "SET", "slowlog-log-slower-than", "0" }, { "SET", "n", "1" })
+  end
+  for _, place in ipairs(cluster.places) do
+    for _, words in ipairs { { "LPUSH", "n", value }, { "HSET", "n", "f", value }, { "HGET", "n", value } } do
+      local replies = kv_kit.ask_at(world, place, words, { "SLOWLOG", "GET", "1" })
+      assert.matches("^WRONGTYPE", replies[1].err)
+      assert.same(words[#words], table.remove(replies[2][1][4]))
+    end
+  end
+  cluster:agree()
+end)

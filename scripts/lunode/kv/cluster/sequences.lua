@@ -69,7 +69,10 @@ function M.new(node, log)
   return setmetatable({
     node = node, log = log, buffer = batch.new(), session = nil, entry = nil, kinds = {}, reads = nil, writes = nil,
     registered = -1, is_mixed = false, reader = new_reader(node.executor), writer = new_writer(node.executor),
-    options = { on_error = errors.with_traceback },
+    options = { on_error = function(err)
+      node.executor:keep_arguments() -- the views end before `fail` runs
+      return errors.with_traceback(err)
+    end },
   }, metatable)
 end
 

@@ -331,6 +331,13 @@ function methods:undo()
   self.ctx.seed, self.ctx.events = nil, nil
 end
 
+---Copies the arguments that `fail` may put into the slow log, if they are views.
+function methods:keep_arguments()
+  if self.started then
+    self.a = list(self.a, self.b, self.c)
+  end
+end
+
 ---Undoes a command that has raised.
 ---@param entry lunode.kv.entry?
 ---@param err any
@@ -344,8 +351,8 @@ function methods:fail(entry, err)
   end
   if entry and self.started then
     self.node.timing:took(entry, clock() - self.started, list, self.a, self.b, self.c)
-    self.started = nil
   end
+  self.started = nil
   local value, faulty = errors.answer_for(entry, err)
   self:count_error(entry, errors.code(value))
   return value, faulty
