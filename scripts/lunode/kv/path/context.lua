@@ -135,7 +135,6 @@ function methods:is_logged()
 end
 
 ---Whether other machines run the command too, so that floating-point results must be the same on all of them.
----@private
 ---@return boolean
 function methods:must_be_portable()
   return self.db.writing and self.node.writes.is_replicated

@@ -10,7 +10,8 @@ local M = {}
 ---has no reply of its own, and is postponed like all that comes behind such a command: then nothing is left to do.
 M.UNBLOCK = "\0unblock"
 
----Each field has one module that writes it. The optional fields of other modules are absent from a new session.
+-- Each field has one module that writes it. The optional fields of other modules are absent from a new session.
+
 ---@class lunode.kv.session
 ---@field node lunode.kv.node
 ---@field conn lunode.conn
