@@ -152,7 +152,7 @@ static void gaps_are_bounded_and_those_in_use_stay(void **state) {
     (void)state;
     struct ln_gaps gaps = {0};
     ln_gaps_add(&gaps, &(struct ln_range){.from = "a", .from_len = 1, .to = "b", .to_len = 1}, 1);
-    ln_gaps_add(&gaps, &(struct ln_range){.from = "k", .from_len = 1}, 3 * LN_GAPS_MAX);
+    ln_gaps_add(&gaps, &(struct ln_range){.from = "k", .from_len = 1}, (uint64_t)3 * LN_GAPS_MAX);
     for (int i = 0; i < 3 * LN_GAPS_MAX; i++) {
         ln_gaps_remove_key(&gaps, key_of(i), 7);
         assert_non_null(ln_gaps_find(&gaps, "a", 1, false));

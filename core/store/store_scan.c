@@ -64,7 +64,7 @@ static int scan_new(struct ln_store *s, struct ln_snapshot *snapshot, const void
         free(scan);
         return -ENOMEM;
     }
-    if (start_len)
+    if (start && start_len)
         memcpy(scan->last, start, start_len);
     scan->last_len = start_len;
     scan->has_last = start != NULL;
