@@ -3,7 +3,6 @@ local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
 local function has(text, out)
   assert.is_truthy(out:find(text), out)
@@ -24,14 +23,11 @@ describe("lunode attach", function()
     local node = lunode.kv {
       password = "hush", env = { LUNODE_CLUSTER_SECRET = secret },
       "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address,
+      "--election-timeout", "9000", -- an evaluation may run for a third of it
     }
     local whole = "show(node, { depth = 12, items = 1000, size = 2000000 })"
     for _, code in ipairs { whole, "node.cluster.options.secret", "node.requirepass" } do
-      local exit, out, err
-      wait.till(function() -- on a busy machine, showing the whole node can exceed a member's limit of 0.1 s
-        exit, out, err = lunode.run { "attach", "-e", code, node.dir }
-        return not err:find "without waiting; the limit is"
-      end, 60, "an evaluation within the limit")
+      local exit, out, err = lunode.run { "attach", "-e", code, node.dir }
       assert.same({ 0, "" }, { exit, err })
       has("%(redacted%)", out)
       assert.is_nil(out:find(secret, 1, true) or out:find('"hush"', 1, true))
