@@ -52,7 +52,9 @@ local NOTES = {
   migrate = "`lunode import` brings the keys of a Redis server",
   module = "`lunode run` starts a node with your own commands in Lua",
   monitor = "the output limits of subscribers hold for it; the names of short commands are shown "
-    .. "in lower case, EXEC before its commands, and a monitor's own commands before their replies",
+    .. "in lower case, EXEC before its commands, SELECT under the previous database, and a monitor's own commands "
+    .. "before their replies",
+  exec = "EXECABORT if the user has lost the permission for a queued command, where Redis refuses that command alone",
   move = "of a large collection as COPY; not in a cluster",
   ["object|encoding"] = "what Redis chooses for such a value when it is set as a whole",
   ["object|idletime"] = "always 0",

@@ -96,3 +96,30 @@ sim_it("members put a slow command that fails into the slow log", { seeds = 1 },
   end
   cluster:agree()
 end)
+
+sim_it("a change of a user applies to the commands pipelined behind it", { seeds = 1 }, function(world)
+  local cluster = cluster_kit.cluster(world, 3)
+  cluster:leader()
+  for _, place in ipairs(cluster.places) do
+    kv_kit.ask_at(world, place, { "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all" })
+    local replies = kv_kit.ask_at(world, place, { "AUTH", "app", "pw" }, { "ACL", "SETUSER", "app", "-get" },
+      { "GET", "a" })
+    assert.matches("^NOPERM", tostring(type(replies[3]) == "table" and replies[3].err))
+  end
+end)
+
+sim_it("MONITOR does not show what other groups forward", { seeds = 1 }, function(world)
+  local moving = moves_kit.start(world, { g1 = 1, g2 = 1 })
+  local seen, place = {}, moving.places[2]
+  world:node("monitor", function()
+    require("lunode.tcp_client").connect(place.host, place.port, { on_read = function(_, data)
+      seen[#seen + 1] = data
+    end }):write "MONITOR\r\n"
+  end)
+  world:run(1)
+  kv_kit.ask_at(world, moving.places[1], { "SET", FREE, "forwarded" })
+  kv_kit.ask_at(world, place, { "SET", FREE, "own" })
+  world:run(1)
+  assert.matches('"own"', table.concat(seen))
+  assert.not_matches('"forwarded"', table.concat(seen))
+end)

@@ -66,7 +66,7 @@ local function start(node, session, entry, args)
   end
   local request = order:add(entry, args, 1)
   session.command, request.user = entry, entry.lasts and session.user
-  if entry.blocks or is_barrier then
+  if entry.blocks or is_barrier or entry == acl.CHANGE then -- later commands are authorized by its result
     order:drain(entry.blocks)
   end
   node.router:route(request)

@@ -73,14 +73,14 @@ end
 -- They end it.
 local LAST = { reset = true, quit = true }
 
----Shows a command that is about to run. Those of administrators are shown to nobody.
+---Shows a command that is about to run. Administrative ones, and those that other nodes forward, are not shown.
 ---@param session lunode.kv.session
 ---@param entry table
 ---@param name string
 ---@param args string[]
 ---@param script_database? integer  if the session's script runs it: the database that the script has selected
 function methods:show(session, entry, name, args, script_database)
-  if entry.admin then
+  if entry.admin or session.is_node then
     return
   end
   local microseconds = math.floor(loop.time() * 1000000)
