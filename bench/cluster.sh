@@ -100,10 +100,10 @@ cpu_of() { # NAME: of all its processes, and of the one that takes the commands
   leading=$("$build/bench/cpu_time" "$(pid_of "$(cat "$work/$1/leader")")")
 }
 
-load_redis() { # NAME SET|GET REQUESTS -> ops/s, p50 us, p99 us
+load_redis() { # NAME SET|GET REQUESTS [PIPELINE] -> ops/s, p50 us, p99 us
   address=$(cat "$work/$1/leader_address" 2>/dev/null || address_of "$1")
   timeout 300 redis-benchmark -h 127.0.0.1 -p "${address##*:}" -t "$(echo "$2" | tr SETG setg)" -n "$3" -c $clients \
-    -r 100000 -d 64 --csv 2>>"$work/$1/log" |
+    -P "${4:-1}" -r 100000 -d 64 --csv 2>>"$work/$1/log" |
     awk -F'","' 'NR == 2 { printf "%s\t%s\t%s\n", $2, $5 * 1000, $7 * 1000; ok = 1 } END { exit !ok }'
 }
 
@@ -140,12 +140,25 @@ compare_cluster() { # SET|GET REQUESTS NAME...: each in turn
   done
 }
 
+compare_pipelined() { # SET|GET REQUESTS: the leader alone, beside the single node
+  for name in lunode single; do
+    case " $running " in *" $name "*) ;; *) continue ;; esac
+    cpu_of "$name"
+    leading_before=$leading
+    fields=$(load_redis "$name" "$1" "$2" 16) || lost "$name"
+    cpu_of "$name"
+    record "$1, one node's CPU, pipeline 16" "$name" "$2" "$((leading - leading_before))	$fields"
+  done
+}
+
 bench_cluster() {
   contenders="lunode etcd single"
   start_all start_cluster
   for rep in $(seq "$reps"); do
     compare_cluster SET "$requests" lunode etcd single
     compare_cluster GET "$requests" lunode etcd
+    compare_pipelined SET $((requests * 4))
+    compare_pipelined GET $((requests * 4))
   done
   { tell_memory && catch_up; } >"$work/notes"
 }

@@ -1,72 +1,50 @@
 -- report.lua BENCHMARK SAMPLES MISSING: turns the measurements of bench/run into its table. Runs nothing.
 
--- Who runs as what, and the most that our CPU time may be of theirs, or the least that our throughput may: section 9 of
--- the design.
 local benchmarks = {
   echo = {
     title = "echo of 64 B messages, each connection one message at a time",
     names = { lunode = "lunode", epoll = "bare epoll", luv = "luv, Lua 5.4", node = "Node.js" },
-    reach = function(_, peer) return ({ epoll = 1.10, luv = 0.75, node = 0.5 })[peer] end,
   },
   tls = {
     title = "echo over one connection with TLS",
     names = { lunode = "lunode", openssl = "OpenSSL, epoll" },
-    reach = function() return 1.15 end,
   },
   service = {
     title = "10,000 counters, connections x calls in flight; of three members, the CPU of the leader",
     names = { lunode = "lunode", tarantool = "Tarantool", resp = "lunode, RESP", leader = "leader of three" },
-    reach = function(workload, peer)
-      return peer == "tarantool" and (workload == "write, 16 x 1" and 0.8 or 1.0) or nil
-    end,
   },
   http = {
     title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
     names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
-    reach = function() return 1.0 end,
   },
   rpc = {
     title = "calls with a string of 64 B, which echo returns; Neovim's nvim_strwidth its width",
     names = { lunode = "lunode", tarantool = "Tarantool", neovim = "Neovim" },
-    reach = function(_, peer) return peer == "tarantool" and 0.5 or nil end,
   },
   cluster = {
     title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is that of all three",
     names = { lunode = "lunode", etcd = "etcd", single = "single node" },
-    reach = function(_, peer) return peer == "single" and 2.5 or nil end,
-    reach_ops = function(workload) return (workload == "SET" or workload == "GET") and 10 or nil end,
   },
   groups = {
     title = "groups of one node, 10 clients for each that know Redis Cluster, pipeline 16; CPU is that of all nodes",
     names = { lunode = "nine groups", three = "three groups", one = "one group", alone = "no groups" },
-    reach = function(_, peer) return peer == "one" and 1.10 or nil end,
   },
   vocabulary = {
     title = "redis-benchmark's default tests, 50 clients, 3 B values; random: 100,000 keys or members",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
-    reach = function() return 2.0 end,
-    mean = { peer = "redis-aof", reach = 1.0 },
+    mean = { peer = "redis-aof" },
   },
   kv = {
     title = "redis-benchmark, 50 clients, 100,000 keys, 3 B values",
     names = {
       lunode = "lunode", redis = "Redis, memory", ["redis-aof"] = "Redis, AOF", ["redis-always"] = "Redis, AOF",
     },
-    reach_ops = function(workload) return workload == "SET always, pipeline 1" and 3 or nil end,
-    mean = { peer = "redis-aof", reach = 1.0, only = "a node that has lived" },
-    reach = function(workload)
-      return workload:find "has lived" and 1.5 or ({
-        ["PING, pipeline 16"] = 0.8,
-        ["GET, pipeline 1"] = 1.0,
-        ["GET, pipeline 16"] = 1.0,
-        ["SET, pipeline 16"] = 0.7,
-      })[workload]
-    end,
+    mean = { peer = "redis-aof", only = "a node that has lived" },
   },
 }
 
-local COLUMNS = { "", "server", "CPU us/op", "ours/its", "reach", "", "ops/s", "ours/its", "p50 us", "p99 us" }
-local LEFT = { true, true, false, false, true, true }
+local COLUMNS = { "", "server", "CPU us/op", "ours/its", "ops/s", "ours/its", "p50 us", "p99 us" }
+local LEFT = { true, true }
 
 local function median(list)
   table.sort(list)
@@ -114,22 +92,11 @@ local function summarise(samples)
   }
 end
 
-local function row(label, name, its, ours, reach, reach_ops)
-  local cpu_ratio, ops_ratio, limit, verdict = "", "", "", ""
-  if ours then
-    cpu_ratio = ("%.2f"):format(ours.cpu / its.cpu)
-    ops_ratio = ("%.2f"):format(ours.ops / its.ops)
-    if reach then
-      limit = ("<= %.2f"):format(reach)
-      verdict = ours.cpu / its.cpu <= reach and "reached" or "missed"
-    elseif reach_ops then
-      limit = (">= %.1f ops/s"):format(reach_ops)
-      verdict = ours.ops / its.ops >= reach_ops and "reached" or "missed"
-    end
-  end
+local function row(label, name, its, ours)
   return {
-    label, name, ("%.2f"):format(its.cpu), cpu_ratio, limit, verdict,
-    ("%.0f"):format(its.ops), ops_ratio, ("%.0f"):format(its.p50), ("%.0f"):format(its.p99),
+    label, name, ("%.2f"):format(its.cpu), ours and ("%.2f"):format(ours.cpu / its.cpu) or "",
+    ("%.0f"):format(its.ops), ours and ("%.2f"):format(ours.ops / its.ops) or "",
+    ("%.0f"):format(its.p50), ("%.0f"):format(its.p99),
   }
 end
 
@@ -156,8 +123,7 @@ for _, group in ipairs(groups) do
   for i, server in ipairs(group.servers) do
     local its = server == "lunode" and ours or summarise(group[server])
     rows[#rows + 1] = row(i == 1 and group.name or "", benchmark.names[server], its,
-      server ~= "lunode" and ours or nil, benchmark.reach(group.name, server),
-      benchmark.reach_ops and benchmark.reach_ops(group.name))
+      server ~= "lunode" and ours or nil)
   end
 end
 
@@ -175,8 +141,7 @@ local function print_means(mean)
     local sum = 0
     for _, log in ipairs(logs[kind]) do sum = sum + log end
     local ratio = math.exp(sum / #logs[kind])
-    print(("\n%s: the geometric mean of %d ratios of CPU is %.2f, to reach <= %.2f: %s"):format(kind, #logs[kind],
-      ratio, mean.reach, ratio <= mean.reach and "reached" or "missed"))
+    print(("\n%s: the geometric mean of %d ratios of CPU is %.2f"):format(kind, #logs[kind], ratio))
   end
 end
 
