@@ -218,3 +218,12 @@ describe("the map of groups", function()
     refused("is 1 to 1000", maps.add_group(map, "g1", 0))
   end)
 end)
+
+describe("the samples of the etcd map", function()
+  for format = 1, 2 do
+    it(("of format %d are read without loss"):format(format), function()
+      local text = require("lunode.test.tmp").read(("spec/formats/etcd-map/%d.json"):format(format))
+      assert.same(json.decode(text), json.decode(maps.encode(assert(maps.decode(text)))))
+    end)
+  end
+end)
