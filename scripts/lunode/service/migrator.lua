@@ -9,15 +9,13 @@ local rows = require "lunode.service.rows"
 
 local M = {}
 
----Rows of a step without clients, and at least with them. Specs lower them.
-M.limits = { idle = 1000, busy = 50 }
+---Rows of a step without clients, and with them: every member applies a step before it answers later calls, so larger
+---steps raise the clients' latency. Specs lower them.
+M.limits = { idle = 1000, busy = 100 }
 local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
--- While clients call, converting takes this share of a step's latency. So a step adds little to a commit, and slow
--- disks or networks do not hold the migration back.
-local SHARE = 0.2
 -- A write that arrives while a step is being committed waits for it. So while clients call, the pause after a step is
--- a share of its latency, within these seconds. With SHARE, conversions take an eighth of the leader's time.
-local PAUSE, MIN_PAUSE, MAX_PAUSE = 0.5, 0.001, 1
+-- as long as its latency, within these seconds.
+local MIN_PAUSE, MAX_PAUSE = 0.001, 1
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
 local NO_ARGUMENTS = { n = 0 }
@@ -32,7 +30,6 @@ local NO_ARGUMENTS = { n = 0 }
 ---@field resumes_at number
 ---@field order integer  the member's count of calls at the last step
 ---@field busy_until number
----@field busy_rows number  of the next step, if clients call
 ---@field reports_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.migrator" }
@@ -42,7 +39,7 @@ local metatable = { __index = methods, __name = "lunode.service.migrator" }
 function M.new(member)
   return setmetatable({
     member = member, is_running = false, timer = nil, max_rows = math.huge, failure = nil, failed_code = nil,
-    resumes_at = 0, order = 0, busy_until = 0, busy_rows = 0, reports_at = 0,
+    resumes_at = 0, order = 0, busy_until = 0, reports_at = 0,
   }, metatable)
 end
 
@@ -73,13 +70,11 @@ end
 local function run(job, writer)
   local machine, pending = writer.machine, writer.pending
   job.err, job.total, job.row, job.code_id, job.batch = nil, nil, nil, machine.code_id, writer.open.jobs
-  local started = loop.clock()
   if machine.code and migration.state(pending) then
     job.err = select(3, writer:execute(function()
       convert_some(job, machine, pending)
     end, NO_ARGUMENTS, nil, true))
   end
-  job.seconds = math.max(loop.clock() - started, 1e-6)
   if job.total and not job.err then
     writer:effects().migrated = true
   end
@@ -133,7 +128,7 @@ local function was_done(self, job, latency)
     self.failure, self.max_rows = nil, self.max_rows < M.limits.idle and self.max_rows + 1 or math.huge
     report(self, job)
   end
-  local pause = math.min(math.max(PAUSE * latency, MIN_PAUSE), MAX_PAUSE)
+  local pause = math.min(math.max(latency, MIN_PAUSE), MAX_PAUSE)
   self.timer = loop.timer(loop.now() < self.busy_until and pause or 0, function()
     self.is_running = false
     self:look()
@@ -152,14 +147,11 @@ function methods:look()
   elseif member.order ~= self.order then
     self.order, self.busy_until = member.order, now + BUSY
   end
-  local share = now < self.busy_until and math.max(M.limits.busy, self.busy_rows)
   self.is_running = true
   member.writer:add {
-    run = run, rows = math.min(self.max_rows, M.limits.idle, share or math.huge),
+    run = run, rows = math.min(self.max_rows, M.limits.idle, now < self.busy_until and M.limits.busy or math.huge),
     done = function(job)
-      local latency = loop.clock() - now
-      self.busy_rows = job.seconds and math.floor(job.rows * SHARE * latency / job.seconds) or 0
-      was_done(self, job, latency)
+      was_done(self, job, loop.clock() - now)
     end,
   }
 end
