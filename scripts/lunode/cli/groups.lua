@@ -19,6 +19,7 @@ local SETTLING = 5   -- seconds in which groups that have just been started are 
 local ATTEMPTS = 5   -- to change a map that changes meanwhile
 
 local NOT_CONFIRMED = "nothing was changed: that was no yes (--yes says so without being asked)"
+local NOT_IN_TIME = "not within %g s; it goes on, see `lunode cluster groups`"
 
 ---@alias lunode.cli.ask fun(node: table, limit: number, ...: string): string?, string?  sends a command to a node
 
@@ -281,7 +282,7 @@ local function replace(given, ask, words, names)
   local ends = loop.now() + given.timeout
   while not given["no-wait"] and not are_serving(given, ask, names, changed.version) do
     if loop.now() >= ends then
-      return files.complain(("not within %g s; it goes on, see `lunode cluster groups`"):format(given.timeout))
+      return files.complain(NOT_IN_TIME:format(given.timeout))
     end
     task.sleep(AGAIN)
   end
@@ -318,7 +319,7 @@ local function change(given, ask, words)
   elseif slots > 0 and not given["no-wait"] then
     local seconds = follow(given, ask, moves, slots, changed.version)
     if not seconds then
-      return files.complain(("not within %g s; it goes on, see `lunode cluster groups`"):format(given.timeout))
+      return files.complain(NOT_IN_TIME:format(given.timeout))
     end
     local back = shown.way_back(moves)
     print(("done in %.1f s"):format(seconds) .. (back[1] and "; the way back:\n  " or "") .. table.concat(back, "\n  "))

@@ -175,6 +175,10 @@ function M.new_moves(before, after)
   return list, slots
 end
 
+local function range_text(first, last)
+  return first == last and ("%d"):format(first) or ("%d-%d"):format(first, last)
+end
+
 -- Slots by giver and taker, as people write them.
 local function pairs_of(moves)
   local list, by = {}, {}
@@ -186,8 +190,7 @@ local function pairs_of(moves)
     end
     local one = by[key]
     one.slots = one.slots + move.last - move.first + 1
-    one.ranges[#one.ranges + 1] = move.first == move.last and ("%d"):format(move.first)
-      or ("%d-%d"):format(move.first, move.last)
+    one.ranges[#one.ranges + 1] = range_text(move.first, move.last)
   end
   return list
 end
@@ -222,7 +225,7 @@ end
 local function describe(ranges)
   local words, count = {}, 0
   for i, range in ipairs(ranges) do
-    words[i] = range[1] == range[2] and ("%d"):format(range[1]) or ("%d-%d"):format(range[1], range[2])
+    words[i] = range_text(range[1], range[2])
     count = count + range[2] - range[1] + 1
   end
   return ("%s (%s%s)"):format(files.count(count, "slot"), table.concat(words, ",", 1, math.min(#words, MOST_MOVES)),

@@ -5,6 +5,7 @@
 -- nothing, deletes nothing, and announces itself until the map names it as the replacement (lunode.groups.replacement).
 --
 --   /lunode/NAME/candidates/GROUP/DISK   lunode.groups.announcement, with the leader's lease
+local addresses = require "lunode.rpc.options"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local maps = require "lunode.groups.map"
@@ -119,9 +120,8 @@ local function refuses_connections(self, group)
   for _, id in ipairs(sorted.keys(group.nodes)) do
     local address = group.nodes[id]
     if address ~= self.place:own_address() then
-      local host, port = address:match "^%[?(.-)%]?:(%d+)$"
-      port = math.tointeger(port) --[[@as integer]]
-      local stream, _, code = task.connect(host, port, { connect_timeout = PROBE_TIMEOUT })
+      local host, port = addresses.address(address, "nodes")
+      local stream, _, code = task.connect(host, assert(port), { connect_timeout = PROBE_TIMEOUT })
       if stream then
         stream:close()
       end

@@ -10,6 +10,7 @@
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local ownerships = require "lunode.groups.ownership"
+local planning = require "lunode.groups.planning"
 local read = require "lunode.groups.read"
 local restored = require "lunode.groups.restored"
 local sorted = require "lunode.sorted"
@@ -80,12 +81,9 @@ M.methods = methods
 local NO_MAP = { version = 0, groups = {}, slots = {}, moves = {} }
 
 local function use(self, map)
-  self.map, self.owners, self.is_holder, self.learned, self.epoch = map, {}, {}, {}, self.epoch + 1
+  self.map, self.owners, self.is_holder, self.learned, self.epoch = map, planning.owners(map), {}, {}, self.epoch + 1
   for _, range in ipairs(map.slots) do
     self.is_holder[range[3]] = true
-    for at = range[1], range[2] do
-      self.owners[at] = range[3]
-    end
   end
   for _, move in ipairs(map.moves) do
     self.is_holder[move.to] = true
@@ -120,8 +118,9 @@ end
 
 -- No row is deleted: a backup of the fenced cluster still has everything that it has acknowledged.
 local function fence(self, db)
-  db:put_own(FENCED_ROW, self.ownership:encode())
-  for _, range in ipairs(ownerships.ranges(self.ownership:encode())) do
+  local slots = self.ownership:encode()
+  db:put_own(FENCED_ROW, slots)
+  for _, range in ipairs(ownerships.ranges(slots)) do
     if range.part.state == "here" or range.part.state == "leaving" then
       self.ownership:set(db, range.first, range.last, "refused")
       self:are_leaving(range.first, range.last)

@@ -36,6 +36,18 @@ function M.counts(map)
   return counts, planned
 end
 
+---@param map lunode.groups.map
+---@return table<integer, string> owners  the name of each slot's group
+function M.owners(map)
+  local owners = {}
+  for _, range in ipairs(map.slots) do
+    for slot = range[1], range[2] do
+      owners[slot] = range[3]
+    end
+  end
+  return owners
+end
+
 ---The ranges of the slots for which a condition holds.
 ---@param holds fun(slot: integer): any
 ---@return integer[][]  first, last

@@ -75,16 +75,6 @@ local function follow_the_data(names, held, owners, moves)
   end
 end
 
-local function owners_of(map)
-  local owners = {}
-  for _, range in ipairs(map.slots) do
-    for slot = range[1], range[2] do
-      owners[slot] = range[3]
-    end
-  end
-  return owners
-end
-
 local function slots_of(owners)
   local slots = {}
   for slot = 0, owners[0] and maps.SLOTS - 1 or -1 do
@@ -123,7 +113,7 @@ function M.replace(map, names)
     }
     next_group = next_group + 1
   end
-  local owners = owners_of(map)
+  local owners = planning.owners(map)
   local moves = end_moves(map, held, owners)
   follow_the_data(names, held, owners, moves)
   local replaced = maps.with(map, {
@@ -141,7 +131,7 @@ end
 ---@return integer[][] empty    slots that the group serves without their data
 ---@return integer[][] dropped  slots in the backup that belong to other groups
 function M.losses(before, after, name)
-  local held, owners = set_of(assert(before.groups[name].waiting).backup), owners_of(after)
+  local held, owners = set_of(assert(before.groups[name].waiting).backup), planning.owners(after)
   local empty = planning.ranges_where(function(slot)
     return owners[slot] == name and not held[slot]
   end)

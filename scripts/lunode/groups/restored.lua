@@ -126,12 +126,7 @@ function M.take(place, db, map)
   if not row or #map.slots == 0 or M.lacks_users(place) then
     return false
   end
-  local known, own = decode(row), {}
-  for _, range in ipairs(map.slots) do
-    for slot = range[1], range[2] do
-      own[slot] = range[3] == place.name
-    end
-  end
+  local known, owners = decode(row), planning.owners(map)
   local moving, kept, is_busy = undecided(place, map)
   each_range(function(slot) -- what was being copied here is neither whole nor counted
     return known:state(slot) == "arriving" and not place.ownership:state(slot)
@@ -139,7 +134,7 @@ function M.take(place, db, map)
     db.store:delete_range(transitions.range(first, last))
   end)
   each_range(function(slot)
-    return own[slot] and not moving[slot] and not place.ownership:state(slot)
+    return owners[slot] == place.name and not moving[slot] and not place.ownership:state(slot)
   end, function(first, last)
     place.ownership:set(db, first, last, "here")
     each_range(function(slot)
@@ -149,7 +144,7 @@ function M.take(place, db, map)
     end)
   end)
   each_range(function(slot)
-    return not own[slot] and not kept[slot] and not place.ownership:state(slot)
+    return owners[slot] ~= place.name and not kept[slot] and not place.ownership:state(slot)
   end, function(first, last)
     if db.store:scan(transitions.range(first, last))() then
       logger.warn("groups: the backup's keys in slots %d to %d are deleted, because other groups own them", first, last)
