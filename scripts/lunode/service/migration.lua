@@ -17,7 +17,7 @@ M.ROW, M.PAST = "m", "n"
 local STATE = ">Bi8"
 local CURSOR = STATE:packsize() + 1
 local EXPIRES, HEAD = 0xC1, ">Bd" -- as in rows.lua
-local SMALL = 1 << 16 -- bytes that are within the decoder's default limits
+local SMALL = write_set.SMALL
 local SHARDED = ">I2c1s2" -- as in keyed.lua
 
 local function get(view, row)

@@ -22,7 +22,7 @@ M.PREFIX = PREFIX
 local EXPIRES, HEAD = 0xC1, ">Bd"
 local MARK = ">c1d"
 local TINY = 9 -- bytes: too few for a row that expires
-local SMALL = 1 << 16 -- bytes that are within the decoder's default limits
+local SMALL = write_set.SMALL
 local MAX_BYTES = 1 << 30 -- of a key, and of a value, in the store
 M.FINISHED = "this ctx belongs to an operation that has returned, or is suspended; use ctx only inside the operation"
 

@@ -20,6 +20,7 @@ local M = {}
 M.FORMAT = 2
 M.TIME = ">i8"
 M.LARGE = { max_message = 1 << 31, max_values = 1 << 26 } -- whatever could be written can be read
+M.SMALL = 1 << 16 -- bytes that are within the decoder's default limits, and so need no LARGE
 
 ---Bytes of rows in a segment, and of a fragment. Specs lower them.
 M.limits = { segment = 1 << 20, fragment = 4 << 20 }
