@@ -51,7 +51,7 @@ end
 ---@return string? err   one line, with the path in it
 function M.read(path, most)
   local text, err = read(path, most)
-  -- A plain search is a hundred times faster than the pattern, and simulated nodes read every module at each start.
+  -- A plain search is much faster than the pattern, and simulated nodes read their scripts at each start.
   return text and text:find("\r", 1, true) and text:gsub("\r\n?", "\n") or text, err
 end
 

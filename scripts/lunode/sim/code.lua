@@ -8,16 +8,10 @@ local M = {}
 
 -- ---------------------------------------------------------------- files
 
-local compiled = {} -- by path: { raw, bytes }: nodes boot often, and mostly from the same files
+local compiled = {} -- by path: { text, bytes }: nodes boot often, and mostly from the same files
 
 -- lunode's own modules do not change while it runs, and are most of what a node loads.
 local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)sim/code%.lua$" or "\0"
-
--- Only to see whether the file has changed: decoding it again would cost more than the rest of a boot.
-local function read_raw(path)
-  local file <close> = io.open(path, "rb")
-  return file and file:read "a"
-end
 
 ---@param path string
 ---@param environment table  its globals
@@ -25,19 +19,20 @@ end
 ---@return string? err
 function M.load(path, environment)
   local known = compiled[path]
-  local raw = known and path:sub(1, #LIBRARY) == LIBRARY and known.raw or read_raw(path)
-  if not known or not raw or known.raw ~= raw then
-    local text, err = text_file.read(path)
-    if not text then
-      return nil, err
-    end
+  if known and path:sub(1, #LIBRARY) == LIBRARY then
+    return load(known.bytes, "@" .. path, "b", environment)
+  end
+  local text, err = text_file.read(path)
+  if not text then
+    return nil, err
+  elseif not known or known.text ~= text then
     local source = text:gsub("^#[^\n]*", "") -- as lua does with a first line for the shell
     local chunk
     chunk, err = load(source, "@" .. path, "t")
     if not chunk then
       return nil, err
     end
-    known = { raw = raw, bytes = string.dump(chunk) }
+    known = { text = text, bytes = string.dump(chunk) }
     compiled[path] = known
   end
   return load(known.bytes, "@" .. path, "b", environment)
