@@ -210,7 +210,7 @@ catch_up() {
     printf "for that it took %.2f s of CPU time, and the leader %.2f s\n", fresh / 1e9, leader / 1e9 }'
   for name in lunode1 lunode2 lunode3 lunode4; do
     [ $name = $dead ] || awk -v name="${name#lunode}" '/^VmHWM:/ {
-      printf "lunode n%s had had %.0f MiB of memory at the most by then\n", name, $2 / 1024 }' \
+      printf "lunode n%s: peak memory %.0f MiB after the transfer\n", name, $2 / 1024 }' \
       "/proc/$(pid_of "$name")/status"
   done
 }
@@ -219,7 +219,7 @@ tell_memory() {
   for name in lunode etcd; do
     for i in 1 2 3; do
       [ -e "$work/$name$i/pid" ] || continue
-      awk -v name="$name n$i" '/^VmHWM:/ { printf "%s has had %.0f MiB of memory at the most\n", name, $2 / 1024 }' \
+      awk -v name="$name n$i" '/^VmHWM:/ { printf "%s: peak memory %.0f MiB\n", name, $2 / 1024 }' \
         "/proc/$(pid_of "$name$i")/status"
     done
   done
