@@ -45,9 +45,9 @@
 --   0xF0 expiry row → ""                           when to look whether `row` is to be deleted: not after its expiry
 --   0xF0 expiry 0xFF version:u64be → (length:u32be row)…   the same of several
 --   0xE0 + place expiry …                          the same of a further database
---   0xFF "format"   → "3"                          the version of this grammar; "2": each element of a large list has a
---                                                  row, and `expiry` above is exact; "1": and there are no small
---                                                  collections
+--   0xFF "format"   → "4"                          the version of this grammar; "3": without what is marked "format 4";
+--                                                  "2": and each element of a large list has a row, and `expiry` above
+--                                                  is exact; "1": and there are no small collections
 --   0xFF "count"    → keys:u64be expires:u64be     for DBSIZE and INFO
 --   0xFF "count" place:u8                          the same of a further database
 --   0xFF "databases" → place:u8 …                  where each database is, as SWAPDB leaves them; 0: in the slots.
@@ -64,7 +64,7 @@
 --   0xFF "decided/…", "fence/…"                      kv.groups.transactions.parts
 --
 -- A collection that outgrows its row becomes a large one, and keeps that form until it is deleted or made anew. Where
--- the format is an older one, a node writes "3" with its first entry; members of a cluster, once all of them read it.
+-- the format is an older one, a node writes "4" with its first entry; members of a cluster, once all of them read it.
 --
 -- While a copy is being made (node.backup), its format is "unfinished".
 local marks = require "lunode.node.marks"
@@ -75,8 +75,9 @@ local slot_row = slot.row
 
 local M = {}
 
-M.FORMAT = "3"
-M.FORMATS = { ["1"] = true, ["2"] = true, ["3"] = true } -- that are read
+M.FORMAT = "4"
+M.PACKED_FORMAT = "3" -- the first one with small collections and chunked lists
+M.FORMATS = { ["1"] = true, ["2"] = true, ["3"] = true, ["4"] = true } -- that are read
 M.FORMAT_ROW, M.UNFINISHED, M.SAVED_ROW = marks.FORMAT_ROW, marks.UNFINISHED, marks.SAVED_ROW
 M.saved, M.saved_value = marks.saved, marks.saved_value
 M.COUNT_ROW = "\xFFcount"

@@ -22,7 +22,7 @@ M.NAME = NAME
 -- changes what one does. From 2 on, commands run at their proposer's clock, also where that goes back: before, one that
 -- was ahead once kept keys from expiring for as long as it was ahead. From 3 on, small collections are one row, and
 -- long lists lie in chunks: all members can take over such keys. From 4 on, custom commands are recorded, no
--- reply that a script sees depends on the member, and an unsharded cluster has all databases.
+-- reply that a script sees depends on the member, an unsharded cluster has all databases, and keys have format 4.
 local FORMAT = 4
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
 

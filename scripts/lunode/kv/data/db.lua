@@ -41,6 +41,7 @@ local EXPIRE_AGAIN = 1000 -- milliseconds
 ---@field elements lunode.elements  … and by number, a row each
 ---@field chunks lunode.chunks  … and many in a row
 ---@field packs boolean  small collections may be written as one row
+---@field format_4 boolean  keys format 4 is in force: commands may write its layouts and have its outcomes
 ---@field lists lunode.packed  small collections, by type: what these have, no collection is opened for
 ---@field sets lunode.packed
 ---@field zsets lunode.packed
@@ -96,7 +97,8 @@ end
 -- time: db.add_element(db.elements, …) is db.elements:add(…).
 local function bind(self, store, format, replicated)
   self.store = store
-  self.format, self.packs = format, format == keys.FORMAT or not replicated
+  self.format, self.format_4 = format, format == keys.FORMAT
+  self.packs = self.format_4 or format == keys.PACKED_FORMAT or not replicated
   self.version, self.stored_version, self.due = 0, 0, {}
   local ok, err, code = databases.open(self)
   if not ok then
@@ -130,6 +132,7 @@ function M.open(store, replicated)
     store = nil,
     format = nil, -- of the keys, as the store has it
     packs = false,
+    format_4 = false,
     members = nil,
     elements = nil,
     chunks = nil,
@@ -305,6 +308,12 @@ function methods:use_packed()
     self.packs = true
     bind_packed(self)
   end
+end
+
+---Switches to keys format 4. The end of the entry stores that.
+function methods:use_format_4()
+  self:use_packed()
+  self.format_4 = true
 end
 
 ---A command has changed a collection's elements.
@@ -850,9 +859,10 @@ function methods:save_counts()
   if self.due[1] then
     expiries.save(self)
   end
-  if self.packs and self.format ~= keys.FORMAT then
-    self.store:put(keys.FORMAT_ROW, keys.FORMAT)
-    self.format = keys.FORMAT
+  local format = self.format_4 and keys.FORMAT or self.packs and keys.PACKED_FORMAT or self.format
+  if format ~= self.format then
+    self.store:put(keys.FORMAT_ROW, format)
+    self.format = format
   end
   if self.version ~= self.stored_version then
     self.store:put(keys.VERSION_ROW, keys.version_value(self.version))

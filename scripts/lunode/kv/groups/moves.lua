@@ -17,6 +17,12 @@ local M = {}
 
 local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large value may be in it
 
+-- GROUPCOPY what group number number number number [format]: the last argument is the keys format of the group that
+-- asks. Release 0.1.0 neither sends nor reads it.
+local FORMAT_ARGUMENT = 7
+local SENDS_ROWS = { BEGIN = true, NEXT = true, LEAVE = true }
+local OLDER_FORMAT = "group %s cannot read keys of format 4 yet: upgrade all of its members"
+
 for name, run in pairs(transitions.entries) do -- in any order
   log_commands.add(name, function(ctx, ...)
     local groups = ctx.node.groups
@@ -62,7 +68,11 @@ function M.ask_node(groups, address, words)
     end)
     groups.links[address] = link
   end
-  link:send { request = resp.command("GROUPCOPY", table.unpack(words, 1, words.n)), answered = answered }
+  local args = { [FORMAT_ARGUMENT] = groups.node.db.format }
+  for i = 1, FORMAT_ARGUMENT - 1 do
+    args[i] = words[i] or 0
+  end
+  link:send { request = resp.command("GROUPCOPY", table.unpack(args, 1, FORMAT_ARGUMENT)), answered = answered }
   local bytes, err = answered:wait(PATIENCE)
   if not bytes then
     link:abort()
@@ -178,8 +188,12 @@ command.command("GROUPCOPY", {
     for i = 3, 6 do
       numbers[i - 2] = math.tointeger(args[i]) or 0
     end
+    local what, format = args[1]:upper(), math.tointeger(args[FORMAT_ARGUMENT]) or 0
     local answer, finish = nil, nil
-    groups.moves:answer(args[1]:upper(), args[2], numbers, function(err, value)
+    groups.moves:answer(what, args[2], numbers, function(err, value)
+      if SENDS_ROWS[what] and ctx.db.format_4 and format < 4 then -- checked last: LEAVE's own entry may switch
+        err = OLDER_FORMAT:format(args[2])
+      end
       answer = err and failure(err) or value == true and resp.OK or value
       if finish then -- the log was waited for
         finish(resp.encode(answer))

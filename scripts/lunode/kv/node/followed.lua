@@ -4,6 +4,7 @@ local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
 local effects = require "lunode.raft.effects"
 local handler = require "lunode.kv.custom.handler"
+local keys_format = require "lunode.kv.path.keys_format"
 local log_commands = require "lunode.kv.path.log_commands"
 local msgpack = require "lunode.msgpack"
 local proposals = require "lunode.kv.cluster.proposals"
@@ -14,6 +15,7 @@ local replica = require "lunode.replica"
 local M = {}
 
 local SCRIPT_END = "\0script_end" -- see kv.cluster.verdicts; as a command it does nothing
+local KEYS_FORMAT_4 = 4 -- members switch to keys format 4 at the first entry of this format
 
 -- The indexes of the entries that hold recordings or verdicts, by the index of the entry that they are about.
 ---@param driver lunode.raft.driver
@@ -84,17 +86,20 @@ local function with_outcomes(commands, units, verdicts)
 end
 
 -- One that is no command, or came too late, only marks a place.
-local function translate(driver, find_outcomes, entry, time)
+local function translate(driver, find_outcomes, switch, entry, time)
   local outcomes = find_outcomes(entry.index)
-  local seed, commands = 0, ""
+  local seed, format, commands = 0, 0, ""
   if entry.type == core.COMMAND then
-    local clock, its_seed = string.unpack(effects.HEAD, entry.payload)
+    local clock, its_seed, its_format = string.unpack(effects.HEAD, entry.payload)
     local _, _, term, first = string.unpack(proposals.TAG, entry.payload, effects.HEAD:packsize() + 1)
-    time, seed = math.max(time, clock), its_seed
+    time, seed, format = math.max(time, clock), its_seed, its_format
     commands = term == entry.term and entry.payload:sub(first) or ""
   end
   if outcomes then
     commands = with_outcomes(commands, read_outcomes(driver, outcomes))
+  end
+  if format >= KEYS_FORMAT_4 and commands ~= "" and entry.index <= switch.index then
+    switch.index, commands = entry.index, keys_format.insert(commands)
   end
   return { index = entry.index, type = replica.DATA, payload = string.pack(replica.HEAD, time, seed) .. commands }, time
 end
@@ -107,6 +112,7 @@ function M.new(node)
   end
   if node.cluster then
     local find_outcomes = outcome_finder(node.cluster)
+    local switch = { index = math.huge } -- the earliest entry of keys format 4 so far; a repeated switch does nothing
     return {
       log = function()
         return node.cluster.storage.log
@@ -115,7 +121,7 @@ function M.new(node)
         return node.cluster.applied
       end,
       translate = function(entry, time)
-        return translate(node.cluster, find_outcomes, entry, time)
+        return translate(node.cluster, find_outcomes, switch, entry, time)
       end,
       driver = node.cluster, tell = tell,
     }

@@ -16,6 +16,7 @@ local errors = require "lunode.kv.errors"
 local executor = require "lunode.kv.path.executor"
 local frees = require "lunode.kv.path.freeing"
 local keys = require "lunode.kv.keys"
+local keys_format = require "lunode.kv.path.keys_format"
 local log_commands = require "lunode.kv.path.log_commands"
 
 local M = {}
@@ -116,6 +117,10 @@ local function begin_entry(self)
   self.refusal = not ok and errors.misconf(err) or nil
   node.executor.room, node.executor.seed = ok and RESERVE - TO_FREE or 0, seed
   node.ctx.now, node.db.now = time, time
+  if ok and not node.db.format_4 then
+    self.batch:add_list(keys_format.ENTRY.log_name, {})
+    node.db:use_format_4()
+  end
 end
 
 -- What has run in this turn becomes an entry; what follows is another one, with a time and a seed of its own.
@@ -234,7 +239,7 @@ local function run_first(self, request)
 end
 
 -- Into this turn's entry; or among the stalled, where there is no room.
-function methods:propose(request)
+local function propose_command(self, request)
   if request.entry.write and custom.must_run_first(self.node, request.entry, request.args) then
     return run_first(self, request)
   end
@@ -258,6 +263,17 @@ function methods:propose(request)
   else -- what it waited for has ended
     committed.answer(self.node, request)
   end
+end
+
+function methods:propose(request)
+  if request.entry.write and not (self.node.db.format_4 or self.newest) then
+    propose_command(self, { entry = keys_format.ENTRY, args = {} })
+    if self.stalled then
+      self.stalled = { request } -- the switch is proposed again with it
+      return
+    end
+  end
+  propose_command(self, request)
 end
 
 ---There is room again, perhaps: what has stalled goes on, in its order.

@@ -1,0 +1,59 @@
+-- The switch to keys format 4 in a rolling upgrade.
+
+local cluster_kit = require "spec.sim.kv_cluster_kit"
+local keys = require "lunode.kv.keys"
+local moves_kit = require "spec.sim.moves_kit"
+
+-- Members whose id matches the pattern support entries up to format 3, until they are upgraded.
+local function old_members(pattern)
+  return function(state)
+    local driver = require "lunode.raft.driver"
+    local open = driver.open
+    function driver.open(options)
+      options.format = state.id:find(pattern) and not state.is_upgraded and 3 or options.format
+      return open(options)
+    end
+  end
+end
+
+local function upgrade(world, cluster, name)
+  cluster.states[name].is_upgraded = true
+  world:kill(name)
+  world:restart(name)
+end
+
+-- The stored formats of all members after a write.
+local function formats(world, cluster)
+  world:run(3)
+  cluster:is_up(cluster:leader()).writes:internal("member", "probe", tostring(world.now))
+  world:run(1)
+  cluster:agree()
+  local list = {}
+  for i, name in ipairs(cluster.names) do
+    list[i] = cluster:is_up(name).db.store:get(keys.FORMAT_ROW)
+  end
+  return table.concat(list)
+end
+
+describe("keys format 4", function()
+  sim_it("comes into force when the last member is upgraded", { seeds = 1 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members "n3" })
+    assert.equal("333", formats(world, cluster))
+    upgrade(world, cluster, "n3")
+    assert.equal("444", formats(world, cluster))
+  end)
+
+  sim_it("holds back slots that move to a group of an older format, but not from one", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = old_members "^g2" })
+    local old = moving.groups.g2
+    moving:move(16380, 16383, "g2", "g1")
+    moving:wait()
+    moving:move(0, 3, "g1", "g2")
+    assert.is_false(moving:run(3))
+    assert.matches("group g2 cannot read keys of format 4 yet", old:is_up("g2-1").groups.moves.trouble)
+    assert.equal("g1", moving.owners[0])
+    upgrade(world, old, "g2-1")
+    moving:wait()
+    moving:agree()
+  end)
+end)
