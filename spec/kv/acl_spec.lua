@@ -62,7 +62,42 @@ local function log_in(server, name, password)
   return client
 end
 
+-- Leaves "3" in `a`, and nothing in `b`.
+local function try_to_escape_through_once(ann)
+  local APPENDS = "redis.pcall('SET', 'b', 1) return redis.call('INCR', 'a')"
+  assert.matches("^NOPERM .* 'flushall'", ann:call("ONCE", "1", "FLUSHALL").err)
+  assert.matches("BY option of SORT denied", ann:call("ONCE", "2", "SORT", "a1", "BY", "b*", "STORE", "a2").err)
+  assert.matches("can't run this command", ann:call("EVAL", "return redis.call('ONCE', '3', 'FLUSHALL')", 0).err)
+  assert.equal(1, ann:call("ONCE", "4", "EVAL", APPENDS, 0))
+  assert.equal(1, ann:call("ONCE", "4", "EVAL", APPENDS, 0))
+  ann:call "MULTI"
+  ann:call("ONCE", "5", "EVAL", APPENDS, 0)
+  assert.same({ 2 }, ann:call "EXEC")
+  assert.equal(3, ann:call("ONCE", "6", "INCR", "a"))
+end
+
 describe("users of a node", function()
+  for _, sync in ipairs { "always", "everysec" } do
+    it("gain nothing by ONCE, with --sync " .. sync, function()
+      local node = lunode.kv { "--sync", sync }
+      node:client():call("ACL", "SETUSER", "ann", "on", ">pw", "~a*", "+@all", "-flushall")
+      try_to_escape_through_once(log_in(node, "ann", "pw"))
+      node:kill9()
+      node:start()
+      assert.same({ "3", resp.null }, node:client():call("MGET", "a", "b"))
+    end)
+  end
+
+  it("have their scripts counted and logged under the command's name", function()
+    local node = lunode.kv { "--slowlog-log-slower-than", "0" }
+    local client = node:client()
+    client:call("ACL", "SETUSER", "ann", "on", ">pw", "~a*", "+@all")
+    local sha = client:call("SCRIPT", "LOAD", "return 1")
+    assert.equal(1, log_in(node, "ann", "pw"):call("EVALSHA", sha, 0))
+    assert.same({ "EVALSHA", sha, "0" }, client:call("SLOWLOG", "GET", 1)[1][4])
+    assert.matches("cmdstat_evalsha:calls=1,", client:call("INFO", "commandstats"))
+  end)
+
   it("are there after kill -9, and what their scripts were refused stays refused", function()
     local node = lunode.kv { "--sync", "always" }
     local client = node:client()
@@ -187,6 +222,14 @@ describe("users of a cluster", function()
       assert.is_nil(ann:call("EXEC").err)
     end
     assert.same({ "xyxyxy", resp.null }, { client:call("GET", "a"), client:call("GET", "b") })
+    client:call("DEL", "a")
+    client:call("ACL", "SETUSER", "ann", "-flushall")
+    local ann = log_in(follower, "ann", "pw")
+    try_to_escape_through_once(ann)
+    ann:call "MULTI"
+    ann:call("EVAL_RO", "return 'only reads, so it must store no script on this member alone'", 0)
+    assert.is_nil(ann:call("EXEC").err)
+    assert.same({ "3", resp.null }, client:call("MGET", "a", "b"))
     c:agree()
   end)
 end)

@@ -211,6 +211,13 @@ local function sort_fault(user, entry, args)
   return option and errors.quoting("ERR %s option of SORT denied due to insufficient ACL permissions.", option) or nil
 end
 
+-- A command that another one runs needs its own permissions.
+local function inner_of(entry, args, in_script)
+  if entry.inner then
+    return entry.inner(args, in_script)
+  end
+end
+
 ---Why a session may not run a command. nil: it may. REQUIRES: it has a `user`.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
@@ -220,7 +227,8 @@ function methods:refusal(session, entry, args)
   local user = session.user
   local fault, at = check.fault(user, entry, args)
   if not fault then
-    return sort_fault(user, entry, args)
+    local inner, own = inner_of(entry, args)
+    return sort_fault(user, entry, args) or inner and self:refusal(session, inner, own)
   end
   self:note(session, fault, session.multi and "multi" or "toplevel", fault == "command" and entry.name or args[at],
     user.name)
@@ -236,9 +244,12 @@ end
 function methods:refusal_in_script(as, entry, args)
   local fault, at = check.fault(as.user, entry, args)
   if fault then
-    self:note(as.session, fault, "lua", fault == "command" and entry.name or args[at], as.user.name)
+    local name = as.session and as.session.user_name or as.user.name -- the log has only the rules
+    self:note(as.session, fault, "lua", fault == "command" and entry.name or args[at], name)
   end
+  local inner, own = inner_of(entry, args, true)
   return fault and IN_SCRIPT[fault] or sort_fault(as.user, entry, args)
+    or inner and self:refusal_in_script(as, inner, own)
 end
 
 -- ---------------------------------------------------------------- scripts
@@ -248,34 +259,45 @@ local KEEPS_ALL_RULES = setmetatable({ changes = function()
   return true
 end }, { __index = check })
 
--- A script runs under the rules of who has called it. All members and each replay have to come to the same, so these
--- are in the log with it: (rules, the command, its arguments…).
-local function run_as(ctx, args)
-  local user = rules.parse("", args[1], KEEPS_ALL_RULES)
-  local own = table.move(args, 3, #args, 1, {})
-  user.name = ctx.session and ctx.session.user_name or ""
-  ctx.as = { user = user, session = ctx.session }
-  local ok, result = pcall(check.entry(args[2]).run, ctx, own)
-  ctx.as = nil
-  return ok and result or not ok and error(result, 0) or result
+-- A restricted user's script has that user in the field `user` of its arguments. Every member and every replay must
+-- apply the same rules, so the log and the links between shards encode it as: "\0as" rules command argument...
+local AS = log_commands.add("as", function(ctx, args) -- kv.path.transactions says when it is not decoded first
+  return ctx.node.executor:perform(M.decode(log_commands.find_own("as"), args))
+end, { variadic = true, touches = false })
+local AS_READING = entries.new("as", { flags = { "readonly" }, log_name = AS.log_name })
+
+---Makes the script that a command runs, if any, subject to a user's rules.
+---@param user lunode.acl.user?
+---@param entry lunode.kv.entry
+---@param args table
+function M.restrict(user, entry, args)
+  if user and (inner_of(entry, args) or entry).lasts then
+    args.user = user
+  end
 end
 
-local AS = log_commands.add("as", run_as, { variadic = true, touches = false, counted_as = "eval" })
-local AS_READING = entries.new("as", {
-  variadic = true, run = run_as, flags = { "readonly" }, log_name = "\0as", counted_as = "eval",
-})
-AS.admin, AS_READING.admin = true, true -- MONITOR does not show them, nor does SLOWLOG
-AS.skip_slowlog, AS_READING.skip_slowlog = true, true
+---Returns a command as the log has it.
+---@param entry lunode.kv.entry
+---@param args table
+---@return lunode.kv.entry entry, string[] args
+function M.encode(entry, args)
+  if not (args and args.user) then
+    return entry, args
+  end
+  local user = setmetatable({ passwords = {} }, { __index = args.user })
+  return entry.write and AS or AS_READING, table.move(args, 1, #args, 3, { rules.describe(user), entry.name })
+end
 
----What runs in the place of a script's command, for a session that has a `user`.
----@param session lunode.kv.session
+---The inverse of `encode`.
 ---@param entry lunode.kv.entry
 ---@param args string[]
----@return lunode.kv.entry entry, string name, string[] args
-function M.under(session, entry, args)
-  local user = setmetatable({ passwords = {} }, { __index = session.user })
-  local all = { rules.describe(user), entry.name }
-  return entry.write and AS or AS_READING, "\0as", table.move(args, 1, #args, 3, all)
+---@return lunode.kv.entry entry, table args
+function M.decode(entry, args)
+  if entry ~= AS then
+    return entry, args
+  end
+  local own = table.move(args, 3, #args, 1, { user = rules.parse("", args[1], KEEPS_ALL_RULES) })
+  return log_commands.find_own(args[2]) or check.entry(args[2]), own
 end
 
 -- ---------------------------------------------------------------- changes

@@ -33,6 +33,7 @@ local M = {}
 ---   arguments; or nil and an error
 ---@field queued? fun(node: lunode.kv.node, name: string, args: string[]): lunode.kv.entry, string, string[]  what a
 ---   transaction has in its place
+---@field inner? fun(args: string[], in_script: boolean?): lunode.kv.entry?, string[]  the command that it runs
 ---@field reading lunode.kv.entry?  what runs in place of it where a write would have to wait, or be refused
 ---@field direct boolean    it has no subcommands to look for
 ---@field subcommands table<string, lunode.kv.entry>

@@ -172,7 +172,7 @@ function methods:abandon()
   if node.scripts then
     node.scripts:discard()
   end
-  self.thread, node.executor.ordinal, node.db.writing = nil, nil, false
+  self.thread, node.executor.ordinal, node.db.writing, node.ctx.as = nil, nil, false, nil
   self.waiting_since, self.pinned, node.executor.recording, node.executor.part = nil, nil, false, 0
   if node.lasting then
     node.lasting:finish()

@@ -140,6 +140,9 @@ command.command("ONCE", {
   end,
 })
 command.find("ONCE").replicated = replicated
+command.find("ONCE").inner = function(args, in_script)
+  return inner(args, in_script and command.find_logged or command.find)
+end
 
 -- ---------------------------------------------------------------- slots that move
 

@@ -1,7 +1,7 @@
 -- Runs a command as a client's is run, for code inside of the node: checks, the write path, the reply. In a task: it
 -- waits until what the command wrote is committed. Not for commands about the connection itself, as there is none.
+local acl = require "lunode.kv.acl"
 local command = require "lunode.kv.command"
-local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
@@ -54,7 +54,7 @@ local function run(node, request)
     node.router:route(request)
     return done:wait()
   end
-  local entry, args = committed.logged(request)
+  local entry, args = request.entry, request.args
   node.ctx.session = nil
   node.dispatcher.interrupt()
   node.executor:select(0)
@@ -72,7 +72,7 @@ local function authorize(node, name, request)
   if not user then
     return errors.quoting("ERR there is no user '%s'", name)
   end
-  request.user = request.entry.lasts and user
+  acl.restrict(user, request.entry, request.args)
   return node.acl:refusal(sessions.without_connection(node, { user = user }), request.entry, request.args)
 end
 

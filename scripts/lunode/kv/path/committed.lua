@@ -22,11 +22,7 @@ local M = {}
 ---@param request lunode.kv.request
 ---@return lunode.kv.entry entry, string[] args
 function M.logged(request)
-  if not request.user then
-    return request.entry, request.args
-  end
-  local entry, _, args = acl.under(request, request.entry, request.args)
-  return entry, args
+  return acl.encode(request.entry, request.args)
 end
 
 ---The next `count` commands of a request have these replies.
@@ -58,6 +54,7 @@ end
 
 local function run(node, request, entry, args, database)
   local session, protocol = request and request.session, request and request.protocol
+  entry, args = acl.decode(entry, args)
   node.executor:select(database or 0)
   node.executor.applying = entry
   local bytes, _, faulty, refusal = node.executor:execute_for(session, entry, args, protocol)
@@ -80,8 +77,7 @@ function M.answer(node, request)
     node:read_clock()
   end
   if not request.payload then
-    local entry, args = M.logged(request)
-    return run(node, request, entry, args, request.database)
+    return run(node, request, request.entry, request.args, request.database)
   end
   local position = 1
   while request.count > 0 do
@@ -124,7 +120,7 @@ local function step(node, request, bytes, position, name, first, ...)
   if not position then
     error("an entry of the log holds no commands: " .. name, 0)
   end
-  local own = request and not request.user and request.args
+  local own = request and request.args and not request.args.user and request.args -- a user may have changed since
   local database
   database, name = log_commands.database_of(name)
   local args = name ~= recordings.NAME and own or type(first) == "table" and first or { first, ... }

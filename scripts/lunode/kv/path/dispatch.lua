@@ -25,10 +25,6 @@ local MAX_SEQUENCE = 64 << 10 -- bytes
 local INDEPENDENT = { ping = true, echo = true, select = true, resume = true }
 
 local function run(node, session, entry, args)
-  if session.user and entry.lasts then
-    local _
-    entry, _, args = acl.under(session, entry, args)
-  end
   session.command = entry
   local refusal = entry.write and node.writes:refusal_of(entry, args, session)
   if refusal then
@@ -51,6 +47,7 @@ end
 -- Starts an authorized command.
 local function start(node, session, entry, args)
   local order, writes, is_barrier = session.order, node.writes, args.is_barrier
+  acl.restrict(session.user, entry, args)
   entry, args = writes:prepare(session, entry, args)
   if not entry then
     return answer(node, session, args)
@@ -65,7 +62,7 @@ local function start(node, session, entry, args)
     return order:postpone(entry.name, args, entry)
   end
   local request = order:add(entry, args, 1)
-  session.command, request.user = entry, entry.lasts and session.user
+  session.command = entry
   if entry.blocks or is_barrier or entry == acl.CHANGE then -- later commands are authorized by its result
     order:drain(entry.blocks)
   end

@@ -13,6 +13,7 @@
 -- A handler returns its reply value. It may raise a resp.error: that is the reply, and what it wrote is undone. Any
 -- other error is a bug: its traceback is logged, its writes are undone, the client gets "-ERR internal error" and is
 -- closed; the node lives.
+local acl = require "lunode.kv.acl"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
@@ -62,13 +63,16 @@ local list = M.list
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
 local function settle(self, entry, value, a, b, c)
-  local bytes = 0
+  local bytes, logged, first = 0, entry, a
+  if self.records and self.ctx.as then
+    logged, first = acl.encode(entry, a)
+  end
   if self.records and self.recording then
     bytes = self.batch:add_list(log_commands.name_in(self.db.number, recordings.NAME),
-      recordings.wrap(entry, list(a, b, c), self.recording:encode()))
+      recordings.wrap(logged, list(first, b, c), self.recording:encode()))
     self:set { recording = false }
   elseif self.records then
-    bytes = self.batch:add(log_commands.name_in(self.db.number, entry.log_name), a, b, c)
+    bytes = self.batch:add(log_commands.name_in(self.db.number, logged.log_name), first, b, c)
   end
   self.recorded, self.db.writing, self.ctx.seed = self.records, false, nil -- not before: what raises is undone
   if bytes > self.room then
@@ -145,6 +149,7 @@ function methods:set(options)
     self[name] = value
   end
   self.does_more = self.watched or not self.records or self.db.number > 0 or self.recording ~= false
+    or self.ctx.as ~= nil
 end
 
 ---The recording of the command that writes and runs. A standalone node starts one, and logs it with the command.
@@ -241,6 +246,16 @@ function methods:command_seed()
   return self.seed + (self.ordinal or self.batch:commands())
 end
 
+-- Checks a script's calls against the rules of its user, until the result is closed.
+local function act_as(self, user)
+  self.ctx.as = { user = user, session = self.ctx.session }
+  self:set {}
+  return setmetatable({}, { __close = function()
+    self.ctx.as = nil
+    self:set {}
+  end })
+end
+
 ---Runs a command for the session of ctx, or for nobody. Raises what it raises.
 ---@param entry lunode.kv.entry
 ---@param args string[]
@@ -251,6 +266,7 @@ function methods:perform(entry, args)
   if session and session.tracking then
     self.node.tracking:saw(session, entry, args)
   end
+  local _ <close> = args.user and act_as(self, args.user)
   local value = self:run(entry, entry.run, args)
   if not entry.write then
     self:look_for_error(entry, value)

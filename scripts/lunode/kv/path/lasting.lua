@@ -51,6 +51,7 @@ function M.is_possible(ctx, session)
   local node = ctx.node
   local executor = node.executor
   return not (node.lasting or ctx.in_transaction or executor.recording and executor.recording.has_waited)
+    and not (executor.is_legacy and ctx.as) -- earlier versions give no verdict on a restricted user's script
     and node.writes:may_slice(session)
 end
 

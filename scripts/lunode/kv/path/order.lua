@@ -21,9 +21,8 @@ local COMMAND_BYTES = 256 -- the cost of a command in the backlog, besides its a
 ---@class lunode.kv.request
 ---@field session lunode.kv.session?
 ---@field entry lunode.kv.entry
----@field args string[]?  nil in a sequence (kv.cluster.sequences)
+---@field args string[]?  nil in a sequence (kv.cluster.sequences); a script's have its restricted `user` as a field
 ---@field count integer?  commands that it stands for (default 1)
----@field user lunode.acl.user?  whose rules its script runs under
 ---@field database integer?  (default 0)
 ---@field protocol integer?  of its reply (default 2)
 ---@field order lunode.kv.order?  that waits for it
@@ -92,7 +91,7 @@ function methods:add(entry, args, count)
   return {
     session = session, entry = entry, args = args, count = count, database = session.database,
     protocol = session.protocol, order = self, number = number,
-    user = nil, payload = nil, names = nil, is_mixed = nil, bound = nil, expires = nil, -- so that it need not grow
+    payload = nil, names = nil, is_mixed = nil, bound = nil, expires = nil, -- so that it need not grow
   }
 end
 

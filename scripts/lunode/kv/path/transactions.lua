@@ -62,16 +62,21 @@ local function run_each(ctx, args, seed)
   local replies, at, changed, faulty = {}, 1, false, false
   while at <= #args do
     local count, name = math.tointeger(args[at]), args[at + 1]
-    local own = table.move(args, at + 2, at + count, 1, {})
-    local entry = entry_of(name, own)
+    local logged_args = table.move(args, at + 2, at + count, 1, {})
+    local logged = entry_of(name, logged_args)
+    local entry, own = acl.decode(logged, logged_args)
     if entry.custom and seed then
       node.executor:require_recording() -- a replay must know whether the command wrote
     end
     entry = session and entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
+    if session and session.conn and node.monitors.count > 0 then
+      node.monitors:show(session, entry, own == logged_args and name or entry.name, own)
+    end
+    if seed and logged.write and not entry.write then
+      -- Released logs rely on this: a restricted user's EVAL_RO counts as a write here, and so stores its script.
+      entry, own = logged, logged_args
+    end
     if session or entry.write or entry.may_replicate or entry.name == "select" then
-      if session and session.conn and node.monitors.count > 0 then
-        node.monitors:show(session, entry, name, own)
-      end
       db.writing, ctx.seed, node.executor.part = false, seed and seed + at, at
       local bytes, _, at_fault = node.executor:execute_for(session, entry, own, session and session.protocol)
       replies[#replies + 1] = bytes
@@ -166,8 +171,10 @@ function M.queue(session, entry, name, args)
   local multi = session.multi
   local words = multi.words
   local node = session.node
-  if session.user and entry.lasts then -- the words are what the log gets
-    entry, name, args = acl.under(session, entry, args)
+  acl.restrict(session.user, entry, args)
+  if args.user then -- the words are what the log gets
+    entry, args = acl.encode(entry, args)
+    name = entry.log_name
   end
   local refusal = entry.write and node.writes:log_refusal(entry, args)
     or node.router:refusal_in_transaction(session, entry, args)
