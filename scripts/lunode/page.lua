@@ -23,6 +23,7 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@class lunode.page.view
 ---@field about? fun(): table  name, kind, address, role
 ---@field cluster? fun(): table?  as raft/admin's status
+---@field shards? fun(): table  of a node in a sharded deployment: a lunode.groups.overview
 ---@field tables? fun(): lunode.page.table[]
 ---@field keys? fun(query: table<string, string>): table
 ---@field has_password? fun(): boolean
@@ -107,6 +108,7 @@ local function status_of(view, ready)
   about.version, about.time, about.log = version, loop.time(), logger.recent()
   about.problem = not is_ready and (why or "not ready") or about.problem
   about.cluster, about.tables = view.cluster and view.cluster(), view.tables and view.tables() or {}
+  about.shards = view.shards and view.shards()
   about.has_keys = view.keys ~= nil
   return about
 end

@@ -68,8 +68,12 @@ move 2  g1 → g2  8192-16383  ██████░░░░░░  50 %]], tex
     for _, fields in ipairs { unwell, false, { leader = false }, { trouble = "x" }, { etcd = "unreachable" } } do
       assert.is_false(is_healthy(fields))
     end
+    assert.equal("g2 has not applied map 5", table_of.unsettled(map, { g2 = { slots = 0, map = 4 } }))
+    assert.is_nil(table_of.unsettled(map, { g1 = { slots = 16384, map = 5 }, g2 = { slots = 0 } }))
     map = maps.remove_group(map, "g2")
     assert.is_true(is_healthy(false))
+    map = maps.with(map, { slots = {} })
+    assert.equal("no group has slots", table_of.problem(map, { g1 = well }, "ok"))
   end)
 
   it("tells what a plan moves, and how to take it back", function()

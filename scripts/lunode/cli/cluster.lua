@@ -21,7 +21,7 @@ M.help = ([[
 usage: lunode cluster status [OPTION…]
        lunode cluster add ID HOST:PORT [OPTION…]
        lunode cluster promote|demote|remove|transfer ID [OPTION…]
-       lunode cluster wait [leader|members|ID] [OPTION…]
+       lunode cluster wait [leader|members|groups|ID] [OPTION…]
        lunode cluster verify [OPTION…]
        lunode cluster rebuild ID [--from ID] [OPTION…]
        lunode cluster recover DATA [--yes]
@@ -37,7 +37,8 @@ are made by the leader.
   demote    makes a voter a learner, which gets all data and counts for nothing
   remove    takes a member out for good: no server comes back under its id
   transfer  hands the leadership to another voter, say before a restart
-  wait      until there is a leader; until all members are well (the default); until one of them is
+  wait      until there is a leader; until all members are well (the default); until one of them is; or, with
+            groups, until the whole sharded deployment is healthy and no slots are migrating
   verify    compares the data of all members at one log index, online, and names the keys that differ; in a
             sharded deployment, in every group
   rebuild   replaces the data of a running member with a snapshot of the majority's, and verifies the result
@@ -77,7 +78,7 @@ examples:
 
 exit codes:
   0    done; of status, groups and wait: there is a leader, and all members are well; of groups also: etcd
-       answers, and no move is blocked; of verify: all members were compared and are identical
+       answers, slots are assigned, and no move is blocked; of verify: all members were compared and are identical
   1    it failed, or is not so: the message says why
   2    wrong usage
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
@@ -262,9 +263,19 @@ function verbs.status(_, given)
   return trouble(status) and 1 or 0
 end
 
+local function asker(given)
+  return function(node, limit, ...)
+    return ask_node(node, given, math.min(limit, PATIENCE), ...)
+  end
+end
+
 function verbs.wait(names, given)
   local what = names[2] or "members"
   local ok, err = try(given, function()
+    if what == "groups" then
+      local reason = groups.pending(given, asker(given))
+      return not reason, reason
+    end
     local status, err = status_of(given)
     if not status then
       return nil, err
@@ -360,7 +371,7 @@ end
 local WANTS = {
   status = { 0, 0, "nothing more is" }, add = { 2, 2, "ID and HOST:PORT are" }, promote = { 1, 1, "ID is" },
   demote = { 1, 1, "ID is" }, remove = { 1, 1, "ID is" }, transfer = { 1, 1, "ID is" },
-  wait = { 0, 1, "leader, members or an ID is" }, recover = { 1, 1, "DATA is" },
+  wait = { 0, 1, "leader, members, groups or an ID is" }, recover = { 1, 1, "DATA is" },
   verify = { 0, 0, "nothing more is" }, rebuild = { 1, 1, "ID is" },
 }
 local TIMEOUTS = { wait = 60, verify = 86400, rebuild = 86400 } -- seconds
@@ -394,9 +405,7 @@ local function run(names, given)
   end
   local code
   if IS_OF_GROUPS[names[1]] then
-    code = groups.run(names, given, function(node, limit, ...)
-      return ask_node(node, given, math.min(limit, PATIENCE), ...)
-    end)
+    code = groups.run(names, given, asker(given))
   else
     code = verbs[names[1]](names, given)
   end

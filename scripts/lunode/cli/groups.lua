@@ -3,17 +3,15 @@
 local files = require "lunode.cli.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
-local options = require "lunode.cli.options"
 local orders = require "lunode.groups.orders"
 local maps = require "lunode.groups.map"
 local shown = require "lunode.cli.groups_table"
 local sorted = require "lunode.sorted"
+local survey = require "lunode.cli.groups_survey"
 local task = require "lunode.task"
 
 local M = {}
 
-local PATIENCE = 3   -- seconds that the nodes of a group have
-local AT_A_TIME = 50 -- groups that are asked
 local AGAIN = 0.5    -- seconds between two looks
 local SETTLING = 5   -- seconds in which groups that have just been started are there
 local ATTEMPTS = 5   -- to change a map that changes meanwhile
@@ -21,23 +19,19 @@ local ATTEMPTS = 5   -- to change a map that changes meanwhile
 local NOT_CONFIRMED = "nothing was changed: that was no yes (--yes says so without being asked)"
 local NOT_IN_TIME = "not within %g s; it goes on, see `lunode cluster groups`"
 
----@alias lunode.cli.ask fun(node: table, limit: number, ...: string): string?, string?  sends a command to a node
+---Sends a command to a node. Returns the reply; or nil, a message, and the error's code if the node has replied.
+---@alias lunode.cli.ask fun(node: table, limit: number, ...: string): string?, string?, string?
 
--- Who has just started groups is told too early that there are none.
-local function is_settling(err)
-  return err and (err:find("try again", 1, true) or err:find("there is no group", 1, true)
-    or err:find("no map of the groups", 1, true)) ~= nil
-end
-
--- The first of the nodes that answers.
+-- The first of the nodes that answers. An error that a node has replied says more than that of one that is down.
 local function ask_any(given, ask, ...)
-  local first_err
+  local first_err, first_code
   for _, node in ipairs(given.node) do
-    local reply, err = ask(node, given.timeout, ...)
+    local reply, err, code = ask(node, given.timeout, ...)
     if reply then
       return reply
+    elseif not first_err or code and not first_code then
+      first_err, first_code = err, code
     end
-    first_err = is_settling(err) and err or first_err or err -- one that is down says nothing of the others
   end
   return nil, first_err
 end
@@ -50,76 +44,18 @@ local function map_of(given, ask, ...)
   return maps.decode(text)
 end
 
--- A cluster that waits to replace a group may have the address of an old member, and does not speak for the group.
-local function ask_node(where, ask)
-  local address = where and options.address(where)
-  local text = address and ask({ address = where, host = address.host, port = address.port }, PATIENCE,
-    "GROUPS", "SELF")
-  local one = text and json.decode(text)
-  if type(one) == "table" and not one.candidate then
-    one.leader = one.leader ~= json.null and one.leader or nil
-    return one
-  end
+local function state_of_node(given, ask)
+  local text, err = ask_any(given, ask, "GROUPS", "SELF")
+  return text and json.decode(text), err
 end
 
--- What a group says of itself: its leader, who knows why slots do not come; else another of its nodes.
-local function ask_group(group, ask)
-  local found
-  for _, id in ipairs(sorted.keys(group.nodes)) do
-    found = ask_node(group.nodes[id], ask) or found
-    if found and found.leader then
-      return found.leader ~= id and ask_node(group.nodes[found.leader], ask) or found
-    end
+-- Whether the deployment, or the node that was asked, is still starting: then a request can succeed a moment later.
+local function is_starting(given, ask, map)
+  if not map then
+    local own = state_of_node(given, ask)
+    return own ~= nil and not own.number
   end
-  return found
-end
-
-local function complaint_of(one)
-  return not one and "down" or one.diverged and "diverged" or one.full and "disk full"
-    or not one.leader and "cut off" or nil
-end
-
--- As ask_group, with `unwell`: what is wrong with members, by id. Only a member itself knows that it has diverged.
-local function ask_whole_group(group, ask)
-  local ids, tasks, answers, unwell = sorted.keys(group.nodes), {}, {}, json.object {}
-  for i, id in ipairs(ids) do
-    tasks[i] = task.spawn(function()
-      answers[id] = ask_node(group.nodes[id], ask)
-    end)
-  end
-  for _, asking in ipairs(tasks) do -- none, for a group that waits to be restored
-    asking:join()
-  end
-  local found
-  for _, id in ipairs(ids) do
-    found = found and found.leader and found or answers[id] or found
-    unwell[id] = complaint_of(answers[id])
-  end
-  found = found and answers[found.leader] or found
-  if found then
-    for id in (found.down or ""):gmatch "%S+" do -- its leader does not hear from it
-      unwell[id] = unwell[id] or "down"
-    end
-    found.unwell = unwell
-  end
-  return found
-end
-
--- By group; `only`: those that have a field here.
-local function ask_groups(map, ask, only)
-  local told, permits, tasks = {}, task.semaphore(AT_A_TIME), {}
-  for _, name in ipairs(maps.names(map)) do
-    if not only or only[name] then
-      tasks[#tasks + 1] = task.spawn(function()
-        local permit <close> = permits:acquire() -- luacheck: ignore 211
-        told[name] = (only and ask_group or ask_whole_group)(map.groups[name], ask)
-      end)
-    end
-  end
-  for _, asking in ipairs(tasks) do
-    asking:join()
-  end
-  return told
+  return not next(map.groups) or map.moves[1] ~= nil and not map.moves[1].from
 end
 
 -- The map, once the first group has its slots.
@@ -127,51 +63,88 @@ local function settled_map(given, ask)
   local ends = loop.now() + SETTLING
   while true do
     local map, err = map_of(given, ask, "MAP")
-    local first = map and map.moves[1]
-    if loop.now() >= ends or map and next(map.groups) and not (first and not first.from)
-      or err and not is_settling(err) then
+    if loop.now() >= ends or not is_starting(given, ask, map) then
       return map, err
     end
     task.sleep(AGAIN)
   end
 end
 
-local function show(given, ask)
+-- The map, the states of all groups and the state of the node that was asked; or nil and an error.
+local function inspect(given, ask)
   local map, err = settled_map(given, ask)
-  local own = map and ask_any(given, ask, "GROUPS", "SELF")
+  local own = map and state_of_node(given, ask)
   if not own then
-    return files.complain(err or "the node answers no more")
+    return nil, err or "the node has stopped answering"
   end
-  own = json.decode(own)
-  local told, etcd = ask_groups(map, ask), own.etcd
+  return map, survey.run(map, maps.names(map), ask), own
+end
+
+local function show(given, ask)
+  local map, told, own = inspect(given, ask)
+  if not map then
+    return files.complain(told)
+  end
+  local is_healthy = not own.candidate and shown.is_healthy(map, told, own.etcd)
   if given.format == "json" then
-    print(json.encode({ map = json.decode(maps.encode(map)), groups = json.object(told), etcd = etcd }, "  "))
+    print(json.encode({
+      map = json.decode(maps.encode(map)), groups = json.object(told), etcd = own.etcd, healthy = is_healthy,
+    }, "  "))
   else
-    print(shown.render(map, told, etcd))
+    print(shown.render(map, told, own.etcd))
   end
   if own.candidate then
     return files.complain(own.candidate)
   end
-  return shown.is_healthy(map, told, etcd) and 0 or files.EXIT_FAILURE
+  return is_healthy and 0 or files.EXIT_FAILURE
+end
+
+---For `lunode cluster wait groups`: why the deployment is not healthy and at rest yet. Runs in a task.
+---@param given table  options: node, timeout
+---@param ask lunode.cli.ask
+---@return string? reason
+function M.pending(given, ask)
+  local map, told, own = inspect(given, ask)
+  if not map or own.candidate then
+    return map and own.candidate or told
+  end
+  return shown.problem(map, told, own.etcd) or shown.unsettled(map, told)
 end
 
 -- ---------------------------------------------------------------- changes
 
+-- Whether the groups that an order names have yet to register.
+local function lacks_groups(map, words)
+  local verb = words[1]
+  local function lacks(name)
+    return not map.groups[name] or verb == "replace-group" and not map.groups[name].waiting
+  end
+  for i = 2, verb == "cancel" and 0 or #words do
+    local name = verb == "rebalance" and words[i]:match "^([^=]+)=" or verb == "move" and i == 3 and words[i]
+      or (verb == "replace-group" or verb:find "%-group$" and i == 2) and words[i]
+    if name and lacks(name) then
+      return true
+    end
+  end
+  return false
+end
+
 -- The map as it is, and as an order would make it.
 local function plan(given, ask, words)
   local ends = loop.now() + SETTLING
-  local before, after, err
-  repeat
-    before, err = map_of(given, ask, "MAP")
+  while true do
+    local before, err = map_of(given, ask, "MAP")
+    local after
     if before then
       after, err = map_of(given, ask, "PLAN", table.unpack(words))
     end
-    if after and after.version == before.version + 1 or err and not is_settling(err) then
-      break
+    local is_final = after and after.version == before.version + 1 or not after
+      and not (is_starting(given, ask, before) or before and (before.restoring or lacks_groups(before, words)))
+    if is_final or loop.now() >= ends then
+      return after and before, after or err
     end
     task.sleep(AGAIN)
-  until loop.now() >= ends
-  return after and before, after or err
+  end
 end
 
 local function is_confirmed(given)
@@ -190,10 +163,11 @@ local function follow(given, ask, moves, slots, version)
   for _, move in ipairs(moves) do
     targets[move.to] = true
   end
+  targets = sorted.keys(targets)
   local said = {}
   while loop.now() < ends do
     local map = map_of(given, ask, "MAP")
-    local told, left = map and ask_groups(map, ask, targets) or {}, 0
+    local told, left = map and survey.run(map, targets, ask) or {}, 0
     local is_done = map ~= nil and map.version >= version
     for _, move in ipairs(map and map.moves or moves) do
       if move.id >= moves[1].id and move.id <= moves[#moves].id then
@@ -217,16 +191,28 @@ local function follow(given, ask, moves, slots, version)
   progress:close()
 end
 
+-- Whether the nodes get a newer map soon: theirs follows etcd's with a delay.
+local function is_outdated(given, ask, version)
+  local ends = loop.now() + SETTLING
+  repeat
+    task.sleep(AGAIN)
+    local map = map_of(given, ask, "MAP")
+    if map and map.version > version then
+      return true
+    end
+  until loop.now() >= ends
+  return false
+end
+
 -- Changes the map that a plan was made from. A node that registers changes the map, too: so the change is repeated as
 -- long as the plan reads the same.
 local function commit(given, ask, words, before, after, describe)
   local text = describe(before, after)
   for _ = 1, ATTEMPTS do
     local changed, err = map_of(given, ask, "CHANGE", ("%d"):format(before.version), table.unpack(words))
-    if changed or not err:find("has changed meanwhile", 1, true) then
+    if changed or not is_outdated(given, ask, before.version) then
       return changed, err
     end
-    task.sleep(AGAIN)
     local next_move = before.next_move
     before, after = plan(given, ask, words)
     if not before or before.next_move ~= next_move or describe(before, after) ~= text then
@@ -248,8 +234,9 @@ local function are_serving(given, ask, names, version)
       return false
     end
   end
+  local told = survey.run(map, names, ask)
   for _, name in ipairs(names) do
-    local one = map.groups[name] and ask_group(map.groups[name], ask)
+    local one = told[name]
     if not (one and one.leader and one.number == map.groups[name].number and one.slots >= counts[name]) then
       return false
     end
@@ -262,10 +249,7 @@ local function replace(given, ask, words, names)
   if not before then
     return files.complain(after)
   end
-  local told = {}
-  for _, name in ipairs(names) do
-    told[name] = ask_group(before.groups[name], ask)
-  end
+  local told = survey.run(before, names, ask)
   local function describe(from, to)
     return shown.replacement(from, to, names, told)
   end

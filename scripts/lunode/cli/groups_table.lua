@@ -85,10 +85,8 @@ local function advice(map, told)
   return lines
 end
 
-local function state_of(map, name, one)
-  if map.groups[name].removing then
-    return "being removed"
-  elseif not one then
+local function state_of(one)
+  if not one then
     return "no answer"
   end
   local unwell = {}
@@ -99,21 +97,44 @@ local function state_of(map, name, one)
   return not one.leader and "no leader" or unwell[1] and table.concat(unwell, ", ") or "ok"
 end
 
----Whether nothing needs an operator's attention. A removed group that has no slots may be stopped.
+---The first problem that needs an operator's attention. A removed group that has no slots may be stopped.
 ---@param map lunode.groups.map
 ---@param told table<string, table>  what GROUPS SELF says, by group, with `unwell`: the states of members by id
 ---@param etcd string
----@return boolean
-function M.is_healthy(map, told, etcd)
+---@return string?
+function M.problem(map, told, etcd)
   local counts = maps.counts(map)
-  for name, group in pairs(map.groups) do
-    local one = told[name]
-    local is_well = one and one.leader and not next(one.unwell or {}) and not one.trouble and one.etcd ~= "unreachable"
-    if group.waiting or not is_well and not (group.removing and counts[name] == 0) then
-      return false
+  for _, name in ipairs(in_order(maps.names(map))) do
+    local group, one = map.groups[name], told[name]
+    if group.waiting then
+      return ("a candidate waits to replace %s"):format(name)
+    elseif not (group.removing and counts[name] == 0) and (state_of(one) ~= "ok" or one.trouble) then
+      return ("%s: %s"):format(name, one and one.trouble or state_of(one))
     end
   end
-  return etcd ~= "unreachable"
+  return etcd == "unreachable" and "etcd is unreachable" or not map.slots[1] and "no group has slots" or nil
+end
+
+---@param map lunode.groups.map
+---@param told table<string, table>
+---@param etcd string
+---@return boolean
+function M.is_healthy(map, told, etcd)
+  return M.problem(map, told, etcd) == nil
+end
+
+---What is still changing in a healthy deployment.
+---@param map lunode.groups.map
+---@param told table<string, table>
+---@return string?
+function M.unsettled(map, told)
+  local counts = maps.counts(map)
+  for _, name in ipairs(in_order(sorted.keys(told))) do
+    if told[name].slots ~= counts[name] or (told[name].map or map.version) < map.version then
+      return ("%s has not applied map %d"):format(name, map.version)
+    end
+  end
+  return map.moves[1] and "slots are migrating" or nil
 end
 
 ---@param map lunode.groups.map
@@ -129,11 +150,14 @@ function M.render(map, told, etcd)
   end
   for _, name in ipairs(in_order(maps.names(map))) do
     local one = told[name]
-    local slots = slots_of[name]
+    local slots, state = slots_of[name], state_of(one)
+    if map.groups[name].removing then
+      state = (state == "ok" or slots == 0) and "being removed" or "being removed; " .. state
+    end
     keys = one and one.keys and (keys or 0) + one.keys or keys -- services do not count them
     rows[#rows + 1] = { name, table.concat(sorted.keys(map.groups[name].nodes), " "), one and one.leader or "-",
       number(slots), bar(slots / largest, BAR), one and one.keys and number(one.keys) or "-",
-      state_of(map, name, one) }
+      state }
   end
   local lines = align(rows, { [4] = true, [6] = true })
   table.insert(lines, 1, ("%s: %s%s; map %d, %s"):format(map.name, files.count(#rows - 1, "group"),

@@ -150,8 +150,16 @@ local function open_http(kind, node, settings)
     local lacks_map = node.groups and node.groups.map.version == 0
     return lacks_map and "this node has no shard map yet; check that it reaches etcd" or view.about().problem
   end)
+  if node.groups then
+    function view.shards()
+      return require("lunode.groups.overview").of(node.groups, node.topology or node.groups.topology)
+    end
+  end
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
+    if view.shards and not node.closed then
+      require("lunode.groups.overview").collect(view.shards(), writer)
+    end
     if node.followed then
       writer:put("lunode_backup_lag_seconds", "gauge", "Age of the last moment that the continuous backup has",
         math.max(loop.time() - node.followed.to, 0))

@@ -41,11 +41,11 @@ end
 ---@return string text
 function M.own(groups, driver, topology, keys)
   local served = 0
-  for _ in pairs(groups.ownership.served) do
-    served = served + 1
+  for _, range in ipairs(groups.ownership.ranges) do -- `served` lacks the slots that transactions have locked
+    served = served + (range.part.state == "here" and range.last - range.first + 1 or 0)
   end
   return json.encode {
-    number = groups.number, candidate = topology and topology.admission.trouble,
+    map = groups.map.version, number = groups.number, candidate = topology and topology.admission.trouble,
     group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
     trouble = groups.moves.trouble, diverged = driver.divergence and true,

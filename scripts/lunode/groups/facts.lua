@@ -79,6 +79,12 @@ function methods:set(key, value)
   self.changed:resolve()
 end
 
+---@param key string
+---@return boolean  whether `set` was called for the key
+function methods:has(key)
+  return self.wanted[key] ~= nil
+end
+
 ---Somebody has written one of the keys; if it was not us, it is written again.
 ---@param key string
 ---@param value string?

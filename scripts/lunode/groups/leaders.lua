@@ -15,7 +15,7 @@ local POLL, MAX_POLLED = 1, 10 -- without etcd: seconds between two rounds, and 
 ---@class lunode.groups.leaders
 ---@field private topology lunode.groups.topology
 ---@field private facts lunode.raft.facts
----@field private told table?      what the others know
+---@field private told integer?    the state of the topology that the others know
 ---@field private tell_at number
 ---@field private place lunode.groups.place
 ---@field private poll_at number
@@ -26,8 +26,12 @@ local metatable = { __index = methods, __name = "lunode.groups.leaders" }
 
 local function poll(self, name)
   local reply = self.place.moves:ask(name, "LEADER", 0)
-  if reply and self.topology.reachable == false then
-    self.topology:set_leader(name, reply[1], reply[2])
+  if self.topology.reachable == false then
+    local down = {}
+    for id in (reply and reply[2] or ""):gmatch "%S+" do
+      down[#down + 1] = id
+    end
+    self.topology:set_polled(name, { leader = reply and reply[1], health = down[1] and { down = down } })
   end
   self.polls[name] = nil
 end
@@ -56,8 +60,11 @@ function methods:tick()
     self.poll_at = now + POLL
     poll_some(self)
   end
-  if topology.host.leads() and topology.changes ~= self.told and now >= self.tell_at then
-    self.told, self.tell_at = topology.changes, now + AGAIN
+  local changes = topology.host.leads() and topology.changes + self.place.map.version or nil -- both only grow
+  if not changes then
+    self.told = nil
+  elseif changes ~= self.told and now >= self.tell_at then
+    self.told, self.tell_at = changes, now + AGAIN
     self.facts:tell_all()
   end
   self.facts:tick()
@@ -67,13 +74,13 @@ end
 ---@param what any[]
 ---@param answer fun(what: any)
 function methods:was_told(from, what, answer)
-  local leaders = {}
+  local statuses, health = {}, type(what[3]) == "table" and what[3] or {}
   for name, id in pairs(type(what[2]) == "table" and what[2] or {}) do
-    leaders[name] = type(id) == "string" and { leader = id } or nil
+    statuses[name] = type(id) == "string" and { leader = id, health = health[name] } or nil
   end
   self.facts:was_told(from, nil, answer)
-  if next(leaders) and not self.topology.host.leads() then
-    self.topology:hear(leaders)
+  if next(statuses) and not self.topology.host.leads() then
+    self.topology:hear(statuses)
   end
 end
 
@@ -98,11 +105,12 @@ function M.new(place, driver, topology, talk)
     place = place, topology = topology, facts = nil, told = nil, tell_at = 0, poll_at = 0, polled = 0, polls = {},
   }, metatable)
   self.facts = facts.new(driver, KIND, function()
-    local ids = {}
-    for name, one in pairs(topology.host.leads() and topology.leaders or {}) do
-      ids[name] = one.leader
+    local ids, health = {}, {}
+    for name in pairs(topology.host.leads() and place.map.groups or {}) do -- in any order
+      local status = topology:status_of(name)
+      ids[name], health[name] = status.leader, status.health and next(status.health) and status.health or nil
     end
-    return ids
+    return ids, health -- release 0.1.0 ignores the second value
   end)
   talk:add(self, KIND)
   return self

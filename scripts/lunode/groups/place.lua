@@ -339,15 +339,6 @@ function methods:leader_of(name)
   return best
 end
 
----Whether another group's leader has reported that one of its members is down.
----@param name string
----@param id string
----@return boolean
-function methods:is_down(name, id)
-  local report = self.reports[name .. "/down"]
-  return report ~= nil and (" %s "):format(report.leader):find((" %s "):format(id), 1, true) ~= nil
-end
-
 ---Where clients that know Redis Cluster, and other nodes, reach a group: its leader, where that is known.
 ---@param name string
 ---@return string? address  "HOST:PORT"

@@ -49,13 +49,29 @@ local function cancelled(groups)
   return list[1] and list or nil
 end
 
--- The members that the leader has not heard from for a while, separated by spaces.
-local function members_down(driver)
+---The members that the leader has not heard from for a while. REQUIRES: this member leads.
+---@param driver lunode.raft.driver
+---@return string[] ids
+function M.members_down(driver)
   local ids = {}
   for _, peer in ipairs(driver:status().peers) do
     ids[#ids + 1] = peer.silent_for > SILENT * driver.options.election_timeout and peer.id or nil
   end
-  return table.concat(ids, " ")
+  return ids
+end
+
+-- Progress is coarse because every change is sent to all groups.
+local function health_of(groups, driver)
+  local down, moves, sizes = M.members_down(driver), {}, {}
+  for _, move in ipairs(groups.map.moves) do
+    sizes[move.id] = move.from and move.last - move.first + 1
+  end
+  for _, move in ipairs(M.moves(groups)) do
+    local percent = sizes[move.id] and 10 * move.taken // sizes[move.id] * 10 or 0
+    moves[#moves + 1] = percent > 0 and { id = move.id, percent = percent } or nil
+  end
+  groups.down = table.concat(down, " ")
+  return { down = down[1] and down or nil, blocked = groups.moves.trouble, moves = moves[1] and moves or nil }
 end
 
 ---@param groups lunode.groups.place
@@ -76,9 +92,8 @@ function M.start(groups, driver, given, talk)
     map = function()
       return groups.map
     end,
-    down = function()
-      groups.down = members_down(driver)
-      return groups.down
+    health = function()
+      return health_of(groups, driver)
     end,
     is_fenced = function()
       return groups.is_fenced

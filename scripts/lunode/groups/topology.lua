@@ -5,7 +5,7 @@
 --   /lunode/NAME/map              lunode.groups.map
 --   /lunode/NAME/map/controller   the node that folds what is told into the map: lunode.groups.controller
 --   /lunode/NAME/leaders/GROUP    the id of the node that leads
---   /lunode/NAME/leaders/GROUP/down   the ids of its members that are down, separated by spaces; once there were any
+--   /lunode/NAME/health/GROUP     lunode.groups.health as JSON; absent until the group has something to report
 --   /lunode/NAME/nodes/GROUP/ID   "HOST:PORT"
 --   /lunode/NAME/reports/GROUP    {"members": [ID, …], "moves": [{"id": 57, "taken": 16, "ended": true}, …],
 --                                 and what lunode.groups.claims makes of it}
@@ -20,6 +20,7 @@
 local controllers = require "lunode.groups.controller"
 local etcd = require "lunode.etcd"
 local facts = require "lunode.groups.facts"
+local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local maps = require "lunode.groups.map"
@@ -31,6 +32,7 @@ local PAUSE = 1        -- seconds, after a failure
 local REPORT_AGAIN = 1 -- seconds between two reports
 local NODE_TTL = 30    -- seconds that a node counts as present without a word: only removed groups wait for its end
 local LEADER_TTL = 10  -- the same of who leads, and of the controller
+local HEALTHY = "{}"
 
 ---What it needs of the node.
 ---@class lunode.groups.host
@@ -39,10 +41,20 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field leads fun(): boolean
 ---@field address fun(): string?                    "HOST:PORT", where clients reach it; nil: it does not register
 ---@field map fun(): lunode.groups.map              the newest one known; version 0: none
----@field down? fun(): string                      called where it leads
+---@field health? fun(): lunode.groups.health       called where it leads
 ---@field is_fenced? fun(): boolean                 its log says that another cluster has replaced this one
 ---@field report fun(): string                      as JSON; called where it leads
 ---@field take fun(map: lunode.groups.map, leaders: table<string, {leader: string}>)
+
+---What a group's leader publishes to all other groups. It is empty while there is nothing to report.
+---@class lunode.groups.health
+---@field down? string[]    the ids of the members that the leader does not hear from
+---@field blocked? string   why a migration to this group makes no progress
+---@field moves? {id: integer, percent: integer}[]  the progress of migrations to this group, in steps of 10 %
+
+---@class lunode.groups.status
+---@field leader? string
+---@field health? lunode.groups.health
 
 ---@class lunode.groups.topology_options
 ---@field endpoints string[]  the client URLs of etcd's members
@@ -59,17 +71,21 @@ local LEADER_TTL = 10  -- the same of who leads, and of the controller
 ---@field client lunode.etcd.client
 ---@field private facts lunode.groups.facts  of this node
 ---@field office lunode.groups.facts?         of its group, and the lease of the controller, while this node leads
----@field changes integer   how often etcd has told of leaders
+---@field changes integer   grows whenever `status_of` may give another result
 ---@field sharing lunode.groups.leaders?  tells the other nodes of this group
 ---@field admission lunode.groups.admission?  nil: this cluster is always the group of its name
 ---@field latest {map: lunode.groups.map?, revision: integer, is_taken: boolean?}?  etcd's, while this node leads
 ---@field private role lunode.groups.role  while this node leads
 ---@field private has_leaders boolean      `leaders` was read from etcd in this term of office
 ---@field controller lunode.groups.controller
----@field leaders table<string, {leader: string}>  by group
+---@field leaders table<string, {leader: string}>  by group, for routing: the node adds its own guesses
+---@field private announced table<string, lunode.groups.status>  by group: from etcd, or from this group's leader
+---@field private polled table<string, lunode.groups.status>     by group: answers during an etcd outage
+---@field private own_health string  as JSON, while this node leads
 ---@field reachable boolean?  whether etcd has answered last; nil: it was not asked yet
----@field private watches lunode.etcd.watch[]  of the map, the leaders and its report, while this node leads
+---@field private watches lunode.etcd.watch[]  the map, leaders, health and its report, while this node leads
 ---@field private report_at number
+---@field private health_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.topology" }
 
@@ -155,19 +171,38 @@ local function follow_map(self)
   end)
 end
 
+local function set_status(self, group, field, value)
+  self.announced[group] = self.announced[group] or {}
+  self.announced[group][field], self.changes = value, self.changes + 1
+end
+
+local function reset_status(self, field)
+  for group in pairs(self.announced) do -- in any order
+    set_status(self, group, field, nil)
+  end
+  self.office:write_again()
+end
+
 local function follow_leaders(self)
-  local own = "leaders/" .. self.host.group
   return follow(self, "leaders/", function()
     self.leaders, self.has_leaders = {}, true
-    self.office:write_again()
+    reset_status(self, "leader")
   end, function(key, value)
     local group = key:match "^leaders/(.+)$"
     self.leaders[group] = value and { leader = value } or nil
-    if key == own or key == own .. "/down" then
-      self.office:was_seen(self.prefix .. key, value)
-    end
-    self.changes = self.changes + 1
+    self.office:was_seen(self.prefix .. key, value)
+    set_status(self, group, "leader", value)
     self.host.take(self.host.map(), self.leaders)
+  end)
+end
+
+local function follow_health(self)
+  return follow(self, "health/", function()
+    reset_status(self, "health")
+  end, function(key, value)
+    local health = value and json.decode(value)
+    self.office:was_seen(self.prefix .. key, value)
+    set_status(self, key:match "^health/(.+)$", "health", type(health) == "table" and health or nil)
   end)
 end
 
@@ -189,16 +224,18 @@ local function look_for_etcd(self)
     logger.warn("etcd cannot be reached: %s. All groups serve on; moves and new groups wait", members.fault.message)
   elseif self.reachable == false and members.reachable then
     logger.info "etcd is reached again"
+    self.polled, self.changes = {}, self.changes + 1
   end
   self.reachable = members.reachable
 end
 
 local function take_office(self)
   self.office = facts.new(self.client, LEADER_TTL)
-  self.watches = { follow_map(self), follow_leaders(self), follow_report(self) }
+  self.watches = { follow_map(self), follow_leaders(self), follow_health(self), follow_report(self) }
 end
 
 local function leave_office(self)
+  self.polled = {}
   if self.office then
     for _, watch in ipairs(self.watches) do
       watch:close()
@@ -246,11 +283,18 @@ local function take_role(self)
 end
 
 local function report(self)
-  local host, key = self.host, self.host.group .. "/down"
+  local host = self.host
   self.office:set(self.prefix .. "reports/" .. maps.key_of(host.map(), host.group), host.report())
-  local down = host.down and host.down() or ""
-  if down ~= "" or self.leaders[key] then
-    self.office:set(self.prefix .. "leaders/" .. key, down)
+  local key, announced = self.prefix .. "health/" .. host.group, self.announced[host.group]
+  if self.own_health ~= HEALTHY or self.office:has(key) or announced and announced.health then
+    self.office:set(key, self.own_health)
+  end
+end
+
+local function check_health(self)
+  local text = self.host.health and json.encode(json.object(self.host.health())) or HEALTHY
+  if text ~= self.own_health then
+    self.own_health, self.changes = text, self.changes + 1
   end
 end
 
@@ -263,20 +307,46 @@ local function register(self)
 end
 
 ---The leader of this node's group has told who leads the others.
----@param leaders table<string, {leader: string}>
-function methods:hear(leaders)
-  self.leaders = leaders
-  self.host.take(self.host.map(), leaders)
+---@param statuses table<string, lunode.groups.status>
+function methods:hear(statuses)
+  self.announced, self.leaders = statuses, {}
+  for name, status in pairs(statuses) do -- in any order
+    self.leaders[name] = status.leader and { leader = status.leader }
+  end
+  self.host.take(self.host.map(), self.leaders)
 end
 
----Another group's leader has answered while etcd is unreachable.
+---Records the outcome of asking another group directly, while etcd is unreachable.
+---@param name string
+---@param status lunode.groups.status  without a leader if the group did not answer
+function methods:set_polled(name, status)
+  self.polled[name], self.changes = status, self.changes + 1
+  self.leaders[name] = status.leader and { leader = status.leader } or self.leaders[name]
+  self.host.take(self.host.map(), self.leaders)
+end
+
+---The last known leader and health of a group.
+---@param name string
+---@return lunode.groups.status
+function methods:status_of(name)
+  if name == self.host.group and self.host.leads() then
+    return { leader = self.host.id, health = json.decode(self.own_health) }
+  end
+  return self.polled[name] or self.announced[name] or {}
+end
+
+---Whether a group's leader has reported that one of its members is down.
 ---@param name string
 ---@param id string
----@param down string
-function methods:set_leader(name, id, down)
-  self.leaders[name], self.leaders[name .. "/down"] = { leader = id }, { leader = down }
-  self.changes = self.changes + 1
-  self.host.take(self.host.map(), self.leaders)
+---@return boolean
+function methods:is_down(name, id)
+  local health = self:status_of(name).health
+  for _, down in ipairs(health and health.down or {}) do
+    if down == id then
+      return true
+    end
+  end
+  return false
 end
 
 ---Looks whether what it says of this node is still so. To be called several times in an election timeout.
@@ -298,6 +368,10 @@ function methods:tick()
     take_office(self)
   end
   take_role(self)
+  if now >= self.health_at then -- in any role, because other groups ask for it while etcd is unreachable
+    self.health_at = now + REPORT_AGAIN
+    check_health(self)
+  end
   if self.role == "member" then
     register(self)
     self.office:set(self.prefix .. "leaders/" .. host.group, host.id)
@@ -305,8 +379,6 @@ function methods:tick()
       self.report_at = now + REPORT_AGAIN
       report(self)
     end
-  elseif host.down then
-    host.down() -- other groups ask for it while etcd is unreachable
   end
   if self.office then
     self.controller:tick()
@@ -370,7 +442,8 @@ function M.start(host, given)
   local self = setmetatable({
     host = host, name = given.name, prefix = ("/lunode/%s/"):format(given.name), leaders = {}, reachable = nil,
     watches = {}, report_at = 0, facts = nil, office = nil, admission = nil, latest = nil, role = "undecided",
-    has_leaders = false, changes = 0, sharing = nil, controller = nil, client = etcd.connect {
+    has_leaders = false, announced = {}, polled = {}, own_health = HEALTHY, changes = 0, sharing = nil,
+    health_at = 0, controller = nil, client = etcd.connect {
       endpoints = given.endpoints, username = given.username, password = given.password, tls = given.tls,
     },
   }, metatable)

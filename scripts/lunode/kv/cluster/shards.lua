@@ -49,7 +49,7 @@ local function others(node, name, group)
     local host, port = members.split(group.nodes[id])
     list[i] = {
       id = id, node_id = members.node_id(node, id, name), host = host, port = port,
-      up = not node.groups:is_down(name, id),
+      up = not (node.topology and node.topology:is_down(name, id)),
     }
   end
   return list
