@@ -3,6 +3,7 @@
 local command = require "lunode.kv.command"
 local fake_node = require "spec.kv.fake_node"
 local getkeys = require "lunode.kv.path.getkeys"
+local lunode = require "spec.support.lunode"
 local resp = require "lunode.resp"
 
 describe("ONCE", function()
@@ -95,5 +96,24 @@ describe("ONCE", function()
   it("has the keys of its command", function()
     local found = getkeys.find(command.find "ONCE", { "id", "MSET", "a", "1", "b", "2" })
     assert.same({ 3, 5 }, { found[1].at, found[2].at })
+  end)
+end)
+
+describe("ONCE with renamed commands", function()
+  it("takes the client's names only, and is replayed under any others", function()
+    local node = lunode.kv { "--rename-command", "FLUSHALL=,INCR=up", "--sync", "always" }
+    local client = node:client()
+    assert.equal(1, client:call("ONCE", "a", "up", "n"))
+    assert.matches("^ERR unknown command 'FLUSHALL'", client:call("ONCE", "b", "FLUSHALL").err)
+    client:call "MULTI"
+    client:call("ONCE", "c", "up", "n")
+    assert.same({ 2 }, client:call "EXEC")
+    client:call "MULTI"
+    assert.matches("^ERR unknown command 'FLUSHALL'", client:call("ONCE", "d", "FLUSHALL").err)
+    assert.matches("^EXECABORT", client:call("EXEC").err)
+    node:kill9()
+    node.options[2] = "CONFIG="
+    node:start()
+    assert.equal("2", node:client():call("GET", "n"))
   end)
 end)

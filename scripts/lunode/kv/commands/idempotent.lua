@@ -71,16 +71,15 @@ local function remember(ctx, id, sum, value)
   end
 end
 
-local function once(ctx, args, find)
+local function once(ctx, args)
   local id = args[1]
   if #id == 0 or #id > LONGEST_ID then
     return BAD_ID
   end
-  local entry, own, refusal, own_name = inner(args, find)
+  local entry, own, refusal = inner(args, command.find_logged)
   if refusal then
     return refusal
   end
-  args[2] = own_name -- for the log
   local sum = hash.of(0, entry.name, table.unpack(own, 1, math.min(#own, 200)))
   local known = records:find(ctx.db.store, id, sum) -- in a group: without a key, or from before it became one
   local at = known == nil and ctx.node.executor:slot_of(entry, own)
@@ -109,9 +108,7 @@ local function keys_of(args)
   return list or {}
 end
 
-local LOGGED = log_commands.add("once", function(ctx, args)
-  return once(ctx, args, command.find_logged)
-end, {
+local LOGGED = log_commands.add("once", once, {
   variadic = true, getkeys = keys_of, counted_as = "once",
   verify = function(args)
     local _, _, refusal = inner(args, command.find_logged)
@@ -121,7 +118,7 @@ end, {
   end,
 })
 
--- In a cluster only what all members can run goes into the log.
+-- Resolves the client's name for the command, which a replay or another member may not know.
 local function replicated(args)
   local _, _, refusal, own_name = inner(args, command.find)
   if refusal then
@@ -135,9 +132,7 @@ command.command("ONCE", {
   arity = -3, variadic = true, flags = { "write", "denyoom" }, getkeys = keys_of, group = "generic", since = "1.0.0",
   complexity = "that of the command", summary = "Applies a command once, however often it is sent with this id",
   syntax = "id command [arg...]",
-  run = function(ctx, args)
-    return once(ctx, args, ctx.session and command.find or command.find_logged)
-  end,
+  run = once,
 })
 command.find("ONCE").replicated = replicated
 command.find("ONCE").inner = function(args, in_script)

@@ -172,6 +172,13 @@ function M.queue(session, entry, name, args)
   local words = multi.words
   local node = session.node
   acl.restrict(session.user, entry, args)
+  if entry.inner then
+    local logged, refusal = entry.replicated(args)
+    if not logged then
+      multi.broken = true
+      return refusal
+    end
+  end
   if args.user then -- the words are what the log gets
     entry, args = acl.encode(entry, args)
     name = entry.log_name

@@ -81,6 +81,9 @@ end
 -- ---- a standalone node takes every command as it is
 
 function methods.prepare(_, _, entry, args)
+  if entry.inner then
+    return entry.replicated(args)
+  end
   return entry, args
 end
 
