@@ -339,6 +339,7 @@ set(BINDING_SOURCES
     bindings/geo.c
     bindings/gzip.c
     bindings/hash.c
+    bindings/rdb_bytes.c
     bindings/hll.c
     bindings/http_parser.c
     bindings/json.c

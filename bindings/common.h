@@ -60,6 +60,7 @@ int luaopen_lunode_decoder(lua_State *L);
 int luaopen_lunode_geo(lua_State *L);
 int luaopen_lunode_gzip(lua_State *L);
 int luaopen_lunode_hash(lua_State *L);
+int luaopen_lunode_rdb_bytes(lua_State *L);
 int luaopen_lunode_base64(lua_State *L);
 int luaopen_lunode_batch(lua_State *L);
 int luaopen_lunode_bits(lua_State *L);

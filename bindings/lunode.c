@@ -18,6 +18,7 @@ static const luaL_Reg modules[] = {
     {"lunode.geo", luaopen_lunode_geo},
     {"lunode.gzip", luaopen_lunode_gzip},
     {"lunode.hash", luaopen_lunode_hash},
+    {"lunode.rdb_bytes", luaopen_lunode_rdb_bytes},
     {"lunode.base64", luaopen_lunode_base64},
     {"lunode.batch", luaopen_lunode_batch},
     {"lunode.bits", luaopen_lunode_bits},

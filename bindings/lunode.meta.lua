@@ -2346,6 +2346,58 @@ local hash = {}
 ---@return integer  64 bits
 function hash.of(seed, ...) end
 
+-- ---------------------------------------------------------------- lunode.rdb_bytes
+
+---The inner loops of the codec for Redis's RDB format. Internal: pure functions for lunode.redis.rdb.
+---@class lunode.rdb_bytes
+local rdb_bytes = {}
+
+---Continues the CRC-64 of a dump.
+---@param sum integer  0 at the start
+---@param text string
+---@param length? integer  how many bytes of `text` count (default: all)
+---@return integer sum
+function rdb_bytes.crc64(sum, text, length) end
+
+---Decompresses LZF.
+---@param text string
+---@param size integer  the size of the result
+---@return string?  nil if `text` is malformed or has another size
+function rdb_bytes.decompress(text, size) end
+
+---Appends RDB strings to a list. Stops early at a string that is compressed or incomplete.
+---@param text string
+---@param position integer
+---@param count integer
+---@param list (string|number)[]
+---@param scored? boolean  whether a binary double follows each string
+---@return integer position
+---@return integer remaining  how many of the strings were not read
+function rdb_bytes.read_strings(text, position, count, list, scored) end
+
+---Encodes strings as RDB strings, and numbers as binary doubles.
+---@param list (string|number)[]
+---@return string
+function rdb_bytes.write_strings(list) end
+
+---Joins strings, each after its length as u32be.
+---@param list string[]
+---@return string
+function rdb_bytes.frame(list) end
+
+---Appends the elements of a listpack to a list. Integers become strings.
+---@param text string
+---@param list string[]
+---@param limit integer  the maximum length of the list
+---@return string[]? list  nil if the listpack is malformed or exceeds the limit
+function rdb_bytes.read_listpack(text, list, limit) end
+
+---Encodes a listpack.
+---@param list (string|integer)[]
+---@param short_trailers? boolean  use the variant of Redis 8.8 and Valkey 9.1, which differs for three element sizes
+---@return string
+function rdb_bytes.write_listpack(list, short_trailers) end
+
 -- ---------------------------------------------------------------- lunode.supervisor
 
 ---Tells systemd how far this process is, where it runs as a unit of Type=notify. `lunode kv` and services do so by themselves.
@@ -2738,6 +2790,7 @@ return {
   http_parser = http_parser,
   probe = probe,
   program = program,
+  rdb_bytes = rdb_bytes,
   json = json,
   msgpack = msgpack,
   nearby = nearby,

@@ -7,7 +7,7 @@ package.path = ROOT .. "/docs/?.lua;" .. package.path
 local annotations = require "annotations"
 local wrap = require "wrap"
 
-local INTERNAL = { cli = true, text_file = true, version = true }
+local INTERNAL = { cli = true, rdb_bytes = true, text_file = true, version = true }
 -- Public ones in the folder of another.
 local WITHIN = { ["raft/driver"] = true, ["sim/etcd"] = true, ["sim/history"] = true, ["sim/html"] = true }
 

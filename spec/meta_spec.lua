@@ -78,6 +78,7 @@ describe("lunode.meta.lua", function()
     "msgpack",
     "nearby",
     "probe",
+    "rdb_bytes",
     "program",
     "ranks",
     "resp",

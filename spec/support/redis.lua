@@ -238,18 +238,30 @@ end
 ---Starts a redis-server: memory only, on a free port; further options as on its command line.
 ---@param options? string[]
 ---@return { host: string, port: integer, process: spec.process, client: fun(self): spec.redis.client }
-function M.server(options)
+function M.server(options, program)
   local dir, port = tmp.dir(), ports.free()
-  local words = { "redis-server", "--port", tostring(port), "--bind", "127.0.0.1", "--dir", dir, "--save", "" }
+  local words = {
+    program or "redis-server", "--port", tostring(port), "--bind", "127.0.0.1", "--dir", dir, "--save", "",
+  }
   for _, word in ipairs(options or {}) do
     words[#words + 1] = word
   end
-  local server = { host = "127.0.0.1", port = port, process = process.start(words) }
+  local server = { host = "127.0.0.1", port = port, dir = dir, process = process.start(words) }
   M.wait_ready(server.host, port, server.process)
   function server.client()
     return M.connect(server.host, port)
   end
   return server
+end
+
+---The servers that LUNODE_REDIS_SERVERS names: paths of other versions of Redis or Valkey, separated by colons.
+---@return string[]
+function M.other_programs()
+  local list = {}
+  for path in (os.getenv "LUNODE_REDIS_SERVERS" or ""):gmatch "[^:]+" do
+    list[#list + 1] = path
+  end
+  return list
 end
 
 return M

@@ -1,5 +1,7 @@
 -- The commands that make a value of a dump (lunode.redis.rdb) anew. Sends none.
 
+local id_text = require("lunode.stream").text
+
 local M = {}
 
 local MOST, MOST_BYTES = 1000, 1 << 20 -- of a command: words, and about how many bytes
@@ -10,7 +12,10 @@ local function add_items(commands, type, key, items)
   local name = MAKES[type]
   local words, bytes = { name, key }, 0
   for i = 1, #items do
-    local item = items[type == "zset" and (i % 2 == 1 and i + 1 or i - 1) or i] -- its score comes first
+    local item = items[i]
+    if type == "zset" then -- the score comes first
+      item = i % 2 == 1 and ("%.17g"):format(items[i + 1]) or items[i - 1]
+    end
     if i % 2 == 1 and (#words >= MOST or bytes >= MOST_BYTES) then
       commands[#commands + 1], words, bytes = words, { name, key }, 0
     end
@@ -20,7 +25,7 @@ local function add_items(commands, type, key, items)
 end
 
 local function add_group(commands, key, group)
-  local words = { "XGROUP", "CREATE", key, group.name, group.last }
+  local words = { "XGROUP", "CREATE", key, group.name, id_text(group.last) }
   if group.read then
     words[6], words[7] = "ENTRIESREAD", group.read
   end
@@ -29,20 +34,11 @@ local function add_group(commands, key, group)
     commands[#commands + 1] = { "XGROUP", "CREATECONSUMER", key, group.name, consumer.name }
     for _, pending in ipairs(consumer.pending) do
       commands[#commands + 1] = {
-        "XCLAIM", key, group.name, consumer.name, 0, pending.id, "TIME", pending.time, "RETRYCOUNT", pending.count,
-        "JUSTID", "FORCE",
+        "XCLAIM", key, group.name, consumer.name, 0, id_text(pending.id), "TIME", pending.time,
+        "RETRYCOUNT", pending.count, "JUSTID", "FORCE",
       }
     end
   end
-end
-
-local function precedes(a, b)
-  local a_ms, a_seq = a:match "(%d+)-(%d+)"
-  local b_ms, b_seq = b:match "(%d+)-(%d+)"
-  if a_ms == b_ms then
-    a_ms, b_ms = a_seq, b_seq
-  end
-  return #a_ms < #b_ms or #a_ms == #b_ms and a_ms < b_ms
 end
 
 -- The ids, in order, that are pending in a group although their entries were deleted or trimmed.
@@ -59,7 +55,7 @@ local function deleted_pending(value)
       end
     end
   end
-  table.sort(ids, precedes)
+  table.sort(ids)
   return ids
 end
 
@@ -67,37 +63,39 @@ local function add_stream(commands, key, value)
   -- XCLAIM ignores an id without an entry, so such ids get a placeholder until the groups are complete.
   local placeholders, added = deleted_pending(value), 0
   local function add_placeholders(before)
-    while placeholders[added + 1] and (not before or precedes(placeholders[added + 1], before)) do
+    while placeholders[added + 1] and (not before or placeholders[added + 1] < before) do
       added = added + 1
-      commands[#commands + 1] = { "XADD", key, placeholders[added], "x", "y" }
+      commands[#commands + 1] = { "XADD", key, id_text(placeholders[added]), "x", "y" }
     end
   end
   add_placeholders(value.entries[1] and value.entries[1].id)
   local trimmed = added
   for _, entry in ipairs(value.entries) do
     add_placeholders(entry.id)
-    commands[#commands + 1] = { "XADD", key, entry.id, table.unpack(entry) }
+    commands[#commands + 1] = { "XADD", key, id_text(entry.id), table.unpack(entry) }
   end
   add_placeholders()
+  local last = id_text(value.last)
   if not commands[1] then -- made with an entry that is gone at once
-    commands[1] = { "XADD", key, "MAXLEN", 0, value.last == "0-0" and "0-1" or value.last, "x", "y" }
+    commands[1] = { "XADD", key, "MAXLEN", 0, last == "0-0" and "0-1" or last, "x", "y" }
   end
   for _, group in ipairs(value.groups) do
     add_group(commands, key, group)
   end
   for i = trimmed + 1, #placeholders do
-    commands[#commands + 1] = { "XDEL", key, placeholders[i] }
+    commands[#commands + 1] = { "XDEL", key, id_text(placeholders[i]) }
   end
   if trimmed > 0 then
     commands[#commands + 1] = { "XTRIM", key, "MAXLEN", #value.entries }
   end
-  local words = { "XSETID", key, value.last }
+  local words = { "XSETID", key, last }
   if value.added then
-    table.move({ "ENTRIESADDED", value.added, "MAXDELETEDID", value.deleted }, 1, 4, 4, words)
+    table.move({ "ENTRIESADDED", value.added, "MAXDELETEDID", id_text(value.deleted) }, 1, 4, 4, words)
   end
   commands[#commands + 1] = words
 end
 
+---The expiry times of a hash's fields are left to the caller.
 ---@param key string  there is none of that name
 ---@param expiry integer?  milliseconds since the epoch
 ---@param value lunode.redis.value

@@ -61,10 +61,13 @@ local function open(self, history, from)
   end
   for _, words in ipairs {
     as.user and { "AUTH", as.user, as.password or "" } or as.password and { "AUTH", as.password } or { "PING" },
-    { "REPLCONF", "capa", "psync2" }, { "PSYNC", history, from },
+    { "REPLCONF", "capa", "psync2" },
+    -- Valkey sends hash-field expiry times only to a replica of version 9. Redis does not know the option.
+    { "REPLCONF", "version", "9.0.0", is_optional = true },
+    { "PSYNC", history, from },
   } do
     line, err = ask(stream, table.unpack(words))
-    if not line then
+    if not line and not words.is_optional then
       stream:close()
       return nil, err
     end
@@ -100,10 +103,11 @@ end
 ---Reads the dump. Arguments and results as of rdb.read.
 ---@param on_key function
 ---@param on_library function
+---@param on_module? function
 ---@return boolean? ok
 ---@return string? err
 ---@return boolean? is_absent  true if the dump has not even begun
-function methods:read_dump(on_key, on_library)
+function methods:read_dump(on_key, on_library, on_module)
   local stream = self.stream
   local line, err = next_line(stream)
   local left = math.tointeger(line and line:match "^%$(%d+)$")
@@ -118,7 +122,7 @@ function methods:read_dump(on_key, on_library)
     local bytes, why = stream:read(math.min(left, 1 << 18))
     left = left - #(bytes or "")
     return bytes, why or "the connection has closed"
-  end, on_key, on_library)
+  end, on_key, on_library, on_module)
   return rest and true, err
 end
 

@@ -62,7 +62,7 @@ local PURE = {
   ["lunode.hash"] = true, ["lunode.watchdog"] = true, ["lunode.version"] = true, ["lunode.batch"] = true,
   ["lunode.mac"] = true, ["lunode.bits"] = true, ["lunode.hll"] = true, ["lunode.lcs"] = true, ["lunode.score"] = true,
   ["lunode.ranks"] = true, ["lunode.nearby"] = true, ["lunode.script"] = true, ["lunode.limit"] = true,
-  ["lunode.geo"] = true, ["lunode.stream"] = true, ["lunode.json"] = true,
+  ["lunode.geo"] = true, ["lunode.stream"] = true, ["lunode.json"] = true, ["lunode.rdb_bytes"] = true,
   ["lunode.http_parser"] = true, ["lunode.base64"] = true, ["lunode.runner"] = true, ["lunode.gzip"] = true,
 }
 M.PURE = PURE

@@ -1,6 +1,7 @@
 -- Compares the keys of a dump with those of the node: types, values, expiry times, and function libraries. Writes
 -- nothing. Large values are read in chunks.
 
+local id_text = require("lunode.stream").text
 local targets = require "lunode.cli.import.target"
 
 local M = {}
@@ -47,7 +48,7 @@ end
 local function each_chunk(list, step, fn)
   local first, bytes = 1, 0
   for i, item in ipairs(list) do
-    bytes = bytes + #(type(item) == "table" and table.concat(item) or item)
+    bytes = bytes + (type(item) == "number" and 8 or #(type(item) == "table" and table.concat(item) or item))
     if i == #list or i % step == 0 and (i - first + 1 >= CHUNK_ITEMS or bytes >= CHUNK_BYTES) then
       fn(first, i)
       first, bytes = i + 1, 0
@@ -82,14 +83,12 @@ function TYPES.list(expect, key, value)
   end)
 end
 
-local INFINITE = { inf = math.huge, ["-inf"] = -math.huge }
-
 -- For each unordered type: the command for its size, the command that looks up members, the number of items for each
 -- member, and the reply that a member's last item stands for.
 for name, rule in pairs {
   set = { "SCARD", "SMISMEMBER", 1, function() return 1 end },
   hash = { "HLEN", "HMGET", 2, tostring },
-  zset = { "ZCARD", "ZMSCORE", 2, function(score) return INFINITE[score] or tonumber(score) + 0.0 end },
+  zset = { "ZCARD", "ZMSCORE", 2, tonumber },
 } do
   local size, lookup, step, reply_for = rule[1], rule[2], rule[3], rule[4]
   TYPES[name] = function(expect, key, value)
@@ -119,25 +118,26 @@ local function expect_group(expect, key, group)
       local expected = {}
       for i = first, math.min(#pending, first + CHUNK_ITEMS - 1) do
         expected[#expected + 1] = function(reply)
-          return type(reply) == "table" and reply[1] == pending[i].id
+          return type(reply) == "table" and reply[1] == id_text(pending[i].id)
         end
       end
-      expect("pending entries", { "XPENDING", key, group.name, pending[first].id, "+", #expected, consumer.name },
-        expected)
+      expect("pending entries",
+        { "XPENDING", key, group.name, id_text(pending[first].id), "+", #expected, consumer.name }, expected)
     end
   end
-  return { name = group.name, pending = total, ["last-delivered-id"] = group.last }
+  return { name = group.name, pending = total, ["last-delivered-id"] = id_text(group.last) }
 end
 
 function TYPES.stream(expect, key, value)
   local entries, groups = assert(value.entries), {}
-  expect("stream state", { "XINFO", "STREAM", key }, { length = #entries, ["last-generated-id"] = value.last })
+  expect("stream state", { "XINFO", "STREAM", key },
+    { length = #entries, ["last-generated-id"] = id_text(assert(value.last)) })
   each_chunk(entries, 1, function(first, last)
     local expected = {}
     for i = first, last do
-      expected[#expected + 1] = { entries[i].id, table.move(entries[i], 1, #entries[i], 1, {}) }
+      expected[#expected + 1] = { id_text(entries[i].id), table.move(entries[i], 1, #entries[i], 1, {}) }
     end
-    expect("value", { "XRANGE", key, entries[first].id, entries[last].id }, expected)
+    expect("value", { "XRANGE", key, id_text(entries[first].id), id_text(entries[last].id) }, expected)
   end)
   for _, group in ipairs(value.groups) do
     groups[group.name] = expect_group(expect, key, group)

@@ -140,7 +140,7 @@ function RULES.RESTORE(writer, database, command)
     unit = command[i]:upper() == "ABSTTL" and "PXAT" or unit
   end
   local expiry = command[3] ~= "0" and absolute(writer, unit, command[3]) or nil
-  writer:key(database, command[2], expiry, rdb.read_payload(command[2], command[4]), true)
+  writer:key(database, command[2], expiry, rdb.read_payload(command[4]), true)
 end
 
 -- The shards' streams are not ordered with each other, so the old shard's DEL could follow the new shard's RESTORE.

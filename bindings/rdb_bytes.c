@@ -1,0 +1,379 @@
+/* lunode.rdb_bytes: the loops of the RDB codec that run once per byte or per element. The format is
+ * described in scripts/lunode/redis/rdb. All input is untrusted. Types in lunode.meta.lua. */
+#include "common.h"
+
+#include <pthread.h>
+#include <string.h>
+
+static const uint8_t *check_bytes(lua_State *L, int index, size_t *length) {
+    return (const uint8_t *)luaL_checklstring(L, index, length);
+}
+
+static uint64_t load_little(const uint8_t *bytes, size_t width) {
+    uint64_t value = 0;
+    for (size_t i = 0; i < width; i++)
+        value |= (uint64_t)bytes[i] << 8 * i;
+    return value;
+}
+
+static uint64_t load_big(const uint8_t *bytes, size_t width) {
+    uint64_t value = 0;
+    for (size_t i = 0; i < width; i++)
+        value = value << 8 | bytes[i];
+    return value;
+}
+
+static size_t store_little(uint8_t *to, uint64_t value, size_t width) {
+    for (size_t i = 0; i < width; i++)
+        to[i] = (uint8_t)(value >> 8 * i);
+    return width;
+}
+
+static size_t store_big(uint8_t *to, uint64_t value, size_t width) {
+    for (size_t i = 0; i < width; i++)
+        to[i] = (uint8_t)(value >> 8 * (width - 1 - i));
+    return width;
+}
+
+/* Pushes a two's complement number of `bits` bits in decimal. */
+static void push_decimal(lua_State *L, uint64_t value, size_t bits) {
+    uint64_t sign = (uint64_t)1 << (bits - 1);
+    lua_pushfstring(L, "%I", (lua_Integer)((value ^ sign) - sign));
+}
+
+/* ---- CRC-64 (Jones polynomial, reflected), eight bytes per step */
+
+static uint64_t crc_tables[8][256];
+
+static void fill_crc_tables(void) {
+    for (size_t byte = 0; byte < 256; byte++) {
+        uint64_t sum = byte;
+        for (int bit = 0; bit < 8; bit++)
+            sum = sum >> 1 ^ (sum & 1) * 0x95AC9329AC4BC9B5U;
+        crc_tables[0][byte] = sum;
+    }
+    for (size_t k = 1; k < 8; k++)
+        for (size_t byte = 0; byte < 256; byte++) {
+            uint64_t before = crc_tables[k - 1][byte];
+            crc_tables[k][byte] = before >> 8 ^ crc_tables[0][before & 0xFF];
+        }
+}
+
+static int rdb_crc64(lua_State *L) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    uint64_t sum = (uint64_t)luaL_checkinteger(L, 1);
+    size_t length;
+    const uint8_t *bytes = check_bytes(L, 2, &length);
+    size_t end = (size_t)luaL_optinteger(L, 3, (lua_Integer)length);
+    luaL_argcheck(L, end <= length, 3, "out of range");
+    pthread_once(&once, fill_crc_tables);
+    size_t at = 0;
+    for (; end - at >= 8; at += 8) {
+        uint64_t word = sum;
+        sum = 0;
+        for (size_t k = 0; k < 8; k++)
+            sum ^= crc_tables[7 - k][(word >> 8 * k ^ bytes[at + k]) & 0xFF];
+    }
+    for (; at < end; at++)
+        sum = crc_tables[0][(sum ^ bytes[at]) & 0xFF] ^ sum >> 8;
+    lua_pushinteger(L, (lua_Integer)sum);
+    return 1;
+}
+
+/* ---- LZF */
+
+enum { LZF_MAX_RATIO = 88 }; /* a reference of 3 bytes stands for at most 264 */
+
+static bool decompress(const uint8_t *in, size_t length, uint8_t *out, size_t size) {
+    size_t at = 0;
+    size_t written = 0;
+    while (at < length) {
+        size_t control = in[at++];
+        if (control < 32) {
+            size_t count = control + 1;
+            if (count > length - at || count > size - written)
+                return false;
+            memcpy(out + written, in + at, count);
+            at += count;
+            written += count;
+            continue;
+        }
+        size_t count = (control >> 5) + 2;
+        if (count == 9 && at < length)
+            count += in[at++];
+        if (at == length)
+            return false;
+        size_t distance = ((control & 0x1F) << 8 | in[at++]) + 1;
+        if (distance > written || count > size - written)
+            return false;
+        for (; count > 0; count--, written++) /* the ranges may overlap */
+            out[written] = out[written - distance];
+    }
+    return written == size;
+}
+
+static int rdb_decompress(lua_State *L) {
+    size_t length;
+    const uint8_t *in = check_bytes(L, 1, &length);
+    size_t size = (size_t)luaL_checkinteger(L, 2);
+    if (size / LZF_MAX_RATIO > length)
+        return 0;
+    luaL_Buffer buffer;
+    if (!decompress(in, length, (uint8_t *)luaL_buffinitsize(L, &buffer, size), size))
+        return 0;
+    luaL_pushresultsize(&buffer, size);
+    return 1;
+}
+
+/* ---- sequences of strings */
+
+/* Pushes the string at `bytes` and returns its encoded size. Returns 0 if the string is compressed,
+ * or if it is not followed by `after` more bytes. */
+static size_t push_string(lua_State *L, const uint8_t *bytes, size_t available, size_t after) {
+    uint8_t first = available > 0 ? bytes[0] : 0xFF;
+    if (first >= 0xC0 && first <= 0xC2) {
+        size_t width = (size_t)1 << (first & 3);
+        if (1 + width + after > available)
+            return 0;
+        push_decimal(L, load_little(bytes + 1, width), 8 * width);
+        return 1 + width;
+    }
+    size_t head = first < 0x40 ? 1 : first < 0x80 ? 2 : 5;
+    if (first > 0x80 || head + after > available)
+        return 0;
+    size_t length = head == 5 ? load_big(bytes + 1, 4) : load_big(bytes, head) & 0x3FFF;
+    if (length > available - head - after)
+        return 0;
+    lua_pushlstring(L, (const char *)bytes + head, length);
+    return head + length;
+}
+
+static int rdb_read_strings(lua_State *L) {
+    size_t length;
+    const uint8_t *bytes = check_bytes(L, 1, &length);
+    size_t at = (size_t)luaL_checkinteger(L, 2) - 1;
+    luaL_argcheck(L, at <= length, 2, "out of range");
+    lua_Integer count = luaL_checkinteger(L, 3);
+    luaL_checktype(L, 4, LUA_TTABLE);
+    size_t after = lua_toboolean(L, 5) ? sizeof(double) : 0;
+    lua_Integer n = (lua_Integer)lua_rawlen(L, 4);
+    for (; count > 0; count--) {
+        size_t size = push_string(L, bytes + at, length - at, after);
+        if (size == 0)
+            break;
+        lua_rawseti(L, 4, ++n);
+        at += size;
+        if (after > 0) {
+            uint64_t bits = load_little(bytes + at, after);
+            double score;
+            memcpy(&score, &bits, sizeof score);
+            lua_pushnumber(L, score);
+            lua_rawseti(L, 4, ++n);
+            at += after;
+        }
+    }
+    lua_pushinteger(L, (lua_Integer)at + 1);
+    lua_pushinteger(L, count);
+    return 2;
+}
+
+struct item {
+    const char *bytes; /* NULL for a number; otherwise kept alive by the list */
+    size_t length;
+    lua_Integer integer;
+    double number;
+};
+
+enum { MAX_OVERHEAD = 10 }; /* bytes that an encoder writes in addition to an item's own */
+
+typedef size_t encode_fn(uint8_t *to, const struct item *item);
+
+/* Appends the encoding of each item of the list at index 1. Returns their number. */
+static size_t add_items(lua_State *L, luaL_Buffer *buffer, encode_fn *encode) {
+    size_t count = lua_rawlen(L, 1);
+    for (size_t i = 1; i <= count; i++) {
+        struct item item = {0};
+        int type = lua_rawgeti(L, 1, (lua_Integer)i);
+        if (type == LUA_TSTRING)
+            item.bytes = lua_tolstring(L, -1, &item.length);
+        else {
+            luaL_argcheck(L, type == LUA_TNUMBER, 1, "strings and numbers expected");
+            item.integer = lua_tointeger(L, -1);
+            item.number = lua_tonumber(L, -1);
+        }
+        lua_pop(L, 1);
+        luaL_argcheck(L, item.length < UINT32_MAX, 1, "a string is too long");
+        uint8_t *to = (uint8_t *)luaL_prepbuffsize(buffer, item.length + MAX_OVERHEAD);
+        luaL_addsize(buffer, encode(to, &item));
+    }
+    return count;
+}
+
+static int join(lua_State *L, encode_fn *encode) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_Buffer buffer;
+    luaL_buffinit(L, &buffer);
+    add_items(L, &buffer, encode);
+    luaL_pushresult(&buffer);
+    return 1;
+}
+
+static size_t encode_string(uint8_t *to, const struct item *item) {
+    if (!item->bytes) {
+        uint64_t bits;
+        memcpy(&bits, &item->number, sizeof bits);
+        return store_little(to, bits, sizeof bits);
+    }
+    size_t head = item->length < 0x40     ? store_big(to, item->length, 1)
+                  : item->length < 0x4000 ? store_big(to, 0x4000 | item->length, 2)
+                                          : store_big(to, (uint64_t)0x80 << 32 | item->length, 5);
+    memcpy(to + head, item->bytes, item->length);
+    return head + item->length;
+}
+
+static int rdb_write_strings(lua_State *L) {
+    return join(L, encode_string);
+}
+
+static size_t encode_framed(uint8_t *to, const struct item *item) {
+    store_big(to, item->length, 4);
+    if (item->bytes)
+        memcpy(to + 4, item->bytes, item->length);
+    return 4 + item->length;
+}
+
+static int rdb_frame(lua_State *L) {
+    return join(L, encode_framed);
+}
+
+/* ---- listpacks */
+
+enum { LISTPACK_HEAD = 6, LISTPACK_END = 0xFF, LISTPACK_UNCOUNTED = 0xFFFF };
+
+/* The size of the field after an element that repeats its size, 7 bits per byte. Redis up to 8.6
+ * starts it with a needless zero byte if all bits are set and there are at least 14. Later servers
+ * do not, and neither kind can read the other's. */
+static size_t trailer_size(size_t size, bool is_short) {
+    size += size > 127 && !is_short;
+    size_t width = 1;
+    while (width < 5 && size >> 7 * width != 0)
+        width++;
+    return width;
+}
+
+/* Pushes the element at `bytes` and returns its size with the trailer; 0 if it is malformed. */
+static size_t push_element(lua_State *L, const uint8_t *bytes, size_t available) {
+    static const uint8_t long_heads[] = {5, 3, 4, 5, 9};
+    uint8_t first = bytes[0];
+    if (first > 0xF4)
+        return 0;
+    size_t head = first < 0xC0 ? 1 : first < 0xF0 ? 2 : long_heads[first - 0xF0];
+    if (head > available)
+        return 0;
+    size_t length = 0;
+    if (first < 0x80)
+        push_decimal(L, first, 8);
+    else if (first >= 0xC0 && first < 0xE0)
+        push_decimal(L, load_big(bytes, 2) & 0x1FFF, 13);
+    else if (first > 0xF0)
+        push_decimal(L, load_little(bytes + 1, head - 1), 8 * (head - 1));
+    else {
+        length = head == 1   ? first & 0x3FU
+                 : head == 2 ? load_big(bytes, 2) & 0xFFF
+                             : load_little(bytes + 1, 4);
+        if (length > available - head)
+            return 0;
+        lua_pushlstring(L, (const char *)bytes + head, length);
+    }
+    size_t size = head + length;
+    size += trailer_size(size, size < available && bytes[size] != 0);
+    return size <= available ? size : 0;
+}
+
+static int rdb_read_listpack(lua_State *L) {
+    size_t length;
+    const uint8_t *bytes = check_bytes(L, 1, &length);
+    luaL_checktype(L, 2, LUA_TTABLE);
+    lua_Integer limit = luaL_checkinteger(L, 3);
+    if (length <= LISTPACK_HEAD || load_little(bytes, 4) != length ||
+        bytes[length - 1] != LISTPACK_END)
+        return 0;
+    lua_Integer n = (lua_Integer)lua_rawlen(L, 2);
+    size_t count = 0;
+    for (size_t at = LISTPACK_HEAD; at < length - 1; count++) {
+        size_t size = n < limit ? push_element(L, bytes + at, length - 1 - at) : 0;
+        if (size == 0)
+            return 0;
+        lua_rawseti(L, 2, ++n);
+        at += size;
+    }
+    size_t stated = load_little(bytes + 4, 2);
+    if (stated != count && stated != LISTPACK_UNCOUNTED)
+        return 0;
+    lua_pushvalue(L, 2);
+    return 1;
+}
+
+static size_t encode_integer(uint8_t *to, lua_Integer value) {
+    if (value >= 0 && value < 0x80)
+        return store_big(to, (uint64_t)value, 1);
+    size_t width = value >= INT16_MIN && value <= INT16_MAX ? 2 : 8;
+    to[0] = width == 2 ? 0xF1 : 0xF4;
+    return 1 + store_little(to + 1, (uint64_t)value, width);
+}
+
+static size_t encode_element(uint8_t *to, const struct item *item, bool is_short) {
+    size_t size;
+    if (item->bytes) {
+        size = item->length < 0x40     ? store_big(to, 0x80 | item->length, 1)
+               : item->length < 0x1000 ? store_big(to, 0xE000 | item->length, 2)
+                                       : store_little(to, (uint64_t)item->length << 8 | 0xF0, 5);
+        memcpy(to + size, item->bytes, item->length);
+        size += item->length;
+    } else
+        size = encode_integer(to, item->integer);
+    size_t width = trailer_size(size, is_short);
+    for (size_t i = 0; i < width; i++)
+        to[size + i] = (uint8_t)((size >> 7 * (width - 1 - i) & 0x7F) | (i > 0 ? 0x80 : 0));
+    return size + width;
+}
+
+static size_t encode_short_element(uint8_t *to, const struct item *item) {
+    return encode_element(to, item, true);
+}
+
+static size_t encode_long_element(uint8_t *to, const struct item *item) {
+    return encode_element(to, item, false);
+}
+
+static int rdb_write_listpack(lua_State *L) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    encode_fn *encode = lua_toboolean(L, 2) ? encode_short_element : encode_long_element;
+    luaL_Buffer buffer;
+    luaL_buffinitsize(L, &buffer, LISTPACK_HEAD);
+    luaL_addsize(&buffer, LISTPACK_HEAD);
+    size_t count = add_items(L, &buffer, encode);
+    luaL_addchar(&buffer, (char)LISTPACK_END);
+    luaL_argcheck(L, luaL_bufflen(&buffer) <= UINT32_MAX, 1, "too large for a listpack");
+    uint8_t *head = (uint8_t *)luaL_buffaddr(&buffer);
+    store_little(head, luaL_bufflen(&buffer), 4);
+    store_little(head + 4, count < LISTPACK_UNCOUNTED ? count : LISTPACK_UNCOUNTED, 2);
+    luaL_pushresult(&buffer);
+    return 1;
+}
+
+static const luaL_Reg rdb_bytes_functions[] = {
+    {"crc64", rdb_crc64},
+    {"decompress", rdb_decompress},
+    {"read_strings", rdb_read_strings},
+    {"write_strings", rdb_write_strings},
+    {"frame", rdb_frame},
+    {"read_listpack", rdb_read_listpack},
+    {"write_listpack", rdb_write_listpack},
+    {NULL, NULL},
+};
+
+int luaopen_lunode_rdb_bytes(lua_State *L) {
+    luaL_newlib(L, rdb_bytes_functions);
+    return 1;
+}
