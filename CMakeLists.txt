@@ -368,6 +368,7 @@ set(BINDING_SOURCES
     bindings/store_elements.c
     bindings/store_reply.c
     bindings/store_many.c
+    bindings/store_spans.c
     bindings/store_members.c
     bindings/store_packed.c
     bindings/store_rows.c

@@ -926,6 +926,24 @@ function handle:take_all(prefix, ends, width, skip) end
 ---@param value string
 function handle:put_all(prefix, ends, width, value) end
 
+---Reads part of a byte string that is stored in rows of `size` bytes, whose keys are `prefix` and a 32-bit big-endian
+---index. Bytes that no row has are zeros. Raises if a row cannot be read.
+---@param prefix string   at most 32 bytes
+---@param size integer    1 to 16384
+---@param offset integer  from 0
+---@param length integer
+---@return string
+function handle:read_span(prefix, size, offset, length) end
+
+---Writes part of such a byte string.
+---@param prefix string
+---@param size integer
+---@param offset integer
+---@param bytes string
+---@param replace? boolean  replace the rows without reading them; `offset` must be the start of a row
+---@return integer created  the number of new rows; with `replace`, of all written rows
+function handle:write_span(prefix, size, offset, bytes, replace) end
+
 ---Marks where `rollback` returns to. There is one mark: marks do not nest.
 function handle:begin() end
 
@@ -1277,7 +1295,8 @@ function rows:get(key, head, now) end
 ---@param key string
 ---@param head integer    0 to 255
 ---@param text string
----@param unless? integer (default 0) bits: where the head there has one of them, nothing is written
+---@param unless? integer (default 0) bits: where the head there has one of them, nothing is written. With the bit
+---  0x100, a text of more than 32 KiB is not written either, and 0x100 is returned; `put_list` and `expire` do likewise
 ---@return integer? head  of the value that was there; -1 where that was empty; nil: there was no row
 function rows:put(key, head, text, unless) end
 

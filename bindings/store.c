@@ -14,6 +14,7 @@
 #include "store_rows.h"
 #include "store_scored.h"
 #include "store_simulator.h"
+#include "store_spans.h"
 #include "store_track.h"
 
 #include <errno.h>
@@ -139,6 +140,14 @@ static int store_delete(lua_State *L) {
 
 static int store_take_all(lua_State *L) {
     return ln_store_take_all(L, check_store(L)->store);
+}
+
+static int store_read_span(lua_State *L) {
+    return ln_store_read_span(L, check_store(L)->store);
+}
+
+static int store_write_span(lua_State *L) {
+    return ln_store_write_span(L, check_store(L)->store);
 }
 
 static int store_put_all(lua_State *L) {
@@ -834,6 +843,8 @@ static const luaL_Reg store_methods[] = {
     {"delete_range", store_delete_range},
     {"take_all", store_take_all},
     {"put_all", store_put_all},
+    {"read_span", store_read_span},
+    {"write_span", store_write_span},
     {"begin", store_begin},
     {"rollback", store_rollback},
     {"scan", store_scan},

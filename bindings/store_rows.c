@@ -16,6 +16,9 @@
 enum {
     SMALL = 512, /* bytes of a row and its value that lie on the stack */
     MOST_HEAD = 255,
+    /* A bit of `unless` that no head has: a text of more than MAX_INLINE bytes is not written. */
+    LONG_TEXT = 0x100,
+    MAX_INLINE = 32 << 10,
 };
 
 static const char box_tag = 0;
@@ -179,9 +182,13 @@ struct change {
     int head, unless;
 };
 
-/* False: there was no such row. Else *old is the head of what was there, or -1. */
+/* False: there was no such row. Else *old is the head of what was there, -1, or LONG_TEXT. */
 static bool change(lua_State *L, struct ln_rows *box, const struct change *c, int *old) {
     struct room room;
+    if (c->text_len > MAX_INLINE && (c->unless & LONG_TEXT)) {
+        *old = LONG_TEXT;
+        return true;
+    }
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + c->len + 1 + c->text_len);
     size_t row_len = make_row(box, c->key, c->len, row);
     bool found = look(L, box, row, row_len);
@@ -389,6 +396,8 @@ static int rows_expire(lua_State *L) {
     size_t len = 0, start = expires ? TIMED_HEAD : 1;
     const char *text = has_text ? ln_check_bytes(L, 6, &len) : NULL;
     int head = 0;
+    if (len > MAX_INLINE && (luaL_checkinteger(L, 4) & LONG_TEXT))
+        return 0;
     if (!find_timed(L, box, &room, &t))
         return 0;
     if (!t.found && !has_text)

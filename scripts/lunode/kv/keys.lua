@@ -3,13 +3,13 @@
 -- A user's keys. Slots are below 16384, so these rows come first in the store, below 0x40:
 --
 --   row    = slot:u16be kind:u8 hash:u32be key     made by slot.row; hash = XXH32(key, 0)
---   kind   = 'm'                                   the key's meta row; a string lies in it as a whole
+--   kind   = 'm'                                   the key's meta row; it holds a string of up to 32 KiB
 --   value  = head [expiry] payload                 of a meta row
 --   head   = u8                                    low 4 bits: type (0 string, 1 list, 2 set, 3 zset, 4 hash, 5 stream)
 --                                                  0x10: expiry present
 --                                                  0x40: a small collection; the payload has all of it, as
 --                                                  core/types/packed.h says: 128 elements and 8 KiB at most
---                                                  0x20: a large collection, and so its payload is:
+--                                                  0x20: a large collection or a chunked string, with this payload:
 --   expiry = u64be                                 milliseconds since the Unix epoch
 --   payload = home:u16be version:u64be count:u64be more:u64be
 --
@@ -17,6 +17,8 @@
 --
 --   element = home:u16be 'e' version:u64be …       prefix below; no key in it, as versions are unique in a node:
 --                                                  a deleted collection's elements are never met again
+--     string: prefix index:u32be → bytes           format 4: the 8 KiB from index × 8 KiB on; bytes that no row has
+--                                                  are zeros. count = how many rows there are; more = the length
 --     hash  : prefix hash:u32be field → value      hash = XXH32(field, 0), so that HSCAN's cursor is a number, too
 --     set   : prefix hash:u32be member → ""
 --     list  : core/store/chunks.h has the rows     more = the first one's number, which begins near 2^61 or 2^60
@@ -104,6 +106,8 @@ local TYPE, HAS_EXPIRY, IS_COLLECTION, IS_PACKED = 0x0F, 0x10, 0x20, 0x40
 M.HAS_EXPIRY, M.IS_COLLECTION = HAS_EXPIRY, IS_COLLECTION
 
 M.MOST_PACKED, M.MOST_PACKED_BYTES = 128, 8 << 10 -- of a small collection: elements, and bytes of its payload
+
+M.MAX_INLINE_STRING, M.STRING_CHUNK = 32 << 10, 8 << 10 -- bytes; bindings/store_rows.c has the former, too
 
 M.slot = slot.of
 
@@ -238,6 +242,22 @@ function M.payload_start(value)
   return byte(value) & HAS_EXPIRY ~= 0 and 10 or 2
 end
 
+---@param value string
+---@return boolean
+function M.is_chunked_string(value)
+  return byte(value) & (TYPE | IS_COLLECTION) == M.STRING | IS_COLLECTION
+end
+
+---The length of a string, inline or chunked.
+---@param value string
+---@return integer
+function M.string_length(value)
+  if byte(value) & IS_COLLECTION ~= 0 then
+    return (unpack(">i8", value, #value - 7))
+  end
+  return #value - (byte(value) & HAS_EXPIRY ~= 0 and 9 or 1)
+end
+
 ---The same value with another expiry, or with none.
 ---@param value string
 ---@param expiry? integer
@@ -272,7 +292,7 @@ function M.count(value)
   return count
 end
 
----Whether a meta row is that of a large collection.
+---Whether a meta row has element rows: it is that of a large collection or of a chunked string.
 ---@param value string
 ---@return boolean
 function M.is_collection(value)

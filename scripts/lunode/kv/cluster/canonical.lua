@@ -2,7 +2,7 @@
 -- them differently: a collection's version, the numbers and chunks of a list, and the ranks of a sorted set depend on
 -- its history, which in earlier releases depended on a member's caches. Clients see none of that, so it is left out.
 --
---   a large collection    its meta row, without home, version and (except for streams) `more`
+--   a large collection    its meta row, without home, version and (except for streams and strings) `more`
 --   its elements          meta row, 0x00, type:u8, and the rest of the element's row; of a list, its position:u64be
 --
 -- The expiry index, the version counter and elements that belong to no key are not visited.
@@ -51,7 +51,8 @@ end
 local function walk_collection(view, row, value, from, visit)
   local kind, home, version, count, more = keys.type(value), keys.collection(value)
   if row >= from then
-    visit(row, keys.collection_value(kind, keys.expiry(value), 0, 0, count, kind == keys.STREAM and more or 0))
+    local has_more = kind == keys.STREAM or kind == keys.STRING
+    visit(row, keys.collection_value(kind, keys.expiry(value), 0, 0, count, has_more and more or 0))
   end
   local name, prefix = row .. pack("BB", 0, kind), keys.element_prefix(home, version)
   local rest = sub(from, 1, #name) == name and sub(from, #name + 1) or ""

@@ -1,5 +1,6 @@
 -- Commands that are short and make a long string: SETBIT, SETRANGE, BITFIELD with an offset far behind its end. Each
 -- member would be busy with nothing else for so long that it misses its leader, or is missed. Runs none.
+local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -54,7 +55,8 @@ function M.refusal(db, entry, args)
     return nil
   end
   local _, value = db:find(args[1])
-  return length - #(value or "") > LONGEST and TOO_FAR or nil
+  local stored = value and keys.type(value) == keys.STRING and keys.string_length(value) or 0
+  return length - stored > LONGEST and TOO_FAR or nil
 end
 
 return M

@@ -2,10 +2,10 @@
 local bit_commands = require "lunode.kv.commands.bits"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
+local strings = require "lunode.kv.data.strings"
 
 local null = resp.null
 
@@ -15,20 +15,28 @@ local BAD_OVERFLOW = resp.error("ERR Invalid OVERFLOW type specified")
 local ONLY_GET = resp.error("ERR BITFIELD_RO only supports the GET subcommand")
 
 local KEY = { 1, 1, 1 }
+local MAX_RUN = 1024 -- bytes of a patch, which grows by concatenation
 
 -- ---- bytes
 
 -- A string and the bytes that have changed, so that a change does not cost a copy of all.
 ---@class lunode.kv.bitfield
----@field text string
+---@field db lunode.kv.db
+---@field value string?  of the meta row
+---@field length integer  of the stored string
+---@field stored table<integer, integer>  position → byte, of those that have been read
 ---@field changed table<integer, integer>  position → byte
 ---@field size integer
 
 local function byte_at(field, position)
-  return field.changed[position] or field.text:byte(position) or 0
+  return field.changed[position] or field.stored[position] or 0
 end
 
 local function read(field, offset, width)
+  local bytes = strings.read(field.db, field.value, offset >> 3, ((offset & 7) + width + 7) // 8)
+  for i = 1, #bytes do
+    field.stored[(offset >> 3) + i] = bytes:byte(i)
+  end
   local value = 0
   while width > 0 do
     local within = offset & 7
@@ -53,17 +61,22 @@ local function write(field, offset, width, value)
   end
 end
 
--- The string with its changes.
-local function whole(field)
-  local pieces, at = {}, 1
-  local text = field.text .. ("\0"):rep(field.size - #field.text)
-  for _, position in ipairs(sorted.keys(field.changed)) do
-    pieces[#pieces + 1] = text:sub(at, position - 1)
-    pieces[#pieces + 1] = string.char(field.changed[position])
-    at = position + 1
+-- The runs of bytes that differ from the stored string, for strings.write.
+local function patches_of(field)
+  if field.size > field.length then
+    field.changed[field.size] = byte_at(field, field.size)
   end
-  pieces[#pieces + 1] = text:sub(at)
-  return table.concat(pieces)
+  local patches, previous = {}, nil
+  for _, position in ipairs(sorted.keys(field.changed)) do
+    local byte = field.changed[position]
+    if byte ~= field.stored[position] then
+      if previous ~= position - 1 or #patches[#patches] == MAX_RUN then
+        patches[#patches + 1], patches[#patches + 2] = position - 1, ""
+      end
+      patches[#patches], previous = patches[#patches] .. string.char(byte), position
+    end
+  end
+  return patches
 end
 
 -- ---- integers
@@ -180,7 +193,7 @@ local function perform(field, operation)
     return null
   end
   write(field, offset, width, new)
-  field.told = field.told or new ~= old or field.size > #field.text
+  field.told = field.told or new ~= old or field.size > field.length
   return sets and old or new
 end
 
@@ -202,8 +215,12 @@ local function size_for(operations, size)
   return size
 end
 
-local function new_field(text)
-  return { text = text, changed = {}, size = #text, told = false } -- told: not where it only grew, as Redis has it
+local function new_field(db, value)
+  local length = strings.length(value)
+  return {
+    db = db, value = value, length = length, stored = {}, changed = {}, size = length,
+    told = false, -- not where it only grew, as Redis has it
+  }
 end
 
 command.command("BITFIELD", {
@@ -213,15 +230,15 @@ command.command("BITFIELD", {
   complexity = "O(1) for each subcommand specified",
   summary = "Perform arbitrary bitfield integer operations on strings",
   run = function(ctx, args)
-    local operations, writes = parse(args)
+    local operations = parse(args)
     local db = ctx.db
     local row, old = db:find(args[1])
-    local field = new_field(db:text(old))
+    local field = new_field(db, old)
     field.size = size_for(operations, field.size)
     local replies = perform_all(field, operations)
-    local text = writes and whole(field) or field.text
-    if text ~= field.text then
-      db:put(row, old, keys.string_value(text, old and keys.expiry(old)))
+    local patches = patches_of(field)
+    if patches[1] then
+      strings.write(db, row, old, patches)
     end
     if field.told then
       ctx:notify("$", "setbit", args[1])
@@ -239,6 +256,6 @@ command.command("BITFIELD_RO", {
     if writes then
       return ONLY_GET
     end
-    return perform_all(new_field(ctx.db:get(args[1]) or ""), operations)
+    return perform_all(new_field(ctx.db, ctx.db:lookup(args[1])), operations)
   end,
 })

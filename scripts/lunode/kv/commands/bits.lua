@@ -2,11 +2,10 @@
 local bits = require "lunode.bits"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+local strings = require "lunode.kv.data.strings"
 
-local string_value = keys.string_value
 local integer = numbers.integer
 
 local LONGEST = 512 * 1024 * 1024 -- proto-max-bulk-len
@@ -46,15 +45,13 @@ command.command("SETBIT", {
       return BAD_BIT
     end
     local row, old = db:find(key)
-    local value = old or string_value ""
-    local position = db:payload_start(value) + (offset >> 3)
-    local is_longer = position > #value
-    local byte, mask = value:byte(position) or 0, 0x80 >> (offset & 7)
+    local stored = strings.read(db, old, offset >> 3, 1):byte()
+    local byte, mask = stored or 0, 0x80 >> (offset & 7)
     local changed = bit == "1" and byte | mask or byte & ~mask
-    if changed == byte and not is_longer then
+    if changed == stored then
       return byte & mask ~= 0 and 1 or 0
     end
-    db:put(row, old, bits.write(value, position - 1, string.char(changed)))
+    strings.write(db, row, old, { offset >> 3, string.char(changed) })
     ctx:notify("$", "setbit", key)
     return byte & mask ~= 0 and 1 or 0
   end,
@@ -65,7 +62,7 @@ command.command("GETBIT", {
   complexity = "O(1)", summary = "Returns the bit value at offset in the string value stored at key",
   run = function(ctx, key, at)
     local offset = M.offset(at)
-    local byte = (ctx.db:get(key) or ""):byte((offset >> 3) + 1) or 0
+    local byte = strings.read(ctx.db, ctx.db:lookup(key), offset >> 3, 1):byte() or 0
     return byte >> (7 - (offset & 7)) & 1
   end,
 })
@@ -80,25 +77,43 @@ local function counts_bits(unit)
 end
 
 -- The first and the last bit of the range from `first` to `last`, which count from the end where they are negative.
-local function range(text, first, last, in_bits)
-  local size = in_bits and #text * 8 or #text
+local function range(length, first, last, in_bits)
+  local size = in_bits and length * 8 or length
   first = math.max(first < 0 and size + first or first, 0)
   last = math.min(math.max(last < 0 and size + last or last, 0), size - 1)
   if in_bits then
     return first, last
   end
-  return first <= last and first * 8 or #text * 8, last * 8 + 7
+  return first <= last and first * 8 or length * 8, last * 8 + 7
+end
+
+local function count_bits(db, value, first, last)
+  local count = 0
+  for offset, block in strings.blocks(db, value, first >> 3, last // 8 + 1) do
+    count = count + bits.count(block, math.max(first - offset * 8, 0), math.min(last - offset * 8, #block * 8 - 1))
+  end
+  return count
+end
+
+local function find_bit(db, value, bit, first, last)
+  for offset, block in strings.blocks(db, value, first >> 3, last // 8 + 1) do
+    local at = bits.find(block, bit, math.max(first - offset * 8, 0), math.min(last - offset * 8, #block * 8 - 1))
+    if at then
+      return offset * 8 + at
+    end
+  end
 end
 
 command.command("BITCOUNT", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.6.0",
   complexity = "O(N)", summary = "Count set bits in a string",
   run = function(ctx, key, from, to, unit, ...)
-    local text = ctx.db:get(key)
-    if text == nil then
+    local value = ctx.db:lookup(key)
+    local length = strings.length(value)
+    if value == nil then
       return 0
     elseif from == nil then
-      return bits.count(text, 0, #text * 8 - 1)
+      return count_bits(ctx.db, value, 0, length * 8 - 1)
     elseif to == nil or ... then
       return errors.SYNTAX
     end
@@ -106,7 +121,7 @@ command.command("BITCOUNT", {
     if first < 0 and last < 0 and first > last then
       return 0
     end
-    return bits.count(text, range(text, first, last, counts_bits(unit)))
+    return count_bits(ctx.db, value, range(length, first, last, counts_bits(unit)))
   end,
 })
 
@@ -118,20 +133,21 @@ command.command("BITPOS", {
     if bit ~= 0 and bit ~= 1 then
       return NOT_A_BIT
     end
-    local text = ctx.db:get(key)
-    if text == nil then
+    local value = ctx.db:lookup(key)
+    local length = strings.length(value)
+    if value == nil then
       return -bit
     elseif ... then
       return errors.SYNTAX
     end
     local first = from and integer(from) or 0
     local in_bits = counts_bits(unit) -- before the end: this order shows in what is refused
-    local first_bit, last_bit = range(text, first, to and integer(to) or -1, in_bits)
+    local first_bit, last_bit = range(length, first, to and integer(to) or -1, in_bits)
     if first_bit > last_bit then
       return -1
     end
     -- without an end, zeros follow the string
-    return bits.find(text, bit, first_bit, last_bit) or bit == 0 and not to and #text * 8 or -1
+    return find_bit(ctx.db, value, bit, first_bit, last_bit) or bit == 0 and not to and length * 8 or -1
   end,
 })
 

@@ -5,6 +5,7 @@ local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+local strings = require "lunode.kv.data.strings"
 
 local SAME = resp.error("ERR source and destination objects are the same")
 local NO_COPY = resp.error("ERR Copying to another database is not allowed in cluster mode")
@@ -19,8 +20,9 @@ end
 
 -- Into the selected database, where there is no such key. c: the source, if it is a collection with a row an element.
 local function put_copy(db, key, value, c)
-  if not c then -- all of it is in the row
-    db:put(keys.row(key, db.kind), nil, value)
+  if not c then
+    local row = keys.row(key, db.kind)
+    db:put(row, nil, keys.is_chunked_string(value) and strings.copy_chunks(db, row, value) or value)
     return
   end
   local made = db.collections:create(key, c.type)
@@ -36,7 +38,7 @@ end
 -- Puts the value of a key under another one, or into another database. False: that exists.
 local function copy(ctx, source, value, target, database, replace)
   local db, c = ctx.db, nil
-  if keys.is_collection(value) then
+  if keys.is_collection(value) and not keys.is_chunked_string(value) then
     c = db.collections:read(source, keys.type(value))
     db.collections:write_out(c)
   end

@@ -4,6 +4,7 @@ local command = require "lunode.kv.command"
 local hll = require "lunode.hll"
 local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
+local strings = require "lunode.kv.data.strings"
 
 local words = resp.words
 
@@ -24,7 +25,7 @@ end
 local function add(ctx, args)
   local db, key = ctx.db, args[1]
   local row, old = db:find(key)
-  local value = old or EMPTY
+  local value = strings.inline(db, old) or EMPTY
   local changed, damaged = hll.add(value, start_in(db, value), args, 2)
   if changed or not old then
     db:put(row, old, changed or value)
@@ -62,7 +63,8 @@ end
 
 -- The estimate of one key is kept with it until it changes.
 local function count_one(db, key)
-  local row, value = db:find(key)
+  local row, old = db:find(key)
+  local value = strings.inline(db, old)
   if not value then
     return 0
   end
@@ -73,7 +75,7 @@ local function count_one(db, key)
     merge(db, registers, value)
     estimate = registers:estimate()
     if db.writing then
-      db:put(row, value, hll.cache(value, at, estimate))
+      db:put(row, old, hll.cache(value, at, estimate))
     end
   end
   return estimate
@@ -86,7 +88,7 @@ local function count(ctx, args)
   end
   local registers = hll.registers()
   for _, key in ipairs(args) do
-    merge(db, registers, select(2, db:find(key)))
+    merge(db, registers, strings.inline(db, select(2, db:find(key))))
   end
   return registers:estimate()
 end
@@ -120,12 +122,12 @@ command.command("PFMERGE", {
   run = function(ctx, args)
     local db, registers, dense = ctx.db, hll.registers(), false
     for _, key in ipairs(args) do
-      local _, value = db:find(key)
+      local value = strings.inline(db, select(2, db:find(key)))
       merge(db, registers, value)
       dense = dense or value and value:byte(db:payload_start(value) + 4) == DENSE
     end
     local row, old = db:find(args[1])
-    local value = old or EMPTY
+    local value = strings.inline(db, old) or EMPTY
     db:put(row, old, registers:write(value, start_in(db, value), dense))
     ctx:notify("$", "pfadd", args[1])
     return resp.OK

@@ -36,6 +36,8 @@ local function elements(db, key, value, samples)
   local home, version, count = keys.collection(value)
   if keys.type(value) == keys.LIST then
     return list_elements(db, key, count, samples)
+  elseif keys.type(value) == keys.STRING then
+    return math.min(count * keys.STRING_CHUNK, keys.string_length(value))
   end
   local prefix = keys.element_prefix(home, version)
   local bytes, seen = 0, 0

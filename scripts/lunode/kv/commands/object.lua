@@ -16,12 +16,15 @@ local MANY_REFERENCES = 0x7FFFFFFF
 
 local encodings = {}
 
+local function integer_in(db, value)
+  return keys.string_length(value) <= EMBEDDED and numbers.parse(db:text(value))
+end
+
 encodings[keys.STRING] = function(ctx, value)
-  local text = ctx.db:text(value)
-  if numbers.parse(text) then
+  if integer_in(ctx.db, value) then
     return "int"
   end
-  return #text <= EMBEDDED and "embstr" or "raw"
+  return keys.string_length(value) <= EMBEDDED and "embstr" or "raw"
 end
 
 encodings[keys.LIST] = function()
@@ -117,7 +120,7 @@ about_key("IDLETIME", {
 about_key("REFCOUNT", {
   since = "2.2.3", summary = "Get the number of references to the value of the key",
   run = function(ctx, value)
-    local n = keys.type(value) == keys.STRING and numbers.parse(ctx.db:text(value))
+    local n = keys.type(value) == keys.STRING and integer_in(ctx.db, value)
     return n and n >= 0 and n < SHARED and MANY_REFERENCES or 1
   end,
 })

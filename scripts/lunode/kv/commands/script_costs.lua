@@ -19,7 +19,7 @@ local function size_of(db, key, an_element)
   if not value then
     return 0
   elseif keys.type(value) == keys.STRING then
-    return #value // BYTES_A_STEP
+    return (keys.is_chunked_string(value) and keys.string_length(value) or #value) // BYTES_A_STEP
   end
   return keys.count(value) * an_element
 end

@@ -1,5 +1,4 @@
 -- Commands on strings: GET SET and their kin, counters, ranges.
-local bits = require "lunode.bits"
 local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
 local errors = require "lunode.kv.errors"
@@ -7,6 +6,7 @@ local keys = require "lunode.kv.keys"
 local longdouble = require "lunode.kv.data.longdouble"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+local strings = require "lunode.kv.data.strings"
 
 local OK, null = resp.OK, resp.null
 local string_value, expiry_of = keys.string_value, keys.expiry
@@ -333,13 +333,10 @@ command.command("MSETNX", {
 
 -- ---- parts of values
 
-local function length(db, value)
-  return value and #value - db:payload_start(value) + 1 or 0
-end
+local length = strings.length
 
 local function length_of(ctx, key)
-  local text = ctx.db:get(key)
-  return text and #words(text) or 0
+  return length(ctx.db:lookup((words(key))))
 end
 
 command.command("STRLEN", {
@@ -358,11 +355,11 @@ command.command("APPEND", {
   run = function(ctx, key, text)
     local db = ctx.db
     local row, old = db:find(key)
-    local size = length(db, old) + #text
+    local size = length(old) + #text
     if old and size > LONGEST then
       return errors.TOO_LONG
     end
-    db:put(row, old, old and old .. text or string_value(text))
+    strings.write(db, row, old, { size - #text, text })
     ctx:notify("$", "append", key)
     return size
   end,
@@ -371,17 +368,17 @@ command.command("APPEND", {
 local function get_range(ctx, key, from, to)
   local first, last = integer(from), integer(to)
   local _, value = ctx.db:find(key)
-  local text = ctx.db:text(value)
+  local size = length(value)
   if first < 0 and last < 0 and first > last then
     return ""
   end
   -- both ends are clamped to the string's start, so (-100, -50) is its first byte: as Redis does
-  first = math.max(first < 0 and #text + first or first, 0)
-  last = math.max(last < 0 and #text + last or last, 0)
-  if first >= #text then
+  first = math.max(first < 0 and size + first or first, 0)
+  last = math.max(last < 0 and size + last or last, 0)
+  if first >= size then
     return ""
   end
-  return text:sub(first + 1, math.min(last, #text - 1) + 1)
+  return strings.read(ctx.db, value, first, math.min(last, size - 1) - first + 1)
 end
 
 for name, about in pairs {
@@ -411,14 +408,13 @@ command.command("SETRANGE", {
       return BAD_OFFSET
     end
     local row, old = db:find(key)
-    local size = length(db, old)
+    local size = length(old)
     if #text == 0 then
       return size
     elseif offset > LONGEST - #text then
       return errors.TOO_LONG
     end
-    local value = old or string_value ""
-    db:put(row, old, bits.write(value, keys.payload_start(value) - 1 + offset, text))
+    strings.write(db, row, old, { offset, text })
     ctx:notify("$", "setrange", key)
     return math.max(size, offset + #text)
   end,

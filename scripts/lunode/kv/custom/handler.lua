@@ -2,11 +2,13 @@
 -- calls on the same data has the same effect as the handler had, because they reach built-in code only.
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.path.context"
+local keys = require "lunode.kv.keys"
 local limit = require "lunode.limit"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
+local strings = require "lunode.kv.data.strings"
 
 local M = {}
 
@@ -59,9 +61,38 @@ end
 
 -- ---- built-in calls
 
+-- A handler sees every string inline, so it can slice a row's value or store it under another key. These methods
+-- translate between that view and the meta rows of chunked strings.
+local inline = {}
+
+local function stored(db, row, value)
+  local meta = value and db.format_4 and db.store:get(row)
+  return meta and keys.is_chunked_string(meta) and meta or value
+end
+
+function inline.find(db, key)
+  local row, value = db:find(key)
+  return row, strings.inline(db, value)
+end
+
+function inline.put(db, row, old, value)
+  return db:put(row, stored(db, row, old), value)
+end
+
+function inline.remove(db, row, old)
+  return db:remove(row, stored(db, row, old))
+end
+
+function inline.move(db, row, value, target, old)
+  return db:move(row, stored(db, row, value), target, stored(db, target, old))
+end
+
 ---@param ctx lunode.kv.ctx
 ---@param name string  a method of ctx or of ctx.db
 local function dispatch(ctx, name, ...)
+  if inline[name] then
+    return inline[name](ctx.db, ...)
+  end
   local target = RECORDED[name] and ctx.db or ctx
   return target[name](target, ...)
 end

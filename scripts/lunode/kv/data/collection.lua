@@ -182,7 +182,7 @@ local function load(self, key, type)
     end
     return (db.writing and grow or lend)(self, key, value)
   end
-  if not keys.is_collection(value) then
+  if not keys.is_collection(value) or keys.type(value) == STRING then
     if expiry and expiry < db.now then
       db:meet_expired(keys.row(key, self.db.kind), value)
       return nil
@@ -458,7 +458,7 @@ end
 -- A key's collection as the store has it, if that has a row an element.
 local function stored(self, key)
   local value = self.db.store:get(keys.row(key, self.db.kind))
-  if value and keys.is_collection(value) then
+  if value and keys.is_collection(value) and keys.type(value) ~= STRING then
     return new(-1, true, key, keys.type(value), keys.expiry(value), keys.collection(value))
   end
 end

@@ -13,12 +13,16 @@ local expiries = require "lunode.kv.data.expiries"
 local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
 local slot = require "lunode.slot"
+local strings = require "lunode.kv.data.strings"
 
 local byte, sub = string.byte, string.sub
 local words = resp.words
 local make_row, string_value, expiry_of = slot.row, keys.string_value, keys.expiry
 local IS_COLLECTION = keys.IS_COLLECTION
-local NOT_PLAIN = keys.HAS_EXPIRY | IS_COLLECTION
+local MAX_INLINE = keys.MAX_INLINE_STRING
+local LONG_TEXT = 0x100 -- lunode.rows leaves a text of more than MAX_INLINE bytes to its caller
+local NOT_PLAIN = keys.HAS_EXPIRY | IS_COLLECTION | LONG_TEXT
+local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
 
 local M = {}
@@ -267,6 +271,10 @@ function methods:write_row(row, old, value)
 end
 
 local function write(self, row, old, value)
+  if value and #value > MAX_INLINE and self.format_4 and keys.type(value) == keys.STRING
+    and keys.string_length(value) > MAX_INLINE then
+    value = strings.write_chunks(self, row, old, self:text(value), expiry_of(value))
+  end
   if old and byte(old) & IS_COLLECTION ~= 0 then
     self.collections:overwrite(row, old, value)
   end
@@ -339,7 +347,7 @@ function methods:raise_version(least)
   self.version = math.max(self.version, least)
 end
 
----Writes a key's row. `old` is the value that `find` gave.
+---Writes a key's row. `old` is the value that `find` gave. A long string is split into chunks.
 ---@param row string
 ---@param old string?
 ---@param value string
@@ -451,7 +459,7 @@ function methods:expire_row(row)
   end
 end
 
----The payload of a string's row value; "" where there is none. Raises WRONGTYPE.
+---The whole string of a row's value; "" where there is none. Raises WRONGTYPE.
 ---@param value string?
 ---@return string
 function methods:text(value)
@@ -463,14 +471,17 @@ function methods:text(value)
     return sub(value, 2)
   elseif head & 0x0F ~= keys.STRING then
     error(errors.WRONGTYPE, 0)
+  elseif head & IS_COLLECTION ~= 0 then
+    return strings.read(self, value, 0, math.maxinteger)
   end
   return sub(value, keys.payload_start(value))
 end
 
----Where the text begins in the value of a string's row. Raises WRONGTYPE.
+---Where the text begins in the value of a string's row. Raises WRONGTYPE. REQUIRES: it is inline (strings.inline).
 ---@param value string
 ---@return integer position
 function methods.payload_start(_, value)
+  assert(not keys.is_chunked_string(value), "the text of a chunked string is not in its meta row")
   return keys.type(value) == keys.STRING and keys.payload_start(value) or error(errors.WRONGTYPE, 0)
 end
 
@@ -500,6 +511,19 @@ function methods:get(key)
   end
   self:miss(key)
   return nil
+end
+
+---The value of a key's meta row: a lookup that counts.
+---@param key string
+---@return string?
+function methods:lookup(key)
+  local _, value = self:find(key)
+  if value then
+    self.hits = self.hits + 1
+  else
+    self:miss(key)
+  end
+  return value
 end
 
 ---Counts a lookup that found nothing.
@@ -595,7 +619,7 @@ function methods:delete(key)
   return true
 end
 
----Deletes a key that is one row.
+---Deletes a key that is one row, or a string.
 ---@param key any  a string or a view
 ---@return boolean? existed  nil: it takes more than that
 function methods:delete_row(key)
@@ -606,6 +630,12 @@ function methods:delete_row(key)
     self.changed, self.changes = true, self.changes + 1
     if expiry and expiries.is_long(self, expiry) then
       expiries.changed(self, make_row(self.kind, (words(key))), expiry, nil)
+    end
+  elseif existed == nil and self.format_4 then
+    local row, old = self:find((words(key)))
+    if old and keys.is_chunked_string(old) then
+      self:remove(row, old)
+      return true
     end
   end
   return existed
@@ -630,12 +660,16 @@ end
 ---@return boolean existed
 function methods:set_expiry(key, at, text)
   require_writing(self)
-  local existed, before, row = self.expire_key(self.rows, key, self.now, IS_COLLECTION, at, text)
-  if existed == nil then -- a large collection, or its time has come
+  local existed, before, row = self.expire_key(self.rows, key, self.now,
+    self.format_4 and NOT_ONE_ROW or IS_COLLECTION, at, text)
+  if existed == nil then -- it has or gets element rows, or its time has come
     local old
     row, old = self:find((words(key)))
-    if old or text then
-      write(self, row, old, text and string_value(words(text), at) or keys.with_expiry(old, at))
+    text = text and words(text)
+    if text and #text > MAX_INLINE and self.format_4 then
+      write(self, row, old, strings.write_chunks(self, row, old, text, at))
+    elseif old or text then
+      write(self, row, old, text and string_value(text, at) or keys.with_expiry(old, at))
     end
     return old ~= nil
   elseif not existed and not text then

@@ -68,7 +68,7 @@ local function describe(row, value, now)
   local is_string = kind == keys.STRING
   return {
     key = logger.escape(#key > MOST_TEXT and key:sub(1, MOST_TEXT) .. "…" or key), type = keys.TYPE_NAMES[kind],
-    bytes = is_string and #value - keys.payload_start(value) + 1 or nil, elements = not is_string and keys.count(value)
+    bytes = is_string and keys.string_length(value) or nil, elements = not is_string and keys.count(value)
       or nil, ttl = expiry and math.max(0, expiry - now) / 1000 or nil,
   }
 end

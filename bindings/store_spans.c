@@ -1,0 +1,123 @@
+#include "store_spans.h"
+
+#include "common.h"
+
+#include <endian.h>
+#include <errno.h>
+#include <string.h>
+
+enum { MAX_PREFIX = 32, MAX_ROW_SIZE = 16 << 10 };
+
+/* The part of a span that is in one row; `advance` moves it to the next row. */
+struct cursor {
+    char key[MAX_PREFIX + sizeof(uint32_t)];
+    size_t key_len, row_size;
+    size_t offset, left; /* of the rest of the span */
+    size_t start, len;   /* within the row */
+};
+
+/* Moves past the current part. False: the span has ended. */
+static bool advance(struct cursor *c) {
+    c->offset += c->len;
+    c->left -= c->len;
+    uint32_t index = htobe32((uint32_t)(c->offset / c->row_size));
+    memcpy(c->key + c->key_len - sizeof index, &index, sizeof index);
+    c->start = c->offset % c->row_size;
+    c->len = c->left < c->row_size - c->start ? c->left : c->row_size - c->start;
+    return c->len > 0;
+}
+
+static size_t check_size(lua_State *L, int index) {
+    lua_Integer n = luaL_checkinteger(L, index);
+    luaL_argcheck(L, n >= 0 && (lua_Unsigned)n <= LN_STORE_MAX_BYTES, index,
+                  "from 0 to 1 GiB expected");
+    return (size_t)n;
+}
+
+/* (self, prefix, size, offset, …) */
+static struct cursor check_span(lua_State *L, size_t len) {
+    size_t prefix_len;
+    const char *prefix = luaL_checklstring(L, 2, &prefix_len);
+    luaL_argcheck(L, prefix_len <= MAX_PREFIX, 2, "at most 32 bytes expected");
+    lua_Integer size = luaL_checkinteger(L, 3);
+    luaL_argcheck(L, size > 0 && size <= MAX_ROW_SIZE, 3, "from 1 to 16384 expected");
+    struct cursor c = {.key_len = prefix_len + sizeof(uint32_t),
+                       .row_size = (size_t)size,
+                       .offset = check_size(L, 4),
+                       .left = len};
+    memcpy(c.key, prefix, prefix_len);
+    return c;
+}
+
+/* The caller releases the value, which is empty if there is no such row. */
+static bool get_row(lua_State *L, struct ln_store *store, const struct cursor *c,
+                    struct ln_value *value) {
+    struct ln_detail detail;
+    detail.text[0] = '\0';
+    *value = (struct ln_value){.data = ""};
+    int rc = ln_store_get(store, c->key, c->key_len, &detail, value);
+    if (rc != LN_OK && rc != -ENOENT)
+        luaL_error(L, "the store failed: %s", detail.text[0] ? detail.text : ln_status_text(rc));
+    return rc == LN_OK;
+}
+
+static void copy_padded(char *out, size_t len, const struct ln_value *value, size_t start) {
+    size_t stored = value->len > start ? value->len - start : 0;
+    stored = stored < len ? stored : len;
+    if (stored > 0)
+        memcpy(out, value->data + start, stored);
+    memset(out + stored, 0, len - stored);
+}
+
+int ln_store_read_span(lua_State *L, struct ln_store *store) {
+    size_t len = check_size(L, 5);
+    struct cursor c = check_span(L, len);
+    luaL_Buffer buffer;
+    char *out = luaL_buffinitsize(L, &buffer, len);
+    for (; advance(&c); out += c.len) {
+        struct ln_value value;
+        (void)get_row(L, store, &c, &value);
+        copy_padded(out, c.len, &value, c.start);
+        ln_value_release(&value);
+    }
+    luaL_pushresultsize(&buffer, len);
+    return 1;
+}
+
+static void put_row(lua_State *L, struct ln_store *store, const struct cursor *c, const char *bytes,
+                    size_t len) {
+    int rc = ln_store_put(store, c->key, c->key_len, bytes, len);
+    if (rc != LN_OK)
+        luaL_error(L, "cannot write: %s", ln_status_text(rc));
+}
+
+/* Returns whether the row is new. */
+static bool patch_row(lua_State *L, struct ln_store *store, const struct cursor *c,
+                      const char *bytes) {
+    char row[MAX_ROW_SIZE];
+    struct ln_value value;
+    bool found = get_row(L, store, c, &value);
+    size_t kept = value.len < c->row_size ? value.len : c->row_size;
+    size_t len = kept > c->start + c->len ? kept : c->start + c->len;
+    copy_padded(row, len, &value, 0);
+    ln_value_release(&value);
+    memcpy(row + c->start, bytes, c->len);
+    put_row(L, store, c, row, len);
+    return !found;
+}
+
+int ln_store_write_span(lua_State *L, struct ln_store *store) {
+    size_t len;
+    const char *bytes = luaL_checklstring(L, 5, &len);
+    struct cursor c = check_span(L, len);
+    bool replaces = lua_toboolean(L, 6);
+    luaL_argcheck(L, !replaces || c.offset % c.row_size == 0, 4, "the start of a row expected");
+    lua_Integer created = 0;
+    for (; advance(&c); bytes += c.len) {
+        if (replaces)
+            put_row(L, store, &c, bytes, c.len);
+        created += replaces || patch_row(L, store, &c, bytes);
+    }
+    lua_pushinteger(L, created);
+    return 1;
+}

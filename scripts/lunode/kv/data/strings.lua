@@ -1,0 +1,164 @@
+-- Reads and writes parts of strings, whether they are stored in their meta row or in chunks (kv.keys).
+--
+-- Functions take the value of the meta row, as db:find returns it. For a chunked string it is the only state: nothing
+-- is cached, so a rollback of the store undoes everything.
+local bits = require "lunode.bits"
+local errors = require "lunode.kv.errors"
+local keys = require "lunode.kv.keys"
+
+local CHUNK, MAX_INLINE = keys.STRING_CHUNK, keys.MAX_INLINE_STRING
+local is_chunked, payload_start = keys.is_chunked_string, keys.payload_start
+
+local MAX_TRIMMED = 64 -- chunks that a replacement deletes one by one; a much shorter string gets new chunks
+local MAX_BLOCK = 16 * CHUNK -- bytes that `blocks` reads at once
+
+local M = {}
+
+---The length of a string; 0 if there is none. Raises WRONGTYPE.
+---@param value string?
+---@return integer
+function M.length(value)
+  if value and keys.type(value) ~= keys.STRING then
+    error(errors.WRONGTYPE, 0)
+  end
+  return value and keys.string_length(value) or 0
+end
+
+---Up to `count` bytes from `offset` on; fewer if the string ends before. Raises WRONGTYPE.
+---@param db lunode.kv.db
+---@param value string?
+---@param offset integer  from 0
+---@param count integer
+---@return string
+function M.read(db, value, offset, count)
+  count = math.min(count, M.length(value) - offset)
+  if not value or count <= 0 then
+    return ""
+  elseif is_chunked(value) then
+    return db.store:read_span(keys.element_prefix(keys.collection(value)), CHUNK, offset, count)
+  end
+  local start = payload_start(value) + offset
+  return value:sub(start, start + count - 1)
+end
+
+---Iterates over the bytes from `offset` up to `past` in growing blocks, so that a search that ends early reads little.
+---@param db lunode.kv.db
+---@param value string
+---@param offset integer
+---@param past integer  at most the length
+---@return fun(): integer?, string?  the offset of a block and its bytes
+function M.blocks(db, value, offset, past)
+  local size = 512
+  return function()
+    if offset >= past then
+      return nil
+    end
+    local start, block = offset, M.read(db, value, offset, math.min(size, past - offset))
+    offset, size = offset + #block, math.min(4 * size, MAX_BLOCK)
+    return start, block
+  end
+end
+
+---The value that the meta row would have if it held the whole string. Other values are returned as they are.
+---@param db lunode.kv.db
+---@param value string?
+---@return string?
+function M.inline(db, value)
+  if value and is_chunked(value) then
+    return keys.string_value(M.read(db, value, 0, math.maxinteger), keys.expiry(value))
+  end
+  return value
+end
+
+local function chunks_of(length)
+  return (length + CHUNK - 1) // CHUNK
+end
+
+---@return integer home, integer version
+local function new_chunks(db, row)
+  local home, version = db.home or keys.position(row), db:next_version()
+  db.store:fresh(keys.element_prefix(home, version))
+  return home, version
+end
+
+-- A string that is set again and again overwrites its chunks in memory, so that only its last value is flushed.
+---@return integer? home, integer? version
+local function reuse_chunks(db, old, length)
+  if not (old and is_chunked(old)) then
+    return nil
+  end
+  local home, version, _, old_length = keys.collection(old)
+  local first, past = chunks_of(length), chunks_of(old_length)
+  if past - first > MAX_TRIMMED then
+    return nil
+  end
+  for index = first, past - 1 do
+    db.store:delete(keys.element_prefix(home, version) .. (">I4"):pack(index))
+  end
+  return home, version
+end
+
+---Writes the chunks of a whole string. REQUIRES: the caller then puts the result in place of `old`.
+---@param db lunode.kv.db
+---@param row string
+---@param old string?
+---@param text string
+---@param expiry integer?
+---@return string value  of the meta row
+function M.write_chunks(db, row, old, text, expiry)
+  local home, version = reuse_chunks(db, old, #text)
+  if not (home and version) then
+    home, version = new_chunks(db, row)
+  end
+  local count = db.store:write_span(keys.element_prefix(home, version), CHUNK, 0, text, true)
+  return keys.collection_value(keys.STRING, expiry, home, version, count, #text)
+end
+
+local function patch_chunks(db, value, patches)
+  local home, version, count, length = keys.collection(value)
+  local prefix = keys.element_prefix(home, version)
+  for i = 1, #patches, 2 do
+    count = count + db.store:write_span(prefix, CHUNK, patches[i], patches[i + 1])
+    length = math.max(length, patches[i] + #patches[i + 1])
+  end
+  return keys.collection_value(keys.STRING, keys.expiry(value), home, version, count, length)
+end
+
+---Overwrites parts of a string, which is created or padded with zeros as needed. REQUIRES: `old` is a string or nil.
+---@param db lunode.kv.db
+---@param row string
+---@param old string?
+---@param patches (integer|string)[]  offset, bytes, offset, bytes, …; the last one reaches furthest
+function M.write(db, row, old, patches)
+  local value = old or keys.string_value ""
+  if not is_chunked(value) then
+    local start = payload_start(value)
+    local reach = patches[#patches - 1] + #patches[#patches]
+    if not db.format_4 or math.max(#value - start + 1, reach) <= MAX_INLINE then
+      for i = 1, #patches, 2 do
+        value = bits.write(value, start - 1 + patches[i], patches[i + 1] --[[@as string]])
+      end
+      return db:put(row, old, value)
+    end
+    value = M.write_chunks(db, row, nil, value:sub(start), keys.expiry(value))
+  end
+  value = patch_chunks(db, value, patches)
+  if value == old then
+    return db:count_change()
+  end
+  db:put(row, old, value)
+end
+
+---Copies the chunks of a string for a new key of the selected database.
+---@param db lunode.kv.db
+---@param row string  of the new key
+---@param value string  of a chunked string
+---@return string value  of the new key's meta row
+function M.copy_chunks(db, row, value)
+  local from_home, from_version, count, length = keys.collection(value)
+  local home, version = new_chunks(db, row)
+  db.store:copy(keys.element_prefix(from_home, from_version), keys.element_prefix(home, version))
+  return keys.collection_value(keys.STRING, keys.expiry(value), home, version, count, length)
+end
+
+return M
