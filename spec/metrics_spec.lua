@@ -166,6 +166,9 @@ describe("--http", function()
     require("lunode.metrics.parts").raft({ put = function(_, name) known[name] = true end }, { -- with others to lead
       status = function() return { role = "leader", applied = 1, peers = { { id = "n2" } } } end,
     })
+    require("lunode.groups.overview").collect({ -- of a sharded node
+      groups = {}, moves = {}, problems = {}, etcd = "ok", version = 1, unavailable = 0,
+    }, { put = function(_, name) known[name] = true end })
     for name in (get(of_kv, "/metrics") .. get(of_service, "/metrics")):gmatch "\n([%a_]+)" do known[name] = true end
     local count = 0
     for _, panel in ipairs(json.decode(tmp.read "share/grafana.json").panels) do

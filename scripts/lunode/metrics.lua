@@ -305,15 +305,15 @@ local started = loop.time()
 
 local function collect_process(writer)
   local process, times = loop.process(), loop.durations()
-  writer:put("lunode_info", "gauge", "The version that runs", 1, { version = version })
-  writer:put("process_cpu_seconds_total", "counter", "Time of processors that was spent", process.user + process.system)
-  writer:put("process_resident_memory_bytes", "gauge", "Memory that the system has given", process.rss)
-  writer:put("process_max_fds", "gauge", "Files and connections that may be open", process.max_files)
-  writer:put("process_start_time_seconds", "gauge", "When it started, since the Unix epoch", started)
-  writer:put("lunode_lua_memory_bytes", "gauge", "Memory that Lua has", math.floor(collectgarbage "count" * 1024))
-  writer:put_histogram("lunode_loop_turn_seconds", "How long the loop was at work before it waited again",
+  writer:put("lunode_info", "gauge", "Version of lunode", 1, { version = version })
+  writer:put("process_cpu_seconds_total", "counter", "User and system CPU time", process.user + process.system)
+  writer:put("process_resident_memory_bytes", "gauge", "Resident memory size", process.rss)
+  writer:put("process_max_fds", "gauge", "Maximum number of open file descriptors", process.max_files)
+  writer:put("process_start_time_seconds", "gauge", "Start time since the Unix epoch", started)
+  writer:put("lunode_lua_memory_bytes", "gauge", "Size of the Lua heap", math.floor(collectgarbage "count" * 1024))
+  writer:put_histogram("lunode_loop_turn_seconds", "Busy time per event loop iteration",
     SPANS, times.turns, times.turns.seconds)
-  writer:put_histogram("lunode_loop_lag_seconds", "How late timers were: so long does the loop let others wait",
+  writer:put_histogram("lunode_loop_lag_seconds", "Delay of timers in the event loop",
     SPANS, times.late, times.late.seconds)
 end
 

@@ -51,12 +51,12 @@ local function refusal(view, request)
   if view.has_password and view.has_password() then
     local password, user = authorization.of(request)
     if not (password and view.admits(user or "", password)) then
-      return { error = "the node's password is needed" }, 401
+      return { error = "the node's password is required" }, 401
     end
   elseif view.is_private and view.is_private() and not is_local(request.peer) then
-    return { error = "without a password (requirepass), the node shows itself to its own machine only" }, 403
+    return { error = "without a password (--requirepass), the status page accepts local clients only" }, 403
   elseif not is_address((request.headers.host or ""):gsub(":%d*$", "")) then
-    return { error = "without a password, the node answers under its address only, not under a name" }, 403
+    return { error = "without a password, open the status page by its IP address, not by a host name" }, 403
   end
 end
 

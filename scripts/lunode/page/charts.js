@@ -2,6 +2,8 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 const LEFT = 52, BOTTOM = 18, TOP = 6; // pixels around the lines, for the texts of the axes
+const TIME_STEPS = [15, 30, 60, 120, 300, 600, 900, 1800]; // seconds between the labels of the time axis
+const label_room = step => step < 60 ? 72 : 56; // pixels for a label, with or without seconds, and its gap
 const all = [];
 
 // Makes an element of text and other elements. Text stays text, whatever is in it.
@@ -89,9 +91,9 @@ export class Chart {
 
   draw(samples, from, to) {
     this.samples = samples, this.from = from, this.to = to;
-    this.width = this.svg.clientWidth || 320, this.height = this.svg.clientHeight || 128;
     this.shown = this.lines.map((_, i) => i).filter(i => samples.some(sample => typeof sample[this.first + i] === "number"));
     this.element.hidden = this.shown.length === 0;
+    this.width = this.svg.clientWidth || 320, this.height = this.svg.clientHeight || 128; // 0 while it is hidden
     let most = 0;
     for (const sample of samples) for (const i of this.shown) most = Math.max(most, sample[this.first + i] || 0);
     this.top = this.unit === "%" && most > 0.5 && most <= 1 ? 1 : round_up(most, this.unit);
@@ -105,7 +107,8 @@ export class Chart {
   y(value) { return TOP + (1 - value / this.top) * (this.height - TOP - BOTTOM); }
 
   axes() {
-    const parts = [], span = this.to - this.from, step = span > 1800 ? 900 : span > 600 ? 300 : span > 150 ? 60 : 20;
+    const parts = [], pixels = this.x(this.from + 1) - this.x(this.from); // per second
+    const step = TIME_STEPS.find(step => step * pixels >= label_room(step)) || TIME_STEPS.at(-1);
     for (const share of [0, 0.5, 1]) {
       const y = Math.round(this.y(share * this.top)) + 0.5;
       parts.push(make("svg:line", { class: "grid", x1: LEFT, x2: this.width, y1: y, y2: y }),
@@ -114,7 +117,7 @@ export class Chart {
     }
     for (let time = Math.ceil(this.from / step) * step; time <= this.to; time += step) {
       const x = this.x(time);
-      if (x > LEFT + 20 && x < this.width - 22) {
+      if (x > LEFT + 12 && x < this.width - label_room(step) / 2 + 8) {
         parts.push(make("svg:text", { x, y: this.height - 3, "text-anchor": "middle" }, clock(time, step < 60)));
       }
     }

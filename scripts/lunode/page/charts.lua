@@ -14,15 +14,15 @@ return {
   { title = "Commands", unit = "/s", lines = {
     { "redis_commands_processed_total", "run" }, { "redis_errors_total", "failed" },
   } },
-  { title = "Time of a command", unit = "s", lines = {
-    { "lunode_command_seconds", "99 of 100 within", 0.99 }, { "lunode_command_seconds", "half within", 0.5 },
+  { title = "Command latency", unit = "s", lines = {
+    { "lunode_command_seconds", "p99", 0.99 }, { "lunode_command_seconds", "p50", 0.5 },
   } },
-  { title = "Calls", unit = "/s", lines = {
-    { "lunode_service_calls_total", "done" }, { "lunode_service_calls_failed_total", "failed" },
-    { "lunode_service_calls_refused_total", "refused" },
+  { title = "Service calls", unit = "/s", lines = {
+    { "lunode_service_calls_total", "total" }, { "lunode_service_calls_failed_total", "failed" },
+    { "lunode_service_calls_refused_total", "rejected" },
   } },
   { title = "Clients", unit = "", lines = {
-    { "redis_connected_clients", "connected" }, { "redis_blocked_clients", "waiting" },
+    { "redis_connected_clients", "connected" }, { "redis_blocked_clients", "blocked" },
   } },
   { title = "Network", unit = "B/s", lines = {
     { "redis_net_output_bytes_total", "out" }, { "redis_net_input_bytes_total", "in" },
@@ -31,17 +31,17 @@ return {
   { title = "Lookups", unit = "/s", lines = {
     { "redis_keyspace_hits_total", "found" }, { "redis_keyspace_misses_total", "not found" },
   } },
-  { title = "Processor", unit = "%", lines = {
-    { "process_cpu_seconds_total", "all threads" }, { "lunode_loop_turn_seconds", "loop at work", "sum" },
+  { title = "CPU", unit = "%", lines = {
+    { "process_cpu_seconds_total", "all threads" }, { "lunode_loop_turn_seconds", "event loop busy", "sum" },
   } },
-  { title = "Loop, on average", unit = "s", lines = {
-    { "lunode_loop_turn_seconds", "a turn", "mean" }, { "lunode_loop_lag_seconds", "timers late", "mean" },
+  { title = "Event loop (mean)", unit = "s", lines = {
+    { "lunode_loop_turn_seconds", "iteration", "mean" }, { "lunode_loop_lag_seconds", "timer delay", "mean" },
   } },
   { title = "Memory", unit = "B", lines = {
-    { "process_resident_memory_bytes", "process" }, { "redis_memory_used_bytes", "used" },
+    { "process_resident_memory_bytes", "resident" }, { "redis_memory_used_bytes", "used" },
     { "lunode_lua_memory_bytes", "Lua", nil, "redis_memory_used_bytes" },
   } },
   { title = "Disk", unit = "B", lines = { { "lunode_store_bytes", "store" }, { "lunode_log_bytes", "log" } } },
-  { title = "Last sync of the log", unit = "s", lines = { { "lunode_log_last_sync_seconds", "took" } } },
-  { title = "Entries that others lack", unit = "", lines = { { "lunode_raft_peer_lag_entries", "all members" } } },
+  { title = "Log sync latency", unit = "s", lines = { { "lunode_log_last_sync_seconds", "last sync" } } },
+  { title = "Replication lag", unit = "", lines = { { "lunode_raft_peer_lag_entries", "entries, all followers" } } },
 }

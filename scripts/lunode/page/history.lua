@@ -88,7 +88,7 @@ local function own_chart(name, metric)
   local unit = UNITS[name:gsub("_total$", ""):match "[^_]*$"] or ""
   if metric.kind == "histogram" then
     return { title = title, unit = unit, own = true, lines = {
-      { name, "99 of 100 within", 0.99 }, { name, "half within", 0.5 },
+      { name, "p99", 0.99 }, { name, "p50", 0.5 },
     } }
   end
   unit = metric.kind == "counter" and unit .. "/s" or unit

@@ -24,8 +24,8 @@ async function ask(path) {
   if (response.status === 401) {
     $("#login").hidden = false;
     $("main").hidden = true;
-    throw new Refused(password ? "This is not the node's password." : "");
-  } else if (!response.ok) throw new Refused(value.error || "The node answers with an error, " + response.status + ".");
+    throw new Refused(password ? "Wrong password." : "");
+  } else if (!response.ok) throw new Refused(value.error || `The node returned HTTP status ${response.status}.`);
   return value;
 }
 
@@ -69,14 +69,14 @@ function show_cluster(cluster) {
   const members = [...cluster.members].sort((a, b) => leads(b) - leads(a));
   const has_leader = members.length > 0 && leads(members[0]);
   $("#term").textContent = has_leader
-    ? `${cluster.leader} leads in term ${cluster.term}. A write needs ${cluster.quorum} of ${cluster.voters} voters.`
-    : `Nobody leads: ${cluster.quorum} of ${cluster.voters} voters are needed.`;
+    ? `Leader ${cluster.leader}, term ${cluster.term}. Quorum: ${cluster.quorum} of ${cluster.voters} voters.`
+    : `No leader. Quorum: ${cluster.quorum} of ${cluster.voters} voters.`;
   const is_lost = member => member.state === "unreachable";
   const all_lost = members.slice(1).every(is_lost);
   $("#members").replaceChildren(
     make("tr", {}, make("th"), make("th", {}, "Member"), make("th", {}, "State"),
-      make("th", { class: "number" }, "Behind"), make("th", { class: "number" }, "Heard"),
-      make("th", { class: "spare" }, "Clients connect to"), make("th", { class: "spare" }, "Version")),
+      make("th", { class: "number" }, "Lag (entries)"), make("th", { class: "number" }, "Last contact"),
+      make("th", { class: "spare" }, "Client address"), make("th", { class: "spare" }, "Version")),
     ...members.map((member, place) => {
       const lost = is_lost(member), is_leader = leads(member);
       const state = is_leader && member.state === "ok" ? "leader" : member.state === "ok" ? member.role : member.state;
@@ -91,6 +91,53 @@ function show_cluster(cluster) {
     }));
 }
 
+// ---------------------------------------------------------------- shards
+
+const COLORS = 6; // classes group-0 … in page.css
+const ETCD = { ok: "etcd reachable", unreachable: "etcd unreachable", none: "static map" };
+const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+const range = (first, last) => first === last ? String(first) : first + "–" + last;
+
+function header(...names) {
+  return make("tr", {}, ...names.map(name => make("th", { class: name === "Slots" ? "number" : "" }, name)));
+}
+
+function group_row(group, color, is_own) {
+  const members = group.members.flatMap(member => [make("span",
+    { class: member.down ? "bad" : "", title: member.address }, member.id + (member.down ? " (down)" : "")), " "]);
+  return make("tr", {},
+    make("td", { class: "name " + color }, make("b", {}, group.name), is_own ? " (this node)" : ""),
+    make("td", { class: ["degraded", "no leader"].includes(group.state) ? "bad" : "" }, group.state),
+    make("td", {}, group.leader || "–"), make("td", { class: "number" }, count(group.slots)),
+    make("td", { class: "members" }, ...members));
+}
+
+function move_row(move) {
+  return make("tr", {}, make("td", {}, String(move.id)), make("td", {}, move.from + " → " + move.to),
+    make("td", {}, range(move.first, move.last)),
+    make("td", { class: move.state === "blocked" ? "bad" : "" }, move.state),
+    make("td", {}, make("progress", { max: 100, value: move.percent }), ` ${move.percent} %`));
+}
+
+function show_shards(shards) {
+  $("#shards").hidden = !shards;
+  if (!shards) return;
+  const groups = [...shards.groups].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  const colors = new Map(groups.map((group, i) => [group.name, "group-" + i % COLORS]));
+  $("#shards .summary").textContent = [shards.name, plural(groups.length, "group"), "map version " + shards.version,
+    ETCD[shards.etcd], shards.unavailable > 0 && plural(shards.unavailable, "slot") + " unavailable"]
+    .filter(Boolean).join(" · ");
+  $("#shards ul").replaceChildren(...shards.problems.slice(0, 10).map(problem => make("li", {}, problem)));
+  $("#slots").replaceChildren(...shards.slots.map(([first, last, name]) =>
+    make("svg:rect", { class: colors.get(name), x: first, width: last - first + 1, height: 1 },
+      make("svg:title", {}, `${name}: ${range(first, last)}`))));
+  $("#groups").replaceChildren(header("Group", "State", "Leader", "Slots", "Members"),
+    ...groups.map(group => group_row(group, colors.get(group.name), group.name === shards.group)));
+  $("#moves").parentElement.hidden = !shards.moves.length;
+  $("#moves").replaceChildren(header("Migration", "Groups", "Slot range", "State", "Progress"),
+    ...shards.moves.map(move_row));
+}
+
 // ---------------------------------------------------------------- tables
 
 const is_number = unit => !["code", "time", "text"].includes(unit);
@@ -100,7 +147,7 @@ function cell(value, { unit, spare }) {
     return make("td", { class: "number" }, typeof value === "string" ? value : show(value, unit));
   }
   if (unit === "time") return make("td", { class: "time" }, day(value));
-  return make("td", { class: unit + (spare ? " spare" : "") }, value);
+  return make("td", spare ? { class: unit + " spare", title: value } : { class: unit }, value);
 }
 
 // A time of today, or with its day.
@@ -119,7 +166,7 @@ function fill(table, columns, rows) {
 }
 
 function show_tables(tables) {
-  if (tables.length) $("#tables").parentElement.hidden = false;
+  if (tables.length && $("#own #tables")) $("#own").hidden = false;
   $("#tables").replaceChildren(...tables.map(({ title, columns, rows }) => {
     const table = make("table");
     if (rows.length) fill(table, columns, rows);
@@ -128,8 +175,8 @@ function show_tables(tables) {
 }
 
 function show_log(lines) {
-  if (!lines.length) return $("#log table").replaceChildren(make("caption", { class: "nothing" }, "Nothing yet."));
-  $("#log table").replaceChildren(...lines.map(line => make("tr", {},
+  if (!lines.length) return $("#tab-log table").replaceChildren(make("caption", { class: "nothing" }, "No messages."));
+  $("#tab-log table").replaceChildren(...lines.map(line => make("tr", {},
     make("td", { class: "time" }, day(line.time)),
     make("td", { class: "time" + (line.level === "error" || line.level === "warn" ? " bad" : "") }, line.level),
     make("td", { class: "code" }, line.text))));
@@ -163,7 +210,7 @@ function take_history(history) {
 // ---------------------------------------------------------------- keys
 
 const KEY_COLUMNS = [{ name: "Key", unit: "code" }, { name: "Type", unit: "text" }, { name: "Size", unit: "number" },
-  { name: "Expires in", unit: "number" }];
+  { name: "TTL", unit: "number" }];
 const PARTS = { hash: "fields", list: "items", set: "members", zset: "members" };
 
 let search = null; // the one that runs, or has stopped: { match, cursor, keys, looked_at }
@@ -176,10 +223,10 @@ async function look(of) {
     of.keys.push(...found.keys);
     of.looked_at += found.looked_at;
     of.cursor = found.cursor;
-    fill($("#keys table"), KEY_COLUMNS, of.keys.slice(0, MOST_KEYS).map(key => [key.key, key.type,
+    fill($("#tab-keys table"), KEY_COLUMNS, of.keys.slice(0, MOST_KEYS).map(key => [key.key, key.type,
       key.type === "string" ? show(key.bytes, "B") : count(key.elements) + " " + (PARTS[key.type] || "elements"),
-      key.ttl === undefined ? "never" : show_age(key.ttl)]));
-    $("#found").textContent = `${count(of.keys.length)} found, ${count(of.looked_at)} of ${count(found.all)} looked at`;
+      key.ttl === undefined ? "none" : show_age(key.ttl)]));
+    $("#found").textContent = `${count(of.keys.length)} found, ${count(of.looked_at)} of ${count(found.all)} scanned`;
     if (!of.cursor || of.keys.length >= 100 * (of.wanted || 1)) break;
   }
   $("#more").hidden = !of.cursor || of.keys.length >= MOST_KEYS;
@@ -201,16 +248,30 @@ function show_status(status) {
   $("#name").textContent = name;
   $("#about").textContent = [status.kind, status.address !== status.name && status.address, "lunode " + status.version,
     status.started && "up " + show_age(status.time - status.started),
-    status.backup && `backups lead from ${day(status.backup.since)} to `
+    status.backup && `backup covers ${day(status.backup.since)} to `
       + (status.time - status.backup.to < 60 ? "now" : day(status.backup.to))].filter(Boolean).join(" · ");
   $("#own h2").textContent = status.service ? "Service" : "Script";
   if (status.service) $("#own").append($("#tables")); // they are the service's
+  $("#cluster h2").textContent = status.shards ? "Group " + status.shards.group : "Cluster";
+  show_shards(status.shards);
   show_cluster(status.cluster);
   show_tables(status.tables);
   show_log(status.log);
-  if ($("#keys").hidden && status.has_keys) {
-    $("#keys").hidden = false;
+  $("[href='#commands']").hidden = Boolean(status.service) || !status.tables.length;
+  if ($("[href='#keys']").hidden && status.has_keys) {
+    $("[href='#keys']").hidden = false;
     start_search();
+  }
+  show_tab();
+}
+
+// The fragment of the URL selects the tab, so that tabs can be linked to and the back button works.
+function show_tab() {
+  const links = [...$("#tabs").children];
+  const current = links.find(link => link.hash === location.hash && !link.hidden) || links[0];
+  for (const link of links) {
+    link.setAttribute("aria-current", link === current);
+    $("#tab-" + link.hash.slice(1)).hidden = link !== current;
   }
 }
 
@@ -230,7 +291,7 @@ async function refresh() {
     if (error instanceof Refused) complain(error.message);
     else {
       $("main").className = "stale";
-      complain("The node does not answer" + (last_answer ? ". This is how it was at " + clock(last_answer, true) : "") + ".");
+      complain("The node is not responding" + (last_answer ? ". Last update: " + clock(last_answer, true) : "") + ".");
     }
   }
   if (!document.hidden && $("#login").hidden) timer = setTimeout(refresh, INTERVAL);
@@ -242,10 +303,10 @@ $("#login").addEventListener("submit", event => {
   sessionStorage.setItem("password", password);
   refresh();
 });
-$("nav").addEventListener("click", event => {
+$("#range").addEventListener("click", event => {
   if (event.target.value) {
     span = Number(event.target.value);
-    for (const button of $("nav").children) button.setAttribute("aria-pressed", button === event.target);
+    for (const button of $("#range").children) button.setAttribute("aria-pressed", button === event.target);
     draw();
   }
 });
@@ -256,4 +317,8 @@ $("#more").addEventListener("click", () => {
 });
 document.addEventListener("visibilitychange", () => document.hidden || refresh());
 addEventListener("resize", draw);
+addEventListener("hashchange", () => {
+  show_tab();
+  draw();
+});
 refresh();
