@@ -20,6 +20,7 @@ local NOTES = {
   bgrewriteaof = "the log is cut as the store takes it over; there is nothing to rewrite",
   ["client|reply"] = "QUIT closes also where it gets no reply; subscriptions of a transaction are not confirmed then",
   ["client|list"] = "sizes of buffers that a node has none of are 0",
+  ["cluster|myshardid"] = "the same on all members of a cluster or group",
   ["client|no-evict"] = "kept out of `maxmemory-clients`",
   ["config|get"] = "every parameter of Redis 7.0",
   ["config|set"] = "every parameter; those that mean nothing here (child processes, replicas, …) are checked, kept and "
@@ -84,8 +85,14 @@ local NOTES = {
   swapdb = "not in a cluster",
   sync = "replication is Raft: `lunode cluster`",
   wait = "answers at once: 0, or in a cluster how many others have what is acknowledged, a quorum's",
+  waitaof = "a standalone node syncs its log at once, whatever `appendfsync` says, and reports no replicas. A cluster "
+    .. "answers at once with 1 and the rest of a quorum, which has synced every acknowledged write, but need not "
+    .. "include the contacted member",
   xadd = "with `~`, entries go by the hundred, or all that may go",
-  ["xinfo|stream"] = "there is no radix tree: the figures are those of one with nodes of 100 entries",
+  ["xinfo|consumers"] = "`idle` and `inactive` both count from the consumer's creation or its last successful read or "
+    .. "claim. As in Redis 7.0, a read that finds no entries creates no consumer",
+  ["xinfo|stream"] = "there is no radix tree: the figures are those of one with nodes of 100 entries. `seen-time` and "
+    .. "`active-time` are equal",
   xtrim = "as XADD",
   zscan = "large integers with all their digits, as Redis writes them of a small set",
   watch = "in a cluster it goes through the log",
@@ -118,6 +125,11 @@ Scripts are Lua 5.1 in a sandbox, with `cjson`, `cmsgpack`, `struct` and `bit`: 
 their bounds.]]
 
 local GENERAL = [[
+- **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. Where later releases only
+  changed a detail, it follows 7.0: the wording of errors, the digits of floating-point numbers, the parameters of
+  `CONFIG`, and the encodings of lists and sets. Scripts have no `os.clock`, and cannot call `WAIT` or `WAITAOF`.
+- **Rolling upgrades.** While a cluster has a member of version 0.1.0, or one that has never been in contact, writes
+  that need a later Redis than 7.0 get `TRYAGAIN`, and scripts that may write behave as in 0.1.0.
 - **Databases** are 16, whatever `databases` a server had. A sharded deployment has one: `SELECT` takes 0 alone.
 - **Keys of several slots** may be in one command, script or transaction: each member of a cluster has all keys, so
   `MSET a 1 b 2` is answered with OK, where Redis's cluster mode answers `CROSSSLOT`.
@@ -226,7 +238,7 @@ local body = tables()
 print(wrap(([[
 # Redis's commands, and ours
 
-Written by `./dev docs` from the tables of commands: %d of the %d commands and subcommands of Redis 7.0 are here.
+Written by `./dev docs` from the tables of commands: %d of the %d commands and subcommands of Redis 7.4 are here.
 Replies are Redis's to the byte; generated sequences of commands beside `redis-server` look for differences in the
 specs. What differs on purpose is said on this page.
 

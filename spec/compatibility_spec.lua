@@ -1,5 +1,6 @@
 -- docs/compatibility.md is what docs/compatibility.lua makes of the tables of commands, and these tables are Redis's.
 
+local beyond = require "spec.support.beyond_7_0"
 local command = require "lunode.kv.command"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
@@ -57,11 +58,11 @@ describe("docs/compatibility.md", function()
     assert.is_true(out == page, "the commands have changed: ./dev docs writes the page anew")
   end)
 
-  it("goes by the list of commands that redis-server has", function()
+  it("goes by the list of commands that redis-server has, and those of later releases", function()
     local server = table_of(redis.server():client())
     local listed = 0
     for line in tmp.read("docs/redis-commands.txt"):gmatch("[^\n]+") do
-      if line:sub(1, 1) ~= "#" then
+      if line:sub(1, 1) ~= "#" and line:match "%S+$" < "7.2.0" then
         assert.is_truthy(server[line:match("^%S+")], line)
         listed = listed + 1
       end
@@ -79,7 +80,7 @@ describe("the tables of commands", function()
     local theirs, ours = table_of(redis.server():client()), table_of(lunode.kv():client())
     local differences, compared = {}, 0
     for name, info in pairs(ours) do
-      local other = theirs[name]
+      local other = theirs[name] and beyond.update_info(theirs[name])
       for part, what in pairs(other and PARTS or {}) do
         compared = compared + 1
         if text(info[part]) ~= text(other[part]) and not DIFFERENT[name .. " " .. what] then
@@ -172,7 +173,9 @@ describe("the tables of commands", function()
     local theirs, ours, compared = helps(redis.server()), helps(lunode.kv()), 0
     for _, name in ipairs(names) do
       if theirs[name] then
-        assert.equal(theirs[name], ours[name], name)
+        local added = beyond.OPTIONS[name]
+        local usage, count = ours[name]:gsub(added and added:gsub("%p", "%%%0") or "\0", "")
+        assert.same({ theirs[name], added ~= nil }, { usage, count > 0 }, name)
         compared = compared + 1
       end
     end

@@ -74,7 +74,7 @@ describe("redis-cli", function()
   it("shows the node's information", function()
     cli { "SET", "a", "1" }
     local info = cli { "INFO" }
-    assert.is_truthy(info:find("redis_version:7.0.15", 1, true))
+    assert.is_truthy(info:find("redis_version:7.4.0", 1, true))
     assert.is_truthy(info:find("tcp_port:" .. node.port, 1, true))
     assert.is_truthy(info:find("db0:keys=1,expires=0", 1, true))
     assert.is_truthy(cli { "CLIENT", "LIST" }:find("cmd=client|list", 1, true))

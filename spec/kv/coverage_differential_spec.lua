@@ -115,10 +115,10 @@ end
 local function names()
   local list = {}
   for _, entry in ipairs(command.list()) do
-    if not OUR_OWN[entry.name] then
+    if not (OUR_OWN[entry.name] or entry.options.gated) then -- Redis 7.0 has no gated command
       list[#list + 1] = entry.options.run and entry.name or nil
       for _, subcommand in ipairs(command.list(entry.subcommands)) do
-        list[#list + 1] = subcommand.name
+        list[#list + 1] = not subcommand.options.gated and subcommand.name or nil
       end
     end
   end

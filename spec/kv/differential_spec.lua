@@ -2,6 +2,7 @@
 --
 -- A failure prints the fewest commands that show it, and the seed; LUNODE_SEED=n runs from that seed on.
 
+local beyond = require "spec.support.beyond_7_0"
 local commands = require "spec.support.commands"
 local compare = require "spec.support.compare"
 local differ = require "spec.support.differ"
@@ -164,14 +165,14 @@ local UNDOCUMENTED = { history = true, arguments = true, subcommands = true }
 -- How long they take is our own.
 local OWN_COMPLEXITY = { ["cluster|countkeysinslot"] = true, ["cluster|getkeysinslot"] = true }
 
--- All that we have, subcommands too.
+-- All that we have in common with Redis 7.0, subcommands too.
 local function all_names()
   local list = {}
   for _, entry in ipairs(registry.list()) do
-    if not OUR_OWN[entry.name] then
+    if not (OUR_OWN[entry.name] or entry.options.gated) then
       list[#list + 1] = entry.name
       for _, subcommand in ipairs(registry.list(entry.subcommands)) do
-        list[#list + 1] = subcommand.name
+        list[#list + 1] = not subcommand.options.gated and subcommand.name or nil
       end
     end
   end
@@ -187,7 +188,7 @@ describe("the node", function()
       assert.equal(10, #a)
       assert.equal(10, #b)
       a[10], b[10] = nil, nil -- a container's subcommands: it has more of them
-      if canonical(a) ~= canonical(b) then
+      if canonical(beyond.update_info(a)) ~= canonical(b) then
         differences[#differences + 1] = ("%s\n%s\n%s"):format(name, canonical(a), canonical(b))
       end
     end

@@ -56,7 +56,7 @@ local WRITTEN = {
     "return {pcall(error, {err = 'a b'})}", "return {pcall(error, {1, 2})}",
     "return {xpcall(function() error('x') end, function(e) return e .. '!' end)}",
     "return {pcall(redis.pcall, 'get', 'l')}", "return redis.call('subscribe', 'c')", "return redis.call('multi')",
-    "return redis.call('blpop', 'l', 0)", "return redis.call('eval', 'return 1', 0)",
+    "return redis.call('watch', 'l')", "return redis.call('eval', 'return 1', 0)",
     "return redis.call('config', 'get', 'x')", "return redis.call('incr', 'l')",
     "redis.call('set', 'k', 1) redis.call('incr', 'l')", { "GET", "k" },
     "redis.call('lmove', 'l', 'k', 'left', 'left')", "return redis.pcall('lmove', 'l', 'k', 'left', 'left')",

@@ -130,7 +130,7 @@ add(family,
       add(command, g:key())
     end
     for _ = 1, streams do
-      add(command, g.chance:odds(0.1) and "$" or id(g))
+      add(command, g.chance:odds(0.1) and "$" or (id(g):gsub("^%+$", "$"))) -- Redis 7.0 lacks "+"
     end
     return command
   end }

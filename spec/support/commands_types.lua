@@ -46,7 +46,7 @@ local function scan(g, name)
     command[#command + 1], command[#command + 2] = g:word "MATCH", chance:pick(PATTERNS)
   end
   if chance:odds(0.05) then
-    command[#command + 1] = chance:pick { "TYPE", "COUNT", "NOVALUES" }
+    command[#command + 1] = chance:pick { "TYPE", "COUNT", "NOSCORES" }
   end
   return command
 end

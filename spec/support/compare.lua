@@ -5,6 +5,7 @@
 --   compare.agree({ "TTL", "a" }, ":100\r\n", ":99\r\n")    --> true
 --   compare.agree({ "RANDOMKEY" }, a, b, { a_before, b_before })   -- the replies to the command before it
 
+local beyond = require "spec.support.beyond_7_0"
 local commands = require "spec.support.commands"
 local resp = require "lunode.resp"
 
@@ -99,7 +100,7 @@ local function client_lines(a, b)
     end
   end
   for name in pairs(y) do
-    if not x[name] then
+    if not x[name] and not beyond.FIELDS[name] then
       return false
     end
   end
@@ -210,6 +211,11 @@ local function same_but_times(a, b)
     if before == "idle" or math.type(value) == "integer" and value > RECENT then
       return 0
     elseif type(value) == "table" then
+      for i = value[1] == "name" and #value - 1 or 0, 1, -2 do
+        if beyond.FIELDS[value[i]] then
+          table.move(value, i + 2, #value + 2, i)
+        end
+      end
       for i = 1, #value do
         value[i] = plain(value[i], value[i - 1])
       end
@@ -315,6 +321,8 @@ local rules = {
       for i = 1, #map, 2 do
         if map[i] == "id" then
           map[i + 1] = math.type(map[i + 1])
+        elseif map[i] == "version" and map == x and y[i + 1] == beyond.VERSION then
+          map[i + 1] = beyond.VERSION
         end
       end
     end
@@ -345,6 +353,12 @@ local function is_stale_error(command, a)
   return command[1]:upper():find("^SORT") and a:find("^%-ERR One or more scores can't be converted")
 end
 
+-- Redis 7.0 has no WITHSCORE, so it refuses a wrong option of ZRANK by the number of arguments.
+local function is_bad_rank_option(command, a, b)
+  return #command == 4 and command[1]:upper():find "^Z%a*RANK$" and a:find "^%-ERR [Ww]rong number of arg"
+    and b == "-ERR syntax error\r\n"
+end
+
 ---@param command string[]
 ---@param a string    one server's reply
 ---@param b string    the other's
@@ -354,7 +368,7 @@ function M.agree(command, a, b, before)
   if command[1]:find("^[Bb]?[Zz]") or command[1]:upper() == "EXEC" then
     a, b = one_zero(a), one_zero(b)
   end
-  if a == b or is_stale_error(command, a) then
+  if a == b or is_stale_error(command, a) or is_bad_rank_option(command, a, b) then
     return true
   end
   -- Of a bulk, string or array only the kind must agree here, of null everything.

@@ -183,8 +183,12 @@ local function generate(self, seed)
   return steps
 end
 
--- Scripts cannot call any command that may block; Redis allows them these.
-local UNSCRIPTED = set_of "XREAD XREADGROUP BLMPOP BZMPOP"
+-- Redis 7.0 refuses these in scripts, and the BLOCK option too; the node allows them, as Redis 7.2 does.
+local UNSCRIPTED = set_of "BLPOP BRPOP BLMOVE BRPOPLPUSH BZPOPMIN BZPOPMAX"
+
+local function is_unscripted(words)
+  return UNSCRIPTED[words[1]:upper()] or table.concat(words, " "):upper():find "^XREAD.* BLOCK "
+end
 
 -- Whether the step can be part of a transaction or a script, which in a sharded deployment needs keys.
 local function can_wrap(self, topology, step, across_slots)
@@ -228,7 +232,7 @@ function wrappers.EVAL(self, steps, cell, topology)
   for _, step in ipairs(steps) do
     for i, words in ipairs(can_wrap(self, topology, step) and step or {}) do
       local eval = { "EVAL", script, tostring(#words.keys), inner = words, table.unpack(words.keys) }
-      step[i] = UNSCRIPTED[words[1]:upper()] and words or table.move(words, 1, #words, #eval + 1, eval)
+      step[i] = is_unscripted(words) and words or table.move(words, 1, #words, #eval + 1, eval)
     end
   end
   return steps

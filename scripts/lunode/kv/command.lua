@@ -60,6 +60,7 @@ local M = {}
 ---@field refused? fun(refusal: any): table  the entry that runs instead where a call cannot be
 ---@field may_replicate? boolean  a pause of writes holds it back
 ---@field touches? boolean        false: it tells by itself which keys it changes (kv.path.changes)
+---@field gated? boolean          release 0.1.0 lacks it, so logged commands can use it only with keys format 4
 
 local FIELDS = {
   arity = "number", run = "function", variadic = "boolean", flags = "table", keys = "table", access = "any",
@@ -68,7 +69,7 @@ local FIELDS = {
   keyword = "table", behind = "table",
   more_keys = "table", getkeys = "function", arrive = "function", immediate = "boolean", may_replicate = "boolean",
   effect = "string", views = "function", short = "function", list = "function", member = "number", refused = "function",
-  touches = "boolean", long = "boolean",
+  touches = "boolean", long = "boolean", gated = "boolean",
 }
 
 local FLAGS = {
@@ -157,7 +158,8 @@ local function home_of(name, options)
   end
   local home = container and container.subcommands or by_name
   own_name = own_name or name
-  if home[own_name:upper()] and not options.replace then
+  local existing = home[own_name:upper()]
+  if existing and not (options.replace or existing.options.gated) then -- custom commands may have had gated names first
     fail(name, "exists already; say replace = true to replace it")
   end
   return home, container, own_name
@@ -313,14 +315,28 @@ function M.is_built_in_hidden()
   return false
 end
 
+local hides_gated = false
+
+---Whether a function succeeds while `find_logged` lacks the gated commands, as it does in release 0.1.0.
+---@param fn function
+---@param ... any
+---@return boolean
+function M.succeeds_without_gated(fn, ...)
+  hides_gated = true
+  local ok = pcall(fn, ...)
+  hides_gated = false
+  return ok
+end
+
 ---The entry of a command as the log calls it: by its own name, whatever it is called now.
 ---@param name string
 ---@return table? entry
 function M.find_logged(name)
+  local entry = M.find_registered(name)
   if pinned then
-    return pinned[name:upper()] or M.built_in(M.find_registered(name))
+    entry = pinned[name:upper()] or M.built_in(entry)
   end
-  return renamed[name:upper()] or M.find(name)
+  return not (hides_gated and entry and entry.options.gated) and entry or nil
 end
 
 ---The names of all that the log may have, subcommands and those that no client can find any more among them; sorted.

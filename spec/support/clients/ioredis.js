@@ -219,7 +219,7 @@ run({
     assert.deepEqual((await seen)[1], ['set', 'seen', '1']);
     monitor.disconnect();
     assert((await client.client('LIST')).includes('name=first'));
-    assert((await client.info('server')).includes('redis_version:7.0.15'));
+    assert((await client.info('server')).includes('redis_version:7.4.0'));
   },
 
   errors: async () => {

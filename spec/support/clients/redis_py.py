@@ -71,7 +71,7 @@ def plain():
     assert r.setrange("bytes", 2, "x") == 3 and r.setbit("bits", 7, 1) == 0 and r.bitcount("bits") == 1
     raw = redis.Redis(host, port)
     assert raw.set(b"raw", b"\0\r\n\xff\x80") and raw.get(b"raw") == b"\0\r\n\xff\x80"
-    assert r.info("server")["redis_version"] == "7.0.15"
+    assert r.info("server")["redis_version"] == "7.4.0"
     assert r.config_get("appendonly") == {"appendonly": "yes"}
     assert any(client["name"] == "first" for client in r.client_list())
     assert r.command_count() > 100

@@ -194,6 +194,9 @@ end
 ---@param args string[]
 ---@return lunode.resp.raw?
 function methods:log_refusal(entry, args)
+  if not (self.node.db.format_4 or self:has_current_format()) and vocabulary.is_gated(entry, args) then
+    return errors.NOT_UPGRADED
+  end
   return self.vocabulary:refusal(entry, self) or reach.refusal(self.node.db, entry, args)
 end
 

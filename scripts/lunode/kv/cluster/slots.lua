@@ -44,7 +44,7 @@ local function subcommand(name, arity, since, complexity, summary, run)
   command.command("CLUSTER|" .. name, {
     arity = arity, flags = OF_ADMINS[name] and { "admin", "stale" } or FLAGS, group = "cluster", since = since,
     complexity = complexity, tips = not SAME_FOR_LONG[name] and { "nondeterministic_output" } or nil,
-    summary = summary, deprecated = DEPRECATED[name], run = of_member(run),
+    gated = since >= "7.2.0", summary = summary, deprecated = DEPRECATED[name], run = of_member(run),
   })
 end
 
@@ -57,6 +57,10 @@ command.command("CLUSTER", {
 
 subcommand("MYID", 2, "3.0.0", "O(1)", "Return the node id", function(ctx)
   return members.node_id(ctx.node, ctx.node.cluster.id)
+end)
+
+subcommand("MYSHARDID", 2, "7.2.0", "O(1)", "Return the id of the node's shard", function(ctx)
+  return members.node_id(ctx.node, "")
 end)
 
 subcommand("SLOTS", 2, "3.0.0", "O(N) where N is the total number of Cluster nodes",

@@ -103,6 +103,27 @@ function methods:link_changed(id, up)
   self.facts:link_changed(id, up)
 end
 
+local function names_gated_command(acl_rules)
+  for name in table.concat(acl_rules, " "):gmatch "[+-]([%w|-]+)" do
+    local entry = command.resolve(name)
+    if entry and entry.options.gated then
+      return true
+    end
+  end
+  return false
+end
+
+---Whether a member of release 0.1.0 would fail to apply a command, because it is a gated one or holds one.
+---@param entry lunode.kv.entry
+---@param args string[]?
+---@return boolean
+function M.is_gated(entry, args)
+  local own = entry.log_name:match "^%z(.*)" -- a transaction is queued under another entry than the log's
+  local options = (own and log_commands.find_own(own) or entry).options
+  return options.gated or own == "acl" and names_gated_command(args)
+    or options.verify ~= nil and not command.succeeds_without_gated(options.verify, args)
+end
+
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry table
 ---@param writes table  the node's write path

@@ -238,6 +238,13 @@ function methods:holds(db, id, list)
   return self.rows[id] ~= nil and is_same(db, self.rows[id])
 end
 
+---How many keys of this group an id watches.
+---@param id string
+---@return integer
+function methods:count_keys(id)
+  return self.rows[id] and #self.rows[id] // 2 - 1 or 0
+end
+
 ---An id watches nothing any more. REQUIRES: an entry of the log does it.
 ---@param id string
 function methods:forget_one(id)

@@ -203,7 +203,8 @@ add("GENPASS", {
 local function log_fields(one, now)
   return resp.map {
     "count", one.count, "reason", one.reason, "context", one.context, "object", one.object, "username", one.username,
-    "age-seconds", (now - one.at) / 1000, "client-info", one.client,
+    "age-seconds", (now - one.at) / 1000, "client-info", one.client, "entry-id", one.id,
+    "timestamp-created", one.created, "timestamp-last-updated", one.at,
   }
 end
 

@@ -26,11 +26,12 @@ local function address(host, port)
 end
 
 local function flags_of(session)
-  local is_blocked = session.blocked or session:waits_elsewhere()
+  local is_blocked = session.blocked or session.is_held or session:waits_elsewhere()
   local flags = (session.monitors and "O" or "") .. (channels.class(session) == "pubsub" and "P" or "")
     .. (session.multi and "x" or "") .. (is_blocked and "b" or "") .. (session.tracking and "t" or "")
     .. (session.tracking and session.tracking.bcast and "B" or "") .. (session:has_dirty_keys() and "d" or "")
     .. (session.order.is_leaving and "c" or "") .. (session.no_evict and "e" or "")
+    .. (session.no_touch and "T" or "")
     .. ((session.conn:peer() or ""):find("^unix:") and "U" or "")
   return flags ~= "" and flags or "N"
 end
@@ -43,7 +44,7 @@ end
 -- One line of CLIENT LIST, with Redis's fields. Those we have no such thing for are as in an idle Redis.
 local function describe(session, now)
   local conn, multi, count = session.conn, session.multi, channels.own_count
-  local stats = conn:stats()
+  local stats, library = conn:stats(), session.library or {}
   return table.concat({
     "id=" .. session.id,
     "addr=" .. address(conn:peer()),
@@ -58,6 +59,7 @@ local function describe(session, now)
     "psub=" .. count(session, "patterns"),
     "ssub=" .. count(session, "shards"),
     "multi=" .. (multi and multi.count or -1),
+    "watch=" .. session:count_watched(),
     "qbuf=" .. (stats.kept or 0),
     "qbuf-free=0 argv-mem=0",
     "multi-mem=" .. (multi and multi.bytes or 0),
@@ -69,6 +71,8 @@ local function describe(session, now)
     "user=" .. (session.user_name or "default"),
     "redir=" .. (session.tracking and session.tracking.redirect or -1),
     "resp=" .. session.protocol,
+    "lib-name=" .. (library["lib-name"] or ""),
+    "lib-ver=" .. (library["lib-ver"] or ""),
   }, " ") .. "\n"
 end
 
@@ -95,6 +99,22 @@ command.command("CLIENT|SETNAME", {
   run = function(ctx, name)
     connection.check_name(name)
     ctx.session:set_name(name)
+    return resp.OK
+  end,
+})
+
+command.command("CLIENT|SETINFO", {
+  arity = 4, gated = true, flags = FLAGS, group = "connection", since = "7.2.0", complexity = "O(1)",
+  tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
+  summary = "Set the name or the version of the connection's client library",
+  run = function(ctx, word, value)
+    local attribute = word:lower()
+    if attribute ~= "lib-name" and attribute ~= "lib-ver" then
+      return errors.quoting("ERR Unrecognized option '%s'", word)
+    elseif value:find "[^!-~]" then
+      return errors.quoting("ERR %s cannot contain spaces, newlines or special characters.", word)
+    end
+    ctx.session:set_library(attribute, value)
     return resp.OK
   end,
 })
@@ -194,8 +214,17 @@ local FILTERS = {
       return address(session.conn:sock()) == text
     end
   end,
-  USER = function(text, acl)
-    if not acl:find(text) then
+  MAXAGE = function(text, ctx)
+    local seconds = numbers.parse(text) or error(resp.error("ERR maxage is not an integer or out of range"), 0)
+    if seconds < 1 then
+      error(resp.error("ERR maxage should be greater than 0"), 0)
+    end
+    return function(session)
+      return (ctx.now - session.created) // 1000 >= seconds
+    end
+  end,
+  USER = function(text, ctx)
+    if not ctx.node.acl:find(text) then
       error(errors.quoting("ERR No such user '%s'", text), 0)
     end
     return function(session)
@@ -207,7 +236,7 @@ local FILTERS = {
 local SKIP = { yes = true, no = false }
 
 -- (the tests, whether the caller is spared).
-local function parse_filters(args, acl)
+local function parse_filters(args, ctx)
   local tests, skip = {}, true
   if #args % 2 ~= 0 then
     error(errors.SYNTAX, 0)
@@ -220,7 +249,7 @@ local function parse_filters(args, acl)
         error(errors.SYNTAX, 0)
       end
     elseif FILTERS[word] then
-      tests[#tests + 1] = FILTERS[word](text, acl)
+      tests[#tests + 1] = FILTERS[word](text, ctx)
     else
       error(errors.SYNTAX, 0)
     end
@@ -258,7 +287,7 @@ command.command("CLIENT|KILL", {
     if #args == 1 then -- as it was once: an address
       return kill(ctx, { FILTERS.ADDR(args[1]) }, false) > 0 and resp.OK or NO_CLIENT
     end
-    return kill(ctx, parse_filters(args, ctx.node.acl))
+    return kill(ctx, parse_filters(args, ctx))
   end,
 })
 

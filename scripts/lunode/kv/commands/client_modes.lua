@@ -1,4 +1,4 @@
--- CLIENT REPLY, PAUSE, UNPAUSE, NO-EVICT: how the node treats connections, one or all of them.
+-- CLIENT REPLY, PAUSE, UNPAUSE, NO-EVICT, NO-TOUCH: how the node treats connections, one or all of them.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
@@ -45,6 +45,7 @@ local function unpause(node)
   end
   node.paused = nil
   for _, session in ipairs(node:list_sessions()) do
+    session:set_held(false)
     session:update()
     session.order:release()
   end
@@ -103,18 +104,31 @@ command.command("CLIENT|UNPAUSE", {
   end,
 })
 
--- ---- CLIENT NO-EVICT
+-- ---- CLIENT NO-EVICT, NO-TOUCH
+
+local function is_on(word)
+  word = word:lower()
+  if word ~= "on" and word ~= "off" then
+    error(errors.SYNTAX, 0)
+  end
+  return word == "on"
+end
+
+command.command("CLIENT|NO-TOUCH", {
+  arity = 3, gated = true, flags = FLAGS, group = "connection", since = "7.2.0", complexity = "O(1)",
+  summary = "Set whether the connection's commands change the idle times of keys",
+  run = function(ctx, word)
+    ctx.session:set_no_touch(is_on(word))
+    return resp.OK
+  end,
+})
 
 -- Nothing is evicted here: it is remembered for CLIENT LIST.
 command.command("CLIENT|NO-EVICT", {
   arity = 3, flags = ADMIN, group = "connection", since = "7.0.0", complexity = "O(1)",
   summary = "Set client eviction mode for the current connection",
   run = function(ctx, word)
-    word = word:lower()
-    if word ~= "on" and word ~= "off" then
-      return errors.SYNTAX
-    end
-    ctx.session:set_no_evict(word == "on")
+    ctx.session:set_no_evict(is_on(word))
     return resp.OK
   end,
 })

@@ -2,6 +2,7 @@
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
+local info = require "lunode.kv.commands.info"
 local keys = require "lunode.kv.keys"
 local modes = require "lunode.kv.path.session_modes"
 local numbers = require "lunode.kv.numbers"
@@ -100,7 +101,7 @@ command.command("HELLO", {
       session:set_protocol(protocol)
     end
     return resp.map {
-      "server", "redis", "version", "7.0.15", "proto", session.protocol, "id", session.id,
+      "server", "redis", "version", info.REDIS_VERSION, "proto", session.protocol, "id", session.id,
       "mode", replication.mode(ctx.node), "role", replication.is_master(ctx.node) and "master" or "replica",
       "modules", {},
     }

@@ -239,6 +239,23 @@ command.command("HVALS", {
   views = values_of,
 })
 
+-- The arguments of HSCAN without NOVALUES, and whether that was among them.
+local function without_novalues(args)
+  local rest, i = { args[1], args[2] }, 3
+  while i <= #args do
+    local width = args[i]:upper() == "NOVALUES" and 1 or 2
+    if width == 2 then
+      table.move(args, i, i + 1, #rest + 1, rest)
+    end
+    i = i + width
+  end
+  return rest, #rest < #args
+end
+
+local function itself(value)
+  return value
+end
+
 command.command("HSCAN", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash",
   since = "2.8.0", tips = RANDOM,
@@ -246,9 +263,11 @@ command.command("HSCAN", {
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate hash fields and associated values",
   run = function(ctx, args)
-    return members.scan(ctx, args, HASH, "", function(value)
-      return value
-    end)
+    local rest, has_novalues = without_novalues(args)
+    if has_novalues and ctx:is_7_4() then
+      return members.scan(ctx, rest, HASH, "")
+    end
+    return members.scan(ctx, args, HASH, "", itself)
   end,
 })
 

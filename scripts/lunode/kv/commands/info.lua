@@ -8,6 +8,8 @@ local version = require "lunode.version"
 
 local M = {}
 
+M.REDIS_VERSION = "7.4.0"
+
 local UNITS = { "K", "M", "G", "T" }
 
 local function human(bytes)
@@ -35,7 +37,7 @@ function sections.server(ctx)
   local node = ctx.node
   local uptime = (ctx.now - node.started) // 1000
   return {
-    { "redis_version", "7.0.15" }, -- what clients may expect of us
+    { "redis_version", M.REDIS_VERSION }, -- what clients may expect of us
     { "redis_mode", replication.mode(node) },
     { "lunode_version", version },
     { "lua_version", _VERSION:match("%S+$") },
@@ -52,11 +54,15 @@ function sections.server(ctx)
 end
 
 function sections.clients(ctx)
+  local held = 0
+  for _, session in pairs(ctx.node.paused and ctx.node.sessions or {}) do
+    held = held + (session.is_held and 1 or 0)
+  end
   return {
     { "connected_clients", ctx.node.stats.clients },
     { "cluster_connections", 0 },
     { "maxclients", ctx.node.maxclients },
-    { "blocked_clients", ctx.node.blocking.count },
+    { "blocked_clients", ctx.node.blocking.count + held },
     { "tracking_clients", ctx.node.tracking.count },
   }
 end

@@ -37,7 +37,7 @@ local GROUP_CATEGORY = {
 }
 
 -- They are in the categories of what they sort; and one is about a connection.
-local OF_OTHER_CATEGORIES = { sort = true, sort_ro = true, wait = true }
+local OF_OTHER_CATEGORIES = { sort = true, sort_ro = true, wait = true, waitaof = true }
 
 local function statuses(set, order, prefix)
   local list = {}
@@ -281,7 +281,7 @@ command.command("COMMAND|LIST", {
       return errors.SYNTAX
     end
     local list = {}
-    for _, entry in ipairs(filterby and everything() or command.list()) do
+    for _, entry in ipairs(everything()) do
       if not filterby or filter(entry, argument) then
         list[#list + 1] = entry.name
       end
@@ -303,8 +303,8 @@ local function find_keys(words)
   elseif #args < entry.min or #args > entry.max then
     error(BAD_COUNT, 0)
   end
-  local found = getkeys.find(entry, args)
-  return found and #found > 0 and found or error(BAD_ARGUMENTS, 0), args
+  local found, may_have_none = getkeys.find(entry, args), to_set(entry.options.flags).no_mandatory_keys
+  return found and #found > 0 and found or may_have_none and {} or error(BAD_ARGUMENTS, 0), args
 end
 
 command.command("COMMAND|GETKEYS", {

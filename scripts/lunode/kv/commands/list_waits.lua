@@ -10,8 +10,8 @@ local resp = require "lunode.resp"
 local join, null, null_array = blocking.join, resp.null, resp.null_array
 local LIST = keys.LIST
 
-local FLAGS = { "write", "noscript", "blocking" }
-local MOVE_FLAGS = { "write", "denyoom", "noscript", "blocking" }
+local FLAGS = { "write", "blocking" }
+local MOVE_FLAGS = { "write", "denyoom", "blocking" }
 local MOVE_ACCESS = { "RW access delete", "RW insert" }
 
 -- Elements of a client that has left: back to where they were.

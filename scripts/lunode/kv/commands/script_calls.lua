@@ -40,12 +40,12 @@ local OTHERS = { ping = true, echo = true, select = true, publish = true, spubli
 
 -- Whether scripts may call it: found out once for each command.
 local function may_call(entry)
-  local may = (entry.write or entry.reads or OTHERS[entry.name] or false) and not entry.blocks
+  local may = (entry.write or entry.reads or OTHERS[entry.name] or false)
   for _, flag in ipairs(entry.options.flags or {}) do
     may = may and flag ~= "noscript"
   end
   entry.cost = not entry.custom and script_costs.of(entry.name) or nil
-  entry.scripted = may and not (entry.cost or entry.may_replicate or entry.custom) -- without further questions
+  entry.scripted = may and not (entry.cost or entry.may_replicate or entry.custom or entry.blocks) -- no more checks
   return may
 end
 
@@ -108,8 +108,8 @@ function M.new(node)
     elseif entry.name == "time" and not entry.custom then
       show(entry, name, a)
       return time_of(ctx)
-    elseif not (entry.scripted or may_call(entry)) then
-      return NOT_ALLOWED
+    elseif not (entry.scripted or may_call(entry)) or entry.blocks and not ctx:is_7_4() then
+      return NOT_ALLOWED -- otherwise a blocking command returns at once, as in a transaction
     end
     local refusal = ctx.as and node.acl:refusal_in_script(ctx.as, entry, list(a, b, c))
     if refusal then
@@ -158,12 +158,12 @@ function M.new(node)
     if recording and not recording.is_declared then -- members may have different custom commands
       entry = command.built_in(entry)
     end
-    if not entry or not entry.run then
+    if not entry or not entry.run or entry.options.gated and not ctx:is_7_4() then
       return UNKNOWN
     elseif #args < entry.min or #args > entry.max then
       return WRONG_ARITY
     end
-    ctx.session = protocol == 3 and resp3 or nil
+    ctx.session, args.in_script = protocol == 3 and resp3 or nil, true
     return run(entry, entry.run, args, nil, nil, name)
   end
 

@@ -1,5 +1,6 @@
--- Commands about the node as a whole: TIME DBSIZE FLUSHDB FLUSHALL SHUTDOWN INFO ROLE WAIT LOLWUT. CONFIG, CLIENT,
--- SLOWLOG, LATENCY and MEMORY have files of their own.
+-- Commands about the node as a whole: TIME DBSIZE FLUSHDB FLUSHALL SHUTDOWN INFO ROLE WAIT WAITAOF LOLWUT. CONFIG,
+-- CLIENT, SLOWLOG, LATENCY and MEMORY have files of their own.
+local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local info = require "lunode.kv.commands.info"
@@ -123,6 +124,17 @@ command.command("ROLE", {
   end,
 })
 
+local function parse_timeout(text)
+  local milliseconds = numbers.parse(text) or error(NO_TIME, 0)
+  return milliseconds >= 0 and milliseconds or error(NEGATIVE_TIME, 0)
+end
+
+-- The size of a quorum, less one.
+local function count_replicas(node)
+  local core = node.cluster and node.cluster.core
+  return core and #core.config.voters // 2 or 0
+end
+
 -- A write that is acknowledged is on a quorum of a cluster, so there is nothing to wait for; and where there is nobody
 -- else, nothing to come.
 command.command("WAIT", {
@@ -132,14 +144,55 @@ command.command("WAIT", {
     .. "connection",
   run = function(ctx, replicas, text)
     numbers.integer(replicas)
-    local milliseconds = numbers.parse(text)
-    if not milliseconds then
-      return NO_TIME
-    elseif milliseconds < 0 then
-      return NEGATIVE_TIME
+    parse_timeout(text)
+    return count_replicas(ctx.node)
+  end,
+})
+
+local BAD_LOCAL = resp.error("ERR value is out of range, value must between 0 and 1")
+local BAD_REPLICAS = resp.error("ERR value is out of range, must be positive")
+
+-- Blocks the client until the log of a standalone node is synced. The sync starts now, whatever `appendfsync` says.
+local function wait_for_sync(node, session, milliseconds)
+  local reply, finish = blocking.wait_for_end(session, milliseconds, { 0, 0 })
+  local function on_synced(err)
+    finish(resp.encode(err and errors.misconf(err) or { 1, 0 }))
+  end
+  loop.defer(function() -- outside the command, because the open entry has to end first
+    if node.closed or node.failed then
+      return
+    elseif not node.lasting then -- a long script has ended the entry before it
+      node.writes:end_entry()
     end
-    local core = ctx.node.cluster and ctx.node.cluster.core
-    return core and #core.config.voters // 2 or 0
+    local ok, err = node.replica.log:sync(on_synced)
+    if not ok then
+      on_synced(err)
+    end
+  end)
+  return reply
+end
+
+-- In a cluster, an acknowledged write is synced on a quorum, which the two numbers of the reply add up to.
+command.command("WAITAOF", {
+  arity = 4, gated = true, flags = { "blocking" }, group = "generic", acl = { "connection" },
+  since = "7.2.0", complexity = "O(1)", tips = { "request_policy:all_shards", "response_policy:agg_min" },
+  summary = "Wait until the connection's earlier writes are synced to disk",
+  run = function(ctx, locals, replicas, text)
+    local node, session, wanted = ctx.node, ctx.session, numbers.integer(locals)
+    if wanted < 0 or wanted > 1 then
+      return BAD_LOCAL
+    elseif (numbers.parse(replicas) or -1) < 0 then
+      return BAD_REPLICAS
+    end
+    local milliseconds, log = parse_timeout(text), node.replica.log
+    if node.cluster then
+      return { 1, count_replicas(node) }
+    elseif log:synced() >= log:last() and node.executor.batch:commands() == 0 and not ctx.in_transaction then
+      return { 1, 0 }
+    elseif wanted == 0 or ctx.in_transaction or not (session and session.conn) then
+      return { 0, 0 }
+    end
+    return wait_for_sync(node, session, milliseconds)
   end,
 })
 
@@ -161,6 +214,7 @@ command.command("LOLWUT", {
       lines[row] = (table.concat(cells):gsub(" +$", ""))
     end
     local name = ctx:is_logged() and "lunode" or "lunode " .. version -- members can have different versions
-    return resp.verbatim(("%s\nRedis ver. 7.0.15, as %s has it\n"):format(table.concat(lines, "\n"), name))
+    return resp.verbatim(("%s\nRedis ver. %s, as %s has it\n"):format(table.concat(lines, "\n"),
+      ctx:is_7_4() and info.REDIS_VERSION or "7.0.15", name))
   end,
 })

@@ -29,6 +29,7 @@ end
 ---@field start integer
 ---@field count integer     negative: all
 ---@field store string?
+---@field in_script boolean?
 
 local function parse(args, read_only, on_pattern)
   local options = { by = nil, get = {}, alpha = false, descending = false, start = 0, count = -1, store = nil }
@@ -130,8 +131,8 @@ end
 
 -- The elements in their order; unsorted ones as they lie, a list or a sorted set from its end with DESC.
 local function arrange(db, list, type, options)
-  if options.by == false and type == keys.SET and options.store then
-    options.by, options.alpha = nil, true -- a set has no order, but what is stored must have one
+  if options.by == false and type == keys.SET and (options.store or options.in_script) then
+    options.by, options.alpha = nil, true -- a set has no order, but what is stored or a script sees must have one
   end
   if options.by ~= false then
     return sorted(db, list, options)
@@ -172,6 +173,7 @@ local SORTABLE = { [keys.LIST] = true, [keys.SET] = true, [keys.ZSET] = true }
 local function sort(ctx, args, read_only)
   local db = ctx.db
   local options = parse(args, read_only)
+  options.in_script = args.in_script and ctx:is_7_4()
   local _, value = db:find(args[1])
   local type = value and keys.type(value)
   if type and not SORTABLE[type] then

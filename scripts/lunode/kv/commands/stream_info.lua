@@ -54,14 +54,23 @@ local function pending(db, c, group, count, name)
   return list
 end
 
-local function full_group(db, c, group, count)
-  local total, consumers = 0, {}
+-- `at` is the position of the field that Redis 7.2 added. A consumer has one time, that of its last successful read or
+-- claim, which stands for both of Redis's.
+local function describe_consumer(ctx, fields, at)
+  if not ctx:is_7_4() then
+    table.move(fields, at + 2, #fields + 2, at)
+  end
+  return resp.map(fields)
+end
+
+local function full_group(ctx, c, group, count)
+  local db, total, consumers = ctx.db, 0, {}
   for i, consumer in ipairs(groups.consumers(db, c, group)) do
     total = total + consumer.pending
-    consumers[i] = resp.map {
-      "name", consumer.name, "seen-time", consumer.seen, "pel-count", consumer.pending,
+    consumers[i] = describe_consumer(ctx, {
+      "name", consumer.name, "seen-time", consumer.seen, "active-time", consumer.seen, "pel-count", consumer.pending,
       "pending", pending(db, c, group, count, consumer.name),
-    }
+    }, 5)
   end
   return resp.map {
     "name", group.name, "last-delivered-id", ids.text(group.last), "entries-read", read_of(group),
@@ -96,7 +105,7 @@ command.command("XINFO|STREAM", {
     end
     local count, all = read_count(ctx, args), {}
     for i, group in ipairs(groups.list(db, c)) do
-      all[i] = full_group(db, c, group, count)
+      all[i] = full_group(ctx, c, group, count)
     end
     local entries = stream.range(db, c, ids.ZERO, ids.LAST, count > 0 and count or nil)
     return resp.map(table.move({ "entries", stream.reply(entries), "groups", all }, 1, 4, #list + 1, list))
@@ -137,9 +146,10 @@ command.command("XINFO|CONSUMERS", {
         or errors.NO_SUCH_KEY
     end
     for i, consumer in ipairs(groups.consumers(db, c, group)) do
-      list[i] = resp.map {
-        "name", consumer.name, "pending", consumer.pending, "idle", math.max(ctx.now - consumer.seen, 0),
-      }
+      local idle = math.max(ctx.now - consumer.seen, 0)
+      list[i] = describe_consumer(ctx, {
+        "name", consumer.name, "pending", consumer.pending, "idle", idle, "inactive", idle,
+      }, 7)
     end
     return list
   end,

@@ -131,6 +131,9 @@ local function position(db, key, text)
     return c and stream.index(db, c).last or ids.ZERO
   elseif text == ">" then
     error(NO_NEW, 0)
+  elseif text == "+" then -- the last entry
+    local last = c and stream.range(db, c, ids.ZERO, ids.LAST, 1, true)[1]
+    return last and ids.before(last) or ids.ZERO
   end
   return ids.parse(text)
 end

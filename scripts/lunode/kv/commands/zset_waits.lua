@@ -43,7 +43,7 @@ for name, about in pairs {
 } do
   local highest = about.highest
   command.command(name, {
-    arity = -3, variadic = true, flags = { "write", "noscript", "blocking", "fast" }, keys = { 1, -2, 1 },
+    arity = -3, variadic = true, flags = { "write", "blocking", "fast" }, keys = { 1, -2, 1 },
     access = "RW access delete", group = "sorted-set", since = "5.0.0",
     complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = about.summary,
     run = function(ctx, args)

@@ -324,22 +324,37 @@ local function rank_of(ctx, key, member)
   return c and zset.rank(db, c, member), c and c.count
 end
 
+local SCRIPT_ARITY = resp.error("ERR Wrong number of args calling Redis command from script")
+
+-- The handler of ZRANK or ZREVRANK.
+local function ranking(name, is_reverse)
+  return function(ctx, key, member, option, excess)
+    if option then
+      ctx:require_7_4(SCRIPT_ARITY)
+      if excess or option:upper() ~= "WITHSCORE" then
+        return excess and command.find_logged(name).wrong_arity or errors.SYNTAX
+      end
+    end
+    local rank, count = rank_of(ctx, key, member)
+    rank = rank and is_reverse and count - 1 - rank or rank
+    if option then
+      return rank and { rank, members.finder(ctx.db, key, ZSET)(member) } or resp.null_array
+    end
+    return rank
+  end
+end
+
 command.command("ZRANK", {
-  arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
+  arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
   complexity = "O(log(N))", summary = "Determine the index of a member in a sorted set",
-  run = function(ctx, key, member)
-    return (rank_of(ctx, key, member))
-  end,
+  run = ranking("ZRANK", false),
 })
 
 command.command("ZREVRANK", {
-  arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
+  arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
   complexity = "O(log(N))",
   summary = "Determine the index of a member in a sorted set, with scores ordered from high to low",
-  run = function(ctx, key, member)
-    local rank, count = rank_of(ctx, key, member)
-    return rank and count - 1 - rank
-  end,
+  run = ranking("ZREVRANK", true),
 })
 
 -- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.

@@ -42,6 +42,7 @@ local M = {}
 ---   one of its keys, or goes on waiting for all; with its timeout in both units
 ---@field wants? fun(db: lunode.kv.db, key: string): any  whether a key has something for it, which it does not take
 ---   away from others (default: any element); or the error with which it ends
+---@field late? any          the reply after the timeout (default: null)
 ---@field put_back? fun(reply: any, put: fun(name: string, ...: string))  undoes a pop that nobody has got
 
 ---@class lunode.kv.blocking_waiter : lunode.kv.blocking_request
@@ -140,7 +141,7 @@ local function park(session, request)
   waiter.deadline = loop.now() + waiter.timeout / 1000
   if waiter.timeout > 0 then
     waiter.timer = loop.timer(waiter.timeout / 1000, function()
-      self:finish(waiter, resp.null_array)
+      self:finish(waiter, waiter.late or resp.null_array)
     end)
   end
   self.count = self.count + 1
@@ -171,10 +172,12 @@ end
 
 ---Lets the client of the command that runs wait for something that is no key.
 ---@param session lunode.kv.session
+---@param timeout? integer  milliseconds (default 0: none)
+---@param late? any  the reply after the timeout
 ---@return any reply  of the handler
 ---@return fun(bytes: string) finish  gives the reply; to be called once, at any time
-function M.wait_for_end(session)
-  local waiter = { name = session.command.name, keys = {}, timeout = 0 }
+function M.wait_for_end(session, timeout, late)
+  local waiter = { name = session.command.name, keys = {}, timeout = timeout or 0, late = late }
   return park(session, waiter), function(bytes)
     if session.blocked == waiter then
       session.node.blocking:finish(waiter, resp.raw(bytes))

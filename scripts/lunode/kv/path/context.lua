@@ -118,6 +118,9 @@ function methods:call(name, ...)
   local args
   name, args = command.words(name, ...)
   local entry = M.callable(name, args, command.find_logged)
+  if entry.options.gated then
+    self:require_7_4(errors.quoting("ERR unknown command '%s'", name))
+  end
   local session = self.session
   self.session = nil
   local ok, result = xpcall(run_and_decode, errors.with_traceback, self, entry, args)
@@ -132,6 +135,21 @@ end
 ---@return boolean
 function methods:is_logged()
   return self.db.writing and not self.node.executor.is_legacy
+end
+
+---Whether the running command may behave as in Redis 7.4. A logged command must have the outcome that it has in release
+---0.1.0 until keys format 4 is in force, because such members may apply it too, or may have written the log.
+---@return boolean
+function methods:is_7_4()
+  return self.db.format_4 or not self.db.writing
+end
+
+---Raises unless `is_7_4`.
+---@param old_error lunode.resp.raw  that of release 0.1.0; a script can act on it, so only a client gets a better one
+function methods:require_7_4(old_error)
+  if not self:is_7_4() then
+    error(self.session and self.session.conn and errors.NOT_UPGRADED or old_error, 0)
+  end
 end
 
 ---Whether other machines run the command too, so that floating-point results must be the same on all of them.

@@ -19,6 +19,9 @@ M.UNBLOCK = "\0unblock"
 ---@field protocol 2|3
 ---@field database integer   that it has selected
 ---@field name string        "" where it has none
+---@field library table<"lib-name"|"lib-ver", string>?  as CLIENT SETINFO has set them
+---@field no_touch boolean?  its commands leave the idle times of keys unchanged
+---@field is_held boolean?  its next command waits for the end of CLIENT PAUSE
 ---@field authenticated boolean
 ---@field user_name string    who it is
 ---@field user lunode.acl.user?  the same, where that one may not do everything
@@ -155,6 +158,24 @@ function methods:set_name(name)
   self.name = name
 end
 
+---@param attribute "lib-name"|"lib-ver"
+---@param value string
+function methods:set_library(attribute, value)
+  self.library = self.library or {}
+  self.library[attribute] = value
+end
+
+---@param is_on boolean
+function methods:set_no_touch(is_on)
+  self.no_touch = is_on or nil
+  self:update()
+end
+
+---@param is_held boolean
+function methods:set_held(is_held)
+  self.is_held = is_held or nil
+end
+
 ---@param name string
 ---@param user lunode.acl.user?  nil if the user may do everything
 function methods:set_user(name, user)
@@ -211,6 +232,7 @@ function methods:reset()
   self.node.tracking:stop(self)
   self.node.channels:forget(self)
   self:set_no_evict(false)
+  self:set_no_touch(false)
   self.node.acl:welcome(self)
   self:set_protocol(2)
 end
@@ -240,7 +262,8 @@ end
 ---Whether it may be closed because it has sent nothing for long: `timeout`.
 ---@return boolean
 function methods:may_time_out()
-  return not (self.is_node or self.blocked or self.monitors or self.order.route) and channels.class(self) == "normal"
+  return not (self.is_node or self.blocked or self.is_held or self.monitors or self.order.route)
+    and channels.class(self) == "normal"
 end
 
 -- ---- keys that it watches
@@ -256,6 +279,15 @@ function methods:watch(key, db)
     watching[tagged] = { token = self.node.watches:add(tagged), existed = value ~= nil }
     self.node.changes:update()
   end
+end
+
+---@return integer
+function methods:count_watched()
+  local count = 0
+  for _ in pairs(self.watching or {}) do
+    count = count + 1
+  end
+  return self.watch_id and self.node.writes.watching:count_keys(self.watch_id) or count
 end
 
 ---Whether a key that it watches has changed.

@@ -24,13 +24,15 @@ M.SUBSCRIBERS_PING = entries.new("ping", { flags = { "fast" }, run = function(_,
   return { "pong", message or "" }
 end })
 
----Whether a pause of the node lets a command wait. REQUIRES: there is one.
+---Whether a pause of the node lets a command wait, which the session remembers. REQUIRES: there is one.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
 ---@return boolean
 function M.is_paused(session, entry)
-  return session.node.paused.mode == "ALL" or entry.write or entry.may_replicate
+  local waits = session.node.paused.mode == "ALL" or entry.write or entry.may_replicate
     or entry.name == "exec" and session.multi ~= nil and session.multi.replicates
+  session:set_held(waits)
+  return waits
 end
 
 -- ---- CLIENT REPLY

@@ -1,0 +1,35 @@
+-- Where the node follows a later Redis than 7.0, which is Debian's. The comparisons with Debian's server excuse exactly
+-- these differences; spec/kv/recent_commands_spec.lua tests them.
+local M = {}
+
+M.VERSION = "7.4.0"
+
+---Added fields of CLIENT LIST and XINFO.
+M.FIELDS = { watch = true, ["lib-name"] = true, ["lib-ver"] = true, inactive = true, ["active-time"] = true }
+
+---Added options, as redis-cli shows them in a command's usage.
+M.OPTIONS = {
+  ["client|kill"] = "|[MAXAGE maxage]", hscan = " [NOVALUES]", set = "|IFEQ comparison-value",
+  zrank = " [WITHSCORE]", zrevrank = " [WITHSCORE]",
+}
+
+local ALLOWED_IN_SCRIPTS = { blmove = true, blpop = true, brpop = true, brpoplpush = true, bzpopmax = true,
+  bzpopmin = true }
+
+---Changes an element of Redis 7.0's COMMAND INFO to that of Redis 7.4.
+---@param info any[]
+---@return any[] info
+function M.update_info(info)
+  local name, flags = info[1], info[3]
+  if name == "zrank" or name == "zrevrank" then
+    info[2] = -3
+  end
+  for i = #flags, 1, -1 do
+    if ALLOWED_IN_SCRIPTS[name] and flags[i].ok == "noscript" then
+      table.remove(flags, i)
+    end
+  end
+  return info
+end
+
+return M

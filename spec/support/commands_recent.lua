@@ -1,0 +1,109 @@
+-- Transcripts of commands that Redis 7.0 lacks, or that the node answers as later releases do. A line is a command as
+-- in spec.support.commands_fixed, and after "=>" its reply; "…" stands for any rest. All keys are in one slot. `server`
+-- names the one that has the commands (default "redis", 7.4 or later).
+local fixed = require "spec.support.commands_fixed"
+local resp = require "lunode.resp"
+
+local M = {}
+
+M.TRANSCRIPTS = {
+  { "CLIENT SETINFO, NO-TOUCH and KILL MAXAGE", [[
+    CLIENT SETINFO lib-name app => OK
+    CLIENT SETINFO LIB-VER 1.2 => OK
+    CLIENT SETINFO lib-name "a b" => -ERR lib-name cannot contain spaces, newlines or special characters.
+    CLIENT SETINFO color red => -ERR Unrecognized option 'color'
+    CLIENT NO-TOUCH on => OK
+    CLIENT NO-TOUCH maybe => -ERR syntax error
+    CLIENT KILL MAXAGE 100000 => 0
+    CLIENT KILL MAXAGE 0 => -ERR maxage should be greater than 0
+    CLIENT KILL MAXAGE x => -ERR maxage is not an integer or out of range
+  ]] },
+  { "WAITAOF", [[
+    SET {r}a 1 => OK
+    WAITAOF 1 0 0 => [1 …
+    WAITAOF 2 0 0 => -ERR value is out of range, value must between 0 and 1
+    WAITAOF 0 -1 0 => -ERR value is out of range, must be positive
+    WAITAOF 0 0 -1 => -ERR timeout is negative
+  ]] },
+  { "ZRANK WITHSCORE", [[
+    ZADD {r}z 1.5 a 2 b 3 c => 3
+    ZRANK {r}z a WITHSCORE => [0 "1.5"]
+    ZREVRANK {r}z a withscore => [2 "1.5"]
+    ZRANK {r}z x WITHSCORE => nil
+    ZRANK {r}z a WITHSCORES => -ERR syntax error
+    ZREVRANK {r}z a WITHSCORE x => -ERR wrong number of arguments for 'zrevrank' command
+    EVAL "return redis.call('ZRANK', KEYS[1], 'b', 'WITHSCORE')" 1 {r}z => [1 "2"]
+  ]] },
+  { "HSCAN NOVALUES", [[
+    HSET {r}h novalues 1 other 2 => 2
+    HSCAN {r}h 0 NOVALUES MATCH o* => ["0" ["other"] ]
+    HSCAN {r}h 0 MATCH novalues => ["0" ["novalues" "1"] ]
+    HSCAN {r}h 0 novalues COUNT => -ERR syntax error
+  ]] },
+  { "XREAD +", [[
+    XREAD STREAMS {r}x + => nil
+    XADD {r}x 1 f a => "1-0"
+    XADD {r}x 2 f b => "2-0"
+    XADD {r}x 3 f c => "3-0"
+    XDEL {r}x 3 => 1
+    XREAD COUNT 5 BLOCK 0 STREAMS {r}x + => [ ["{r}x" [ ["2-0" ["f" "b"] ] ] ] ]
+  ]] },
+  { "blocking commands in scripts", [[
+    XADD {r}x 1 f a => "1-0"
+    XGROUP CREATE {r}x g 0 => OK
+    EVAL "return redis.call('XREAD', 'STREAMS', KEYS[1], 0)[1][2]" 1 {r}x => [ ["1-0" ["f" "a"] ] ]
+    EVAL "return #redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', KEYS[1], '>')" 1 {r}x => 1
+    XPENDING {r}x g => [1 "1-0" "1-0" [ ["c" "1"] ] ]
+    EVAL "return redis.call('XREAD', 'BLOCK', 0, 'STREAMS', KEYS[1], '$')" 1 {r}x => nil
+    EVAL "return redis.call('BLPOP', KEYS[1], 0)" 1 {r}l => nil
+    RPUSH {r}l a => 1
+    EVAL "return redis.call('BLPOP', KEYS[1], 0)" 1 {r}l => ["{r}l" "a"]
+    EVAL "return redis.call('XINFO', 'CONSUMERS', KEYS[1], 'g')[1][7]" 1 {r}x => "inactive"
+    EVAL "return redis.call('XINFO', 'STREAM', KEYS[1], 'FULL')[18][1][14][1][5]" 1 {r}x => "active-time"
+  ]] },
+  { "SORT BY a constant in a script", [[
+    SADD {r}s d b 10 c 9 a => 6
+    EVAL "return redis.call('SORT', KEYS[1], 'BY', 'nosort')" 1 {r}s => ["10" "9" "a" "b" "c" "d"]
+  ]] },
+  { "COMMAND", [[
+    COMMAND GETKEYS EVAL "return 1" 0 => []
+    COMMAND GETKEYSANDFLAGS FCALL f 0 => []
+    COMMAND GETKEYS ZUNION 0 a => -ERR Invalid arguments specified for command
+  ]] },
+}
+
+---@param reply any  as resp.decode gives it
+---@return string
+function M.render(reply)
+  if reply == resp.null or reply == resp.null_array then
+    return "nil"
+  elseif type(reply) ~= "table" then
+    return type(reply) == "string" and '"' .. reply .. '"' or tostring(reply)
+  elseif reply.ok or reply.err then
+    return reply.ok or "-" .. reply.err
+  end
+  local list = {}
+  for i, one in ipairs(reply) do
+    list[i] = M.render(one)
+  end
+  return "[" .. table.concat(list, " ") .. "]"
+end
+
+---Raises at the first reply that is not the expected one.
+---@param transcript table
+---@param pipeline fun(commands: string[][]): any[]
+function M.check(transcript, pipeline)
+  local commands, lines = { { "FLUSHALL" } }, { false }
+  for line in transcript[2]:gmatch "%S[^\n]*" do
+    commands[#commands + 1], lines[#lines + 1] = fixed.read(line:match "^(.*) => ")[1].words, line
+  end
+  local replies = pipeline(commands)
+  for i = 2, #commands do
+    -- Brackets may be spaced, because two closing ones would end the transcript's string.
+    local expected, actual = lines[i]:match("^.* => (.*)$"):gsub("%[ ", "["):gsub(" %]", "]"), M.render(replies[i])
+    local start = expected:match "^(.*)…$"
+    assert(start and actual:sub(1, #start) == start or actual == expected, ("%s\ngot: %s"):format(lines[i], actual))
+  end
+end
+
+return M
