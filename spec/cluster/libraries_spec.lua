@@ -64,6 +64,12 @@ describe("python3-redis, npm's ioredis and npm's redis go on after the leader's 
   end)
 end)
 
+describe("python3-redis and npm's ioredis in their Sentinel modes", function()
+  it("find the next leader", function()
+    go_on({ { "redis_py_sentinel.py" }, { "ioredis_sentinel.js" } }, {})
+  end)
+end)
+
 describe("the queues of npm's BullMQ and of python3-rq", function()
   it("have all their jobs done although the leader dies", function()
     go_on({ { "bullmq.js", "bullmq" }, { "rq_queue.py", "rq" } }, {})

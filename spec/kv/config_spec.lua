@@ -46,7 +46,7 @@ describe("CONFIG", function()
     return by_name
   end
 
-  it("shows each parameter that Redis has, and no other", function()
+  it("shows each parameter that Redis has, and one of its own", function()
     local theirs, ours, missing, more = values(real), values(node), {}, {}
     for name in pairs(theirs) do
       missing[#missing + 1] = not ours[name] and name or nil
@@ -54,7 +54,7 @@ describe("CONFIG", function()
     for name in pairs(ours) do
       more[#more + 1] = not theirs[name] and name or nil
     end
-    assert.same({ {}, {} }, { missing, more })
+    assert.same({ {}, { "sentinel-master-name" } }, { missing, more })
   end)
 
   it("takes and refuses what Redis takes and refuses, and shows what it took as Redis does", function()

@@ -6,6 +6,7 @@ local getkeys = require "lunode.kv.path.getkeys"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
 local places = require "lunode.node.member"
+local sentinel = require "lunode.kv.cluster.sentinel"
 local slot = require "lunode.slot"
 
 local M = {}
@@ -24,13 +25,20 @@ local metatable = { __index = methods, __name = "lunode.kv.standing" }
 function M.new(node, driver)
   return setmetatable({
     node = node, driver = driver, last_leader = nil, redirects = false, address = nil, announce_at = 0,
+    switch = nil, -- a change of the leader that Sentinel clients have yet to hear of
   }, metatable)
 end
 
 ---To be called several times in an election timeout, and when the role has changed.
 function methods:look()
-  local core = self.driver.core
-  self.last_leader = core and core.leader or self.last_leader
+  local core, before = self.driver.core, self.last_leader
+  self.last_leader = core and core.leader or before
+  if before and before ~= self.last_leader then
+    self.switch = { from = self.switch and self.switch.from or before, due = loop.now() + sentinel.SWITCH_DELAY }
+  elseif self.switch and loop.now() >= self.switch.due then
+    sentinel.announce_switch(self.node, self.switch.from, before)
+    self.switch = nil
+  end
 end
 
 ---@param how "forward"|"moved"|nil  what a follower does for a client that has not chosen

@@ -119,6 +119,13 @@ local password = {
   end,
 }
 
+local master_name = {
+  fault = function(text)
+    return not text:find "^[!-~]+$" and "argument must be a name without spaces or special characters" or nil
+  end,
+}
+master_name.get, master_name.set = setting("sentinel_master_name", "mymaster")
+
 local maxclients = integer(1, 4294967295, function(node)
   return node.maxclients
 end, function(node, n)
@@ -174,6 +181,7 @@ M.parameters = {
   ["maxmemory-samples"] = integer(1, 2147483647, evicting("maxmemory-samples", 5)),
   ["notify-keyspace-events"] = notifications,
   ["protected-mode"] = yes_no(setting "protected"),
+  ["sentinel-master-name"] = master_name,
   ["slowlog-log-slower-than"] = integer(-1, MOST, timing_setting "slower_than"),
   ["slowlog-max-len"] = integer(0, MOST, setting "slowlog_length"),
   ["tcp-keepalive"] = integer(0, 2147483647, function(node)

@@ -1,0 +1,150 @@
+-- The commands that came after Redis 7.0, in clusters and shards, and during a rolling upgrade. The kit compares the
+-- members' rows after each entry.
+local groups_kit = require "spec.sim.groups_kit"
+local kit = require "spec.sim.kv_cluster_kit"
+local kv_kit = require "spec.sim.kv_kit"
+local recent = require "spec.support.commands_recent"
+local resp = require "lunode.resp"
+
+local function start(world, options)
+  local cluster = kit.cluster(world, 3, options)
+  cluster:leader()
+  world:run(2)
+  return cluster, function(host, ...)
+    return kv_kit.ask_at(world, { host = host, port = 6380, patience = 5 }, ...)
+  end
+end
+
+local function follower(cluster)
+  return cluster:leader() == "n1" and "n2" or "n1"
+end
+
+local function check_transcripts(world, place)
+  for _, transcript in ipairs(recent.TRANSCRIPTS) do
+    recent.check(transcript, function(commands)
+      return kv_kit.ask_at(world, place, table.unpack(commands))
+    end)
+  end
+end
+
+local function fields(list)
+  local map = {}
+  for i = 1, #list, 2 do
+    map[list[i]] = list[i + 1]
+  end
+  return map
+end
+
+describe("the commands of Redis 7.2 and 7.4", function()
+  sim_it("work on a leader and on a follower", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    for _, host in ipairs { cluster:leader(), follower(cluster) } do
+      check_transcripts(world, { host = host, port = 6380, patience = 5 })
+    end
+    assert.same({ { 1, 1 } }, ask("n1", { "WAITAOF", 1, 1, 0 }))
+    assert.same(ask("n1", { "CLUSTER", "MYSHARDID" }), ask("n2", { "CLUSTER", "MYSHARDID" }))
+    assert.matches(" watch=2 ", ask("n1", { "WATCH", "a", "b" }, { "CLIENT", "INFO" })[2])
+    cluster:agree()
+  end)
+
+  sim_it("work on each shard", { seeds = 1 }, function(world)
+    local groups, ids = groups_kit.groups(world, { g1 = 1, g2 = 1 }), {}
+    groups_kit.wait(world, groups)
+    for i, name in ipairs { "g1", "g2" } do
+      check_transcripts(world, groups[name].places[1])
+      ids[i] = kv_kit.ask_at(world, groups[name].places[1], { "CLUSTER", "MYSHARDID" })[1]
+      assert.matches("^" .. ("%x"):rep(40) .. "$", ids[i])
+    end
+    assert.not_equal(ids[1], ids[2])
+  end)
+
+  sim_it("stay out of the log, and out of its scripts, until the last member is upgraded", { seeds = 1 },
+    function(world)
+      local cluster, ask = start(world, { prepare = function(state)
+        local driver = require "lunode.raft.driver"
+        local open = driver.open
+        function driver.open(options)
+          options.format = state.id == "n3" and not state.is_upgraded and 3 or options.format
+          return open(options)
+        end
+      end })
+      ask("n1", { "ZADD", "z", 1, "a" }, { "HSET", "h", "f", "v" }, { "XADD", "x", 1, "f", "v" })
+      local function in_script(words)
+        return ask("n1", { "EVAL", "return redis.pcall(unpack(ARGV))", 0, table.unpack(words) })[1]
+      end
+      local OLD_ERRORS = {
+        { "ERR Wrong number of args calling Redis command from script", "ZRANK", "z", "a", "WITHSCORE" },
+        { "ERR syntax error", "HSCAN", "h", 0, "NOVALUES" },
+        { "ERR This Redis command is not allowed from script", "XREAD", "STREAMS", "x", 0 },
+      }
+      local REFUSED = {
+        { { "MULTI" }, { "SET", "a", 1 }, { "WAITAOF", 0, 0, 0 }, { "EXEC" } },
+        { { "ACL", "SETUSER", "u", "+client|setinfo" } },
+      }
+      for _, case in ipairs(OLD_ERRORS) do
+        assert.equal(case[1], in_script({ table.unpack(case, 2) }).err)
+      end
+      for _, commands in ipairs(REFUSED) do
+        assert.matches("^TRYAGAIN .* all members", ask("n1", table.unpack(commands))[#commands].err)
+      end
+      assert.same({ { 0, "1" } }, ask("n1", { "ZRANK", "z", "a", "WITHSCORE" })) -- a read is not in the log
+
+      cluster.states.n3.is_upgraded = true
+      world:kill "n3"
+      world:restart "n3"
+      cluster:leader()
+      world:run(2)
+      for _, case in ipairs(OLD_ERRORS) do
+        assert.not_matches("^%-", recent.render(in_script { table.unpack(case, 2) }))
+      end
+      for _, commands in ipairs(REFUSED) do
+        assert.not_matches("^%-", recent.render(ask("n1", table.unpack(commands))[#commands]))
+      end
+      cluster:agree()
+    end)
+end)
+
+describe("SENTINEL", function()
+  local ADDRESS = { "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster" }
+
+  sim_it("follows the leader, and reports it as down without a quorum", { seeds = 2 }, function(world)
+    local cluster, ask = start(world)
+    local old, asked = cluster:leader(), follower(cluster)
+    local replies = ask(asked, ADDRESS, { "SENTINEL", "MASTERS" }, { "SENTINEL", "REPLICAS", "mymaster" },
+      { "SENTINEL", "SENTINELS", "mymaster" })
+    local master = fields(replies[2][1])
+    assert.same({ old, "6380" }, replies[1])
+    assert.same({ "mymaster", old, "master", "2" }, { master.name, master.ip, master.flags, master.quorum })
+    assert.same({ 2, "slave", 2, "sentinel" },
+      { #replies[3], fields(replies[3][1]).flags, #replies[4], fields(replies[4][1]).flags })
+
+    local heard = {}
+    world:node("subscriber", function()
+      for _, words in ipairs { { "SUBSCRIBE", "+switch-master" }, { "PSUBSCRIBE", "*" } } do
+        require("lunode.tcp_client").connect(asked, 6380, {
+          on_connect = function(conn)
+            conn:write(resp.command(table.unpack(words)))
+          end,
+          on_read = function(_, data)
+            heard[#heard + 1] = data:match "mymaster [^\r]*"
+          end,
+        })
+      end
+    end)
+    world:run(1)
+    world:kill(old)
+    local new = cluster:leader()
+    world:run(2)
+    assert.same({ { new, "6380" } }, ask(asked, ADDRESS))
+    assert.same({ ("mymaster %s 6380 %s 6380"):format(old, new) }, heard)
+
+    for _, name in ipairs(cluster.names) do
+      if name ~= old and name ~= asked then
+        world:kill(name)
+      end
+    end
+    world:run(3)
+    replies = ask(asked, ADDRESS, { "SENTINEL", "MASTERS" })
+    assert.same({ new, "s_down,o_down,master" }, { replies[1][1], fields(replies[2][1]).flags })
+  end)
+end)
