@@ -50,6 +50,25 @@ sim_it("a script that has written is not run again, whatever its error", { seeds
   end
 end)
 
+sim_it("a read-only script's own TRYAGAIN is its reply, at once", { seeds = 1 }, function(world)
+  local client = session.open(world, moves_kit.start(world, { g1 = 1, g2 = 1 }).places[1])
+  client:call { "SET", FREE, "v" }
+  local began = world.now
+  client:call({ "EVAL_RO", "return redis.error_reply('TRYAGAIN later')", "1", FREE }, { "GET", FREE })
+  assert.same({ OK, { err = "TRYAGAIN later" }, "v" }, client.replies)
+  assert.is_true(world.now < began + 0.1)
+end)
+
+sim_it("a transaction over several groups is refused if HELLO changes its protocol", { seeds = 1 }, function(world)
+  local client = session.open(world, moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true }).places[1])
+  local function run(version)
+    return client:call({ "MULTI" }, { "INCR", HOME }, { "HELLO", version }, { "INCR", FREE }, { "EXEC" })
+  end
+  assert.matches("^ERR HELLO cannot change the protocol .* not executed", run("3").err)
+  local reply = run "2"
+  assert.same({ 1, 1 }, { reply[1], reply[3] })
+end)
+
 sim_it("a restricted user's script in a transaction goes to the group of its keys", { seeds = 1 }, function(world)
   local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true })
   local client = session.open(world, moving.places[1])

@@ -22,6 +22,12 @@ return {
     full = { scenario = random, violation = NOT_LINEARIZABLE },
   },
   {
+    name = "a read does not notice that a slot has changed",
+    module = "lunode.kv.groups.transactions.versions",
+    from = "(self.changed[at] or 0) > version", to = "false",
+    scenario = scenarios.writes_during_a_read, violation = "^a read saw a state that never existed",
+  },
+  {
     name = "the decision is forgotten",
     module = "lunode.kv.groups.transactions.parts",
     from = "    ctx.db:put_own(DECIDED .. id, others)\n", to = "",

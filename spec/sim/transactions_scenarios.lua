@@ -35,6 +35,22 @@ function M.read_between_commits(world)
   assert(kv_kit.ask_at(world, moving.places[2], { "GET", SECOND })[1] ~= resp.null, "a read saw half of a transaction")
 end
 
+-- FIRST is read before, and SECOND after, two writes that other writes then undo.
+function M.writes_during_a_read(world)
+  local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true })
+  local reader = session.open(world, moving.places[1])
+  reader:call({ "MSET", FIRST, "0", SECOND, "0" }, { "MGET", FIRST, SECOND })
+  world:fault { kind = "latency", nodes = { "g1-1", "g2-1" }, latency = 0.2 }
+  reader:send { "MGET", FIRST, SECOND }
+  world:run(0.02)
+  kv_kit.ask_at(world, moving.places[1], { "SET", FIRST, "1" })
+  kv_kit.ask_at(world, moving.places[2], { "SET", SECOND, "1" })
+  world:run(0.22)
+  kv_kit.ask_at(world, moving.places[2], { "SET", SECOND, "0" })
+  kv_kit.ask_at(world, moving.places[1], { "SET", FIRST, "0" })
+  assert(table.concat(reader:reply()) ~= "01", "a read saw a state that never existed")
+end
+
 function M.move_between_commits(world)
   local moving = commit_in_one_group(world, { g1 = 1, g2 = 1, g3 = 1 })
   moving:move(SECOND_SLOT, SECOND_SLOT, "g2", "g3")

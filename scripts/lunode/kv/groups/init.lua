@@ -20,6 +20,7 @@ local routers = require "lunode.kv.groups.router"
 local slot = require "lunode.slot"
 local strays = require "lunode.kv.groups.strays"
 local transitions = require "lunode.groups.transitions"
+local versions = require "lunode.kv.groups.transactions.versions"
 
 local single, slot_of = key_slots.single, slot.of
 
@@ -33,6 +34,7 @@ local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is just changing hands; t
 ---@field router lunode.kv.shard_router
 ---@field links table<string, lunode.kv.link>  by address: of leaders, for moves
 ---@field parts lunode.kv.transaction_parts  of transactions over several groups
+---@field versions lunode.kv.slot_versions
 ---@field homing lunode.task?  sees to it that slots can leave
 local methods = setmetatable({}, { __index = places.methods })
 local metatable = { __index = methods, __name = "lunode.kv.groups" }
@@ -67,6 +69,7 @@ function methods:tick()
   self.router:tick(self.node.cluster.options.heartbeat)
   self:write_map()
   resolver.tick(self)
+  self.versions:tick()
 end
 
 -- ---------------------------------------------------------------- where a key is
@@ -283,7 +286,7 @@ function M.open(node, given)
   if given.map then
     self:set_map(given.map)
   end
-  self.router, self.moves = routers.new(node, self), moving.new(self)
+  self.router, self.moves, self.versions = routers.new(node, self), moving.new(self), versions.new(self)
   node.groups, node.router = self, self.router
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)

@@ -47,6 +47,16 @@ function M.each(entry, args, fn)
   end
 end
 
+---Whether none of a transaction's commands needs the log.
+---@param args string[]
+---@return boolean
+function M.only_reads(args)
+  return not each_queued(args, 1, function(entry, own)
+    entry = entry.name == "as" and require("lunode.kv.acl_check").entry(own[2]) or entry
+    return entry.write or entry.may_replicate
+  end)
+end
+
 -- By name, where their group does not tell it.
 local OF_CONNECTION = {
   ping = false, echo = false, select = false, monitor = true, readonly = true, readwrite = true, readmode = true,

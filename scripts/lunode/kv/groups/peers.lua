@@ -6,6 +6,8 @@
 local auth = require "lunode.raft.auth"
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
+local entries = require "lunode.kv.entry"
+local key_slots = require "lunode.kv.groups.key_slots"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
@@ -24,7 +26,16 @@ local PASSED_ON = {
   ["\0part_lock"] = true, ["\0part_decide"] = true, ["\0part_commit"] = true, ["\0part_abort"] = true,
   ["\0part_fate"] = true, ["\0part_forget"] = true, ["\0acl"] = true, ["\0publish"] = true, ["\0spublish"] = true,
   ["\0once"] = true, ["\0read_all"] = true, ["\0flush_all"] = true, ["\0scan_from"] = true,
+  ["\0read_parts"] = true,
 }
+
+-- A transaction that only reads has the same name on a link as one that writes, but needs no log entry.
+local READING_EXEC = entries.new("exec", {
+  variadic = true, flags = { "readonly", "skip_slowlog" }, log_name = "\0exec",
+  run = function(ctx, args)
+    return log_commands.find_own("exec").run(ctx, args)
+  end,
+})
 
 local function credentials(node)
   local groups = node.groups
@@ -116,7 +127,9 @@ function M.find(name, args)
     return command.find_logged(name)
   end
   local entry = log_commands.find_own(name:sub(2))
-  return entry and pcall(log_commands.verify, entry, args) and entry or nil
+  if entry and pcall(log_commands.verify, entry, args) then
+    return name == "\0exec" and key_slots.only_reads(args) and READING_EXEC or entry
+  end
 end
 
 ---A node makes itself known on a session: CLUSTER LINK.

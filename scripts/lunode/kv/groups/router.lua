@@ -12,6 +12,7 @@
 local across = require "lunode.kv.groups.across"
 local all_keys = require "lunode.kv.groups.all_keys"
 local blocking = require "lunode.kv.path.blocking"
+local claims = require "lunode.kv.groups.transactions.claims"
 local errands = require "lunode.kv.groups.errands"
 local errors = require "lunode.kv.errors"
 local feeding = require "lunode.kv.groups.feeds"
@@ -51,13 +52,14 @@ local MOST_BYTES = 64 << 20 -- of commands under way to one node: past it, clien
 ---@field address string?    where it was sent away to
 ---@field asked table<string, boolean>?  the groups that kv.groups.all_keys asks
 ---@field is_early boolean?  it came before this group knew the store's users
+---@field is_in_rounds boolean?  it takes several rounds, and counts as in flight until its end
 ---@field deadline number
 ---@field tries integer?
 
 -- The router's state for a connection, while that has unanswered requests.
 ---@class lunode.kv.route
 ---@field links table<string, lunode.kv.link>  by which its commands have gone to each group
----@field alone lunode.kv.group_call?  one that takes several rounds: it counts as in flight until its end
+---@field kind any  of the requests in flight; nil: ordinary ones. A request of another kind waits for them
 ---@field guarded table<integer, integer>  slot → a request for several slots (kv.groups.order)
 ---@field stalled table<integer, integer>  slot → the first parked request
 ---@field in_doubt integer  the last write whose link was lost
@@ -67,9 +69,10 @@ local MOST_BYTES = 64 << 20 -- of commands under way to one node: past it, clien
 ---@class lunode.kv.shard_router: lunode.kv.router
 ---@field crossing lunode.kv.crossing?  what crosses slots does so as a whole
 ---@field feeds lunode.kv.feeds  what clients here listen for in other groups
+---@field claims lunode.kv.claims
 ---@field pool lunode.kv.link_pool
 ---@field private pauses table<lunode.timer, boolean>   after which something is sent again
----@field private closed boolean
+---@field closed boolean
 local methods = setmetatable({}, { __index = base })
 local metatable = { __index = methods, __name = "lunode.kv.shard_router" }
 
@@ -79,7 +82,7 @@ local metatable = { __index = methods, __name = "lunode.kv.shard_router" }
 function M.new(node, groups)
   local self = setmetatable({
     node = node, groups = groups, pool = nil, feeds = nil, crossing = nil, pauses = {}, closed = false,
-    is_sharded = true,
+    is_sharded = true, claims = claims.new(groups),
   }, metatable)
   self.feeds = feeding.new(self)
   self.pool = pools.new(node, function(...)
@@ -153,7 +156,7 @@ local function is_served_here(self, request)
   local position = single[entry]
   return position and self.groups.ownership.served[slot_of(request.args[position])] and not entry.blocks
     and (session.redirects or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry)
-      or route and order.follows(route.guarded, request)))
+      or route and (route.kind or order.follows(route.guarded, request))))
 end
 
 -- These two return whether a request has to be sent; if not, it runs here unless they also return an error.
@@ -190,6 +193,7 @@ function methods:route(request)
   local session, entry, args = request.session, request.entry, request.args
   if session.is_node then
     local refusal = self:refusal(session, entry, args) or self.node.writes:redirection(request)
+      or entry.options.takes_slots and self.claims:refusal(args) or nil
     return self:run_here(request, order.admit(session, entry, args, refusal))
   elseif not request.order or is_served_here(self, request) then
     return base.route(self, request)
@@ -223,7 +227,8 @@ end
 ---@param call lunode.kv.group_call
 function methods:run_locally(call)
   if not call.session.closed then
-    self:run_here(call, not call.whole and self.node.writes:redirection(call))
+    self:run_here(call, not call.whole and self.node.writes:redirection(call)
+      or call.entry.options.takes_slots and self.claims:refusal(call.args))
   end
 end
 
@@ -260,11 +265,20 @@ local function wait_for_group(self, call, err)
 end
 
 local function end_round(call)
-  local route = call.order.route
-  if route and route.alone == call then
-    route.alone = nil
+  if call.is_in_rounds then
+    call.is_in_rounds = nil
     call.order:land(1)
   end
+end
+
+-- Whether a request of this kind may start, which it then does.
+local function takes_turn(call, kind)
+  local route = route_of(call)
+  if route.kind ~= kind and call.order.flying > 0 then
+    return false
+  end
+  route.kind = kind
+  return true
 end
 
 ---Sends it once more, when a slot that is changing hands may have done so.
@@ -274,18 +288,22 @@ function methods:send_soon(call)
   park(self, call, AGAIN.TRYAGAIN)
 end
 
--- A command for several groups. What may take several rounds waits until nothing else of its session is in flight.
+-- A command for several groups. One that may take several rounds is in flight alone, or a read with others like it.
 local function send_across(self, way, call)
   if not (way.of_all_keys or self.crossing and way.is_by_keys) then
     return across.begin(self, way, call)
-  elseif call.order.flying > 0 then
+  end
+  local is_shared = way.is_by_keys and not call.entry.write
+  if not takes_turn(call, is_shared and "reads" or call) then
     return park(self, call, 0)
   elseif not self.groups.holders[1] then
     return wait_for_group(self, call)
   end
-  route_of(call).alone = call
+  call.is_in_rounds = true
   call.order:launch(1)
-  call.order:drain()
+  if not is_shared then
+    call.order:drain()
+  end
   if way.of_all_keys then
     all_keys.begin(self, way, call)
   else
@@ -319,8 +337,11 @@ local function deliver(self, call)
   local way = not call.group and way_of(self, entry)
   local name = call.group or way and way:group(groups, call.args) or not way and group_of(groups, call)
   local is_here = name == groups.name and (call.group or not is_for_leader(self, call.session, entry))
+    and (entry.name ~= "part_lock" or groups:leads()) -- the leader has the claims
   if way and (not name or not is_here and way.of_transactions and key_slots.of_connection(entry, call.args)) then
     return send_across(self, way, call)
+  elseif not takes_turn(call, entry.name == "publish" and "publish" or nil) then -- it announces earlier writes
+    return park(self, call, 0)
   end
   local given = call.address
   local address = name and (given or groups:address_of(name))
@@ -338,7 +359,7 @@ end
 
 local function must_wait(self, call, route)
   local of = call.order
-  return of.parked[1] or route.alone or order.could_overtake(self.groups, call.session)
+  return of.parked[1] or order.could_overtake(self.groups, call.session)
     or order.follows(route.guarded, call) or call.entry.blocks and of.waiting > 1
 end
 
@@ -421,7 +442,7 @@ function methods:settle(call, bytes, _, refusal)
   elseif refusal and AGAIN[refusal.code] then
     order.fence(call.session, call.entry, call.args)
   end
-  self:finish(call, call.entry.write and not refusal and wire.encode_result(bytes) or bytes)
+  self:finish(call, (call.entry.write or call.entry.reads) and not refusal and wire.encode_result(bytes) or bytes)
 end
 
 -- An earlier release also sends MOVED for a script that has run, and used a key of another group that it was not given.

@@ -22,7 +22,7 @@ function M.encode_request(request)
   return resp.encode(table.move(args, 1, #args, 2, { entry.log_name }))
 end
 
----Encodes the reply of a write that has run.
+---Encodes the reply of a command that has run.
 ---@param bytes string
 ---@return string
 function M.encode_result(bytes)

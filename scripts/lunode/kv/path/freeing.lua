@@ -13,5 +13,9 @@ end
 ---@param args string[]  of EXEC, with `frees`: that holds for each of its commands
 ---@return boolean
 return function(entry, args)
-  return FREEING[entry.name] or entry.options.frees or args.frees or false
+  local frees = entry.options.frees
+  if type(frees) == "function" then
+    return frees(args)
+  end
+  return FREEING[entry.name] or frees or args.frees or false
 end

@@ -1,21 +1,15 @@
--- Transactions and commands whose keys are in several slots, for clients that know no cluster: `groups.crossing`, where
--- a node is started with --cross-slot. As long as one group has all the keys, the command goes there as it is, and is
--- one entry. Else this node coordinates two phases; what each entry does, and who goes on where this node ends, is told
--- in parts.lua and resolver.lua.
+-- Transactions and commands whose keys are in several slots, for clients that know no cluster: `router.crossing`, where
+-- a node is started with --cross-slot. As long as one group has all the keys, the command goes there as it is.
+-- Otherwise this node coordinates it, and retries it until its deadline:
 --
---   lock     all groups but the home, at once   ─┬─ all are locked: decide
---                                                ├─ a key has changed: nothing is done, and the client is told
---                                                └─ else all is let go, and tried again, under another id
---   decide   the home                           ─┬─ it has run its part: commit
---                                                └─ as above
---   commit   the others, at once                ─── the replies
---
--- No lock is waited for while others are held: so there is no deadlock. Each lock and each decision is sent once: a
--- copy that comes late could be taken for another transaction.
+--   it only reads   reads.lua, without locks. After repeated conflicts, or if a group runs release 0.1.0: as a write
+--   it writes       waits for its turn in queue.lua, and then goes through the two-phase commit of commit.lua
+local commits = require "lunode.kv.groups.transactions.commit"
 local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
 local plans = require "lunode.kv.groups.transactions.plan"
+local queues = require "lunode.kv.groups.transactions.queue"
+local reads = require "lunode.kv.groups.transactions.reads"
 local resp = require "lunode.resp"
 local slot = require "lunode.slot"
 local sorted = require "lunode.sorted"
@@ -23,16 +17,17 @@ local ways = require "lunode.kv.groups.transactions.ways"
 
 local M = {}
 
--- Of a transaction over several groups.
+-- Of a transaction that takes locks.
 local MOST_SLOTS = 1000
 local MOST_BYTES = 8 << 20
 local MOST_AT_ONCE = 1000 -- that this node coordinates
 
-local SHORTEST, LONGEST = 0.002, 0.2 -- seconds, about, before it is tried again
+local MAX_CONFLICTS = 3 -- of a read, before it takes locks
+local SHORTEST, LONGEST = 0.001, 0.03 -- seconds, about, before it is tried again
 local FORGET_AFTER = 1 -- seconds: many decisions at once
 local ID = ">I8I8"
-local MINUS, STAR = ("-"):byte(), ("*"):byte()
-local LOCKED, CHANGED = resp.encode(resp.status "LOCKED"), resp.encode(resp.status "CHANGED")
+local MINUS = ("-"):byte()
+local CHANGED = resp.encode(resp.status "CHANGED")
 
 local TOO_LARGE = resp.encode(resp.error(
   ("ERR the transaction is too large for several groups: it may have keys in %d slots, and %d MiB"):format(
@@ -41,20 +36,39 @@ local TOO_MANY = resp.encode(resp.error(
   ("ERR %d transactions over several groups are under way here; it was not executed"):format(MOST_AT_ONCE)))
 local BUSY = resp.encode(resp.error("TRYAGAIN Others were using its keys all the time; it was not executed"))
 local NOT_SERVED = resp.encode(resp.error "CLUSTERDOWN Hash slot not served")
-local NO_REPLIES = resp.encode(resp.error
-  "UNKNOWN the transaction was executed, or is about to be, but a group has not told its replies")
+local CHANGES_PROTOCOL = resp.encode(resp.error("ERR HELLO cannot change the protocol in the middle of a transaction "
+  .. "over several groups; it was not executed. Send HELLO before MULTI"))
 
 ---@class lunode.kv.crossing
----@field count integer  transactions under way
+---@field count integer  transactions that wait for locks, or hold them
 ---@field private number integer  of the last id
 ---@field private done table<string, string[]>  home → ids of decisions that all groups know, and it may forget
----@field private pauses table<table, lunode.timer>  of transactions that are tried again
+---@field private pauses table<lunode.timer, boolean>  of transactions that are tried again
+---@field private reads lunode.kv.cross_reads
+---@field private queue lunode.kv.transaction_queue
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.crossing" }
 
 methods.way_of, methods.refusal, methods.take_watched = ways.of, ways.refusal, ways.take_watched
 
--- ---------------------------------------------------------------- where slots are
+-- A client's transaction that this node coordinates.
+---@class lunode.kv.crossing_transaction : lunode.kv.queued_transaction
+---@field call lunode.kv.group_call
+---@field words string[]    its commands
+---@field watch string      an id, or ""
+---@field watched string[]
+---@field absent boolean    none of its keys may be there
+---@field is_single boolean  it is one command, not EXEC
+---@field since integer    when it began, in milliseconds since the epoch
+---@field tries integer
+---@field conflicts integer  of a read with writes
+---@field pivot string?     of a read (reads.lua)
+---@field may_lock boolean  false: a read that has failed to take locks
+---@field is_queued boolean
+---@field commands integer
+---@field plan lunode.kv.transaction_plan?  made for its next attempt
+
+-- ---------------------------------------------------------------- attempts end
 
 -- What "MOVED 5=g2 6=g2" says.
 local function learn(self, bytes)
@@ -63,75 +77,25 @@ local function learn(self, bytes)
   end
 end
 
--- ---------------------------------------------------------------- two phases
-
--- A transaction that this node coordinates.
----@class lunode.kv.crossing_transaction
----@field call lunode.kv.group_call
----@field words string[]    its commands
----@field watch string      an id, or ""
----@field watched string[]
----@field absent boolean    none of its keys may be there
----@field is_single boolean  it is one command, not EXEC
----@field tries integer
----@field plan lunode.kv.transaction_plan
----@field id string
----@field replies string[]  of its parts
----@field writers integer[]  places of those that do not only read, without the home
-
-local attempt
-
-local function is_unknown(bytes)
-  return bytes:find "^%-UNKNOWN " ~= nil
-end
-
 local function tell(self, group, name, args)
   errands.send(self.router, group, name, args, function() end)
 end
 
 local function finish(self, tx, bytes, is_done)
-  self.count = self.count - 1
+  self.count = self.count - (tx.is_queued and 1 or 0)
   if tx.watch ~= "" and not is_done then
     self:unwatch(tx.watch, tx.watched)
   end
   self.router:finish(tx.call, bytes)
 end
 
--- Lets all go, and begins anew later; or gives up.
-local function try_again(self, tx, reply)
-  tx.tries = tx.tries + 1
-  if loop.now() >= tx.call.deadline then
-    return finish(self, tx, reply)
-  end
-  local longest = math.min(SHORTEST * 2 ^ tx.tries, LONGEST)
-  self.pauses[tx] = loop.timer(longest * loop.random(1, 1000) / 1000, function(timer)
+local function pause(self, tries, fn)
+  local longest = math.min(SHORTEST * 2 ^ tries, LONGEST)
+  self.pauses[loop.timer(longest * loop.random(1, 1000) / 1000, function(timer)
     timer:close()
-    self.pauses[tx] = nil
-    attempt(self, tx)
-  end)
-end
-
-local function abort(self, tx)
-  for i = 2, #tx.plan.parts do
-    tell(self, tx.plan.parts[i].name, "part_abort", { tx.id })
-  end
-end
-
-local function nothing_done(tx)
-  return tx.absent and ":0\r\n" or resp.encode(resp.null_array, tx.call.session.protocol)
-end
-
--- A group does not take part for now, or never will.
-local function refused(self, tx, bytes)
-  abort(self, tx)
-  learn(self, bytes)
-  if bytes == CHANGED then
-    finish(self, tx, nothing_done(tx))
-  elseif bytes:byte() == MINUS and not is_unknown(bytes) then
-    finish(self, tx, bytes)
-  else
-    try_again(self, tx, BUSY)
-  end
+    self.pauses[timer] = nil
+    fn()
+  end)] = true
 end
 
 -- The client's connection is asked about itself.
@@ -151,158 +115,201 @@ local function run_own(self, session, entry, args)
   return bytes
 end
 
-local function succeed(self, tx)
-  local session = tx.call.session
-  local list = tx.plan:replies(tx.replies, function(entry, args)
-    return run_own(self, session, entry, args)
-  end)
-  finish(self, tx, tx.is_single and list[1] or ("*%d\r\n"):format(#list) .. table.concat(list), true)
-end
-
--- Sends an entry to parts of a transaction, by their places, and waits for all replies.
-local function ask(self, tx, places, name, args_of, fn)
-  local left, replies = #places, {}
-  for _, i in ipairs(places) do
-    local part = tx.plan.parts[i]
-    errands.send(self.router, part.name, name, args_of(part), function(bytes)
-      replies[i], left = bytes, left - 1
-      if left == 0 then
-        fn(replies)
-      end
-    end, tx.call.session.protocol)
-  end
-end
-
--- Of MSETNX, which is alone.
-local function keys_of(words)
-  local list = {}
-  for i = 3, #words, 2 do
-    list[#list + 1] = words[i]
-  end
-  return list
-end
-
-local function args_with(tx, second)
-  return function(part)
-    local watch, absent = part.watched[1] and tx.watch or "", tx.absent and keys_of(part.words) or {}
-    return { tx.id, second, msgpack.encode { table.concat(part.slots), watch, part.watched, absent, part.only_reads },
-      msgpack.encode(part.words) }
-  end
-end
-
--- All groups have to run their parts now: those that do not answer will do it by themselves.
-local function commit(self, tx)
-  if not tx.writers[1] then
-    return succeed(self, tx)
-  end
-  ask(self, tx, tx.writers, "part_commit", function()
-    return { tx.id }
-  end, function(replies)
-    local is_whole, is_known = true, true
-    for _, i in ipairs(tx.writers) do
-      local bytes = replies[i]
-      tx.replies[i] = bytes
-      is_whole, is_known = is_whole and bytes:byte() == STAR, is_known and bytes:byte() ~= MINUS
+-- Answers transactions whose commands follow each other in a plan.
+local function succeed(self, members, plan, replies)
+  local list, at = plan:replies(replies), 0
+  for _, tx in ipairs(members) do
+    for i = at + 1, at + tx.commands do
+      list[i] = list[i] or run_own(self, tx.call.session, plan.steps[i].entry, plan.steps[i].args)
     end
-    if is_known then
-      self:may_forget(tx.plan.parts[1].name, tx.id)
-    end
-    if is_whole then
-      succeed(self, tx)
+    local bytes = table.concat(list, "", at + 1, at + tx.commands)
+    at = at + tx.commands
+    finish(self, tx, tx.is_single and bytes or ("*%d\r\n"):format(tx.commands) .. bytes, true)
+  end
+end
+
+-- ---------------------------------------------------------------- with locks
+
+local start
+
+-- The members that have time left run again after a pause. Their slots stay held on this node meanwhile.
+local function retry(self, batch, reply)
+  local retries = {}
+  for _, tx in ipairs(batch.members) do
+    tx.tries = tx.tries + 1
+    if loop.now() >= tx.call.deadline then
+      finish(self, tx, reply)
     else
-      finish(self, tx, NO_REPLIES)
+      retries[#retries + 1] = tx
     end
-  end)
-end
-
--- Those that only read have done so: nobody has to remember for them that it is decided.
-local function decide(self, tx)
-  local writers = {}
-  for k, i in ipairs(tx.writers) do
-    writers[k] = ("s1"):pack(tx.plan.parts[i].name)
   end
-  ask(self, tx, { 1 }, "part_decide", args_with(tx, table.concat(writers)), function(replies)
-    local bytes = replies[1]
-    if bytes:byte() == STAR then
-      tx.replies[1] = bytes
-      for i = 2, #tx.plan.parts do
-        if tx.plan.parts[i].only_reads then
-          tell(self, tx.plan.parts[i].name, "part_abort", { tx.id })
-        end
-      end
-      commit(self, tx)
-    elseif is_unknown(bytes) then
-      finish(self, tx, bytes) -- the others ask what became of it
-    else
-      refused(self, tx, bytes)
-    end
+  pause(self, batch.members[1].tries, function()
+    self.queue:release(batch, retries)
   end)
 end
 
-local function lock(self, tx, others)
-  ask(self, tx, others, "part_lock", args_with(tx, tx.plan.parts[1].name), function(replies)
-    local worst
-    for _, i in ipairs(others) do
-      local bytes = replies[i]
-      tx.replies[i] = bytes
-      if bytes ~= LOCKED and bytes:byte() ~= STAR then
-        worst = (not worst or bytes == CHANGED) and bytes or worst
-        learn(self, bytes)
-      end
-    end
-    if worst then
-      refused(self, tx, worst)
-    else
-      decide(self, tx)
-    end
-  end)
+-- A read needs no locks, so it continues without them where it cannot have any, as on a full disk.
+local function refuse(self, tx, bytes)
+  if tx.call.entry.write or not tx.may_lock then
+    return finish(self, tx, bytes)
+  end
+  self.count, tx.is_queued, tx.may_lock = self.count - 1, false, false
+  start(self, tx)
 end
 
-function attempt(self, tx)
-  local plan = plans.make(self.groups, tx.words, tx.watched)
+local function fail(self, batch, bytes)
+  local members = batch.members
+  learn(self, bytes)
+  if bytes == CHANGED then
+    local tx = members[1]
+    assert(not members[2], "a conditional transaction shares a batch")
+    finish(self, tx, tx.absent and ":0\r\n" or resp.encode(resp.null_array, tx.call.protocol))
+  elseif bytes:byte() ~= MINUS then
+    return retry(self, batch, BUSY)
+  elseif members[2] and not bytes:find "^%-UNKNOWN " then -- the error may concern only one of them
+    for _, tx in ipairs(members) do
+      tx.kind = nil
+    end
+    return retry(self, batch, bytes)
+  else
+    for _, tx in ipairs(members) do
+      refuse(self, tx, bytes)
+    end
+  end
+  self.queue:release(batch, {})
+end
+
+local function plan_of(self, members)
+  local words = {}
+  for _, tx in ipairs(members) do
+    table.move(tx.words, 1, #tx.words, #words + 1, words)
+  end
+  return plans.make(self.groups, words, members[1].watched)
+end
+
+local function run_batch(self, batch)
+  local first = batch.members[1]
+  if not first.plan and loop.now() >= first.call.deadline then -- it has waited too long for its turn
+    return retry(self, batch, BUSY)
+  end
+  local plan = first.plan or plan_of(self, batch.members)
+  first.plan = nil
   if not plan then
-    return try_again(self, tx, NOT_SERVED)
-  elseif plan.slots > MOST_SLOTS and plan.parts[2] then
-    return finish(self, tx, TOO_LARGE)
+    return retry(self, batch, NOT_SERVED)
   end
   self.number = self.number + 1
-  tx.plan, tx.id, tx.replies, tx.writers = plan, ID:pack(self.origin, self.number), {}, {}
-  local others = {}
-  for i = 2, #plan.parts do
-    others[i - 1] = i
-    tx.writers[#tx.writers + 1] = not plan.parts[i].only_reads and i or nil
-  end
-  if others[1] then
-    lock(self, tx, others)
-  else
-    decide(self, tx)
-  end
+  local id = ID:pack(self.origin, self.number)
+  commits.attempt {
+    router = self.router, id = id, plan = plan, protocol = first.call.protocol, watch = first.watch,
+    absent = first.absent, since = first.tries > 0 and first.since or nil,
+    on_known = function()
+      self:may_forget(plan.parts[1].name, id)
+    end,
+    on_done = function(replies, failure)
+      if not replies then
+        return fail(self, batch, failure)
+      end
+      succeed(self, batch.members, plan, replies)
+      self.queue:release(batch, {})
+    end,
+  }
 end
 
----Runs a transaction, or a command, whose keys may be in several groups. REQUIRES: nothing else of its session runs.
+-- Transactions share a batch only if they need the same groups, so that none fails because of another one's.
+local function kind_of(tx, plan)
+  local words = { tx.call.protocol, tx.call.entry.write and "write" or "read" }
+  for i, part in ipairs(plan.parts) do
+    words[i + 2] = part.name
+  end
+  return tx.watch == "" and not tx.absent and table.concat(words, " ") or nil
+end
+
+-- Why a transaction cannot take locks now; nil: it can.
+local function limit_of(self, tx, plan)
+  tx.bytes = 0
+  for _, word in ipairs(tx.words) do
+    tx.bytes = tx.bytes + #word
+  end
+  return (tx.bytes > MOST_BYTES or #plan.slots > MOST_SLOTS and plan.parts[2]) and TOO_LARGE
+    or self.count >= MOST_AT_ONCE and TOO_MANY or nil
+end
+
+local function lock(self, tx, plan)
+  local limit = limit_of(self, tx, plan)
+  if limit then
+    return finish(self, tx, limit)
+  end
+  self.count, tx.is_queued = self.count + 1, true
+  tx.slots, tx.kind, tx.tries, tx.plan = plan.slots, kind_of(tx, plan), 0, plan
+  self.queue:add(tx)
+  tx.plan = nil -- slots may move while it waits
+end
+
+-- ---------------------------------------------------------------- without locks
+
+local function start_again(self, tx, reply)
+  tx.tries = tx.tries + 1
+  if loop.now() >= tx.call.deadline then
+    return finish(self, tx, reply)
+  end
+  pause(self, tx.tries, function()
+    start(self, tx)
+  end)
+end
+
+local function read(self, tx, plan)
+  self.reads:attempt(plan, tx.pivot, tx.call.protocol, function(replies, failure, group)
+    if replies then
+      return succeed(self, { tx }, plan, replies)
+    elseif failure:find "^%-ERR unknown command" then -- release 0.1.0
+      tx.may_lock = false -- so that an error of the locked read is final
+      return lock(self, tx, plan)
+    elseif failure:byte() == MINUS then
+      return finish(self, tx, failure)
+    end
+    learn(self, failure)
+    tx.pivot, tx.conflicts = group, tx.conflicts + (failure:find "^%+MOVED" and 0 or 1)
+    if tx.conflicts >= MAX_CONFLICTS and tx.may_lock and not limit_of(self, tx, plan) then
+      return lock(self, tx, plan)
+    end
+    start_again(self, tx, BUSY)
+  end)
+end
+
+-- ---------------------------------------------------------------- transactions come
+
+function start(self, tx)
+  local plan = plans.make(self.groups, tx.words, tx.watched)
+  if not plan then
+    return start_again(self, tx, NOT_SERVED)
+  elseif not tx.is_single and plan:changes_protocol(tx.call.protocol) then
+    return finish(self, tx, CHANGES_PROTOCOL)
+  end
+  tx.commands = #plan.steps
+  if not tx.call.entry.write then
+    return read(self, tx, plan)
+  end
+  lock(self, tx, plan)
+end
+
+---Runs a transaction, or a command, whose keys may be in several groups. REQUIRES: nothing else of its session runs,
+---except other such reads if this one only reads.
 ---@param way lunode.kv.way
 ---@param call lunode.kv.group_call
 function methods:begin(way, call)
   local args, entry = call.args, call.entry
-  local is_single, is_watching, words, bytes = not way.of_transactions, args.watched ~= nil, args, 0
+  local is_single, is_watching, words = not way.of_transactions, args.watched ~= nil, args
   if is_single then
     words = table.move(args, 1, #args, 3, { tostring(#args + 1), entry.log_name })
   elseif is_watching then
     words = table.move(args, 2, #args, 1, {})
   end
-  for _, word in ipairs(words) do
-    bytes = bytes + #word
-  end
-  self.count = self.count + 1
-  local tx = {
+  start(self, {
     call = call, words = words, watch = is_watching and args[1] or "", watched = args.watched or {},
-    absent = entry.name == "msetnx", is_single = is_single, tries = 0, plan = nil, id = nil, replies = nil,
-    writers = nil,
-  }
-  if bytes > MOST_BYTES or self.count > MOST_AT_ONCE then
-    return finish(self, tx, bytes > MOST_BYTES and TOO_LARGE or TOO_MANY)
-  end
-  attempt(self, tx)
+    absent = entry.name == "msetnx", is_single = is_single, tries = 0, conflicts = 0, pivot = nil,
+    may_lock = true, is_queued = false, commands = 0, plan = nil, slots = nil, bytes = 0, kind = nil,
+    since = math.floor(loop.time() * 1000),
+  })
 end
 
 -- ---------------------------------------------------------------- afterwards
@@ -342,7 +349,7 @@ end
 
 ---The node ends.
 function methods:close()
-  for _, timer in next, self.pauses do -- in any order
+  for timer in next, self.pauses do -- in any order
     timer:close()
   end
 end
@@ -350,10 +357,14 @@ end
 ---@param router lunode.kv.router
 ---@return lunode.kv.crossing
 function M.new(router)
-  return setmetatable({
+  local self = setmetatable({
     router = router, groups = router.groups, origin = loop.random(math.mininteger, math.maxinteger), number = 0,
-    count = 0, done = {}, pauses = {},
+    count = 0, done = {}, pauses = {}, queue = nil, reads = reads.new(router),
   }, metatable)
+  self.queue = queues.new(function(batch)
+    run_batch(self, batch)
+  end)
+  return self
 end
 
 return M

@@ -17,13 +17,15 @@
 -- A part that only reads does so when it is locked, and is aborted in the end.
 --
 --   conditions = MessagePack array {slots, id of a watch or "", keys that it has to have, keys that must not be there,
---                whether the part only reads}
+--                whether the part only reads[, if it is a retry: when the transaction began, in milliseconds]}
 --   slots      = (slot:u16)…
 --   part       = MessagePack array of the arguments that a transaction has in one group (kv.path.transactions)
+local frees = require "lunode.kv.path.freeing"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
+local transactions = require "lunode.kv.path.transactions"
 
 local M = {}
 
@@ -39,6 +41,8 @@ local MOST_LOCKED = 10000 -- parts of a group
 local BUSY, CHANGED = resp.status "BUSY", resp.status "CHANGED"
 local LOCKS, DONE = resp.status "LOCKED", resp.status "DONE"
 local COMMITTED, REFUSED = resp.status "COMMITTED", resp.status "REFUSED"
+
+M.BUSY, M.ORIGIN_BYTES = BUSY, ORIGIN_BYTES
 
 -- ---------------------------------------------------------------- what is kept in memory of the rows
 
@@ -57,6 +61,8 @@ local function each_slot(slots)
     end
   end
 end
+
+M.each_slot = each_slot
 
 local function lock(groups, id, home, slots)
   local parts = groups.parts
@@ -136,6 +142,8 @@ local function find_others(groups, slots)
   return list[1] and resp.status("MOVED" .. table.concat(list)) or nil
 end
 
+M.find_others = find_others
+
 -- Why a part cannot run; nil: it can.
 local function refusal(ctx, groups, conditions)
   local slots, watch, watched, absent = table.unpack(conditions)
@@ -162,6 +170,17 @@ local function run(ctx, conditions, part)
   return replies
 end
 
+-- Whether a full disk takes an entry with a part: it deletes, as a DEL across groups does, and may read besides.
+local function only_frees(args)
+  local deletes, writes = false, false
+  transactions.each(msgpack.decode(args[4]), function(entry, _, own)
+    local is_freeing = frees(entry, own)
+    deletes, writes = deletes or is_freeing, writes or not is_freeing and (entry.write or entry.may_replicate)
+  end)
+  return deletes and not writes
+end
+
+-- Entries without a part are small, and a full disk takes them: otherwise it would keep its slots locked.
 local function add(name, fn, verify)
   log_commands.add(name, function(ctx, ...)
     local groups = ctx.node.groups
@@ -169,7 +188,10 @@ local function add(name, fn, verify)
       error("the log has transactions over several groups; start this node with --topology and --group", 0)
     end
     return fn(ctx, groups, ...)
-  end, { touches = false, flags = { "write", "skip_slowlog" }, verify = verify })
+  end, {
+    touches = false, flags = { "write", "skip_slowlog" }, verify = verify, frees = not verify or only_frees,
+    takes_slots = verify ~= nil, -- claims.lua
+  })
 end
 
 -- Raises where a part has a command that this node does not know.

@@ -35,7 +35,7 @@ local MINUS = ("-"):byte()
 ---@class lunode.kv.transaction_plan
 ---@field parts lunode.kv.part[]  sorted by name: the first one is the home
 ---@field steps lunode.kv.transaction_step[]
----@field slots integer
+---@field slots integer[]
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.transaction_plan" }
 
@@ -47,6 +47,12 @@ function M.way_of(entry)
   return way and way.is_by_keys and way or nil
 end
 
+local function add_slot(self, part, at)
+  if not part.known[at] then
+    part.known[at], part.slots[#part.slots + 1], self.slots[#self.slots + 1] = true, (">I2"):pack(at), at
+  end
+end
+
 -- The part that has a slot. Raises false where nobody serves it, as far as is known.
 local function part_at(self, view, at)
   local name = view:route(at) or error(false, 0)
@@ -55,10 +61,7 @@ local function part_at(self, view, at)
     part = { name = name, slots = {}, words = {}, commands = 0, watched = {}, only_reads = true, known = {} }
     self.by_name[name], self.parts[#self.parts + 1] = part, part
   end
-  if not part.known[at] then
-    part.known[at], part.slots[#part.slots + 1] = true, (">I2"):pack(at)
-    self.slots = self.slots + 1
-  end
+  add_slot(self, part, at)
   return part
 end
 
@@ -84,8 +87,9 @@ local function find_parts(self, view, step)
   end
   step.way, step.splits = way, way:split(view, step.args)
   for _, split in ipairs(step.splits) do
-    for i = 1, #split.args, way.step do
-      part_at(self, view, slot.of(split.args[i]))
+    split.part = part_at(self, view, slot.of(split.args[1]))
+    for i = 1 + way.step, #split.args, way.step do
+      add_slot(self, split.part, slot.of(split.args[i]))
     end
   end
 end
@@ -93,7 +97,7 @@ end
 local function give(self, view, step)
   local entry = step.entry
   for _, split in ipairs(step.splits or {}) do
-    add_piece(step, part_at(self, view, slot.of(split.args[1])), step.name, split.args)
+    add_piece(step, split.part, step.name, split.args)
   end
   if step.at then
     add_piece(step, part_at(self, view, step.at), step.name, step.args)
@@ -126,7 +130,7 @@ end
 ---@param watched string[]  keys
 ---@return lunode.kv.transaction_plan?  nil: nobody serves one of its slots, as far as is known
 function M.make(view, words, watched)
-  local ok, plan = pcall(make, setmetatable({ parts = {}, by_name = {}, steps = {}, slots = 0 }, metatable), view,
+  local ok, plan = pcall(make, setmetatable({ parts = {}, by_name = {}, steps = {}, slots = {} }, metatable), view,
     words, watched)
   if not ok and plan then
     error(plan, 0)
@@ -144,11 +148,24 @@ local function combined(step, replies)
   return step.way.combine(replies, step.splits)
 end
 
+---Whether HELLO changes the protocol for a later command of a group. A group encodes all its replies in one protocol.
+---@param protocol 2|3
+---@return boolean
+function methods:changes_protocol(protocol)
+  local is_changed = false
+  for _, step in ipairs(self.steps) do
+    if is_changed and step.pieces[1] then
+      return true
+    end
+    is_changed = is_changed or step.entry.name == "hello" and step.args[1] == (protocol == 2 and "3" or "2")
+  end
+  return false
+end
+
 ---The replies of its commands.
 ---@param replies string[]  each part's, an array
----@param run fun(entry: lunode.kv.entry, args: string[]): string  runs what is about the client's connection
----@return string[]
-function methods:replies(replies, run)
+---@return (string|false)[]  false: the command is about the client's connection, and has yet to run
+function methods:replies(replies)
   local by_part, list = {}, {}
   for i, part in ipairs(self.parts) do
     by_part[part] = across.elements(replies[i])
@@ -158,7 +175,7 @@ function methods:replies(replies, run)
     for k, piece in ipairs(step.pieces) do
       pieces[k] = by_part[piece.part][piece.at]
     end
-    list[i] = step.way and combined(step, pieces) or pieces[1] or run(step.entry, step.args)
+    list[i] = step.way and combined(step, pieces) or pieces[1] or false
   end
   return list
 end
