@@ -89,7 +89,10 @@ describe("a read of several groups", function()
     local moving = start(world)
     local client = session.open(world, moving.places[1])
     world:fault { kind = "disk_enospc", nodes = moving.nodes }
-    assert.matches("^MISCONF", client:call({ "MSET", KEYS[1], "2", KEYS[2], "2" }).err)
+    for _, key in ipairs(KEYS) do
+      client:call { "SET", key, "0" } -- uses up the space that the log has reserved
+      assert.matches("^MISCONF", client:call({ "SET", key, "1" }).err)
+    end
     assert.same({ "0", "0", "0" }, client:call(MGET))
   end)
 
