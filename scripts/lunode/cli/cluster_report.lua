@@ -40,6 +40,8 @@ local function element_name(kind, rest)
     return ("element %d"):format((">i8"):unpack(rest))
   elseif kind == keys.HASH or kind == keys.SET then
     return (kind == keys.HASH and "field " or "member ") .. quote(rest:sub(5))
+  elseif kind == keys.HASH | keys.HAS_DEADLINES then
+    return "deadline of field " .. quote(rest:sub(rest:sub(1, 1) == "f" and 6 or 10))
   elseif kind == keys.ZSET then
     return rest:sub(1, 1) == "m" and "member " .. quote(rest:sub(6)) or "position of member " .. quote(rest:sub(10))
   end

@@ -10,6 +10,7 @@
 --                                                  0x40: a small collection; the payload has all of it, as
 --                                                  core/types/packed.h says: 128 elements and 8 KiB at most
 --                                                  0x20: a large collection or a chunked string, with this payload:
+--                                                  0x80 with 0x20: a hash with field deadlines (format 4)
 --   expiry = u64be                                 milliseconds since the Unix epoch
 --   payload = home:u16be version:u64be count:u64be more:u64be
 --
@@ -30,6 +31,12 @@
 --   score  = u64be                                 the double's bits, changed so that they are ordered as the numbers;
 --                                                  no -0
 --
+-- A hash with field deadlines (format 4) is a large one. Its `more` is a time no later than its first deadline; that of
+-- other hashes is 0. Field rows can begin with any bytes, so the deadlines have a prefix of their own:
+--
+--   home:u16be 'd' version:u64be 'f' hash:u32be field → deadline:u64be
+--   home:u16be 'd' version:u64be 't' deadline:u64be field → ""
+--
 -- A collection's home is the slot of the key that it was made under. RENAME to a key of another slot leaves the
 -- elements where they are, so that it takes no time; in a cluster of slots such a RENAME is refused anyway.
 --
@@ -46,6 +53,7 @@
 --
 --   0xF0 expiry row → ""                           when to look whether `row` is to be deleted: not after its expiry
 --   0xF0 expiry 0xFF version:u64be → (length:u32be row)…   the same of several
+--   0xF0 more slot 'd' hash key → ""               when to look for expired fields in a hash (format 4)
 --   0xE0 + place expiry …                          the same of a further database
 --   0xFF "format"   → "4"                          the version of this grammar; "3": without what is marked "format 4";
 --                                                  "2": and each element of a large list has a row, and `expiry` above
@@ -98,12 +106,15 @@ M.SYSTEM_START = "\xFF"
 M.META_KIND = "m"
 M.META = byte(M.META_KIND)
 M.ELEMENT = byte("e")
+M.DEADLINE = byte("d")
 M.ELEMENT_PREFIX_BYTES = 11
 M.STRING, M.LIST, M.SET, M.ZSET, M.HASH, M.STREAM = 0, 1, 2, 3, 4, 5
 M.TYPE_NAMES = { [0] = "string", "list", "set", "zset", "hash", "stream" }
 
 local TYPE, HAS_EXPIRY, IS_COLLECTION, IS_PACKED = 0x0F, 0x10, 0x20, 0x40
 M.HAS_EXPIRY, M.IS_COLLECTION = HAS_EXPIRY, IS_COLLECTION
+local HAS_DEADLINES = 0x80
+M.HAS_DEADLINES = HAS_DEADLINES
 
 M.MOST_PACKED, M.MOST_PACKED_BYTES = 128, 8 << 10 -- of a small collection: elements, and bytes of its payload
 
@@ -307,6 +318,9 @@ end
 ---@param more integer     what its type keeps besides
 ---@return string value
 function M.collection_value(type, expiry, home, version, count, more)
+  if more > 0 and type == M.HASH then
+    type = type | HAS_DEADLINES
+  end
   if expiry then
     return pack(">Bi8I2i8i8i8", type | IS_COLLECTION | HAS_EXPIRY, expiry, home, version, count, more)
   end
@@ -325,6 +339,23 @@ end
 ---@return string
 function M.element_prefix(home, version)
   return pack(">I2Bi8", home, M.ELEMENT, version)
+end
+
+---A time no later than the first deadline of a hash's fields.
+---@param value string  of any key
+---@return integer? milliseconds  nil: it has no field deadlines
+function M.first_deadline(value)
+  if byte(value) & (HAS_DEADLINES | TYPE) == HAS_DEADLINES | M.HASH then
+    return (select(4, M.collection(value)))
+  end
+  return nil
+end
+
+---What the rows of a hash's field deadlines begin with.
+---@param prefix string  of its elements; given its meta row, the result is its name in the expiry index
+---@return string
+function M.deadline_prefix(prefix)
+  return sub(prefix, 1, 2) .. "d" .. sub(prefix, 4)
 end
 
 ---Whether a node would yet give a collection this version. Other groups' it never gives.

@@ -4,6 +4,7 @@
 --
 --   a large collection    its meta row, without home, version and (except for streams and strings) `more`
 --   its elements          meta row, 0x00, type:u8, and the rest of the element's row; of a list, its position:u64be
+--   its field deadlines   the same, with 0x80 added to the type
 --
 -- The expiry index, the version counter and elements that belong to no key are not visited.
 
@@ -48,13 +49,8 @@ local function walk_list(view, prefix, first, past, visit)
   singles_before(past)
 end
 
-local function walk_collection(view, row, value, from, visit)
-  local kind, home, version, count, more = keys.type(value), keys.collection(value)
-  if row >= from then
-    local has_more = kind == keys.STREAM or kind == keys.STRING
-    visit(row, keys.collection_value(kind, keys.expiry(value), 0, 0, count, has_more and more or 0))
-  end
-  local name, prefix = row .. pack("BB", 0, kind), keys.element_prefix(home, version)
+local function walk_elements(view, name, prefix, value, from, visit)
+  local kind, _, _, count, more = keys.type(value), keys.collection(value)
   local rest = sub(from, 1, #name) == name and sub(from, #name + 1) or ""
   if name .. rest < from then
     return
@@ -75,6 +71,20 @@ local function walk_collection(view, row, value, from, visit)
   walk_range(kind == keys.ZSET and "s" or "", keys.past(prefix))
 end
 
+local function walk_collection(view, row, value, from, visit)
+  local kind, home, version, count, more = keys.type(value), keys.collection(value)
+  if row >= from then
+    local has_more = kind == keys.STREAM or kind == keys.STRING
+    visit(row, keys.collection_value(kind, keys.expiry(value), 0, 0, count, has_more and more or 0))
+  end
+  local prefix = keys.element_prefix(home, version)
+  walk_elements(view, row .. pack("BB", 0, kind), prefix, value, from, visit)
+  if keys.first_deadline(value) then
+    walk_elements(view, row .. pack("BB", 0, kind | keys.HAS_DEADLINES), keys.deadline_prefix(prefix), value, from,
+      visit)
+  end
+end
+
 local function is_large(value)
   return value ~= "" and keys.is_collection(value) and #value == keys.payload_start(value) + COLLECTION - 1
 end
@@ -83,7 +93,7 @@ end
 local function walk_until_gap(view, at, from, visit)
   for row, value in view:scan(at) do
     local kind = keys.is_of_users(row) and byte(row, 3)
-    if kind == keys.ELEMENT then
+    if kind == keys.ELEMENT or kind == keys.DEADLINE then
       return keys.past(sub(row, 1, 3))
     elseif row >= INDEX and row < PAST_INDEX then
       return PAST_INDEX

@@ -190,10 +190,21 @@ local function exists(db, key)
   return value ~= nil
 end
 
+-- Fields that are reclaimed mark the record as any change does; this finds those that have only expired.
+local function has_lost_fields(db, record)
+  for i = 3, #record, 2 do
+    if db:has_lost_fields(record[i + 1] // 2, record[i], record[1]) then
+      return true
+    end
+  end
+  return false
+end
+
 local WATCH = log_commands.add("watch", function(ctx, args)
   local self, id = ctx.node.writes.watching, args[1]
   local record = self.rows[id] or { 0, 0 }
   local database = ctx.db.number
+  record[2] = has_lost_fields(ctx.db, record) and 1 or record[2]
   record[1] = ctx.now
   for i = 2, #args do
     local ids = index_of(self, database)[args[i]]
@@ -207,7 +218,7 @@ local WATCH = log_commands.add("watch", function(ctx, args)
 end, { variadic = true, touches = false, counted_as = "watch", keys = { 2, -1, 1 }, access = "RO" })
 
 local function is_same(db, record)
-  local same = record[2] == 0
+  local same = record[2] == 0 and not has_lost_fields(db, record)
   for i = 3, #record, 2 do
     local database, key = record[i + 1] // 2, record[i]
     same = same and (record[i + 1] % 2 == 0 or db:within(database, exists, db, key)) -- its time may have come

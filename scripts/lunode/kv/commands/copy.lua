@@ -27,6 +27,9 @@ local function put_copy(db, key, value, c)
   end
   local made = db.collections:create(key, c.type)
   db.store:copy(c.prefix, made.prefix)
+  if keys.first_deadline(value) then
+    db.store:copy(keys.deadline_prefix(c.prefix), keys.deadline_prefix(made.prefix))
+  end
   made.count, made.more = c.count, c.more
   db.collections:changed(made)
   if keys.expiry(value) then

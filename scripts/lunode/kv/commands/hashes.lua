@@ -1,5 +1,6 @@
--- Commands on hashes: HSET and its kin.
+-- Commands on hashes: HSET and its kin. A hash whose `more` is not 0 has field deadlines (kv.data.field_deadlines).
 local command = require "lunode.kv.command"
+local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local longdouble = require "lunode.kv.data.longdouble"
@@ -25,7 +26,16 @@ local RANDOM = { "nondeterministic_output" }
 
 -- ---- fields
 
--- args: the key, then fields and values; the event is Redis's name for what is done. How many fields are new.
+-- The fields that a command is about to overwrite or delete lose their deadlines.
+local function clear_deadlines(db, c, args, step)
+  deadlines.reclaim_named(db, c, args, 2, step)
+  for i = 2, #args, step do
+    deadlines.clear(db, c, args[i])
+  end
+end
+
+-- args: the key, then fields and values. Returns how many fields are new. An increment has its own event, and keeps
+-- the field's deadline.
 local function set_fields(ctx, args, event)
   local db, key = ctx.db, args[1]
   local added, _, created = db.put_packed(db.hashes, db.now, key, args)
@@ -34,6 +44,9 @@ local function set_fields(ctx, args, event)
   else
     local c = db.collections:create(key, HASH)
     local fields, prefix = db.members, c.prefix
+    if c.more ~= 0 and not event then
+      clear_deadlines(db, c, args, 2)
+    end
     added = 0
     for i = 2, #args, 2 do
       if not fields:put(prefix, args[i], args[i + 1]) then
@@ -55,7 +68,10 @@ local function get(ctx, key, field)
     return value
   end
   local c = db.collections:read(words(key), HASH)
-  return c and db.get_member(db.members, c.prefix, field)
+  if not c or c.more ~= 0 and deadlines.has_expired(db, c, (words(field))) then
+    return nil
+  end
+  return db.get_member(db.members, c.prefix, field)
 end
 
 -- As `get`, for a command that writes.
@@ -65,6 +81,9 @@ local function old_value(db, key, field)
     return value
   end
   local c = db.collections:open(key, HASH)
+  if c and c.more ~= 0 then
+    deadlines.reclaim_named(db, c, { field }, 1, 1)
+  end
   return c and db.members:get(c.prefix, field)
 end
 
@@ -95,6 +114,10 @@ command.command("HSET", {
       end
     end
     local c = collections:create(key, HASH)
+    if c.more ~= 0 then
+      field, value = words(field, value)
+      clear_deadlines(db, c, { key, field }, 1)
+    end
     local existed = db.put_member(db.members, c.prefix, field, value)
     if not existed then
       c.count = c.count + 1
@@ -181,6 +204,9 @@ command.command("HDEL", {
       return deleted
     end
     local c = db.collections:open(key, HASH)
+    if c and c.more ~= 0 then
+      clear_deadlines(db, c, args, 1)
+    end
     deleted = 0
     for i = 2, c and #args or 0 do
       if db.members:delete(c.prefix, args[i]) then
@@ -201,6 +227,31 @@ command.command("HDEL", {
 
 -- ---- all of them
 
+-- Appends the items of a list of fields, or of fields and values, whose fields have not expired.
+local function append_live(db, c, from, width, list)
+  for i = 1, #from, width do
+    if not deadlines.has_expired(db, c, from[i]) then
+      table.move(from, i, i + width - 1, #list + 1, list)
+    end
+  end
+  return list
+end
+
+local function all_live(db, c, what)
+  if what == "keys" then
+    return append_live(db, c, members.all(db, c.prefix, "keys"), 1, {})
+  end
+  local list = append_live(db, c, members.all(db, c.prefix, "both"), 2, {})
+  if what == "both" then
+    return list
+  end
+  local values = {}
+  for i = 2, #list, 2 do
+    values[i // 2] = list[i]
+  end
+  return values
+end
+
 local function all(what, kind, empty)
   return function(ctx, key)
     local db = ctx.db
@@ -210,6 +261,9 @@ local function all(what, kind, empty)
       return reply
     end
     local c = db.collections:read(words(key), HASH)
+    if c and deadlines.count_expired(db, c) > 0 then
+      return kind == "map" and resp.map(all_live(db, c, what)) or all_live(db, c, what)
+    end
     return c and members.reply(db, c, what, kind) or empty
   end
 end
@@ -282,6 +336,22 @@ local function pairs_of(list)
   return grouped
 end
 
+-- As members.random, for a hash with expired fields.
+local function random_live(ctx, c, wanted, what)
+  local db, width, list = ctx.db, what == "both" and 2 or 1, {}
+  local expired = deadlines.count_expired(db, c)
+  if wanted >= 0 then -- a sample with that many more has enough live fields
+    append_live(db, c, members.sample(ctx, c.prefix, c.count, math.min(wanted, c.count) + expired, what), width, list)
+    return table.move(list, 1, math.min(wanted, #list // width) * width, 1, {})
+  elseif expired * 2 > c.count then -- most draws would fail
+    return members.draw_from(ctx, all_live(db, c, what), -wanted, width)
+  end
+  while #list // width < -wanted do
+    append_live(db, c, members.draw(ctx, c.prefix, c.count, -wanted - #list // width, what), width, list)
+  end
+  return list
+end
+
 command.command("HRANDFIELD", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "6.2.0",
   tips = RANDOM, complexity = "O(N) where N is the number of fields returned",
@@ -298,12 +368,16 @@ command.command("HRANDFIELD", {
       return name
     end
     local c = ctx.db.collections:read(key, HASH)
-    if not count then
+    local has_expired, what = c and deadlines.count_expired(ctx.db, c) > 0, option and "both" or "keys"
+    if not count and has_expired then
+      return random_live(ctx, c, -1, what)[1]
+    elseif not count then
       return c and (members.pick(ctx, c.prefix, c.count, "keys"))
     elseif not c then
       return {}
     end
-    local list = members.random(ctx, c.prefix, c.count, wanted, option and "both" or "keys")
+    local list = has_expired and random_live(ctx, c, wanted, what)
+      or members.random(ctx, c.prefix, c.count, wanted, what)
     return option and ctx:protocol() == 3 and pairs_of(list) or list
   end,
 })

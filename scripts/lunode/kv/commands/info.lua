@@ -161,6 +161,7 @@ function sections.stats(ctx)
     { "total_net_output_bytes", sent - stats.sent },
     { "rejected_connections", stats.rejected },
     { "expired_keys", db.expired },
+    { "expired_subkeys", db.expired_fields },
     { "evicted_keys", stats.evicted_keys },
     { "evicted_clients", stats.evicted },
     { "latest_fork_usec", 0 }, -- there is none

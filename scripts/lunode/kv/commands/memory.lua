@@ -12,6 +12,7 @@ local resp = require "lunode.resp"
 local M = {}
 
 local LENGTH_BYTES = 1 -- in front of a list's element
+local DEADLINE_BYTES = 64 -- of the two rows of a field's deadline, about
 local SAMPLES = 5 -- elements looked at, as in Redis; 0: all
 
 local TIPS = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" }
@@ -46,6 +47,9 @@ local function elements(db, key, value, samples)
     if seen == samples then
       break
     end
+  end
+  if keys.first_deadline(value) then -- as if each field had one
+    bytes = bytes + seen * DEADLINE_BYTES
   end
   return seen > 0 and bytes * math.max(count, seen) // seen or 0
 end

@@ -61,7 +61,7 @@ encodings[keys.HASH] = function(ctx, value, key)
   local bytes = limit(ctx, "hash-max-listpack-value")
   return all_are(ctx.db, key, value, limit(ctx, "hash-max-listpack-entries"), "both", function(text)
     return #text <= bytes
-  end) and "listpack" or "hashtable"
+  end) and (keys.first_deadline(value) and "listpackex" or "listpack") or "hashtable"
 end
 
 encodings[keys.SET] = function(ctx, value, key)

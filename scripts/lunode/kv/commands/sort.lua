@@ -1,5 +1,6 @@
 -- SORT and SORT_RO. The values that sort, and those that are shown instead of the elements, may lie in other keys.
 local command = require "lunode.kv.command"
+local deadlines = require "lunode.kv.data.field_deadlines"
 local elements = require "lunode.kv.data.elements"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
@@ -101,7 +102,8 @@ local function look_up(db, pattern)
     local _, value = db:find(key)
     local type = value and keys.type(value)
     if field and type == keys.HASH then
-      return db.members:get(db.collections:read(key, keys.HASH).prefix, field)
+      local c = db.collections:read(key, keys.HASH)
+      return not deadlines.has_expired(db, c, field) and db.members:get(c.prefix, field) or nil
     elseif not field and type == keys.STRING then
       return db:text(value)
     end

@@ -39,14 +39,17 @@ command.command("GET", {
 })
 
 -- What follows SET's value. Options may repeat; the last time given counts.
-local function set_options(args)
+local function set_options(ctx, args)
   local options, i = {}, 1
   while i <= #args do
     local option = args[i]:upper()
-    if option == "NX" and not options.xx then
+    if option == "NX" and not (options.xx or options.equal) then
       options.nx = true
-    elseif option == "XX" and not options.nx then
+    elseif option == "XX" and not (options.nx or options.equal) then
       options.xx = true
+    elseif option == "IFEQ" and not (options.nx or options.xx or options.equal) and args[i + 1] then
+      ctx:require_7_4(errors.SYNTAX)
+      options.equal, i = args[i + 1], i + 1
     elseif option == "GET" then
       options.get = true
     elseif option == "KEEPTTL" and not options.unit then
@@ -70,7 +73,9 @@ local function set_with_options(ctx, key, text, options)
   if options.get then
     previous = db:get(key) or null
   end
-  if options.nx or options.xx or options.keepttl then
+  if options.equal and (previous or db:get(key)) ~= options.equal then
+    return previous
+  elseif options.nx or options.xx or options.keepttl then
     local exists, current = db:expiry(key)
     if options.nx and exists or options.xx and not exists then
       return previous -- nil, the null, without GET
@@ -91,7 +96,7 @@ local function set(ctx, key, text, option, time, ...)
   elseif time and deadline.UNITS[option] and not ... then -- as for most of a cache
     ctx.db:set_expiry(key, deadline.parse("set", option, time, ctx.now), text)
   else
-    return set_with_options(ctx, key, text, set_options { option, time, ... })
+    return set_with_options(ctx, key, text, set_options(ctx, { option, time, ... }))
   end
   if ctx.notifies then
     ctx:notify("$", "set", key)
@@ -106,7 +111,8 @@ end
 local function keys_of_set(args)
   local access = "OW update"
   for i = 3, #args do
-    access = args[i]:upper() == "GET" and "RW access update" or access
+    local word = args[i]:upper()
+    access = (word == "GET" or word == "IFEQ") and "RW access update" or access -- a comparison reveals the value
   end
   return { { at = 1, access = access } }
 end

@@ -16,6 +16,7 @@
 -- A collection is opened once and then kept: commands come to the same few again and again. Its meta row is written at
 -- the end of the log's entry, as the counts of the node are, not with each element; until then the store has the
 -- collection with an older count. So nobody reads the row of a collection but by `db:find`.
+local deadlines = require "lunode.kv.data.field_deadlines"
 local elements = require "lunode.kv.data.elements"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
@@ -23,7 +24,7 @@ local zset_ranks = require "lunode.kv.data.zset_ranks"
 
 local M = {}
 
-local STRING, STREAM = keys.STRING, keys.STREAM
+local STRING, HASH, STREAM = keys.STRING, keys.HASH, keys.STREAM
 
 -- So many collections are new, and as many are older: those that are not opened again meanwhile are dropped.
 local GENERATION = 1000
@@ -218,11 +219,25 @@ local function promote(self, key)
   return c
 end
 
+local function has_only_expired_fields(db, c)
+  return c.type == HASH and deadlines.count_expired(db, c) == c.count
+end
+
+---Whether a key is a hash whose fields have all expired. Such a key counts as expired.
+---@param key string
+---@param value string  its meta row
+---@return boolean
+function methods:has_only_expired_fields(key, value)
+  local first = keys.first_deadline(value)
+  return first ~= nil and first < self.db.now and has_only_expired_fields(self.db,
+    self.kept[key] or self.older[key] or new(-1, true, key, HASH, nil, keys.collection(value)))
+end
+
 local function find(self, key, type)
   local c = self.kept[key] or self.older[key] and promote(self, key) or load(self, key, type)
   if c == nil then
     return nil
-  elseif c.expiry and c.expiry < self.db.now then
+  elseif c.expiry and c.expiry < self.db.now or has_only_expired_fields(self.db, c) then
     self.db:meet_expired(meta_row(self, c), meta_value(c))
     return nil
   elseif c.type ~= type then
@@ -237,7 +252,7 @@ end
 ---@return lunode.kv.collection?
 function methods:read(key, type)
   local c, db = self.kept[key], self.db
-  if not c or c.type ~= type or c.expiry then -- most are kept, and do not expire
+  if not c or c.type ~= type or c.expiry or type == HASH and c.more ~= 0 then -- most are kept, and do not expire
     c = find(self, key, type)
   end
   if c then
@@ -260,7 +275,7 @@ function methods:count(key, type)
     return count
   end
   local c = self:read(key, type)
-  return c and c.count or 0
+  return c and c.count - (type == HASH and deadlines.count_expired(db, c) or 0) or 0
 end
 
 ---The collection at `key`, for a command that writes. Raises WRONGTYPE.
@@ -269,7 +284,7 @@ end
 ---@return lunode.kv.collection?
 function methods:open(key, type)
   local c = self.kept[key]
-  if not c or c.type ~= type or c.expiry then
+  if not c or c.type ~= type or c.expiry or type == HASH and c.more ~= 0 then
     c = find(self, key, type)
   end
   if c and c.command ~= self.command then
@@ -285,7 +300,7 @@ end
 ---@return lunode.kv.collection
 function methods:create(key, type, more)
   local c = self.kept[key]
-  if not c or c.type ~= type or c.expiry then
+  if not c or c.type ~= type or c.expiry or type == HASH and c.more ~= 0 then
     c = find(self, key, type) or make(self, key, type, more)
   end
   if c.command ~= self.command then
@@ -363,10 +378,9 @@ function methods:changed(c)
   end
 end
 
--- Deletes the elements of a collection.
-local function purge(self, home, version)
-  local store, prefix = self.db.store, keys.element_prefix(home, version)
-  local past = keys.past(prefix)
+-- Deletes the elements of a collection, or its deadlines.
+local function purge(self, prefix)
+  local store, past = self.db.store, keys.past(prefix)
   local rows = store:collect(prefix, past, "keys", FEW_ROWS)
   if #rows == FEW_ROWS then
     store:delete_range(prefix, past)
@@ -391,7 +405,11 @@ function methods:overwrite(row, old, value)
       return
     end
   end
-  purge(self, home, version)
+  local prefix = keys.element_prefix(home, version)
+  purge(self, prefix)
+  if keys.first_deadline(old) then
+    purge(self, keys.deadline_prefix(prefix))
+  end
 end
 
 ---Drops what is kept of a key, whose meta row somebody is about to write.
@@ -466,7 +484,7 @@ end
 -- A collection that is small becomes one row.
 local function pack(self, key)
   local db, c = self.db, self.kept[key] or stored(self, key)
-  if not c or not c.stored or c.count > keys.MOST_PACKED or c.type == STREAM then
+  if not c or not c.stored or c.count > keys.MOST_PACKED or c.type == STREAM or c.type == HASH and c.more ~= 0 then
     return
   end
   local value = c.packed
@@ -476,7 +494,7 @@ local function pack(self, key)
     value = value and c.expiry and keys.with_expiry(value, c.expiry) or value
   end
   if value then
-    purge(self, c.home, c.version)
+    purge(self, c.prefix)
     db.store:put(meta_row(self, c), value)
     db.packed[c.type]:forget()
     c.dirty = false

@@ -8,6 +8,7 @@
 -- Two levels. By key, for most commands: get, set, delete, exists. By row, for those that look and then write:
 -- `find` gives a key's row and its present value, `put` and `remove` take them back; so nothing is looked up twice.
 local databases = require "lunode.kv.data.databases"
+local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
 local expiries = require "lunode.kv.data.expiries"
 local keys = require "lunode.kv.keys"
@@ -21,13 +22,12 @@ local make_row, string_value, expiry_of = slot.row, keys.string_value, keys.expi
 local IS_COLLECTION = keys.IS_COLLECTION
 local MAX_INLINE = keys.MAX_INLINE_STRING
 local LONG_TEXT = 0x100 -- lunode.rows leaves a text of more than MAX_INLINE bytes to its caller
+local HAS_DEADLINES = keys.HAS_DEADLINES
 local NOT_PLAIN = keys.HAS_EXPIRY | IS_COLLECTION | LONG_TEXT
 local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
 
 local M = {}
-
-local EXPIRE_AGAIN = 1000 -- milliseconds
 
 ---@class lunode.kv.db
 ---@field store lunode.store_handle
@@ -39,6 +39,7 @@ local EXPIRE_AGAIN = 1000 -- milliseconds
 ---@field hits integer     lookups of reading commands that found a key
 ---@field misses integer
 ---@field expired integer  keys deleted because their time had come
+---@field expired_fields integer  the same of hash fields
 ---@field changes integer  writes since the start
 ---@field collections lunode.kv.collections  the keys that are not strings
 ---@field members lunode.members  their elements by name
@@ -53,6 +54,7 @@ local EXPIRE_AGAIN = 1000 -- milliseconds
 ---@field writing boolean  a command that writes is running
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
+---@field on_fields_expired fun(key: string, is_gone: boolean)  expired fields were deleted; the key too, if `is_gone`
 ---@field groups lunode.kv.groups?   where it has some of the slots only
 ---@field on_new fun(key: string)?     a key was created
 ---@field on_miss fun(key: string)?    a command that reads has not found a key
@@ -153,10 +155,12 @@ function M.open(store, replicated)
     walked = 0,
     misses = 0,
     expired = 0,
+    expired_fields = 0,
     changes = 0,
     writing = false,
     on_expired = function() end,
     on_deleted = function() end,
+    on_fields_expired = function() end,
     groups = nil,
     on_new = nil,
     replaced = nil, -- a key that is not new when it is stored next
@@ -240,6 +244,10 @@ function methods:find(key)
       return row, nil
     elseif byte(value) & IS_COLLECTION ~= 0 then
       value = self.collections:current(key, value)
+      if byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(key, value) then
+        self:meet_expired(row, value)
+        return row, nil
+      end
     end
   end
   return row, value
@@ -257,6 +265,9 @@ function methods:write_row(row, old, value)
     keep_counts(self)
     self.expires = self.expires + (after and 1 or 0) - (before and 1 or 0)
     expiries.changed(self, row, before, after)
+  end
+  if old and byte(old) >= HAS_DEADLINES or value and byte(value) >= HAS_DEADLINES then
+    self:index_deadline(row, old and keys.first_deadline(old), value and keys.first_deadline(value))
   end
   if value then
     store:put(row, value)
@@ -364,6 +375,11 @@ function methods:remove(row, old)
   write(self, row, old, nil)
 end
 
+local function move_rows(store, from, to)
+  store:copy(from, to)
+  store:delete_range(from, keys.past(from))
+end
+
 -- The value of a key at `row`, whose elements are under this slot from now on. They may be many.
 local function rehome(self, row, value)
   local home, version, count, more = keys.collection(value)
@@ -373,8 +389,11 @@ local function rehome(self, row, value)
   end
   local next_version = self:next_version()
   local from = keys.element_prefix(home, version)
-  self.store:copy(from, keys.element_prefix(at, next_version))
-  self.store:delete_range(from, keys.past(from))
+  local to = keys.element_prefix(at, next_version)
+  move_rows(self.store, from, to)
+  if keys.first_deadline(value) then
+    move_rows(self.store, keys.deadline_prefix(from), keys.deadline_prefix(to))
+  end
   return keys.collection_value(keys.type(value), expiry_of(value), at, next_version, count, more)
 end
 
@@ -406,12 +425,27 @@ end
 -- Deletes a key whose time has come; later, where it must not go now.
 local function expire(self, row, old)
   if self.groups and not self.groups:may_expire(row) then
-    expiries.changed(self, row, nil, self.now + EXPIRE_AGAIN)
+    expiries.changed(self, row, nil, self.now + expiries.RETRY)
     return
   end
+  if byte(old) >= HAS_DEADLINES then
+    old = self.collections:current(keys.key(row), old)
+  end
   write(self, row, old, nil)
-  self.expired = self.expired + 1
-  self.on_deleted(row)
+  if (expiry_of(old) or self.now) < self.now then
+    self.expired = self.expired + 1
+    self.on_deleted(row)
+  else
+    self.expired_fields = self.expired_fields + keys.count(old)
+    self.on_fields_expired(keys.key(row), true)
+  end
+end
+
+-- Whether a key has expired, or all of its fields have.
+local function is_due(self, row, value)
+  local expiry = expiry_of(value)
+  return expiry and expiry < self.now
+    or byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(keys.key(row), value)
 end
 
 -- The value of a key in any database, and whether its time has come.
@@ -439,6 +473,18 @@ function methods:has_expired(database, key)
   return (select(2, look(self, database, key)))
 end
 
+---Whether a field of a hash has expired since a time, and is not reclaimed yet.
+---@param database integer
+---@param key string
+---@param since integer  milliseconds since the epoch
+---@return boolean
+function methods:has_lost_fields(database, key, since)
+  local value = look(self, database, key)
+  local first = value and keys.first_deadline(value)
+  return first ~= nil and deadlines.count_between(self.store, keys.element_prefix(keys.collection(value)),
+    math.max(since, first), self.now, 1) > 0
+end
+
 function methods:meet_expired(row, value)
   if self.writing then
     expire(self, row, value)
@@ -453,8 +499,7 @@ function methods:expire_row(row)
   require_writing(self)
   local value, err = self.store:get(row)
   check(err)
-  local expiry = value and expiry_of(value)
-  if expiry and expiry < self.now then
+  if value and is_due(self, row, value) then
     expire(self, row, value)
   end
 end
@@ -490,7 +535,8 @@ end
 -- Whether a key's time has come.
 local function is_gone(self, key, value)
   local expiry = expiry_of(value)
-  if expiry and expiry < self.now then
+  if expiry and expiry < self.now
+    or byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(words(key), value) then
     self:meet_expired(make_row(self.kind, (words(key))), value)
     return true
   end
@@ -646,11 +692,12 @@ end
 ---@return boolean exists
 ---@return integer? expiry  milliseconds since the epoch; nil: never
 function methods:expiry(key)
-  local exists, expiry = self.rows:expiry(key, self.now, 0)
-  if exists == nil then -- its time has come
-    self:find((words(key)))
+  local exists, expiry = self.rows:expiry(key, self.now, HAS_DEADLINES)
+  if exists == nil then -- its time has come, or perhaps that of its fields
+    local _, value = self:find((words(key)))
+    return value ~= nil, value and expiry_of(value)
   end
-  return exists or false, expiry
+  return exists, expiry
 end
 
 ---Sets when a key expires, and what it holds.
@@ -751,8 +798,7 @@ function methods:walk(first, hash, visit)
         break
       end
       self.walked = self.walked + #value + KEY_BYTES
-      local expiry = expiry_of(value)
-      if expiry and expiry < self.now then
+      if is_due(self, row, value) then
         self:meet_expired(row, value)
       elseif visit(row, value) then
         return
@@ -798,6 +844,14 @@ end
 ---@param after integer?
 function methods:index_expiry(row, before, after)
   expiries.changed(self, row, before, after)
+end
+
+---The first field deadline of a hash has changed.
+---@param row string
+---@param before integer?
+---@param after integer?
+function methods:index_deadline(row, before, after)
+  expiries.deadline_changed(self, row, before, after)
 end
 
 -- ---- flush
@@ -861,6 +915,7 @@ end
 ---@param fn fun()
 function methods:try(fn)
   local hits, misses, expired, changes, number = self.hits, self.misses, self.expired, self.changes, self.number
+  local expired_fields = self.expired_fields
   self:begin()
   fn()
   self:select(number)
@@ -871,7 +926,7 @@ function methods:try(fn)
       box:forget()
     end
   end
-  self.due, self.changed = {}, false
+  self.due, self.changed, self.expired_fields = {}, false, expired_fields
   self.hits, self.misses, self.expired, self.changes = hits, misses, expired, changes
 end
 

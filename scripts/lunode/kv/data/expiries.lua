@@ -7,12 +7,17 @@
 -- else what is cached for a month, and deleted after a minute, would fill the disk.
 --
 -- A member of a cluster that has others of an older version keeps one row a key, of exactly its time.
+--
+-- A hash with field deadlines has one more row, at exactly its `more`.
+local deadlines = require "lunode.kv.data.field_deadlines"
 local keys = require "lunode.kv.keys"
 
 local byte, pack, unpack = string.byte, string.pack, string.unpack
 local expiry_row = keys.expiry_row
 
 local M = {}
+
+M.RETRY = 1000 -- milliseconds until a key is looked at again that must not change now
 
 local GROUP = 0xFF -- where else the row of a key follows the time
 local MOST = 128 -- keys of a row
@@ -79,7 +84,34 @@ function M.changed(db, row, before, after)
   end
 end
 
----Deletes keys whose time has come, about `limit` at most, so that a million of them never stall the loop.
+---The first field deadline of a hash has changed.
+---@param db lunode.kv.db
+---@param row string
+---@param before integer?
+---@param after integer?
+function M.deadline_changed(db, row, before, after)
+  if before then
+    db.store:delete(expiry_row(before, keys.deadline_prefix(row), db.place))
+  end
+  if after then
+    db.store:put(expiry_row(after, keys.deadline_prefix(row), db.place), "")
+  end
+end
+
+-- Deletes up to `limit` expired fields of the hash that a row of the index names, and returns how many.
+local function expire_fields(db, target, limit)
+  local key = keys.key(target)
+  local row = keys.row(key, db.kind)
+  if db.groups and not db.groups:may_expire(row) then
+    M.deadline_changed(db, row, nil, db.store:get(row) and db.now + M.RETRY)
+    return 0
+  end
+  local _, value = db:find(key) -- this deletes the key if all of its fields have expired
+  local first = value and keys.first_deadline(value)
+  return first and first < db.now and deadlines.reclaim(db, assert(db.collections:open(key, keys.HASH)), limit) or 0
+end
+
+---Deletes keys and fields whose time has come, about `limit` at most, so that a million of them never stall the loop.
 ---@param db lunode.kv.db
 ---@param limit integer
 ---@param expire fun(db: lunode.kv.db, row: string, value: string)
@@ -93,6 +125,10 @@ function M.expire_due(db, limit, expire)
     db.changed = true
     for _, row in ipairs(M.rows(index, value)) do
       count = count + 1
+      if byte(row, 3) == keys.DEADLINE then
+        count = count + expire_fields(db, row, limit - count + 1)
+        break -- such a row is never in a group
+      end
       local found, err = store:get(row)
       if err then
         error("the store failed: " .. err, 0)

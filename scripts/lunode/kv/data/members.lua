@@ -1,6 +1,7 @@
 -- What hashes, sets and sorted sets share: members in the order of their hashes, walked by cursors and chosen at
 -- random. A member is a name alone, or followed by its value (`what`: "keys" or "both").
 local cursors = require "lunode.kv.data.cursor"
+local deadlines = require "lunode.kv.data.field_deadlines"
 local glob = require "lunode.glob"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
@@ -72,7 +73,7 @@ function M.finder(db, key, type)
   local c = db.collections:read(key, type)
   return function(name)
     if type == keys.HASH then
-      return c and db.members:get(c.prefix, name)
+      return c and not deadlines.has_expired(db, c, name) and db.members:get(c.prefix, name) or nil
     elseif type == keys.ZSET then
       local bytes = c and db.members:get(c.prefix .. "m", name)
       return bytes and score.decode(bytes)
@@ -133,7 +134,8 @@ function M.scan(ctx, args, type, part, value)
   local list = {}
   for i = 1, #rows, width do
     local name = rows[i]:sub(HASH_BYTES + 1)
-    if not pattern or glob.match(pattern, name) then
+    local is_live = type ~= keys.HASH or not deadlines.has_expired(db, c, name)
+    if is_live and (not pattern or glob.match(pattern, name)) then
       list[#list + 1] = name
       list[#list + 1] = value and value(rows[i + 1])
     end
@@ -293,6 +295,24 @@ function M.sample(ctx, prefix, count, wanted, what, set)
   return list
 end
 
+---As `draw`, from a list.
+---@param ctx lunode.kv.ctx
+---@param found string[]
+---@param wanted integer
+---@param width integer  items of the list for each member
+---@return string[]
+function M.draw_from(ctx, found, wanted, width)
+  if wanted > MOST then
+    error(TOO_MANY, 0)
+  end
+  local list = {}
+  for i = 0, wanted - 1 do
+    local at = ctx:random(0, #found // width - 1) * width
+    table.move(found, at + 1, at + width, i * width + 1, list)
+  end
+  return list
+end
+
 ---Members at random, the same ones again and again perhaps.
 ---@param ctx lunode.kv.ctx
 ---@param prefix string
@@ -306,12 +326,7 @@ function M.draw(ctx, prefix, count, wanted, what, set)
   if wanted > MOST then
     error(TOO_MANY, 0)
   elseif wanted * PICK > count then
-    local found = all(ctx.db, prefix, count, what, set)
-    for i = 0, wanted - 1 do
-      local at = ctx:random(0, count - 1) * width
-      table.move(found, at + 1, at + width, i * width + 1, list)
-    end
-    return list
+    return M.draw_from(ctx, all(ctx.db, prefix, count, what, set), wanted, width)
   end
   for i = 0, wanted - 1 do
     table.move(pick_any(ctx, prefix, count, what, set), 1, width, i * width + 1, list)

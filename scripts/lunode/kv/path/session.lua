@@ -276,7 +276,7 @@ function methods:watch(key, db)
   local tagged = keys.tag(db.number, key)
   if not watching[tagged] then
     local _, value = db:find(key)
-    watching[tagged] = { token = self.node.watches:add(tagged), existed = value ~= nil }
+    watching[tagged] = { token = self.node.watches:add(tagged), existed = value ~= nil, since = db.now }
     self.node.changes:update()
   end
 end
@@ -307,8 +307,10 @@ function methods:unwatch()
   local watching, node, same = self.watching, self.node, true
   self.watching = nil
   for key, was in pairs(watching or {}) do
+    local database, name = keys.untag(key)
     same = same and node.watches:is_same(key, was.token, was.existed)
-      and not (was.existed and node.db:has_expired(keys.untag(key)))
+      and not (was.existed and node.db:has_expired(database, name))
+      and not node.db:has_lost_fields(database, name, was.since)
     node.watches:remove(key)
   end
   if watching then

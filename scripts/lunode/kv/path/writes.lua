@@ -44,6 +44,13 @@ function M.prepare(node, commands, reserve)
     node.changes:tell(key)
     node.ctx:notify("x", "expired", key)
   end
+  node.db.on_fields_expired = function(key, is_gone)
+    node.changes:tell(key)
+    node.ctx:notify("h", "hexpired", key)
+    if is_gone then
+      node.ctx:notify("g", "del", key)
+    end
+  end
 end
 
 ---@param node lunode.kv.node

@@ -1,0 +1,167 @@
+-- Commands on the expiry of hash fields: HEXPIRE, HTTL, HPERSIST and their variants.
+local command = require "lunode.kv.command"
+local deadline = require "lunode.kv.data.deadline"
+local deadlines = require "lunode.kv.data.field_deadlines"
+local errors = require "lunode.kv.errors"
+local keys = require "lunode.kv.keys"
+local numbers = require "lunode.kv.numbers"
+local resp = require "lunode.resp"
+
+local HASH = keys.HASH
+
+local NO_FIELDS = resp.error("ERR Mandatory argument FIELDS is missing or not at the right position")
+local BAD_EXPIRE_COUNT = resp.error("ERR Parameter `numFields` should be greater than 0")
+local BAD_COUNT = resp.error("ERR Number of fields must be a positive integer")
+local WRONG_COUNT = resp.error("ERR The `numfields` parameter must match the number of arguments")
+local NEGATIVE_TIME = resp.error("ERR invalid expire time, must be >= 0")
+
+-- The replies for one field.
+local NO_FIELD, NO_DEADLINE, UNCHANGED, CHANGED, DELETED = -2, -1, 0, 1, 2
+
+local function define(name, arity, flags, syntax, summary, run)
+  command.command(name, {
+    arity = arity, variadic = true, gated = true, flags = flags, keys = { 1, 1, 1 },
+    access = flags[1] == "write" and "RW update" or "RO access", group = "hash", since = "7.4.0",
+    complexity = "O(N) where N is the number of specified fields", summary = summary,
+    syntax = ("key %sFIELDS numfields field..."):format(syntax), run = run,
+  })
+end
+
+-- Checks "FIELDS numfields field…" at `at`, and returns the position of the first field.
+local function find_fields(args, at, bad_count)
+  if args[at]:upper() ~= "FIELDS" then
+    error(NO_FIELDS, 0)
+  end
+  local count = numbers.parse(args[at + 1])
+  if not count or count < 1 then
+    error(bad_count, 0)
+  elseif count ~= #args - at - 1 then
+    error(WRONG_COUNT, 0)
+  end
+  return at + 2
+end
+
+-- ---- setting
+
+-- A field without a deadline lives longer than any other.
+local CONDITIONS = {
+  NX = function(current)
+    return not current
+  end,
+  XX = function(current)
+    return current
+  end,
+  GT = function(current, at)
+    return current and at > current
+  end,
+  LT = function(current, at)
+    return not current or at < current
+  end,
+}
+
+local function parse_deadline(name, unit, text, now)
+  local n, kind = numbers.integer(text), deadline.UNITS[unit]
+  local start = kind.relative and now or 0
+  if n < 0 then
+    error(NEGATIVE_TIME, 0)
+  elseif n > (deadlines.MAX - start) // kind.scale then
+    error(errors.quoting("ERR invalid expire time in '%s' command", name:lower()), 0)
+  end
+  return start + n * kind.scale
+end
+
+local function expire_field(db, c, field, at, condition)
+  if not db.members:has(c.prefix, field) then
+    return NO_FIELD
+  elseif condition and not condition(deadlines.get(db, c, field), at) then
+    return UNCHANGED
+  elseif at > db.now then
+    deadlines.set(db, c, field, at)
+    return CHANGED
+  end
+  deadlines.clear(db, c, field)
+  db.members:delete(c.prefix, field)
+  c.count = c.count - 1
+  return DELETED
+end
+
+local function expire(ctx, name, unit, args)
+  ctx:require_7_4(errors.NOT_UPGRADED)
+  local db, key = ctx.db, args[1]
+  local c = db.collections:open(key, HASH)
+  local at, condition = parse_deadline(name, unit, args[2], db.now), CONDITIONS[args[3]:upper()]
+  local first, replies, has_changed = find_fields(args, condition and 4 or 3, BAD_EXPIRE_COUNT), {}, false
+  if c then
+    deadlines.reclaim_named(db, c, args, first, 1)
+  end
+  for i = first, #args do
+    local reply = c and expire_field(db, c, args[i], at, condition) or NO_FIELD
+    replies[#replies + 1], has_changed = reply, has_changed or reply > UNCHANGED
+  end
+  if c and has_changed then
+    db.collections:changed(c)
+    ctx:notify("h", at > db.now and "hexpire" or "hdel", key)
+    if c.count == 0 then
+      ctx:notify("g", "del", key)
+    end
+  end
+  return replies
+end
+
+for name, of in pairs {
+  HEXPIRE = { "EX", "seconds", "Set the time to live of hash fields in seconds" },
+  HPEXPIRE = { "PX", "milliseconds", "Set the time to live of hash fields in milliseconds" },
+  HEXPIREAT = { "EXAT", "unix-time-seconds", "Set the expiry of hash fields as a Unix time in seconds" },
+  HPEXPIREAT = { "PXAT", "unix-time-milliseconds", "Set the expiry of hash fields as a Unix time in milliseconds" },
+} do
+  define(name, -6, { "write", "denyoom", "fast" }, of[2] .. " [NX|XX|GT|LT] ", of[3], function(ctx, args)
+    return expire(ctx, name, of[1], args)
+  end)
+end
+
+define("HPERSIST", -5, { "write", "fast" }, "", "Remove the expiry of hash fields", function(ctx, args)
+  local db, key = ctx.db, args[1]
+  local c = db.collections:open(key, HASH)
+  local first, replies, has_changed = find_fields(args, 2, BAD_COUNT), {}, false
+  if c then
+    deadlines.reclaim_named(db, c, args, first, 1)
+  end
+  for i = first, #args do
+    local exists = c and db.members:has(c.prefix, args[i])
+    local reply = not exists and NO_FIELD or deadlines.clear(db, assert(c), args[i]) and CHANGED or NO_DEADLINE
+    replies[#replies + 1], has_changed = reply, has_changed or reply == CHANGED
+  end
+  if c and has_changed then
+    db.collections:changed(c)
+    ctx:notify("h", "hpersist", key)
+  end
+  return replies
+end)
+
+-- ---- reading
+
+local function report_field(db, c, field, kind)
+  local at = deadlines.get(db, c, field)
+  if not at then
+    return db.members:has(c.prefix, field) and NO_DEADLINE or NO_FIELD
+  elseif at < db.now then
+    return NO_FIELD
+  end
+  return (at - (kind.relative and db.now or 0) + kind.scale - 1) // kind.scale -- rounded up, unlike TTL
+end
+
+for name, of in pairs {
+  HTTL = { "EX", "Get the time to live of hash fields in seconds" },
+  HPTTL = { "PX", "Get the time to live of hash fields in milliseconds" },
+  HEXPIRETIME = { "EXAT", "Get the expiry of hash fields as a Unix time in seconds" },
+  HPEXPIRETIME = { "PXAT", "Get the expiry of hash fields as a Unix time in milliseconds" },
+} do
+  define(name, -5, { "readonly", "fast" }, "", of[2], function(ctx, args)
+    local db, replies = ctx.db, {}
+    local c = db.collections:read(args[1], HASH)
+    for i = find_fields(args, 2, BAD_COUNT), #args do
+      replies[#replies + 1] = c and report_field(db, c, args[i], deadline.UNITS[of[1]]) or NO_FIELD
+    end
+    return replies
+  end)
+end

@@ -1,0 +1,202 @@
+-- The deadlines of hash fields: reading and setting them, and reclaiming expired fields. Knows no commands; kv.keys has
+-- the layout.
+--
+-- A field has expired if its deadline is before `db.now`. Reads must skip such fields, because only logged commands can
+-- delete them. A hash's `more` is a lower bound of its first deadline, or 0 if it has none: so callers test `c.more`
+-- first, and other hashes pay nothing. The bound is raised only when it is due, which keeps refreshing a TTL cheap.
+local keys = require "lunode.kv.keys"
+
+local pack, sub, unpack = string.pack, string.sub, string.unpack
+
+local M = {}
+
+M.MAX = (1 << 46) - 1 -- milliseconds since the epoch, as in Redis
+
+local BY_FIELD, BY_TIME, TIME = "f", "t", ">i8"
+local TIME_AT = keys.ELEMENT_PREFIX_BYTES + 2 -- in a row by time
+local HASH_BYTES = 4
+local RECLAIMED_PER_WRITE = 16 -- so that a hash with many writes does not outrun the background expiry
+
+local function by_field(prefix)
+  return keys.deadline_prefix(prefix) .. BY_FIELD
+end
+
+local function by_time(prefix, at)
+  return keys.deadline_prefix(prefix) .. BY_TIME .. pack(TIME, at)
+end
+
+-- ---- reading
+
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param field string
+---@return integer? deadline
+function M.get(db, c, field)
+  local value = c.more ~= 0 and db.store:get(keys.member_row(by_field(c.prefix), field))
+  return value and unpack(TIME, value) or nil
+end
+
+---All deadlines of a hash, including those of expired fields that are not reclaimed yet.
+---@param store lunode.store_handle|lunode.snapshot
+---@param prefix string  of the hash's elements
+---@return table<string, integer>
+function M.all(store, prefix)
+  local start, deadlines = by_field(prefix), {}
+  for row, value in store:scan(start, keys.past(start)) do
+    deadlines[sub(row, #start + HASH_BYTES + 1)] = unpack(TIME, value)
+  end
+  return deadlines
+end
+
+---How many deadlines are at `from` or later, and before `to`.
+---@param store lunode.store_handle
+---@param prefix string  of the hash's elements
+---@param from integer
+---@param to integer
+---@param limit? integer
+---@return integer
+function M.count_between(store, prefix, from, to, limit)
+  return from < to and store:count(by_time(prefix, from), by_time(prefix, to), limit) or 0
+end
+
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param field string
+---@return boolean
+function M.has_expired(db, c, field)
+  return c.more ~= 0 and c.more < db.now and (M.get(db, c, field) or db.now) < db.now
+end
+
+---How many fields have expired and are not reclaimed yet. The count is cached in `c.index` and updated incrementally,
+---so that a large backlog is not counted again by each command.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@return integer
+function M.count_expired(db, c)
+  local now = db.now
+  if c.more == 0 or c.more >= now then
+    return 0
+  end
+  local known = c.index or { before = 0, count = 0 }
+  known.count = known.count + M.count_between(db.store, c.prefix, math.max(known.before, c.more), now)
+    - M.count_between(db.store, c.prefix, now, known.before) -- an entry's time can be before that of the last read
+  known.before, c.index = now, known
+  return known.count
+end
+
+-- ---- writing; the caller then calls db.collections:changed(c)
+
+local function adjust_count(c, deadline, by)
+  if c.index and deadline < c.index.before then
+    c.index.count = c.index.count + by
+  end
+end
+
+local function set_first(db, c, first)
+  if c.stored then -- otherwise it is indexed when its meta row is written
+    db:index_deadline(keys.row(c.key, db.kind), c.more ~= 0 and c.more or nil, first)
+  end
+  c.more = first or 0
+end
+
+local function delete(db, c, field, deadline)
+  db.store:delete(keys.member_row(by_field(c.prefix), field))
+  db.store:delete(by_time(c.prefix, deadline) .. field)
+  adjust_count(c, deadline, -1)
+end
+
+---Removes a field's deadline.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param field string
+---@return boolean had_one
+function M.clear(db, c, field)
+  local deadline = M.get(db, c, field)
+  if deadline then
+    delete(db, c, field, deadline)
+  end
+  return deadline ~= nil
+end
+
+---REQUIRES: the field exists, and keys format 4 is in force.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param field string
+---@param deadline integer
+function M.set(db, c, field, deadline)
+  assert(db.format_4 and deadline > 0, "a field deadline that cannot be stored")
+  M.clear(db, c, field)
+  db.store:put(keys.member_row(by_field(c.prefix), field), pack(TIME, deadline))
+  db.store:put(by_time(c.prefix, deadline) .. field, "")
+  adjust_count(c, deadline, 1)
+  if c.more == 0 or deadline < c.more then
+    set_first(db, c, deadline)
+  end
+end
+
+-- ---- reclaiming
+
+local function delete_field(db, c, field, deadline)
+  delete(db, c, field, deadline)
+  assert(db.members:delete(c.prefix, field), "a deadline without its field")
+  c.count = c.count - 1
+end
+
+-- Deletes up to `limit` expired fields and makes `more` exact. Returns how many.
+local function delete_oldest(db, c, limit)
+  local rows = db.store:collect(by_time(c.prefix, c.more), by_time(c.prefix, math.maxinteger), "keys", limit + 1)
+  local count, first = 0, nil
+  for _, row in ipairs(rows) do
+    local deadline, field_at = unpack(TIME, row, TIME_AT)
+    if deadline >= db.now or count == limit then
+      first = deadline
+      break
+    end
+    delete_field(db, c, sub(row, field_at), deadline)
+    count = count + 1
+  end
+  set_first(db, c, first)
+  return count
+end
+
+local function finish(db, c, count)
+  assert(c.count > 0, "a hash whose fields have all expired was opened")
+  db.collections:changed(c)
+  if count > 0 then
+    db.expired_fields = db.expired_fields + count
+    db.on_fields_expired(c.key, false)
+  end
+end
+
+---Deletes expired fields in the background, and reschedules the hash. REQUIRES: `c.more` is due.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param limit integer
+---@return integer count
+function M.reclaim(db, c, limit)
+  local count = delete_oldest(db, c, limit)
+  finish(db, c, count)
+  return count
+end
+
+---Deletes those fields of a write command that have expired, so that the command need not check them, and a few others.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param args string[]
+---@param first integer  the position of the first field
+---@param step integer
+function M.reclaim_named(db, c, args, first, step)
+  if M.count_expired(db, c) == 0 then
+    return
+  end
+  local count = delete_oldest(db, c, RECLAIMED_PER_WRITE)
+  for i = first, #args, step do
+    if M.has_expired(db, c, args[i]) then
+      delete_field(db, c, args[i], M.get(db, c, args[i]))
+      count = count + 1
+    end
+  end
+  finish(db, c, count)
+end
+
+return M
