@@ -1,7 +1,6 @@
 -- Streams beyond single replies, which spec/kv/differential_spec.lua compares with redis-server: what lasts, what is
 -- long, and clients that wait. spec/cluster/libraries_spec.lua has applications that use them in a cluster.
 local lunode = require "spec.support.lunode"
-local prng = require "spec.support.prng"
 local resp = require "lunode.resp"
 
 local LONG = 5000 -- entries: more than are trimmed one by one
@@ -112,31 +111,5 @@ describe("a stream", function()
     table.sort(given)
     assert.same({ "2-0", "3-0", "4-0" }, given)
     assert.equal(3, client:call("XPENDING", "s", "g")[1])
-  end)
-
-  it("is refused where a dump is none of a stream, whatever bytes have changed", function()
-    local hash = require "lunode.hash"
-    fill(client, "s")
-    local body = client:call("DUMP", "s"):sub(1, -9)
-    local chance, refused = prng.new(1), 0
-    for _ = 1, 300 do
-      local at = chance:int(7, #body)
-      local damaged = body:sub(1, at - 1) .. string.char(chance:int(0, 255)) .. body:sub(at + 1)
-      local reply = client:call("RESTORE", "other", 0, damaged .. (">i8"):pack(hash.of(0x4C554E4F, damaged)), "REPLACE")
-      refused = refused + (reply.err and 1 or 0)
-      assert.is_true(reply.ok == "OK" or reply.err == "ERR Bad data format", reply.err)
-      if reply.ok then
-        for _, words in ipairs {
-          { "XINFO", "STREAM", "other", "FULL", "COUNT", 0 }, { "XADD", "other", "*", "f", "v" },
-          { "XREADGROUP", "GROUP", "readers", "ann", "STREAMS", "other", 0 }, { "XPENDING", "other", "readers" },
-          { "XAUTOCLAIM", "other", "readers", "bob", 0, 0 }, { "XGROUP", "DESTROY", "other", "readers" },
-        } do
-          local said = client:call(table.unpack(words))
-          local err = type(said) == "table" and said.err or ""
-          assert.is_nil(err:find("internal error", 1, true), err)
-        end
-      end
-    end
-    assert.is_true(refused > 100)
   end)
 end)

@@ -413,6 +413,19 @@ function open_data(node, options)
   return nil, ("cannot use the data in %s: %s"):format(options.dir, err), code
 end
 
+---Applies the log of a standalone node that is not running to its store, without listening.
+---@param dir string
+---@return boolean? ok
+---@return string? err
+function M.recover(dir)
+  local node = new_node { dir = dir }
+  local ok, err = open_data(node, { dir = dir })
+  if not ok then
+    return nil, err
+  end
+  return node.replica:close()
+end
+
 ---Opens the data and listens.
 ---@param options lunode.kv.options
 ---@return lunode.kv.node? node

@@ -1,4 +1,5 @@
--- DUMP and RESTORE: a value as bytes, and back, in a format of our own.
+-- DUMP and RESTORE. The payload is Redis's (lunode.redis.rdb). Release 0.1.0 had the format below, which RESTORE still
+-- accepts. Until keys format 4 is in force, it is the only one, because all members must get the same results.
 --
 --   dump     = body checksum:u64be          checksum: lunode.hash of the body
 --   body     = "LUNO" version:u8 type:u8 content
@@ -13,10 +14,13 @@ local errors = require "lunode.kv.errors"
 local hash = require "lunode.hash"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
+local outputs = require "lunode.redis.rdb.output"
+local rdb = require "lunode.redis.rdb"
+local rdb_input = require "lunode.redis.rdb.input"
+local rdb_values = require "lunode.kv.data.rdb_values"
 local resp = require "lunode.resp"
 
 local pack, unpack = string.pack, string.unpack
-local string_value = keys.string_value
 
 local MAGIC, VERSION = "LUNO", 1
 local HEAD = ">c4BB"
@@ -31,6 +35,7 @@ local BAD_TTL = resp.error("ERR Invalid TTL value, must be >= 0")
 local BAD_IDLE_TIME = resp.error("ERR Invalid IDLETIME value, must be >= 0")
 local BAD_FREQUENCY = resp.error("ERR Invalid FREQ value, must be >= 0 and <= 255")
 local TOO_LARGE = resp.error("ERR the value is too large to be dumped: more than 512 MiB; read it in pieces")
+local EXPANDS_TOO_FAR = resp.error("ERR the payload expands to more than 512 MiB; write the value in batches")
 
 local KEY = { 1, 1, 1 }
 
@@ -57,6 +62,10 @@ command.command("DUMP", {
     local _, value = db:find(key)
     if value == nil then
       return nil
+    elseif db.format_4 or not (db.writing or ctx.node.cluster) then -- a standalone node switches with its next write
+      return outputs.payload(function(output)
+        rdb_values.write(output, db, key, value)
+      end, MOST, TOO_LARGE)
     end
     local body = body_of(db, key, value)
     return body .. pack(">i8", hash.of(SEED, body))
@@ -65,8 +74,23 @@ command.command("DUMP", {
 
 -- ---- RESTORE
 
--- The type of a dump, and the head and content of it. Raises where it is none.
-local function open(text)
+local KNOWN = {
+  [keys.LIST] = true, [keys.SET] = true, [keys.HASH] = true, [keys.ZSET] = true, [keys.STREAM] = true,
+}
+
+local function finish_collection(db, key, is_valid, expiry)
+  if not is_valid then
+    error(BAD_FORMAT, 0)
+  elseif expiry then
+    local row, value = db:find(key)
+    if value then -- all fields of a hash may have expired
+      db:put(row, value, keys.with_expiry(value, expiry))
+    end
+  end
+end
+
+-- These two check a payload, and return the function that stores its value.
+local function open_released(text)
   if #text < HEAD_BYTES + CHECKSUM_BYTES then
     error(BAD_CHECKSUM, 0)
   end
@@ -75,20 +99,30 @@ local function open(text)
   if magic ~= MAGIC or version ~= VERSION or unpack(">i8", text, #body + 1) ~= hash.of(SEED, body) then
     error(BAD_CHECKSUM, 0)
   end
-  return type, body
+  return function(db, key, expiry)
+    if type == keys.STRING then
+      return db:set(key, body:sub(HEAD_BYTES + 1), expiry)
+    end
+    finish_collection(db, key, KNOWN[type] and elements.unpack(db, key, type, body, HEAD_BYTES + 1), expiry)
+  end
 end
 
-local KNOWN = {
-  [keys.LIST] = true, [keys.SET] = true, [keys.HASH] = true, [keys.ZSET] = true, [keys.STREAM] = true,
-}
-
-local function restore_collection(db, key, type, body, expiry)
-  if not KNOWN[type] or not elements.unpack(db, key, type, body, HEAD_BYTES + 1) then
-    error(BAD_FORMAT, 0)
+local function open_rdb(ctx, text)
+  if not rdb.payload_version(text) then
+    error(BAD_CHECKSUM, 0)
   end
-  if expiry then
-    local row, value = db:find(key)
-    db:put(row, value, keys.with_expiry(value, expiry))
+  ctx:require_7_4(BAD_CHECKSUM)
+  local ok, value = pcall(rdb.read_payload, text, MOST)
+  if not ok then -- any other error, such as a lack of memory, says nothing about the payload
+    error(value == rdb_input.TOO_LARGE and EXPANDS_TOO_FAR or rdb_input.is_fault(value) and BAD_FORMAT or value, 0)
+  elseif value.type == "unsupported" then
+    error(resp.error(("ERR Bad data format: the type of the value (%s) is not supported"):format(value.text)), 0)
+  end
+  return function(db, key, expiry)
+    if value.type == "string" then
+      return db:set(key, value.text, expiry)
+    end
+    finish_collection(db, key, rdb_values.put_collection(db, key, value), expiry)
   end
 end
 
@@ -148,18 +182,15 @@ command.command("RESTORE", {
       return BUSY_KEY
     end
     local expiry = expiry_of(ctx, args[2], options.absolute)
-    local type, body = open(args[3])
+    local put = args[3]:sub(1, #MAGIC) == MAGIC and open_released(args[3]) or open_rdb(ctx, args[3])
     if expiry and expiry <= ctx.now then
       if old then
         db:remove(row, old)
         ctx:notify("g", "del", key)
       end
       return resp.OK
-    elseif type == keys.STRING then
-      db:put(row, old, string_value(body:sub(HEAD_BYTES + 1), expiry))
-    else
-      restore_collection(db, key, type, body, expiry)
     end
+    put(db, key, expiry)
     ctx:notify("g", "restore", key)
     return resp.OK
   end,

@@ -27,6 +27,13 @@ local metatable = { __index = methods, __name = "lunode.redis.rdb.input" }
 ---The error that is raised if the input expands to more than its limit.
 M.TOO_LARGE = "it expands to more than the limit"
 
+---Returns whether an error of the decoders means that the input is malformed or incomplete.
+---@param err any
+---@return boolean
+function M.is_fault(err)
+  return type(err) == "string" and (err:find "^it is corrupt: " or err:find "^it ends in the middle") ~= nil
+end
+
 ---@param n integer
 ---@return string
 function methods:take(n)

@@ -17,6 +17,7 @@ local M = {}
 M.DIALECTS = {
   ["redis-7"] = { short_trailers = false, is_valkey = false },
   ["redis-8.8"] = { short_trailers = true, is_valkey = false },
+  ["valkey-9.0"] = { short_trailers = false, is_valkey = true },
   ["valkey-9.1"] = { short_trailers = true, is_valkey = true },
 }
 
