@@ -6,7 +6,7 @@ local FEW = 3 -- commands between two looks that do not count: those of the move
 
 ---@class lunode.groups.idle
 ---@field private groups lunode.groups.place
----@field private before integer?
+---@field private before integer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.groups.idle" }
 
@@ -21,7 +21,7 @@ end
 function methods:look()
   local now, before = self.groups:count_calls(), self.before
   self.before = now
-  return now ~= nil and before ~= nil and now - before <= FEW
+  return now - before <= FEW
 end
 
 return M

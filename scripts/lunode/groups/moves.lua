@@ -6,7 +6,7 @@
 --
 --   BEGIN move first last   slots are to be copied to that group
 --   NEXT n bytes            → {rows, how many are left, 1: these were the last ones, 1: no clients are here}
---   LEAVE n                 the same, but nobody serves the slots from now on
+--   LEAVE n bytes           the same, but nobody serves the slots from now on
 --   TAKEN keys expires      that group does: they can go here
 --   FATE                    a source asks: → {keys, expires}: it was taken; {}: it never will be
 --   COMMON users            with a digest for the number: what all groups have in common, as common.lua has it
@@ -38,6 +38,7 @@ local LATE = 30 -- seconds for the log, which tells sooner if it has a leader
 ---@field private leaders table<string, string>  group → address of who has answered last
 ---@field private numbers table<string, integer>  group → its number when that address was noted
 ---@field private failures table<string, integer>  group → how often nobody has answered in a row
+---@field private failed table<string, string>  group → the address that has failed last, which may be frozen
 ---@field private worker lunode.task?   brings slots here
 ---@field private inquirer lunode.task?  asks what became of those that have left
 local methods = {}
@@ -47,7 +48,8 @@ local metatable = { __index = methods, __name = "lunode.groups.moves" }
 ---@return lunode.groups.moves
 function M.new(groups)
   local self = setmetatable({
-    groups = groups, leaders = {}, numbers = {}, failures = {}, worker = nil, inquirer = nil, trouble = nil,
+    groups = groups, leaders = {}, numbers = {}, failures = {}, failed = {}, worker = nil, inquirer = nil,
+    trouble = nil,
   }, metatable)
   self.source, self.target, self.common = sources.new(self), targets.new(self), commons.new(self)
   self.export = exports.new(groups)
@@ -90,7 +92,8 @@ local function address_of(self, group)
     return self.leaders[group] or self.groups:address_of(group)
   end
   local ids = sorted.keys(known.nodes)
-  return known.nodes[ids[failures % #ids + 1]]
+  local address = known.nodes[ids[failures % #ids + 1]]
+  return address ~= self.failed[group] and address or known.nodes[ids[(failures + 1) % #ids + 1]]
 end
 
 ---Asks a group's leader. In a task.
@@ -118,7 +121,7 @@ function methods:ask(group, what, ...)
       self.leaders[group], self.failures[group] = address, 0
       return reply
     end
-    err, address = why, leader
+    self.failed[group], err, address = address, why, leader
   end
   self.leaders[group], self.failures[group] = nil, (self.failures[group] or 0) + 1
   return nil, err or "nobody knows where group " .. group .. " is"
@@ -217,8 +220,8 @@ end
 
 -- Those that wait for the log: they call their last argument when they are done.
 local LATER = {
-  LEAVE = function(self, group, number, n, _, fn)
-    self.source:leave(group, number, n, function(err, piece)
+  LEAVE = function(self, group, number, n, most, fn)
+    self.source:leave(group, number, n, most, function(err, piece)
       fn(err, rows_of(piece))
     end)
   end,

@@ -63,13 +63,14 @@ M.REPLACED = "another cluster has replaced this one as group %s, so it serves no
 ---  or given up: the rows tell
 ---@field ask_node fun(self, address: string, words: any[]): any, string?, string?  asks another group's node, in a
 ---  task. Returns its reply; or nil, why there is none, and where the leader is, if that is why
----@field count_calls fun(self): integer?       how many commands clients have sent; nil: nobody counts
+---@field count_calls fun(self): integer        how many commands clients have sent
 ---@field may_leave fun(self): boolean, string?  whether slots can leave now; or why not
 ---@field take_rows fun(self, db: lunode.groups.rows, piece: string, copy: lunode.groups.copy)  writes what is in it
 ---@field common_items fun(self, with_users: boolean): table<string, string>  what all groups have in common, by name
 ---@field take_common fun(self, db: lunode.groups.rows, name: string, text: string?)  writes one of those, or deletes it
 ---@field has_own_users fun(self): boolean      it reads them from a file
 ---@field are_leaving fun(self, first: integer, last: integer)  slots may change elsewhere from now on
+---@field have_arrived fun(self, first: integer, last: integer)
 ---@field have_gone fun(self, first: integer, last: integer)
 ---@field let_no_lock fun(self, first: integer, last: integer)  transactions are to lock none of these for a moment;
 ---  called only where `has_locks` may be true

@@ -127,9 +127,10 @@ end
 ---@param to string
 ---@param number integer
 ---@param n integer  as of `next`
+---@param most integer  as of `next`
 ---@param fn fun(err: string?, piece: {piece: string, left: integer, is_last: boolean}?)
 ---@param tries? integer  that are left, where transactions have locked some: these take milliseconds
-function methods:leave(to, number, n, fn, tries)
+function methods:leave(to, number, n, most, fn, tries)
   local session, err = find(self, to, number)
   if not session then
     return fn(err)
@@ -143,7 +144,7 @@ function methods:leave(to, number, n, fn, tries)
     session.has_left = leaving.number == number and leaving.first <= leaving.last
     if session.has_left then
       return loop.defer(function() -- rows are read between entries
-        local piece, failure = self:next(to, number, n)
+        local piece, failure = self:next(to, number, n, most)
         fn(failure, piece)
       end)
     elseif tries == 0 or not self.groups:has_locks() then
@@ -151,7 +152,7 @@ function methods:leave(to, number, n, fn, tries)
     end
     session.pause = loop.timer(PAUSE, function(timer)
       timer:close()
-      self:leave(to, number, n, fn, (tries or MOST_TRIES) - 1)
+      self:leave(to, number, n, most, fn, (tries or MOST_TRIES) - 1)
     end)
   end)
 end

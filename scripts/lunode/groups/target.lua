@@ -13,10 +13,11 @@ local FIRST_PART = 64 -- slots that are copied together; from then on, as many a
 local PART_BYTES, MOST_SLOTS = 16 << 20, 1024
 local AHEAD = 2 -- pieces on their way into the log: what clients write waits behind them
 local AGAIN = 1 -- seconds after a failure
-local FEW = 100 -- changed rows that are left to be sent while nobody serves the slots
 local WAY, MOST_REST = 3, 0.1 -- a move rests for so many times as long as a piece was late; seconds
 local SLOWER = 1.01 -- with each piece it may be that all takes longer now
-local MOST_ROUNDS = 50 -- pieces of changes, after which the slots leave however many there are
+-- After so many pieces in a row that do not shrink the backlog of changed rows, a copy runs at full speed; and after so
+-- many, the slots leave in spite of the backlog.
+local STALLS_TO_HURRY, STALLS_TO_LEAVE = 10, 50
 local DRAWN_BITS = 20 -- of a copy's number
 local LAST_SLOT = 16383
 local OWN_DATA = "group %s has data of its own, which the slots would overwrite: delete them, or start it with an "
@@ -57,7 +58,10 @@ function methods:find_part()
           while last < move.last and last - first + 1 < self.slots and is_due(last + 1, move.id) do
             last = last + 1
           end
-          return { move = move.id, from = move.from, first = first, last = last, bytes = 0 }
+          return {
+            move = move.id, from = move.from, first = first, last = last, bytes = 0, backlog = math.maxinteger,
+            stalls = 0, hurries = false,
+          }
         end
       end
     end
@@ -139,9 +143,25 @@ local function give_way(self, took)
   end
 end
 
+-- Counts the pieces since the backlog of changed rows was at its smallest.
+local function note_backlog(part, left)
+  if left < part.backlog or left == math.maxinteger then
+    part.backlog, part.stalls = left, 0
+  else
+    part.stalls = part.stalls + 1
+    part.hurries = part.hurries or part.stalls >= STALLS_TO_HURRY
+  end
+end
+
+local function enlarge(self)
+  self.bytes = math.min(2 * self.bytes, pieces.MOST_TIMES * pieces.BYTES)
+end
+
 -- Pulls all pieces into the log, and counts their bytes in `part`. Returns how many there were; or nil, why not.
+--
+-- Nobody serves the slots while the last backlog is copied, so they leave only when the copy has caught up.
 local function pull(self, part, number)
-  local moves, on_way, rounds, n = self.moves, task.semaphore(AHEAD), 0, 0
+  local moves, on_way, n = self.moves, task.semaphore(AHEAD), 0
   local what, have_left, is_whole = "NEXT", false, true
   local own = idle.new(self.groups)
   repeat
@@ -152,7 +172,8 @@ local function pull(self, part, number)
     end
     local began = loop.now()
     n = n + 1
-    local reply, err = moves:ask(part.from, what, number, n, self.bytes)
+    local bytes = (have_left or what == "LEAVE") and pieces.MOST_TIMES * pieces.BYTES or self.bytes
+    local reply, err = moves:ask(part.from, what, number, n, bytes)
     if not reply then
       return nil, err
     end
@@ -165,18 +186,20 @@ local function pull(self, part, number)
       on_way:release()
     end)
     have_left = have_left or what == "LEAVE"
-    rounds = rounds + (left < math.maxinteger and 1 or 0)
+    note_backlog(part, left)
     what = "NEXT"
-    if not have_left and (left <= FEW or rounds > MOST_ROUNDS) then
+    if not have_left and (left == 0 or part.stalls >= STALLS_TO_LEAVE) then
       what = "LEAVE"
       local ok
       ok, err = self:end_telling(part.from)
       if not ok then
         return nil, err
       end
+    elseif part.hurries then -- the next part waits for the bytes that exceed the rate
+      enlarge(self)
     elseif not have_left then -- else nobody serves them: quickly now
       if own:look() and reply[4] == 1 then
-        self.bytes = math.min(2 * self.bytes, pieces.MOST_TIMES * pieces.BYTES)
+        enlarge(self)
       elseif left == math.maxinteger and self.bytes == pieces.BYTES then -- then it is a whole one of the usual size
         give_way(self, loop.now() - began)
       else

@@ -210,13 +210,14 @@ add("rows", function(_, db, groups, number, n, piece)
   end
 end)
 
-add("take", function(ownership, db, _, number, n)
+add("take", function(ownership, db, groups, number, n)
   local copy = M.copy(db.store)
   if copy.number ~= int(number) or copy.n ~= int(n) or copy.first > copy.last then
     return
   end
   forget(db, copy.first, copy.last)
   ownership:set(db, copy.first, copy.last, "here", copy.move, copy.from)
+  groups:have_arrived(copy.first, copy.last)
   db:add_counts(copy.keys, copy.expires)
   db:put_own(TAKEN_ROW .. (">I8"):pack(copy.number),
     TAKEN:pack(copy.first, copy.last, copy.keys, copy.expires, copy.from))

@@ -123,7 +123,9 @@ function methods.may_leave()
   return true
 end
 
-function methods.count_calls() end
+function methods:count_calls()
+  return self.member.count.done
+end
 
 function methods:common_items(with_users)
   return with_users and self.member.machine.users:texts() or {}
@@ -166,7 +168,7 @@ function methods.drop_slots(_, db, first, last)
   db.store:delete_range(transitions.range(first, last))
 end
 
-methods.are_leaving, methods.have_gone = ignore, ignore
+methods.are_leaving, methods.have_gone, methods.have_arrived = ignore, ignore, ignore
 
 -- ---------------------------------------------------------------- other groups
 

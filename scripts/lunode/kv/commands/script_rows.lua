@@ -96,7 +96,20 @@ function M.each_loaded(db, fn)
   end
 end
 
----Forgets one of those.
+---The scripts that EVAL has added, oldest first, from a number on.
+---@param db lunode.kv.db
+---@param number integer
+---@return string[] texts
+---@return integer next  the number after the last of them
+function M.evals_since(db, number)
+  local texts = {}
+  for row, sha in db.store:scan(AGE_ROW .. NUMBER:pack(number), AGE_END) do
+    texts[#texts + 1], number = M.find(db, sha), NUMBER:unpack(row, #AGE_ROW + 1) + 1
+  end
+  return texts, number
+end
+
+---Forgets a loaded script.
 ---@param db lunode.kv.db
 ---@param sha string
 function M.unload(db, sha)

@@ -1,5 +1,5 @@
 -- What the groups of a key-value store have in common (lunode.groups.common): the rows of users and of functions as
--- they are, and the scripts that came by SCRIPT LOAD. Those that came by EVAL are each group's own cache.
+-- they are, and the scripts that came by SCRIPT LOAD. kv.groups.scripts shares those that came by EVAL.
 local acl = require "lunode.kv.acl"
 local function_rows = require "lunode.kv.commands.function_rows"
 local script_rows = require "lunode.kv.commands.script_rows"

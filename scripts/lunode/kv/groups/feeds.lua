@@ -1,5 +1,5 @@
--- What clients of this node listen for in other groups: keys that they cache, shard channels, keyspace events. Only
--- those that know no cluster: others listen there themselves. Runs no commands.
+-- What clients of this node listen for in other groups: keys that they cache, and keyspace events. Only those that
+-- know no cluster: others listen there themselves. Runs no commands. For shard channels, see shard_subscriptions.lua.
 --
 -- While anybody listens, there is a connection to the leader of each group that has something to tell. What it was
 -- asked for is compared with what is wanted now, so it makes no difference what has changed: a client has come or gone,
@@ -18,8 +18,8 @@ local M = {}
 
 local LOOK_AGAIN = 1 -- seconds, where nothing is known to have changed
 
--- What can be asked for: these two, or a shard channel behind its letter.
-local KEYS, EVENTS, SHARD = "keys", "events", "s"
+-- What can be asked for.
+local KEYS, EVENTS = "keys", "events"
 
 local BEGIN = {
   [KEYS] = resp.command("client", "tracking", "on", "bcast"), [EVENTS] = resp.command("psubscribe", "__key*"),
@@ -34,7 +34,6 @@ local END = { [KEYS] = resp.command("client", "tracking", "off"), [EVENTS] = res
 ---@class lunode.kv.feeds
 ---@field private feeds table<string, lunode.kv.feed>  by address
 ---@field private waiting {call: lunode.kv.group_call, wants: string[], runs: boolean}[]  clients that are to listen
----@field private moved table<integer, string>  slot → address, where somebody knew better than the map here
 ---@field private seen string   what was there when it was compared last
 ---@field private at number     when that was
 local methods = {}
@@ -44,8 +43,7 @@ local metatable = { __index = methods, __name = "lunode.kv.feeds" }
 ---@return lunode.kv.feeds
 function M.new(router)
   return setmetatable({
-    router = router, node = router.node, groups = router.groups, feeds = {}, waiting = {}, moved = {}, seen = "",
-    at = 0,
+    router = router, node = router.node, groups = router.groups, feeds = {}, waiting = {}, seen = "", at = 0,
   }, metatable)
 end
 
@@ -81,9 +79,6 @@ local function all_wants(self)
       wants[EVENTS] = wants[EVENTS] or names_events(name) and has_plain(listeners) or nil
     end
   end
-  for name in next, channels.shards do
-    wants[SHARD .. name] = true
-  end
   for _, one in ipairs(self.waiting) do
     for _, want in ipairs(one.wants) do
       wants[want] = true
@@ -102,16 +97,8 @@ local function wanted(self)
     end
   end
   for want in next, all_wants(self) do
-    if want == KEYS or want == EVENTS then
-      for _, name in ipairs(groups:names()) do
-        add(name ~= groups.name and groups:address_of(name), want)
-      end
-    else
-      local at = slot_of(want:sub(2))
-      local name = groups:group_of(at)
-      if not groups.ownership.served[at] then
-        add(self.moved[at] or name and name ~= groups.name and groups:address_of(name), want)
-      end
+    for _, name in ipairs(groups:names()) do
+      add(name ~= groups.name and groups:address_of(name), want)
     end
   end
   return by_address
@@ -169,43 +156,15 @@ function take.pmessage(self, _, _, channel, message)
   self.node.channels:publish(channel, message, is_plain)
 end
 
-function take.smessage(self, _, channel, message)
-  self.node.channels:publish_shard(channel, message)
-end
-
-function take.ssubscribe(_, feed, channel)
-  feed.there[SHARD .. channel] = true
-end
-
 function take.psubscribe(_, feed)
   feed.there[EVENTS] = true
-end
-
--- Also where its slot has left that group.
-function take.sunsubscribe(_, feed, channel)
-  feed.there[SHARD .. channel], feed.asked[SHARD .. channel] = nil, nil
-end
-
--- A shard channel is elsewhere.
-local function was_refused(self, feed, err)
-  local at, address = err:match "^MOVED (%d+) (%S+)"
-  if not at then
-    logger.warn("groups: the node at %s does not tell what clients here listen for: %s", feed.link.address, err)
-    return feed.link:abort()
-  end
-  at = math.tointeger(at)
-  self.moved[at] = address
-  for want in next, feed.asked do
-    if want:sub(1, 1) == SHARD and slot_of(want:sub(2)) == at then
-      feed.asked[want] = nil
-    end
-  end
 end
 
 local function was_told(self, feed, bytes)
   local what = resp.decode(bytes)
   if type(what) == "table" and what.err then
-    was_refused(self, feed, what.err)
+    logger.warn("groups: the node at %s does not tell what clients here listen for: %s", feed.link.address, what.err)
+    feed.link:abort()
   elseif type(what) == "table" and what.ok then -- CLIENT TRACKING: what was read before may have changed
     if feed.asked[KEYS] then
       feed.there[KEYS] = true
@@ -235,13 +194,13 @@ local function ask(feed, wants)
   for _, want in ipairs(sorted.keys(feed.asked)) do
     if not wants[want] then
       feed.asked[want], feed.there[want] = nil, nil
-      feed.link:say(END[want] or resp.command("sunsubscribe", want:sub(2)))
+      feed.link:say(END[want])
     end
   end
   for _, want in ipairs(sorted.keys(wants)) do
     if not feed.asked[want] then
       feed.asked[want] = true
-      feed.link:say(BEGIN[want] or resp.command("ssubscribe", want:sub(2)))
+      feed.link:say(BEGIN[want])
     end
   end
 end
@@ -250,9 +209,6 @@ end
 local function lose(self, address, feed)
   self.feeds[address] = nil
   self.groups:is_gone(address)
-  for at, where in next, self.moved do
-    self.moved[at] = where ~= address and where or nil
-  end
   if feed.there[KEYS] then
     self.node.tracking:touch_all_elsewhere()
   end
@@ -298,11 +254,7 @@ end
 local LISTENS = {}
 
 function LISTENS.ssubscribe(self, args)
-  local wants = {}
-  for i, name in ipairs(args) do
-    wants[i] = SHARD .. name
-  end
-  return not self.groups.ownership.served[slot_of(args[1])] and wants
+  return not self.groups.ownership.served[slot_of(args[1])] and args
 end
 
 function LISTENS.subscribe(_, args)
@@ -332,24 +284,12 @@ end
 ---@param call lunode.kv.group_call
 ---@param wants string[]
 function methods:listen(call, wants)
+  if call.entry.name == "ssubscribe" then
+    return self.groups.subscriptions:subscribe(call)
+  end
   call.order:drain()
   self.waiting[#self.waiting + 1] = { call = call, wants = wants, runs = false }
   self:update()
-end
-
----Slots have left this group. Those who know Redis Cluster are told that they listen in vain, and listen there.
----@param first integer
----@param last integer
-function methods:have_gone(first, last)
-  local channels, ownership = self.node.channels, self.groups.ownership
-  for _, name in ipairs(sorted.keys(channels.shards)) do
-    local at = slot_of(name)
-    if at >= first and at <= last and ownership:state(at) == "gone" then
-      channels:end_shard(name, function(session)
-        return not is_plain(session)
-      end)
-    end
-  end
 end
 
 function methods:close()

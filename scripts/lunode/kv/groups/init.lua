@@ -9,6 +9,7 @@ local errors = require "lunode.kv.errors"
 local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
 local keys = require "lunode.kv.keys"
+local liveness = require "lunode.kv.groups.liveness"
 local log_commands = require "lunode.kv.path.log_commands"
 local members = require "lunode.kv.cluster.members"
 local moving = require "lunode.groups.moves"
@@ -17,6 +18,8 @@ local places = require "lunode.groups.place"
 local parts = require "lunode.kv.groups.transactions.parts"
 local resolver = require "lunode.kv.groups.transactions.resolver"
 local routers = require "lunode.kv.groups.router"
+local scripts = require "lunode.kv.groups.scripts"
+local shard_subscriptions = require "lunode.kv.groups.shard_subscriptions"
 local slot = require "lunode.slot"
 local strays = require "lunode.kv.groups.strays"
 local transitions = require "lunode.groups.transitions"
@@ -35,6 +38,9 @@ local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is just changing hands; t
 ---@field links table<string, lunode.kv.link>  by address: of leaders, for moves
 ---@field parts lunode.kv.transaction_parts  of transactions over several groups
 ---@field versions lunode.kv.slot_versions
+---@field liveness lunode.kv.liveness
+---@field scripts lunode.kv.shard_scripts
+---@field subscriptions lunode.kv.shard_subscriptions
 ---@field homing lunode.task?  sees to it that slots can leave
 local methods = setmetatable({}, { __index = places.methods })
 local metatable = { __index = methods, __name = "lunode.kv.groups" }
@@ -67,6 +73,8 @@ function methods:tick()
   self.moves:tick()
   strays.tick(self.node)
   self.router:tick(self.node.cluster.options.heartbeat)
+  self.liveness:tick(self.node.cluster.options.heartbeat)
+  self.subscriptions:tick()
   self:write_map()
   resolver.tick(self)
   self.versions:tick()
@@ -205,7 +213,11 @@ end
 
 function methods:have_gone(first, last)
   copying.let_waiting_go(self, first, last)
-  self.router.feeds:have_gone(first, last)
+  self.subscriptions:have_gone(first, last)
+end
+
+function methods:have_arrived(first, last)
+  self.subscriptions:have_arrived(first, last)
 end
 
 function methods:has_locks()
@@ -240,7 +252,8 @@ end
 function methods:attach()
   local ok, err, code = self:read()
   if ok then
-    self:have_gone(0, keys.SLOTS - 1)
+    copying.let_waiting_go(self, 0, keys.SLOTS - 1)
+    self.subscriptions:restart()
   end
   return ok, err, code
 end
@@ -248,9 +261,8 @@ end
 function methods:close()
   copying.stop(self)
   self.moves:close()
-  for _, link in pairs(self.links) do -- in any order
-    link:abort()
-  end
+  self.scripts:close()
+  self.liveness:close()
   self.router:close()
 end
 
@@ -263,7 +275,7 @@ local function ignore() end
 ---@return string? err, lunode.code? code
 function M.attach_for_replay(node, name)
   node.groups = setmetatable({
-    node = node, router = { publish = ignore }, have_gone = ignore,
+    node = node, router = { publish = ignore }, have_gone = ignore, have_arrived = ignore,
     moved = function()
       return TRY_AGAIN
     end,
@@ -287,6 +299,8 @@ function M.open(node, given)
     self:set_map(given.map)
   end
   self.router, self.moves, self.versions = routers.new(node, self), moving.new(self), versions.new(self)
+  self.liveness, self.scripts = liveness.new(node), scripts.new(self.router, self)
+  self.subscriptions = shard_subscriptions.new(self.router, self)
   node.groups, node.router = self, self.router
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)

@@ -24,6 +24,7 @@ local KEEPALIVE = 10 -- seconds
 ---@field bytes integer      of commands without a reply
 ---@field quiet number       seconds without any reply, while one is due: `tick` counts them
 ---@field closed boolean
+---@field was_heard boolean  a message has arrived since kv.groups.liveness last checked
 ---@field private ready boolean    the other side knows who we are
 ---@field private calls table      first, last; in the order in which they are sent
 local methods = {}
@@ -76,7 +77,7 @@ end
 ---@return lunode.kv.link
 function M.new(node, address, protocol, on_reply, on_lost, on_told)
   local self = setmetatable({
-    address = address, protocol = protocol, bytes = 0, quiet = 0, closed = false, ready = false,
+    address = address, protocol = protocol, bytes = 0, quiet = 0, closed = false, ready = false, was_heard = false,
     calls = { first = 1, last = 0 }, on_reply = on_reply, on_lost = on_lost, on_told = on_told, conn = nil,
     unsaid = "", -- until it is ready
   }, metatable)
@@ -92,6 +93,7 @@ function M.new(node, address, protocol, on_reply, on_lost, on_told)
       end
     end,
     on_message = function(conn, bytes)
+      self.was_heard = true
       if self.ready then
         return take(self, bytes)
       end
@@ -113,6 +115,7 @@ function M.new(node, address, protocol, on_reply, on_lost, on_told)
     logger.warn("groups: no connection to %s: %s", address, fault)
     self.closed = true
   end
+  node.groups.liveness:add(self)
   return self
 end
 
@@ -149,6 +152,12 @@ end
 ---@return lunode.kv.link_call?
 function methods:first()
   return self.calls[self.calls.first]
+end
+
+---Whether the other node owes a reply, or may have to send a message.
+---@return boolean
+function methods:is_waiting()
+  return self.on_told ~= nil or self:first() ~= nil
 end
 
 ---Gives it up: what is under way is lost.

@@ -167,8 +167,11 @@ end
 
 local function leader_elsewhere(node)
   local leader = node.cluster.core and node.cluster.core.leader
+  local own = node.groups.map.groups[node.groups.name]
   local host, port = nil, nil
-  if leader then
+  if own and own.nodes[leader] then -- the address that the other group knows, so that it can tell which member fails
+    return resp.error("MOVED 0 " .. own.nodes[leader])
+  elseif leader then
     host, port = members.client_address(node, leader)
   end
   return host and resp.error(("MOVED 0 %s:%d"):format(host, port)) or failure "there is no leader"
@@ -190,7 +193,7 @@ command.command("GROUPCOPY", {
     end
     local what, format = args[1]:upper(), math.tointeger(args[FORMAT_ARGUMENT]) or 0
     local answer, finish = nil, nil
-    groups.moves:answer(what, args[2], numbers, function(err, value)
+    local function reply(err, value)
       if SENDS_ROWS[what] and ctx.db.format_4 and format < 4 then -- checked last: LEAVE's own entry may switch
         err = OLDER_FORMAT:format(args[2])
       end
@@ -198,6 +201,14 @@ command.command("GROUPCOPY", {
       if finish then -- the log was waited for
         finish(resp.encode(answer))
       end
+    end
+    groups.moves:answer(what, args[2], numbers, function(err, value)
+      if what == "BEGIN" and not err then
+        return groups.scripts:copy(args[2], numbers[2], function()
+          reply(nil, value)
+        end)
+      end
+      reply(err, value)
     end)
     if answer then
       return answer

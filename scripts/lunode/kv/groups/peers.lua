@@ -25,7 +25,7 @@ local PASSED_ON = {
   ["\0exec"] = true, ["\0watch"] = true, ["\0watched_exec"] = true, ["\0unwatch"] = true, ["\0as"] = true,
   ["\0part_lock"] = true, ["\0part_decide"] = true, ["\0part_commit"] = true, ["\0part_abort"] = true,
   ["\0part_fate"] = true, ["\0part_forget"] = true, ["\0acl"] = true, ["\0publish"] = true, ["\0spublish"] = true,
-  ["\0once"] = true, ["\0read_all"] = true, ["\0flush_all"] = true, ["\0scan_from"] = true,
+  ["\0once"] = true, ["\0read_all"] = true, ["\0flush_all"] = true, ["\0scan_from"] = true, ["\0script"] = true,
   ["\0read_parts"] = true,
 }
 
@@ -114,6 +114,16 @@ end
 local REFUSED = resp.error("NOPERM another group's node has to know the secret of this one, or the password of a user "
   .. "who may do everything: give all groups the same --cluster-secret-file")
 
+local LINK_COMMANDS = {}
+
+---Adds a command that only other nodes can send, and that is not logged.
+---@param entry lunode.kv.entry
+---@return lunode.kv.entry
+function M.add_command(entry)
+  LINK_COMMANDS[entry.log_name] = entry
+  return entry
+end
+
 ---The entry of a command that another group's node passes on. What this one does not know would be every member's end.
 ---@param name string  as in the log
 ---@param args string[]
@@ -124,7 +134,7 @@ function M.find(name, args)
   elseif name == order.RESUME.log_name then
     return order.RESUME
   elseif not PASSED_ON[name] then
-    return command.find_logged(name)
+    return LINK_COMMANDS[name] or command.find_logged(name)
   end
   local entry = log_commands.find_own(name:sub(2))
   if entry and pcall(log_commands.verify, entry, args) then
@@ -158,7 +168,7 @@ function M.answer(session, bytes)
 end
 
 command.command("CLUSTER|LINK", {
-  arity = 3, flags = { "no_auth", "noscript", "stale", "loading" }, group = "cluster", since = "1.0.0",
+  arity = 3, flags = { "no_auth", "noscript", "stale", "loading", "allow_busy" }, group = "cluster", since = "1.0.0",
   complexity = "O(1)", summary = "Makes another group's node known, which passes on what its clients send",
   run = function(ctx, bytes)
     return M.answer(ctx.session, bytes)

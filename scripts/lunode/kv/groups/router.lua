@@ -195,6 +195,8 @@ function methods:route(request)
     local refusal = self:refusal(session, entry, args) or self.node.writes:redirection(request)
       or entry.options.takes_slots and self.claims:refusal(args) or nil
     return self:run_here(request, order.admit(session, entry, args, refusal))
+  elseif self.groups.scripts:intercept(request) then
+    return
   elseif not request.order or is_served_here(self, request) then
     return base.route(self, request)
   end

@@ -22,6 +22,8 @@ local UNLIMITED = 8 << 30 -- what stands for it: the cap of a connection
 ---@field patterns table<string, table>
 ---@field shards table<string, table>
 ---@field pattern_count integer
+---@field on_shard_message? fun(channel: string, message: string): function?  sees each message that is published to a
+---  shard channel, and may return a filter for its subscribers
 ---@field changes integer  how often a name has got its first listener, or lost its last one
 local methods = {}
 local channels_mt = { __name = "lunode.kv.channels", __index = methods }
@@ -35,6 +37,7 @@ function M.new()
     pattern_list = nil, -- the patterns, ordered; nil: to be made
     pattern_count = 0,
     changes = 0,
+    on_shard_message = nil,
     limits = { -- of output, by class: bytes at once, bytes for so many seconds; 0: none
       normal = { hard = 0, soft = 0, seconds = 0 },
       slave = { hard = 268435456, soft = 67108864, seconds = 60 },
@@ -270,8 +273,17 @@ end
 ---@param message string
 ---@return integer receivers
 function methods:publish_shard(channel, message)
+  return self:deliver_shard(channel, message, self.on_shard_message and self.on_shard_message(channel, message))
+end
+
+---Delivers a shard channel's message, which may have been published in another group.
+---@param channel string
+---@param message string
+---@param is_meant? fun(session: lunode.kv.session): boolean  (default: all are)
+---@return integer receivers
+function methods:deliver_shard(channel, message, is_meant)
   local listeners = self.shards[channel]
-  return listeners and deliver(self, listeners, nil, "smessage", channel, message) or 0
+  return listeners and deliver(self, listeners, is_meant, "smessage", channel, message) or 0
 end
 
 return M
