@@ -180,10 +180,15 @@ set(CORE_SOURCES
     core/store/overlay_pack.c
     core/store/overlay_range.c
     core/store/overlay_table.c
+    core/store/range_cache.c
+    core/store/range_page.c
     core/store/row_cache.c
     core/store/store.c
     core/store/chunks.c
     core/store/store_bulk.c
+    core/store/store_cursor.c
+    core/store/store_cursor_engine.c
+    core/store/store_cursor_gaps.c
     core/store/store_dir.c
     core/store/store_fill.c
     core/store/store_flush.c
@@ -192,6 +197,7 @@ set(CORE_SOURCES
     core/store/store_scan.c
     core/store/store_settle.c
     core/store/store_sim.c
+    core/store/store_snapshot.c
     core/store/store_walk.c
     core/store/store_track.c
     core/store/store_warm.c
@@ -243,6 +249,7 @@ set(CORE_TESTS
     store/overlay_faults
     store/overlay_order
     store/overlay_pack
+    store/range_cache
     store/row_cache
     store/store
     store/chunks

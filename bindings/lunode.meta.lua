@@ -1142,6 +1142,7 @@ function handle:flush(fn) end
 ---@field flush_time number      seconds that the last flush took
 ---@field purged integer         rows that deleted ranges took out of the engine
 ---@field skipped integer        deleted rows in memory that scans have stepped over, since open
+---@field visited integer        rows that scans have read one by one, deleted ones included
 ---@field cache_hits integer
 ---@field cache_misses integer
 ---@field cache_rows integer

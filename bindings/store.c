@@ -464,15 +464,21 @@ static bool next_row(lua_State *L, struct walk *w, struct ln_overlay_row *row) {
     return rc == LN_OK;
 }
 
+/* Returns how many rows there were to pass. */
+static lua_Integer skip_rows(lua_State *L, struct walk *w, lua_Integer most) {
+    struct ln_detail detail;
+    uint64_t skipped = 0;
+    if (most > 0 && ln_scan_skip(w->box->walk, (uint64_t)most, &detail, &skipped) != LN_OK)
+        luaL_error(L, "%s", detail.text);
+    return (lua_Integer)skipped;
+}
+
 /* Into the list on top of the stack. */
 static void collect(lua_State *L, struct walk *w) {
     struct ln_overlay_row row;
     lua_Integer count = 0;
+    (void)skip_rows(L, w, w->limit > 0 ? w->offset : 0);
     while (w->limit > 0 && next_row(L, w, &row)) {
-        if (w->offset > 0) {
-            w->offset--;
-            continue;
-        }
         size_t start = row.klen < w->skip ? row.klen : w->skip;
         if (w->what != WHAT_VALUES) {
             lua_pushlstring(L, row.key + start, row.klen - start);
@@ -547,11 +553,8 @@ static int store_pack(lua_State *L) {
 
 static int store_count(lua_State *L) {
     struct walk w = {.limit = luaL_optinteger(L, 4, LUA_MAXINTEGER)};
-    struct ln_overlay_row row;
-    lua_Integer count = 0;
     open_walk(L, &w, false);
-    while (count < w.limit && next_row(L, &w, &row))
-        count++;
+    lua_Integer count = skip_rows(L, &w, w.limit);
     end_walk(w.box);
     lua_pushinteger(L, count);
     return 1;
@@ -691,6 +694,7 @@ static int store_stats(lua_State *L) {
     ln_set_count(L, "flushed_bytes", stats.flushed_bytes);
     ln_set_count(L, "purged", stats.purged);
     ln_set_count(L, "skipped", stats.skipped);
+    ln_set_count(L, "visited", stats.visited);
     ln_set_count(L, "cache_hits", stats.cache_hits);
     ln_set_count(L, "cache_misses", stats.cache_misses);
     ln_set_count(L, "cache_rows", stats.cache_rows);

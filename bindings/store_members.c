@@ -364,10 +364,10 @@ static int cut_members(struct cut *c, struct ln_detail *detail) {
     if (rc != LN_OK)
         return rc;
     ln_bulk_init(&bulk, c->store, LN_BULK_DELETE);
-    while (rc == LN_OK && c->count < c->limit && (rc = ln_scan_next(scan, detail, &row)) == LN_OK) {
-        if (c->offset-- <= 0)
-            rc = cut_row(c, &bulk, &row);
-    }
+    uint64_t skipped;
+    rc = ln_scan_skip(scan, c->offset > 0 ? (uint64_t)c->offset : 0, detail, &skipped);
+    while (rc == LN_OK && c->count < c->limit && (rc = ln_scan_next(scan, detail, &row)) == LN_OK)
+        rc = cut_row(c, &bulk, &row);
     ln_scan_close(scan);
     if (rc == LN_OK || rc == LN_EOF)
         rc = ln_bulk_flush(&bulk);

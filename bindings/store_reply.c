@@ -150,6 +150,7 @@ static int from_all(struct ln_store *store, struct ln_reply *r, struct ln_detail
         rc = ln_store_scan(store, w->from, w->from_len, w->to, w->to_len, w->reverse, &scan);
     if (rc != LN_OK)
         return rc;
+    rc = ln_scan_skip(scan, r->offset, detail, &r->left_out);
     while (rc == LN_OK && r->rows < r->limit) {
         rc = ln_scan_next(scan, detail, &row);
         if (rc == LN_OK)
@@ -176,8 +177,10 @@ static int gather(struct ln_store *store, struct ln_reply *r, struct ln_detail *
             (void)load(store, r);
         if (rc != LN_OK || r->rows == r->known)
             return rc;
+        if (load(store, r))
+            return from_memory(store, r);
     }
-    return load(store, r) ? from_memory(store, r) : from_all(store, r, detail);
+    return from_all(store, r, detail);
 }
 
 static uint64_t count_of(const struct ln_reply *r) {

@@ -69,10 +69,9 @@ static int add(struct scored_box *box, double score, const char *member, size_t 
 static int walk(struct scored_box *box, struct ln_scan *scan, size_t skip, lua_Integer limit,
                 lua_Integer offset, struct ln_detail *detail) {
     struct ln_overlay_row row;
-    int rc = LN_OK;
-    while (limit > 0 && (rc = ln_scan_next(scan, detail, &row)) == LN_OK) {
-        if (offset-- > 0)
-            continue;
+    uint64_t skipped;
+    int rc = ln_scan_skip(scan, offset > 0 ? (uint64_t)offset : 0, detail, &skipped);
+    while (rc == LN_OK && limit > 0 && (rc = ln_scan_next(scan, detail, &row)) == LN_OK) {
         if (row.klen < skip + LN_SCORE_BYTES)
             return -EINVAL;
         const char *key = row.key + skip;

@@ -14,7 +14,8 @@
 #include <xxhash.h>
 
 enum {
-    PACKS_PART = 8, /* of the cache: what ranges that are read again have in one piece */
+    PACKS_PART = 8,  /* of the cache: what ranges that are read again have in one piece */
+    RANGES_PART = 2, /* of the cache: what scans have read */
     PROBE_INTERVAL =
         127, /* deletions; a prime, so that each of several alternating rows has its turn */
 };
@@ -168,6 +169,7 @@ static struct ln_store *store_new(struct ln_loop *loop, struct ln_store_sim *sim
     if (s->dir)
         memcpy(s->dir, dir, len);
     s->packs.limit = options->cache / PACKS_PART;
+    s->ranges.limit = options->cache / RANGES_PART;
     s->active = ln_layer_new(s);
     s->cache = ln_row_cache_new(options->cache - options->cache / LN_STORE_BLOCKS, sim != NULL);
     if (s->active && s->cache && (!dir || s->dir) && ln_store_flusher_init(s) == LN_OK) {
@@ -297,6 +299,7 @@ void ln_store_close(struct ln_store *s) {
     ln_store_cancel(s, &s->tell_job);
     ln_timer_stop(&s->retry);
     ln_row_cache_free(s->cache);
+    ln_range_cache_free(&s->ranges);
     free(s->key.data);
     free(s->uses);
     ln_gaps_clear(&s->gaps);
@@ -492,6 +495,12 @@ uint64_t ln_store_digest(struct ln_store *s) {
     return s->digest;
 }
 
+/* Before the overlay's write, which may overwrite the memory that the row is borrowed from. */
+static void write_through(struct ln_store *s, const struct ln_overlay_row *row) {
+    if (s->ranges.bytes > 0)
+        ln_range_cache_write(&s->ranges, row);
+}
+
 typedef int put_fn(struct ln_overlay *o, uint64_t hash, const void *key, size_t klen,
                    const void *value, size_t vlen);
 
@@ -509,7 +518,10 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
         ln_gaps_remove_key(&s->gaps, key, klen);
     ln_row_cache_fetch_slot(s->cache, hash); /* it comes while the overlay has work */
     uint64_t digest = next_digest(s, PUT, key, klen, value, vlen);
+    write_through(s, &(struct ln_overlay_row){key, klen, value, vlen, false});
     rc = fn(&s->active->rows, hash, key, klen, value, vlen);
+    if (rc != LN_OK)
+        ln_range_cache_forget_key(&s->ranges, key, klen);
     if (s->active->rows.count > rows) /* last: key and value may be borrowed from there */
         ln_row_cache_drop(s->cache, hash, key, klen);
     return written(s, rc, digest);
@@ -540,9 +552,12 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
     uint64_t digest = next_digest(s, DELETE, key, klen, "", 0);
     if (++s->deletions % PROBE_INTERVAL == 0)
         ln_store_probe_gap(s, key, klen); /* first: the key may be borrowed from the overlay */
+    write_through(s, &(struct ln_overlay_row){key, klen, "", 0, true});
     rc = ln_overlay_delete_hashed(&s->active->rows, hash, key, klen);
     if (rc == LN_OK)
         ln_row_cache_drop(s->cache, hash, key, klen);
+    else
+        ln_range_cache_forget_key(&s->ranges, key, klen);
     return written(s, rc, digest);
 }
 
@@ -555,6 +570,9 @@ int ln_store_delete_range(struct ln_store *s, const void *from, size_t from_len,
         return rc;
     uint64_t digest = to ? next_digest(s, DELETE_RANGE, from, from_len, to, to_len)
                          : next_digest(s, DELETE_TO_END, from, from_len, "", 0);
+    ln_range_cache_forget(
+        &s->ranges,
+        &(struct ln_range){.from = from, .from_len = from_len, .to = to, .to_len = to_len});
     rc = ln_overlay_delete_range(&s->active->rows, from, from_len, to, to_len);
     if (rc == LN_OK)
         ln_row_cache_drop_range(s->cache, from, from_len, to, to_len);
@@ -568,19 +586,23 @@ void ln_store_begin(struct ln_store *s) {
     s->was_dirty = s->dirty;
 }
 
-static void cut_range(void *gaps, const struct ln_range *range) {
-    ln_gaps_remove(gaps, range);
+static void undo_range(void *arg, const struct ln_range *range) {
+    struct ln_store *s = arg;
+    ln_gaps_remove(&s->gaps, range);
+    ln_range_cache_forget(&s->ranges, range);
 }
 
-static void cut_key(void *gaps, const char *key, size_t klen) {
-    ln_gaps_remove_key(gaps, key, klen);
+static void undo_key(void *arg, const char *key, size_t klen) {
+    struct ln_store *s = arg;
+    ln_gaps_remove_key(&s->gaps, key, klen);
+    ln_range_cache_forget_key(&s->ranges, key, klen);
 }
 
-/* Deleted rows come back, possibly into a gap that a scan has found since. */
+/* Deleted rows come back, possibly into a gap that a scan has found since; pages have the writes.
+ */
 static void undo_writes(struct ln_store *s) {
-    if (s->gaps.count > 0)
-        ln_overlay_changed(&s->active->rows,
-                           &(struct ln_overlay_changes){cut_range, cut_key, &s->gaps});
+    if (s->gaps.count > 0 || s->ranges.bytes > 0)
+        ln_overlay_changed(&s->active->rows, &(struct ln_overlay_changes){undo_range, undo_key, s});
     ln_overlay_rollback(&s->active->rows);
 }
 
@@ -726,7 +748,7 @@ size_t ln_store_pending(const struct ln_store *s) {
 void ln_store_stats(struct ln_store *s, struct ln_store_stats *out) {
     struct ln_row_cache_stats cache;
     ln_row_cache_stats(s->cache, &cache);
-    size_t ranges = s->packs.bytes + (s->warm ? s->warm->rows.memory : 0);
+    size_t ranges = s->ranges.bytes + s->packs.bytes + (s->warm ? s->warm->rows.memory : 0);
     *out = (struct ln_store_stats){.pending = ln_store_pending(s),
                                    .pending_bytes = s->active->rows.bytes,
                                    .overlay_bytes = ln_store_memory(s),
@@ -744,7 +766,8 @@ void ln_store_stats(struct ln_store *s, struct ln_store_stats *out) {
                                    .disk_bytes = s->engine ? s->ops->disk_bytes(s->engine) : 0,
                                    .engine = s->ops->name,
                                    .full = s->full != LN_OK,
-                                   .skipped = s->skipped};
+                                   .skipped = s->skipped,
+                                   .visited = s->visited};
     for (size_t i = 0; i < s->frozen_count; i++)
         out->pending_bytes += s->frozen[i]->rows.bytes;
 }

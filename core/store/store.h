@@ -46,8 +46,9 @@ struct ln_store_flush;
 struct ln_store_options {
     bool create; /* make the directory (not its parents) where it is missing */
     /* Bytes of cache: an eighth for blocks, the rest for rows. Beside it stay: the last overlays
-     * flushed, as far as they are not larger together; ranges that are read again, up to a quarter,
-     * and what was made of their rows, up to an eighth. */
+     * flushed, as far as they are not larger together; ranges that were scanned, up to a half;
+     * ranges that were loaded, up to a quarter, and what was made of their rows, up to an eighth.
+     */
     size_t cache;
     const char *engine; /* "leveldb", "rocksdb", "memory"; NULL: the directory's, leveldb if new */
     size_t overlay;     /* bytes of memory at which an overlay is flushed */
@@ -199,8 +200,9 @@ int ln_store_commit(struct ln_store *s, bool sync, struct ln_detail *detail);
 /* How many writes are not flushed or committed. */
 size_t ln_store_pending(const struct ln_store *s);
 
-/* ---- scans. They jump over runs of deleted rows that an earlier scan or deletion has come
- * across (gaps.h). Scans of snapshots step over each. */
+/* ---- scans. They read a little ahead, and leave what they have read in a cache (range_cache.h).
+ * Elsewhere they jump over runs of deleted rows that an earlier scan or deletion has come across
+ * (gaps.h). Scans of snapshots use neither. */
 
 /* Walks the rows with from <= key < to, backwards with reverse; to == NULL: no end. LN_OK or
  * -ENOMEM. */
@@ -212,6 +214,10 @@ int ln_store_scan(struct ln_store *s, const void *from, size_t from_len, const v
  * scan or the store. LN_EOF at the end; -EBADF once the store, or the snapshot, is closed; else why
  * the row cannot be read. */
 int ln_scan_next(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row);
+
+/* Passes `most` rows, or as many as are left, and says how many. In cached ranges it passes a page
+ * at a time. LN_OK, or a failure as of ln_scan_next. */
+int ln_scan_skip(struct ln_scan *scan, uint64_t most, struct ln_detail *detail, uint64_t *skipped);
 
 /* Frees the scan, before or after its store's close. */
 void ln_scan_close(struct ln_scan *scan);
@@ -325,6 +331,7 @@ struct ln_store_stats {
     const char *engine;  /* "leveldb" */
     bool full;           /* waits for disk space */
     uint64_t skipped;    /* deleted rows in overlays that scans and walks have stepped over */
+    uint64_t visited;    /* rows that scans have read one by one, deleted ones included */
 };
 
 void ln_store_stats(struct ln_store *s, struct ln_store_stats *out);

@@ -177,7 +177,8 @@ static void check_scan(struct ln_store *s, const struct expected rows[KEYS]) {
             continue;
         bool before = fault_happened();
         int rc = ln_scan_next(scan, &detail, &row);
-        if (fault_happened() != before) {
+        told |= fault_happened() != before; /* if it succeeds, the range is not cached */
+        if (fault_happened() != before && rc != LN_OK) {
             check_failed(&detail, rc);
             rc = ln_scan_next(scan, &detail, &row); /* another try goes on where it was */
         }
@@ -186,7 +187,14 @@ static void check_scan(struct ln_store *s, const struct expected rows[KEYS]) {
         assert_memory_equal(row.key, key, row.klen);
         assert_true(holds(&rows[i], row.value, row.vlen));
     }
-    assert_int_equal(ln_scan_next(scan, &detail, &row), LN_EOF);
+    bool before = fault_happened();
+    int rc = ln_scan_next(scan, &detail, &row);
+    told |= fault_happened() != before;
+    if (fault_happened() != before && rc != LN_EOF) {
+        check_failed(&detail, rc);
+        rc = ln_scan_next(scan, &detail, &row);
+    }
+    assert_int_equal(rc, LN_EOF);
     ln_scan_close(scan);
 }
 
@@ -208,11 +216,11 @@ static bool use_store(struct ln_store *s, struct expected rows[KEYS],
         struct expected e = write_number(round, &i);
         bool before = fault_happened();
         int rc = store_write(s, i, &e);
-        assert_int_equal(rc, fault_happened() == before ? LN_OK : -ENOMEM);
+        told |= fault_happened() != before; /* if it succeeds, the row's range is not cached */
         if (rc == LN_OK)
             rows[i] = e;
         else
-            told = true;
+            assert_true(fault_happened() != before && rc == -ENOMEM);
         if (round % 16 != 15)
             continue;
         check_store(s, rows);

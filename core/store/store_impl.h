@@ -1,10 +1,11 @@
 /* What the store's files share: store.c (rows, commit), store_flush.c (the thread and what its
- * results mean), store_scan.c (scans and snapshots). store_write.c knows no store. */
+ * results mean), store_scan.c and store_snapshot.c. store_write.c knows no store. */
 #ifndef LUNODE_STORE_IMPL_H
 #define LUNODE_STORE_IMPL_H
 
 #include "engine.h"
 #include "gaps.h"
+#include "range_cache.h"
 #include "row_cache.h"
 #include "store.h"
 #include "store_sim.h"
@@ -98,6 +99,7 @@ struct ln_store {
     const struct ln_engine_ops *ops;
     struct ln_engine *engine; /* NULL: could not be opened anew after the disk was full */
     struct ln_row_cache *cache;
+    struct ln_range_cache ranges; /* of the store as it is now, as `gaps` below */
     struct ln_fill fill;
     struct ln_settle settle;
     struct ln_key key; /* scratch */
@@ -153,7 +155,7 @@ struct ln_store {
     uint32_t use_mark;
     bool digesting;
     uint64_t digest, digest_at_mark;
-    uint64_t batches, flushed_bytes, purged, skipped, deletions;
+    uint64_t batches, flushed_bytes, purged, skipped, visited, deletions;
     int64_t flush_time;
     int lock_fd;
     char *dir; /* NULL: memory only */
@@ -303,7 +305,7 @@ void ln_store_fill_end(struct ln_store *s);
 void ln_store_maybe_settle(struct ln_store *s);
 void ln_store_stop_settling(struct ln_store *s);
 
-/* store_scan.c */
+/* store_cursor.h */
 
 /* Tests lower them: the deleted rows in a row, and the nanoseconds of a move of the engine's
  * iterator, from which on a scan remembers a gap. */
@@ -314,9 +316,17 @@ extern int64_t ln_scan_slow_move;
  * pay for it piece by piece, and the next scan does not stall on all of them at once. */
 void ln_store_probe_gap(struct ln_store *s, const char *key, size_t klen);
 
-void ln_scan_drop_iter(struct ln_scan *scan);
+/* store_scan.c */
+
+/* As ln_store_scan; snapshot may be NULL. */
+int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *from,
+                 size_t from_len, const void *to, size_t to_len, bool reverse,
+                 struct ln_scan **out);
 void ln_scan_detach_all(struct ln_scan **scans);
 void ln_scan_drop_iters(struct ln_scan *scans);
+
+/* store_snapshot.c */
+
 void ln_snapshot_detach(struct ln_snapshot *snapshot);
 /* The layer has reached the engine, as its last one: snapshots that end there need it no more. */
 void ln_snapshots_settle(struct ln_store *s, uint64_t number);

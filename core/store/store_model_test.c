@@ -151,10 +151,22 @@ static bool is_within(const struct cursor *c) {
     return c->step > 0 ? c->next < c->end : c->next > c->end;
 }
 
+static void skip_some(struct cursor *c) {
+    uint64_t most = below(12), skipped, expected = 0;
+    for (; expected < most && is_within(c); c->next += c->step)
+        expected += c->rows[c->next].there;
+    assert_int_equal(ln_scan_skip(c->scan, most, NULL, &skipped), LN_OK);
+    assert_int_equal(skipped, expected);
+    if (skipped < most)
+        close_scan(c);
+}
+
 static void scan_some(void) {
     struct cursor *c = &scans[below(SCANS)];
     if (!c->scan)
         open_scan(c);
+    if (below(4) == 0)
+        skip_some(c);
     for (size_t steps = below(8); steps > 0 && c->scan; steps--) {
         struct ln_overlay_row row;
         while (is_within(c) && !c->rows[c->next].there)
@@ -333,6 +345,7 @@ static void on_cancelled(struct ln_store_flush *f, int status, const struct ln_d
 static struct ln_store *open_one(void) {
     ln_scan_slow_move =
         reopens % 2 ? INT64_MAX : 0; /* all of the engine's gaps are found, or none */
+    ln_range_page_rows = reopens % 3 ? 4 : 128;
     return open_with(&(struct ln_store_options){.create = true,
                                                 .cache = below(2) ? 1 << 14 : 1 << 20,
                                                 .overlay = 2000,

@@ -456,7 +456,7 @@ local function contract(world, engine)
   end)
 
   it("does not step over the same deleted rows in each scan, at either end of a queue", function()
-    local s, count = new(), 2000
+    local s, count = new(), 600
     local function key(i) return ("q%05d"):format(i) end
     for i = 1, count do
       s:put(key(i), "")
@@ -469,8 +469,9 @@ local function contract(world, engine)
       s:delete(key(count + 1 - i))
     end
     assert.equal("", rows(s, ""))
-    local skipped = s:stats().skipped
-    assert.is_true(skipped >= count and skipped < 20 * count, skipped) -- without gaps, a million
+    local stats = s:stats()
+    assert.is_true(stats.skipped > 0 and stats.skipped <= stats.visited, stats.skipped)
+    assert.is_true(stats.visited >= count and stats.visited < 20 * count, stats.visited) -- all of them: 90,000
   end)
 
   it("has room when nothing is pending, however small its limit is", function()

@@ -164,11 +164,8 @@ local function collect(db, z, from, to, limit, offset, reverse, scores, scored)
 end
 
 -- The same as a reply; `known`: how many rows the range has, where that is known.
-local function reply(db, c, z, from, to, limit, offset, reverse, scores, protocol, known)
+local function reply(db, z, from, to, limit, offset, reverse, scores, protocol, known)
   local skip = scores and #z.scores or #z.scores + SCORE_BYTES
-  if not known then -- else the reply itself tells whether memory has them all
-    db.store:load(z.scores, z.scores_past, c.count)
-  end
   return db.store:reply(from, to, scores and "scores" or "keys", "array", known, skip, reverse, limit, offset, protocol)
 end
 
@@ -206,7 +203,7 @@ function M.range(db, c, from, to, options)
     return options.scored or {}
   end
   if protocol then
-    return reply(db, c, z, first, past, options.limit, options.offset, options.reverse, options.scores, protocol)
+    return reply(db, z, first, past, options.limit, options.offset, options.reverse, options.scores, protocol)
   end
   return collect(db, z, first, past, options.limit, options.offset, options.reverse, options.scores, options.scored)
 end
@@ -252,7 +249,7 @@ function M.by_rank(db, c, first, last, reverse, scores, protocol, scored)
     if offset > c.count - limit - low then -- the other end is nearer
       offset = c.count - limit - low
       if protocol and reverse then
-        return reply(db, c, z, from, past, limit, offset, true, scores, protocol)
+        return reply(db, z, from, past, limit, offset, true, scores, protocol)
       end
       local list = collect(db, z, from, past, limit, offset, true, scores, scored)
       return (reverse or scored) and list or reversed(list, scores and 2 or 1)
@@ -263,7 +260,7 @@ function M.by_rank(db, c, first, last, reverse, scores, protocol, scored)
     from = z.scores .. key
   end
   if protocol then
-    return reply(db, c, z, from, past, limit, offset, reverse, scores, protocol, limit == c.count and limit or nil)
+    return reply(db, z, from, past, limit, offset, reverse, scores, protocol, limit == c.count and limit or nil)
   end
   return collect(db, z, from, past, limit, offset, reverse, scores, scored)
 end
@@ -349,7 +346,7 @@ local function pop_many(db, c, highest, limit, protocol)
   local from, past = z.scores, z.scores_past
   local list
   if protocol then
-    list = reply(db, c, z, from, past, limit, 0, highest, true, protocol)
+    list = reply(db, z, from, past, limit, 0, highest, true, protocol)
   else
     list = collect(db, z, from, past, limit, 0, highest, true)
   end

@@ -1,0 +1,139 @@
+/* Snapshots: the frozen layers and the engine as they were at one moment. */
+#include "store_impl.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_snapshot **out) {
+    int rc = LN_OK;
+    if (s->logged && s->dirty)
+        return ln_detail_set(detail, -EINVAL,
+                             "a snapshot in the middle of an entry: advance first");
+    if (!s->engine)
+        return ln_detail_set(detail, s->full, "%s", s->failure.text);
+    ln_store_take_back(s);
+    struct ln_snapshot *snapshot = calloc(1, sizeof *snapshot);
+    if (!snapshot)
+        return ln_detail_set(detail, -ENOMEM, "no memory for a snapshot");
+    snapshot->engine = s->ops->snapshot(s->engine);
+    if (!snapshot->engine)
+        rc = ln_detail_set(detail, -ENOMEM, "no memory for a snapshot");
+    else if (!ln_layer_empty(s->active) && (rc = ln_store_seal(s)) != LN_OK)
+        ln_detail_set(detail, rc,
+                      rc == -EAGAIN ? "too many snapshots while the flush is behind: wait for one"
+                                    : "no memory for a snapshot");
+    if (rc != LN_OK) {
+        if (snapshot->engine)
+            s->ops->release(s->engine, snapshot->engine);
+        free(snapshot);
+        return rc;
+    }
+    for (size_t i = s->frozen_count; i > 0; i--) {
+        snapshot->layers[snapshot->count++] = s->frozen[i - 1];
+        s->frozen[i - 1]->owners++;
+    }
+    snapshot->number = snapshot->count ? snapshot->layers[0]->number : 0;
+    snapshot->index = s->index;
+    snapshot->store = s;
+    snapshot->next = s->snapshots;
+    snapshot->link = &s->snapshots;
+    if (s->snapshots)
+        s->snapshots->link = &snapshot->next;
+    s->snapshots = snapshot;
+    (void)ln_store_kick(s);
+    *out = snapshot;
+    return LN_OK;
+}
+
+static void release_layers(struct ln_snapshot *snapshot) {
+    for (size_t i = 0; i < snapshot->count; i++)
+        ln_layer_release(snapshot->store, snapshot->layers[i]);
+    snapshot->count = 0;
+    snapshot->number = 0;
+    snapshot->epoch++;
+}
+
+/* Between this flush and the next one, the engine is what the snapshot has to show. */
+void ln_snapshots_settle(struct ln_store *s, uint64_t number) {
+    for (struct ln_snapshot *n = s->snapshots; n; n = n->next) {
+        if (n->number != number || !n->engine)
+            continue;
+        struct ln_engine_snapshot *engine = s->ops->snapshot(s->engine);
+        if (!engine)
+            continue; /* it keeps the layers, then */
+        ln_scan_drop_iters(n->scans);
+        s->ops->release(s->engine, n->engine);
+        n->engine = engine;
+        release_layers(n);
+    }
+}
+
+void ln_snapshots_lose(struct ln_store *s) {
+    for (struct ln_snapshot *n = s->snapshots; n; n = n->next) {
+        ln_scan_drop_iters(n->scans);
+        if (n->engine)
+            s->ops->release(s->engine, n->engine);
+        n->engine = NULL;
+        release_layers(n);
+    }
+}
+
+void ln_snapshot_detach(struct ln_snapshot *snapshot) {
+    struct ln_store *s = snapshot->store;
+    ln_scan_detach_all(&snapshot->scans);
+    if (snapshot->engine)
+        s->ops->release(s->engine, snapshot->engine);
+    release_layers(snapshot);
+    *snapshot->link = snapshot->next;
+    if (snapshot->next)
+        snapshot->next->link = snapshot->link;
+    snapshot->store = NULL;
+}
+
+void ln_snapshot_close(struct ln_snapshot *snapshot) {
+    if (snapshot->store)
+        ln_snapshot_detach(snapshot);
+    free(snapshot);
+}
+
+uint64_t ln_snapshot_applied(const struct ln_snapshot *snapshot) {
+    return snapshot->index;
+}
+
+int ln_snapshot_scan(struct ln_snapshot *snapshot, const void *from, size_t from_len,
+                     const void *to, size_t to_len, bool reverse, struct ln_scan **out) {
+    if (!snapshot->store)
+        return -EBADF;
+    return ln_scan_open(snapshot->store, snapshot, from, from_len, to, to_len, reverse, out);
+}
+
+int ln_snapshot_get(struct ln_snapshot *snapshot, const void *key, size_t klen,
+                    struct ln_detail *detail, struct ln_value *value) {
+    struct ln_store *s = snapshot->store;
+    struct ln_overlay_row row;
+    const char *stored;
+    char *owned = NULL;
+    size_t stored_len, len = 0;
+    if (!s)
+        return ln_detail_set(detail, -EBADF, "the store is closed");
+    if (!snapshot->engine)
+        return ln_detail_set(detail, -ESTALE,
+                             "the disk was full, and the engine was opened anew: its snapshots are "
+                             "gone");
+    for (size_t i = 0; i < snapshot->count; i++)
+        if (ln_overlay_get(&snapshot->layers[i]->rows, key, klen, &row)) {
+            if (row.deleted)
+                return -ENOENT;
+            *value = (struct ln_value){.data = row.value, .len = row.vlen};
+            return LN_OK;
+        }
+    struct ln_detail cause = {{0}};
+    int rc = ln_stored_key(&s->key, key, klen, &stored, &stored_len);
+    if (rc == LN_OK)
+        rc = s->ops->get(s->engine, snapshot->engine, stored, stored_len, &cause, &owned, &len);
+    if (rc == LN_OK)
+        *value = (struct ln_value){.data = owned, .len = len, .owned = owned};
+    else if (rc != -ENOENT)
+        ln_store_fail(s, detail, "read from", rc, cause.text);
+    return rc;
+}

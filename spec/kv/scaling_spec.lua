@@ -1,0 +1,108 @@
+-- The cost of a command must not grow with its key's size or age. The specs count the rows that scans visit;
+-- `./dev bench scaling` measures time.
+local fake_node = require "spec.kv.fake_node"
+
+local SIZE, BATCH, CALLS = 8000, 500, 40
+
+describe("a large key that has been churned and restarted", function()
+  local node, client
+
+  before_each(function()
+    node = fake_node.new()
+    client = node:client()
+  end)
+
+  after_each(function()
+    node:close()
+  end)
+
+  local function call(text)
+    local words = {}
+    for word in text:gmatch "%S+" do
+      words[#words + 1] = word
+    end
+    local reply = client(table.unpack(words))
+    assert(type(reply) ~= "table" or not reply.err, type(reply) == "table" and reply.err)
+    return reply
+  end
+
+  -- Sends `head` followed by `element` for each number, in batches. "#" stands for the number.
+  local function for_each(head, element, first, last)
+    for from = first, last, BATCH do
+      local words = { head }
+      for i = from, math.min(from + BATCH - 1, last) do
+        words[#words + 1] = element:gsub("#", i)
+      end
+      call(table.concat(words, " "))
+    end
+  end
+
+  local function restart()
+    node:reopen()
+    client = node:client()
+  end
+
+  -- The average number of rows that a command visits; "#" is the number of an element. `write` precedes each call.
+  local function assert_visits(most, text, write)
+    local visited = 0
+    for i = 1, CALLS do
+      local number = SIZE + i * 197
+      if write then
+        call((write:gsub("#", number)))
+      end
+      local before = node.db.store:stats().visited
+      call((text:gsub("#", number)))
+      visited = visited + node.db.store:stats().visited - before
+    end
+    assert(visited <= most * CALLS, ("%s visits %.1f rows, more than %d"):format(text, visited / CALLS, most))
+  end
+
+  it("finds the ranks and the ends of a sorted set", function()
+    for_each("ZADD z", "# m#", 1, 2 * SIZE)
+    restart()
+    for_each("ZREM z", "m#", 1, SIZE)
+    assert.equal(SIZE, #call "ZRANGE z 0 -1")
+    assert.equal(SIZE, #call "ZRANGEBYSCORE z -inf +inf")
+    assert.is_true(node.db.store:commit())
+    for _, text in ipairs {
+      "ZRANK z m#", "ZREVRANK z m#", "ZCOUNT z # +inf", "ZRANGE z 4000 4000", "ZREVRANGE z 4000 4000",
+      "ZRANGEBYSCORE z -inf +inf LIMIT 0 1", "ZREVRANGEBYSCORE z # -inf LIMIT 200 1",
+    } do
+      assert_visits(16, text, "ZINCRBY z 0.5 m#")
+    end
+    assert_visits(16, "ZREVRANGE z 0 9 WITHSCORES", "ZINCRBY z 1000000 m#")
+    assert_visits(16, "ZPOPMIN z")
+  end)
+
+  it("finds the first entries of a stream, and its first pending ones", function()
+    call "XGROUP CREATE s g 0 MKSTREAM"
+    for i = 1, SIZE + 1000 do
+      call(("XADD s %d-0 f v"):format(i))
+    end
+    call "XREADGROUP GROUP g c STREAMS s >"
+    restart()
+    for_each("XACK s g", "#-0", 1, SIZE)
+    for_each("XDEL s", "#-0", 1, SIZE)
+    for _, text in ipairs {
+      "XRANGE s - + COUNT 10", "XREVRANGE s + - COUNT 10", "XPENDING s g", "XPENDING s g - + 10",
+      "XPENDING s g - + 10 c", "XINFO STREAM s", "XAUTOCLAIM s g c 0 0 COUNT 10",
+    } do
+      assert_visits(32, text)
+    end
+  end)
+
+  it("picks random members of a set, a hash and a sorted set", function()
+    for_each("SADD s", "m#", 1, SIZE)
+    for_each("HSET h", "m# v", 1, SIZE)
+    for_each("ZADD z", "# m#", 1, SIZE)
+    restart()
+    local pairs_of = { { "SREM s", "SRANDMEMBER s" }, { "HDEL h", "HRANDFIELD h" }, { "ZREM z", "ZRANDMEMBER z" } }
+    for _, pair in ipairs(pairs_of) do
+      for_each(pair[1], "m#", 1, SIZE - 200)
+      for _ = 1, 200 do
+        call(pair[2])
+      end
+      assert_visits(4, pair[2])
+    end
+  end)
+end)
