@@ -1,0 +1,115 @@
+-- A server under measurement, lunode or redis-server: its process, a connection, its CPU time and its memory.
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local redis = require "lunode.redis"
+local task = require "lunode.task"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local M = {}
+
+local TIMEOUT = 300 -- seconds
+local PIPELINE = 100 -- commands
+
+---@class bench.scaling.server
+---@field name "lunode"|"redis"
+---@field port integer
+---@field words string[]  its command line
+---@field process lunode.test.process
+---@field client lunode.redis.client
+---@field threads string[]  the ids of its threads
+local methods = {}
+local metatable = { __index = methods, __name = "bench.scaling.server" }
+
+local function launch(self)
+  self.process, self.threads = process.start(self.words), {}
+  wait.till(function()
+    assert(self.process:is_alive(), self.process:stderr() .. self.process:stdout())
+    local probe <close> = redis.connect("127.0.0.1:" .. self.port, { timeout = 1 })
+    return probe:call "PING" == "PONG"
+  end, TIMEOUT, self.name .. " to start")
+  self.client = redis.connect("127.0.0.1:" .. self.port, { timeout = TIMEOUT })
+end
+
+---Starts a server with an empty directory. Both kinds sync their log every second.
+---@param name "lunode"|"redis"
+---@param program string
+---@return bench.scaling.server
+function M.start(name, program)
+  local port, dir = ports.free(), tmp.dir()
+  local words = name == "lunode" and { program, "kv", "--listen", "127.0.0.1:" .. port, "--data", dir, "--no-console" }
+    or { program, "--bind", "127.0.0.1", "--port", tostring(port), "--dir", dir, "--save", "", "--appendonly", "yes",
+      "--auto-aof-rewrite-percentage", "0" }
+  local self = setmetatable({ name = name, port = port, words = words }, metatable)
+  launch(self)
+  return self
+end
+
+function methods:restart()
+  self.client:close()
+  self.process:kill "TERM"
+  assert(self.process:wait(TIMEOUT) == 0, self.process:stderr())
+  launch(self)
+end
+
+function methods:close()
+  self.client:close()
+  self.process:close()
+end
+
+local function read(self, name)
+  return tmp.read(("/proc/%d/%s"):format(self.process.pid, name)) or ""
+end
+
+---The CPU time of all its threads.
+---@return number seconds
+function methods:cpu()
+  while read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread only at its next tick
+    task.sleep(0.0002)
+  end
+  if tonumber(read(self, "status"):match "Threads:%s*(%d+)") ~= #self.threads then
+    local _, out = process.run { "ls", ("/proc/%d/task"):format(self.process.pid) }
+    self.threads = {}
+    for id in out:gmatch "%d+" do
+      self.threads[#self.threads + 1] = id
+    end
+  end
+  local nanoseconds = 0
+  for _, id in ipairs(self.threads) do
+    nanoseconds = nanoseconds + (tonumber(read(self, "task/" .. id .. "/schedstat"):match "^%d+") or 0)
+  end
+  return nanoseconds / 1e9
+end
+
+---Waits for the end of background work, such as a flush or a compaction.
+function methods:settle()
+  repeat
+    local before = self:cpu()
+    task.sleep(0.01)
+  until self:cpu() - before < 0.0005
+end
+
+---Its anonymous resident memory, which leaves out the files that the kernel caches.
+---@return number mebibytes
+function methods:memory()
+  return tonumber(read(self, "status"):match "RssAnon:%s*(%d+)") / 1024
+end
+
+---Sends commands in pipelines. An error reply raises.
+---@param commands string[][]
+---@return any[] replies
+function methods:run(commands)
+  local all = {}
+  for first = 1, #commands, PIPELINE do
+    local part = table.move(commands, first, math.min(first + PIPELINE - 1, #commands), 1, {})
+    for i, reply in ipairs(assert(self.client:pipeline(part))) do
+      if type(reply) == "table" and reply.err then
+        error(("%s: %s: %s"):format(self.name, table.concat(part[i], " "):sub(1, 80), reply.err), 0)
+      end
+      all[first + i - 1] = reply
+    end
+  end
+  return all
+end
+
+return M
