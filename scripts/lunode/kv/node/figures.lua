@@ -32,7 +32,7 @@ local function slow_commands(node)
   end
   return {
     title = "Slow commands", rows = rows, columns = {
-      { name = "When", unit = "time" }, { name = "Took", unit = "s" }, { name = "Command", unit = "code" },
+      { name = "Time", unit = "time" }, { name = "Duration", unit = "s" }, { name = "Command", unit = "code" },
       { name = "Client", unit = "code", spare = true },
     },
   }
@@ -54,9 +54,9 @@ local function busy_commands(node)
     rows[i] = i <= MOST_COMMANDS and row or nil
   end
   return {
-    title = "Commands by time", rows = rows, columns = {
-      { name = "Command", unit = "code" }, { name = "Calls", unit = "" }, { name = "Each", unit = "s" },
-      { name = "Of all time", unit = "%" }, { name = "Errors", unit = "" },
+    title = "Commands by total time", rows = rows, columns = {
+      { name = "Command", unit = "code" }, { name = "Calls", unit = "" }, { name = "Mean", unit = "s" },
+      { name = "Share of time", unit = "%" }, { name = "Errors", unit = "" },
     },
   }
 end
