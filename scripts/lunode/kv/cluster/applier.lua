@@ -1,6 +1,9 @@
 -- Applies the log of a member in a coroutine of its own, as a script in it may last (kv.path.lasting), or a custom
 -- command may wait for its recording (kv.cluster.recordings): then that pauses, the loop turns, and the entry goes on
 -- where it was. Nothing behind it is applied before. Knows no commands.
+--
+-- It also pauses between two commands once a turn of the loop has taken a heartbeat interval, so that slow commands do
+-- not keep the member from sending and answering heartbeats.
 local command = require "lunode.kv.command"
 local lastings = require "lunode.kv.path.lasting"
 local loop = require "lunode.loop"
@@ -13,6 +16,8 @@ local EXACT_HINTS = 4 -- the first format of entries with them: see forget_large
 -- Snapshots and slot migration can start only between entries. If every entry waits, they would never get the chance,
 -- so after such an entry the applier rests for REST seconds if it has not been idle for REST_EVERY seconds.
 local REST, REST_EVERY = 0.005, 0.1
+
+local MIN_SLICE = 0.05 -- seconds that a turn may take without a pause, however short the heartbeat interval is
 
 ---@class lunode.kv.applier
 ---@field index integer       of the entry that is applied
@@ -31,6 +36,7 @@ function M.new(node, driver, apply)
     waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
     pinned = nil, -- while it pauses: see command.pin
     goes_on = false, -- in the next turn
+    turn = nil, -- loop.now when it last ran: the first command of a turn runs however late that is
   }, metatable)
 end
 
@@ -71,6 +77,20 @@ local function rests(self)
   return self.is_resting
 end
 
+-- Rests until the next turn if this one has taken too long. Returns whether it rests.
+local function rests_if_late(self)
+  if not self.is_resting and loop.clock() - loop.now() >= math.max(self.driver.options.heartbeat, MIN_SLICE) then
+    self.is_resting = true
+    loop.defer(function()
+      self.is_resting = false
+      if not self.driver.closed then
+        self.driver:go_on()
+      end
+    end)
+  end
+  return self.is_resting
+end
+
 local function choose_hints(db, are_stale)
   if db.keeps_stale_hints and not are_stale then
     for _, box in pairs(db.packed) do -- in any order
@@ -85,9 +105,10 @@ end
 ---@return boolean done  false: it pauses, and is to be asked again
 function methods:apply(entry)
   local lasting, ok, done = self.node.lasting
-  if not (lasting or self.waiting_since) and rests(self) then
+  if not (lasting or self.waiting_since) and (rests(self) or self.turn == loop.now() and rests_if_late(self)) then
     return false
   end
+  self.turn = loop.now()
   command.pin(self.pinned)
   if self.waiting_since then
     ok, done = coroutine.resume(self.thread)
@@ -137,6 +158,15 @@ function methods:wait_until(is_done)
   self.waiting_since, self.has_waited = nil, true
   if hold then
     hold:finish()
+  end
+end
+
+---Pauses the entry until the next turn if this one has taken too long. REQUIRES: it is between two commands.
+function methods:pause_if_late()
+  if rests_if_late(self) then
+    self:wait_until(function()
+      return not self.is_resting
+    end)
   end
 end
 

@@ -18,6 +18,8 @@ local resp = require "lunode.resp"
 
 local M = {}
 
+local MAX_UNPAUSED = 16 -- short commands that a member applies before it checks the time
+
 ---A request's command as the log and other shards get it: a script's user is encoded in it.
 ---@param request lunode.kv.request
 ---@return lunode.kv.entry entry, string[] args
@@ -142,10 +144,14 @@ end
 local function run_writes(node, request, bytes, position)
   local left, executor = request and (request.count or 1) or math.maxinteger, node.executor
   local sequences = not (request and request.args or executor.is_legacy or executor.groups) and node.writes.sequences
+  local applier = node.writes.applier
   while left > 0 and position <= #bytes do
     local count = 0
+    if applier and executor.ordinal > 0 then
+      applier:pause_if_late()
+    end
     if sequences and not node.ctx.notifies then -- short forms send no keyspace events
-      position, count = sequences:run(request, bytes, position, left)
+      position, count = sequences:run(request, bytes, position, math.min(left, MAX_UNPAUSED))
     end
     if count == 0 then
       position, count = step(node, request, bytes, batch.next(bytes, position)), 1

@@ -61,6 +61,9 @@ local function run_each(ctx, args, seed)
   local node, db, session = ctx.node, ctx.db, ctx.session
   local replies, at, changed, faulty = {}, 1, false, false
   while at <= #args do
+    if seed and node.writes.applier and not db.writing then
+      node.writes.applier:pause_if_late()
+    end
     local count, name = math.tointeger(args[at]), args[at + 1]
     local logged_args = table.move(args, at + 2, at + count, 1, {})
     local logged = entry_of(name, logged_args)
