@@ -9,40 +9,40 @@ local M = {}
 
 -- Section, field, name behind "redis_", what it is. A name that ends with _total counts.
 local FIELDS = {
-  { "server", "uptime_in_seconds", "uptime_in_seconds", "How long the node has run" },
-  { "clients", "connected_clients", "connected_clients", "Clients that are connected" },
-  { "clients", "maxclients", "config_maxclients", "Clients that may be" },
-  { "clients", "blocked_clients", "blocked_clients", "Clients that wait in a command" },
-  { "clients", "tracking_clients", "tracking_clients", "Clients that are told of changes" },
-  { "memory", "used_memory", "memory_used_bytes", "Memory that is known to be used" },
-  { "memory", "used_memory_rss", "memory_used_rss_bytes", "Memory that the system has given" },
-  { "memory", "used_memory_peak", "memory_used_peak_bytes", "The most that the system has given" },
-  { "memory", "used_memory_lua", "memory_used_lua_bytes", "Memory that Lua has" },
+  { "server", "uptime_in_seconds", "uptime_in_seconds", "Uptime" },
+  { "clients", "connected_clients", "connected_clients", "Connected clients" },
+  { "clients", "maxclients", "config_maxclients", "Maximum number of clients" },
+  { "clients", "blocked_clients", "blocked_clients", "Blocked clients" },
+  { "clients", "tracking_clients", "tracking_clients", "Clients with tracking enabled" },
+  { "memory", "used_memory", "memory_used_bytes", "Memory in use" },
+  { "memory", "used_memory_rss", "memory_used_rss_bytes", "Resident memory size" },
+  { "memory", "used_memory_peak", "memory_used_peak_bytes", "Peak resident memory size" },
+  { "memory", "used_memory_lua", "memory_used_lua_bytes", "Size of the Lua heap" },
   { "memory", "maxmemory", "memory_max_bytes", "0, as there is no limit" },
-  { "memory", "mem_fragmentation_ratio", "mem_fragmentation_ratio", "Memory given over memory used" },
-  { "memory", "mem_clients_normal", "mem_clients_normal", "Bytes that clients have not read yet" },
-  { "persistence", "loading", "loading_dump_file", "0: a node that answers has its data" },
-  { "persistence", "rdb_changes_since_last_save", "rdb_changes_since_last_save", "0, as all is in the log" },
-  { "persistence", "rdb_bgsave_in_progress", "rdb_bgsave_in_progress", "Whether a backup is made" },
-  { "persistence", "rdb_last_save_time", "rdb_last_save_timestamp_seconds", "When the last backup was made" },
-  { "persistence", "aof_enabled", "aof_enabled", "1: there is a log" },
+  { "memory", "mem_fragmentation_ratio", "mem_fragmentation_ratio", "Resident per used memory" },
+  { "memory", "mem_clients_normal", "mem_clients_normal", "Size of the clients' output buffers" },
+  { "persistence", "loading", "loading_dump_file", "Always 0" },
+  { "persistence", "rdb_changes_since_last_save", "rdb_changes_since_last_save", "Always 0" },
+  { "persistence", "rdb_bgsave_in_progress", "rdb_bgsave_in_progress", "Whether a backup is in progress" },
+  { "persistence", "rdb_last_save_time", "rdb_last_save_timestamp_seconds", "Time of the last backup" },
+  { "persistence", "aof_enabled", "aof_enabled", "Always 1" },
   { "persistence", "aof_current_size", "aof_current_size_bytes", "Size of the log" },
-  { "persistence", "aof_last_write_status", "aof_last_write_status", "1, or 0 where the disk refuses writes" },
-  { "stats", "total_connections_received", "connections_received_total", "Clients that have connected" },
-  { "stats", "total_commands_processed", "commands_processed_total", "Commands that have run" },
-  { "stats", "total_net_input_bytes", "net_input_bytes_total", "Bytes that clients have sent" },
-  { "stats", "total_net_output_bytes", "net_output_bytes_total", "Bytes that clients were sent" },
-  { "stats", "rejected_connections", "rejected_connections_total", "Clients that were one too many" },
-  { "stats", "expired_keys", "expired_keys_total", "Keys whose time was over" },
-  { "stats", "evicted_keys", "evicted_keys_total", "0, as none is" },
-  { "stats", "keyspace_hits", "keyspace_hits_total", "Reads that found their key" },
-  { "stats", "keyspace_misses", "keyspace_misses_total", "Reads that did not" },
+  { "persistence", "aof_last_write_status", "aof_last_write_status", "0 if the disk refuses writes, else 1" },
+  { "stats", "total_connections_received", "connections_received_total", "Accepted connections" },
+  { "stats", "total_commands_processed", "commands_processed_total", "Processed commands" },
+  { "stats", "total_net_input_bytes", "net_input_bytes_total", "Bytes received from clients" },
+  { "stats", "total_net_output_bytes", "net_output_bytes_total", "Bytes sent to clients" },
+  { "stats", "rejected_connections", "rejected_connections_total", "Connections over maxclients" },
+  { "stats", "expired_keys", "expired_keys_total", "Expired keys" },
+  { "stats", "evicted_keys", "evicted_keys_total", "Evicted keys" },
+  { "stats", "keyspace_hits", "keyspace_hits_total", "Successful key lookups" },
+  { "stats", "keyspace_misses", "keyspace_misses_total", "Failed key lookups" },
   { "stats", "pubsub_channels", "pubsub_channels", "Channels with subscribers" },
   { "stats", "pubsub_patterns", "pubsub_patterns", "Patterns with subscribers" },
-  { "replication", "connected_slaves", "connected_slaves", "Members that follow this one" },
-  { "replication", "master_repl_offset", "master_repl_offset", "The last entry of the cluster's log" },
-  { "cpu", "used_cpu_sys", "cpu_sys_seconds_total", "Time of processors in the kernel" },
-  { "cpu", "used_cpu_user", "cpu_user_seconds_total", "Time of processors in the node" },
+  { "replication", "connected_slaves", "connected_slaves", "Connected followers" },
+  { "replication", "master_repl_offset", "master_repl_offset", "Index of the last log entry" },
+  { "cpu", "used_cpu_sys", "cpu_sys_seconds_total", "System CPU time" },
+  { "cpu", "used_cpu_user", "cpu_user_seconds_total", "User CPU time" },
 }
 
 local function put(writer, name, help, value, labels)
@@ -58,7 +58,7 @@ local function put_fields(writer, ctx)
     put(writer, name, help, tonumber(value) or value == "ok" and 1 or 0)
   end
   local replication, server = sections.replication, sections.server
-  put(writer, "instance_info", "What the node is", 1, {
+  put(writer, "instance_info", "Information about the node", 1, {
     redis_version = server.redis_version, redis_mode = server.redis_mode, role = replication.role,
     tcp_port = server.tcp_port,
   })
@@ -71,12 +71,12 @@ local function put_commands(writer, node, commands)
   for _, name in ipairs(sorted.keys(commands)) do
     local of, labels = commands[name], { cmd = name }
     put(writer, "commands_total", "Calls of a command", of.calls, labels)
-    put(writer, "commands_duration_seconds_total", "Time that it took", of.microseconds / 1e6, labels)
-    put(writer, "commands_failed_calls_total", "Calls that gave an error", of.failed, labels)
-    put(writer, "commands_rejected_calls_total", "Calls that could not run", of.rejected, labels)
+    put(writer, "commands_duration_seconds_total", "Total execution time of a command", of.microseconds / 1e6, labels)
+    put(writer, "commands_failed_calls_total", "Failed calls of a command", of.failed, labels)
+    put(writer, "commands_rejected_calls_total", "Rejected calls of a command", of.rejected, labels)
   end
   for _, code in ipairs(sorted.keys(node.stats.codes)) do
-    put(writer, "errors_total", "Replies that are errors, by their first word", node.stats.codes[code], { err = code })
+    put(writer, "errors_total", "Error replies, by code", node.stats.codes[code], { err = code })
   end
 end
 
@@ -98,7 +98,7 @@ local function put_times(writer, commands)
       counts[i] = counts[i] + count
     end
   end
-  writer:put_histogram("lunode_command_seconds", "How long commands ran", BOUNDS, counts, seconds)
+  writer:put_histogram("lunode_command_seconds", "Execution time of commands", BOUNDS, counts, seconds)
 end
 
 local function put_databases(writer, ctx)
@@ -118,7 +118,7 @@ function M.collect(node, writer)
     return
   end
   node:read_clock()
-  put(writer, "up", "1: the node answers", 1)
+  put(writer, "up", "Always 1", 1)
   put_fields(writer, node.ctx)
   local commands = node.timing:commands()
   put_commands(writer, node, commands)
@@ -128,8 +128,8 @@ function M.collect(node, writer)
   writer:put("lunode_waiting_entries", "gauge", "Entries that wait for the disk or for other members",
     node.writes:count_waiting())
   local scripts = node.scripts
-  put(writer, "number_of_cached_scripts", "Scripts of clients, compiled", scripts and scripts.cache.compiled_count or 0)
-  writer:put("lunode_scripts_memory_bytes", "gauge", "Memory that scripts of clients have",
+  put(writer, "number_of_cached_scripts", "Cached scripts", scripts and scripts.cache.compiled_count or 0)
+  writer:put("lunode_scripts_memory_bytes", "gauge", "Memory used by client scripts",
     scripts and scripts.cache.state:memory() or 0)
   parts.log(writer, node.replica.log:stats())
   parts.store(writer, node.replica.store:stats())
