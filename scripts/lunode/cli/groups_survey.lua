@@ -26,8 +26,10 @@ end
 ---@param state table?
 ---@return string?
 local function problem_of(state)
-  return not state and "down" or state.diverged and "diverged" or state.full and "disk full"
-    or not state.leader and "cut off" or nil
+  if not state then
+    return "down"
+  end
+  return state.diverged and "diverged" or state.full and "disk full" or not state.leader and "cut off" or nil
 end
 
 ---@param names string[]

@@ -60,14 +60,15 @@ local function describe_group(map, name, slots, status)
   for _, id in ipairs(health.down or {}) do
     is_down[id] = true
   end
+  local leader = status and status.leader
   local addresses = maps.with(is_down, group.nodes) -- a member that never started is not in the map
   for i, id in ipairs(sorted.keys(addresses)) do
     members[i] = { id = id, address = group.nodes[id] or "", down = is_down[id] == true }
   end
   return {
-    name = name, leader = status and status.leader, slots = slots, members = members, blocked = health.blocked,
+    name = name, leader = leader, slots = slots, members = members, blocked = health.blocked,
     state = group.removing and slots == 0 and "removing" or not status and "unknown"
-      or not status.leader and "no leader" or next(is_down) and "degraded" or "ok",
+      or not leader and "no leader" or next(is_down) and "degraded" or "ok",
   }
 end
 
@@ -120,7 +121,7 @@ function M.of(place, topology)
   ---@type lunode.groups.overview
   local overview = {
     name = map.name, group = place.name, version = map.version, slots = map.slots, groups = {}, moves = {},
-    etcd = not topology and "none" or topology.reachable and "ok" or "unreachable", problems = {},
+    etcd = topology and (topology.reachable and "ok" or "unreachable") or "none", problems = {},
     unavailable = maps.SLOTS,
   }
   for i, name in ipairs(maps.names(map)) do
