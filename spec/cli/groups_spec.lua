@@ -136,6 +136,31 @@ g1 → g3  5461 slots  5462-10922
     assert.matches("g1 +n1 +n1 +16,384 .* 400  ok", run "groups")
   end)
 
+  it("gives up a lost group's keys only if it is asked to, and says which", function()
+    local nodes, start, run = store()
+    start(1)
+    run("add-group", "g1")
+    start(2)
+    run("move", tostring(require("lunode.slot").of "key"), "g2")
+    nodes[1]:client():call("SET", "key", "old")
+    nodes[2]:stop()
+    start(2)
+    local function old_group()
+      return maps.decode(nodes[1]:client():call("GROUPS", "MAP")).groups.g2
+    end
+    wait.till(function()
+      return (old_group().waiting or {}).is_down
+    end, 60)
+    local number, address = old_group().number, "127.0.0.1:" .. nodes[1].port
+    local code, _, err = lunode.run { "cluster", "add-group", "g2", "--yes", "--node", address }
+    assert.equal(1, code)
+    assert.matches("nothing was changed.*replace%-group g2", err)
+    assert.matches("lost: all keys of", run("remove-group", "g2", "--dry-run"))
+    assert.equal(number, old_group().number)
+    run("remove-group", "g2")
+    assert.equal(resp.null, nodes[1]:client():call("GET", "key"))
+  end)
+
   it("restores a group, which has the slots that the map gives it now", function()
     local nodes, start, run = store()
     start(1)

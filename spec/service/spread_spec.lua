@@ -1,6 +1,7 @@
 -- Services whose operations have keys, spread over groups.
 
 local kit = require "spec.service.kit"
+local mailbox = require "spec.support.mailbox"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
 
@@ -201,3 +202,32 @@ sim_it("a shard's leader that stops listening hands over without an error", { se
     return cluster.members[leader].closed
   end)
 end)
+
+sim_it("a service answers forwarded calls, waits and watches when another group's leader freezes",
+  { seeds = 1, full = 20 }, function(world)
+    local cluster = kit.start(world, mailbox.sharded_script(), { members = { g1 = 3, g2 = 1 } })
+    local other = { cluster.addresses[4] }
+    cluster.groups:order("add-group", "g1")
+    cluster:wait_for_moves()
+    cluster:run(function(c)
+      assert(not select(2, c:put("k", "started", true)))
+    end, other)
+    local taker = cluster:send("g2-1", "take", "k", "job/", 100)
+    local watcher = cluster:spawn(function(c)
+      local watch = assert(c:watch("box/", { key = "k" }))
+      repeat
+        local change = assert(watch:next()).changes[1]
+      until change
+      return true
+    end, other)
+    world:run(1)
+    world:pause((cluster:roles { "g1-1", "g1-2", "g1-3" }))
+    cluster:wait(cluster:send("g2-1", "add", "k", "count"), 10) -- a result or an error
+    for _, row in ipairs { "job/1", "box/1" } do
+      cluster:spawn(function(c)
+        assert(not select(2, c:put("k", row, "v")))
+      end, other)
+    end
+    assert.equal("v", (cluster:wait(taker, 15)))
+    assert.is_true(cluster:wait(watcher, 15))
+  end)

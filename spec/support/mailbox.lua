@@ -7,13 +7,15 @@ local M = {}
 
 M.SCRIPT = "spec/service/mailbox.lua"
 
+function M.sharded_script()
+  return tmp.write(tmp.dir() .. "/mailbox.lua", (tmp.read(M.SCRIPT):gsub("spread = false", "spread = true")))
+end
+
 ---Starts the service, and waits until it has a leader.
 ---@return string[] addresses, table files, table? groups
 function M.simulate(world, members)
-  local is_sharded = type(members) == "table"
-  local script = is_sharded
-    and tmp.write(tmp.dir() .. "/mailbox.lua", (tmp.read(M.SCRIPT):gsub("spread = false", "spread = true")))
-  local addresses, files, groups = service.simulate(world, script or M.SCRIPT, members)
+  local script = type(members) == "table" and M.sharded_script() or M.SCRIPT
+  local addresses, files, groups = service.simulate(world, script, members)
   if groups then
     groups:order("add-group", "g1")
   end

@@ -17,6 +17,8 @@ local SETTLING = 5   -- seconds in which groups that have just been started are 
 local ATTEMPTS = 5   -- to change a map that changes meanwhile
 
 local NOT_CONFIRMED = "nothing was changed: that was no yes (--yes says so without being asked)"
+local NOT_ADDED = "group %s exists and is down, and another cluster waits under its name; nothing was changed. Restart "
+  .. "the group's own nodes, or run `lunode cluster replace-group %s`, which shows what would be lost"
 local NOT_IN_TIME = "not within %g s; it goes on, see `lunode cluster groups`"
 
 ---Sends a command to a node. Returns the reply; or nil, a message, and the error's code if the node has replied.
@@ -274,8 +276,8 @@ local function replace(given, ask, words, names)
   return 0
 end
 
--- Whether add-group means a new cluster whose name still belongs to a group that is certainly not running.
-local function adds_replacement(given, ask, name)
+-- Whether a group is certainly not running, and another cluster waits to take its name.
+local function is_lost(given, ask, name)
   local map = map_of(given, ask, "MAP")
   local group = map and map.groups[name]
   return group and group.waiting and group.waiting.is_down
@@ -350,7 +352,9 @@ function M.run(names, given, ask)
     end, given.timeout)
   elseif names[1] == "replace-group" then
     return replace(given, ask, words_of(names, given), { table.unpack(names, 2) })
-  elseif names[1] == "add-group" and adds_replacement(given, ask, names[2]) then
+  elseif names[1] == "add-group" and is_lost(given, ask, names[2]) then
+    return files.complain(NOT_ADDED:format(names[2], names[2]))
+  elseif names[1] == "remove-group" and is_lost(given, ask, names[2]) then -- its slots can leave only a running group
     local code = replace(given, ask, { "replace-group", names[2] }, { names[2] })
     if code ~= 0 or given["dry-run"] then
       return code
