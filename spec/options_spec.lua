@@ -23,7 +23,8 @@ kit.describe("a misspelt option", function(world)
     misuse("unknown option 'engin'; did you mean engine?", function() world.store.open("d", { engin = "memory" }) end)
     misuse("did you mean segment_size?", function() world.log.open("d", { segmentsize = 4096 }) end)
     misuse("unknown option 'revers'; did you mean reverse?", function() rows:scan("a", "b", { revers = true }) end)
-    misuse("unknown option 'x'; known are create, memory, segment_size", function() world.log.open("d", { x = 1 }) end)
+    misuse("unknown option 'x'; expected one of create, memory, segment_size",
+      function() world.log.open("d", { x = 1 }) end)
   end)
 end)
 

@@ -16,38 +16,39 @@ local function verb_module(name)
 end
 
 local SUMMARY = {
-  run = "run a Lua script, then the loop until nothing is active",
-  new = "write the beginning of a service: its script, its spec",
-  reload = "have the members of a service take new code",
-  repl = "open a Lua prompt, and poke other nodes from it",
+  run = "run a Lua script or a service",
+  new = "create a service with a script and a spec",
+  reload = "hot-reload the code of a running service",
+  repl = "open a Lua prompt with clients for other nodes",
   attach = "open a prompt inside a running node",
-  kv = "run a key-value node that Redis clients talk to",
-  cluster = "look after a cluster of key-value nodes",
-  trace = "show what a command goes through in a cluster",
-  import = "bring the keys of a Redis server into a node",
-  backup = "copy the data of a node, running or not",
-  restore = "copy a backup into a new data directory",
-  check = "look for damage in a data directory",
-  dump = "show what is in a data directory",
-  test = "run specs, on the real world and in the simulator",
+  kv = "run a Redis-compatible key-value node",
+  cluster = "manage a cluster or a sharded deployment",
+  trace = "trace a command through a cluster",
+  import = "import the keys of a Redis server or dump file",
+  backup = "back up a running or stopped node",
+  restore = "restore a backup into a new data directory",
+  check = "check a data directory for corruption",
+  dump = "print the contents of a data directory",
+  test = "run specs, with real I/O or in the simulator",
   version = "print the version",
-  help = "explain a verb",
+  help = "show the help for a subcommand",
 }
 
 M.VERBS, M.SUMMARY = VERBS, SUMMARY -- for man pages
 
 local HELP = {
-  version = "usage: lunode version\n\nPrints the versions of lunode and of its Lua, and its commit or package.",
-  help = "usage: lunode help [VERB]\n\nExplains the verb, or lists them all.",
+  version = "usage: lunode version\n\nPrints the lunode version, the Lua version, "
+    .. "and the commit or package of this build.",
+  help = "usage: lunode help [SUBCOMMAND]\n\nShows the help for a subcommand, or lists all subcommands.",
 }
 
 local function short_help()
-  local lines = { "lunode: the Lua-scriptable network node", "", "usage: lunode VERB [ARGUMENT…]", "" }
+  local lines = { "lunode: the Lua-scriptable network node", "", "usage: lunode SUBCOMMAND [ARGUMENT…]", "" }
   for _, verb in ipairs(VERBS) do
     lines[#lines + 1] = ("  %-8s %s"):format(verb, SUMMARY[verb])
   end
   lines[#lines + 1] = ""
-  lines[#lines + 1] = "`lunode help VERB` tells more. Exit codes: 0 all well, 1 it failed, 2 wrong usage."
+  lines[#lines + 1] = "Run `lunode help SUBCOMMAND` for details. Exit codes: 0 success, 1 failure, 2 usage error."
   return table.concat(lines, "\n")
 end
 
@@ -57,7 +58,7 @@ local function usage_error(text)
 end
 
 local function unknown_verb(word)
-  return usage_error(("unknown verb %q%s"):format(word, suggest.hint(word, VERBS)))
+  return usage_error(("unknown subcommand %q%s"):format(word, suggest.hint(word, VERBS)))
 end
 
 local function is_help(word)
@@ -106,7 +107,7 @@ end
 function verbs.help(words)
   local verb = words[2]
   if words[3] then
-    return usage_error("help takes one verb")
+    return usage_error("help takes at most one subcommand")
   elseif not verb or is_help(verb) then
     print(short_help())
     return 0

@@ -44,7 +44,7 @@ describe("a backup of a node with a private directory of the same name", functio
     client:call("HSET", "hash", "field", "\0\255")
     ok("backup", node.dir, out .. "/copy")
     ok("check", out .. "/copy")
-    assert.matches("holds data already", (select(3, lunode.run { "backup", node.dir, out .. "/copy" })))
+    assert.matches("already contains data", (select(3, lunode.run { "backup", node.dir, out .. "/copy" })))
     local copy = lunode.kv({ dir = out .. "/copy" }):client()
     for _, words in ipairs { { "DBSIZE" }, { "GET", "big:5" }, { "GET", "" }, { "HGETALL", "hash" } } do
       assert.same(client:call(table.unpack(words)), copy:call(table.unpack(words)))

@@ -72,7 +72,7 @@ describe("lunode check", function()
     local node = lunode.kv {}
     node:client():call("SET", "a", "1")
     local report = check(0, node.dir)
-    has("\nnot checked: the store, as process " .. node.process.pid .. " has it open: make a backup", report)
+    has("\nnot checked: the store, because process " .. node.process.pid .. " has it open: make a backup", report)
     has(": no damage in what was checked\n$", report)
     assert.is_nil(report:find("\nstore:", 1, true))
     assert.equal("1", node:client():call("GET", "a"))
@@ -87,7 +87,7 @@ describe("lunode check", function()
     end
     data.sh("truncate -s " .. ends + 60 .. " %s", path)
     local report = check(0, dir)
-    has("\nnote: log: a torn tail in segment 0000000000000001 at offset " .. ends .. " .*the next start cuts it off\n",
+    has("\nnote: log: a torn tail in segment 0000000000000001 at offset " .. ends .. " .*the next start truncates it\n",
       report)
     has("entries 1 to 201, ", report)
     has(": no damage\n$", report)
@@ -117,10 +117,10 @@ describe("lunode check", function()
     local path = data.sh("ls -S %s/*.ldb | head -1", dir .. "/db"):gsub("\n", "")
     data.flip(path, 500000)
     local report = check(1, dir)
-    has("\ndamage: store: rows behind [^\n]* cannot be read: ", report)
+    has("\ndamage: store: rows after [^\n]* cannot be read: ", report)
     assert.is_nil(report:find("lunode-view", 1, true), report)
     local rows = tonumber(report:match("\nstore: (%d+) rows"))
-    assert.is_true(rows > 20 and rows < 216, report)
+    assert.is_true(rows > 20 and rows < 216 + (10 << 20) // keys.STRING_CHUNK, report)
     assert.equal("", data.sh("find ${TMPDIR:-/tmp} -maxdepth 1 -name 'lunode-view-*' -user $(id -u) -newer %s", path))
   end)
 
@@ -136,17 +136,18 @@ describe("lunode check", function()
   it("holds keys against the expiry index and the counts", function()
     local row = keys.row "soon"
     for _, case in ipairs {
-      { "is missing in the expiry index", function(handle)
+      { "is missing from the expiry index", function(handle)
         handle:delete_range(keys.EXPIRY_START, keys.SYSTEM_START)
         handle:put(keys.expiry_row(keys.expiry(handle:get(row)) + 1, row), "") -- too late
       end },
       { "of the expiry index is malformed", function(handle)
         handle:put(keys.expiry_row(5, "\xFF"), "\0\0\0\5row")
       end },
-      { "the counts say 202 keys, 2 of them expire, and there are 201 and 2", function(handle)
+      { "the stored counts are 202 keys and 2 with an expiry time, but the actual counts are 201 and 2",
+        function(handle)
         handle:delete(keys.row "key:7")
       end },
-      { 'the row of key "astray" is not where the key belongs', function(handle)
+      { 'key "astray" is stored under the wrong prefix', function(handle)
         local astray = keys.row "astray"
         handle:put("\0\0" .. astray:sub(3), keys.string_value "x")
       end },
@@ -156,10 +157,10 @@ describe("lunode check", function()
       { 'the value of key "key:8" is malformed', function(handle)
         handle:put(keys.row "key:8", "\x44\1\1a") -- a hash of a field without a value
       end },
-      { "the row of the counts is malformed", function(handle)
+      { "the key count row is malformed", function(handle)
         handle:put(keys.COUNT_ROW, "3")
       end },
-      { 'its keys have format "9"', function(handle)
+      { 'the keys have format "9"', function(handle)
         handle:put(keys.FORMAT_ROW, "9")
       end },
     } do
@@ -189,12 +190,12 @@ describe("lunode check", function()
       handle:put(keys.VERSION_ROW, keys.version_value(3))
     end)
     local report = check(1, dir)
-    has("version 1 in slot %d+, 1 rows of elements are missing", report)
-    has("version 9 in slot 5, 1 rows of elements are there that it does not count", report)
+    has("version 1 in slot %d+: 1 element rows are missing", report)
+    has("version 9 in slot 5: 1 element rows are not included in its count", report)
     has('key "none" is a collection of 0 elements', report)
-    has("version 2 in slot %d+, 3 rows of elements are there that it does not count", report)
+    has("version 2 in slot %d+: 3 element rows are not included in its count", report)
     has('the value of key "long" is malformed', report)
-    has('key "elsewhere" has version 4, and the last one that was given is 3', report)
+    has('key "elsewhere" has version 4, but the last assigned version is 3', report)
   end)
 
   it("notes rows that no key-value node makes", function()
@@ -202,7 +203,7 @@ describe("lunode check", function()
     tamper(dir, function(handle)
       handle:put("\xC0mine", "1")
     end)
-    has("\nnote: store: 1 row that a key%-value node does not make", check(0, dir))
+    has("\nnote: store: 1 row that a key%-value node does not create", check(0, dir))
   end)
 
   it("says that a directory is none of ours, or not there", function()

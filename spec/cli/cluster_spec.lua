@@ -109,12 +109,12 @@ end
 
 describe("lunode cluster", function()
   local wrong = {
-    { "a verb is needed: status, add, promote" },
-    { 'unknown verb "stats"; did you mean status?', "stats" },
-    { "status: nothing more is needed, and 1 word was given", "status", "n1" },
-    { "add: ID and HOST:PORT are needed, and 1 word was given", "add", "n4" },
+    { "a subcommand is required: status, add, promote" },
+    { 'unknown subcommand "stats"; did you mean status?', "stats" },
+    { "status: no argument is expected, but 1 argument was given", "status", "n1" },
+    { "add: ID and HOST:PORT are expected, but 1 argument was given", "add", "n4" },
     { 'add: "here" is not acceptable; give HOST:PORT', "add", "n4", "here" },
-    { "promote: ID is needed, and 0 words were given", "promote" },
+    { "promote: ID is expected, but 0 arguments were given", "promote" },
     { 'unknown option --nod; did you mean --node?', "status", "--nod", "x" },
     { '--node: "x" is not acceptable; give HOST:PORT', "status", "--node", "x" },
     { '--timeout: "0" is not acceptable; give seconds', "wait", "--timeout=0" },
@@ -142,9 +142,9 @@ end)
 describe("lunode kv, as a member of a cluster", function()
   local listen = { "--listen", "127.0.0.1:0" }
   local refusals = {
-    { 2, "--id is for a member of a cluster, which needs --id NAME and --cluster-listen HOST:PORT", "--id=n1" },
-    { 2, "--join is for a member of a cluster", "--join", "127.0.0.1:1" },
-    { 2, "--cluster-init is for those who found a cluster, --join for those who come later", "--id=n1",
+    { 2, "--id applies only to cluster members; also give --id NAME and --cluster-listen HOST:PORT", "--id=n1" },
+    { 2, "--join applies only to cluster members", "--join", "127.0.0.1:1" },
+    { 2, "--cluster-init bootstraps a new cluster and --join joins an existing one", "--id=n1",
       "--cluster-listen=127.0.0.1:1", "--join=127.0.0.1:2", "--cluster-init=n1=127.0.0.1:1" },
     { 2, "--cluster-init: this member, n3, is not among n1, n2", "--id=n3", "--cluster-listen=127.0.0.1:1",
       "--cluster-init=n1=127.0.0.1:1,n2=127.0.0.1:2" },
@@ -152,14 +152,14 @@ describe("lunode kv, as a member of a cluster", function()
       "--cluster-listen=127.0.0.1:1", "--cluster-init=n1=127.0.0.1:1,n1=127.0.0.1:2" },
     { 2, '--cluster-listen: "127.0.0.1:0" is not acceptable', "--id=n1", "--cluster-listen=127.0.0.1:0" },
     { 2, '--id: "a b" is not acceptable', "--id=a b", "--cluster-listen=127.0.0.1:1" },
-    { 2, "--cluster-listen 0.0.0.0:1: other machines reach that, so the members need a secret", "--id=n1",
+    { 2, "--cluster-listen 0.0.0.0:1 is reachable from other machines, so the members need a secret", "--id=n1",
       "--cluster-listen=0.0.0.0:1" },
     { 2, "--cluster-secret: a secret has at least 16 bytes", "--id=n1", "--cluster-listen=127.0.0.1:1",
       "--cluster-secret=short" },
     { 2, "--heartbeat-interval 200 is too long for an --election-timeout of 300: give at most 100", "--id=n1",
       "--cluster-listen=127.0.0.1:1", "--heartbeat-interval=200" },
     { 2, '--election-timeout: "5" is not acceptable; give milliseconds, from 50 to 60000', "--election-timeout=5" },
-    { 2, "--election-timeout is for a member of a cluster", "--election-timeout=500" },
+    { 2, "--election-timeout applies only to cluster members", "--election-timeout=500" },
     { 1, "the secret cannot be read: nowhere: No such file", "--id=n1", "--cluster-listen=127.0.0.1:1",
       "--cluster-secret-file=nowhere" },
   }
@@ -268,25 +268,25 @@ describe("lunode cluster, beside three members with a secret and a password", fu
     c:member("n4", "--join", "127.0.0.1:" .. c.ports[other(c, leader)])
     c:ok("n1", "wait", "n4")
     assert.equal("v", c:call("n4", "GET", "k"))
-    assert.equal("n4 is a learner now\n", c:ok("n4", "demote", "n4"))
+    assert.equal("n4 is now a learner\n", c:ok("n4", "demote", "n4"))
     local code, _, err = c:run("n1", "wait", "n4", "--timeout", "0.1")
-    assert.same({ 1, "lunode: not within 0.1 s: n4 is a learner\n" }, { code, err })
-    assert.equal("n4 is a voter now\n", c:ok("n2", "promote", "n4"))
-    assert.truthy(c:ok("n3", "remove", "n4"):find "n4 is no member any more")
-    assert.truthy(c:ok("n1", "status"):find "\nremoved for good: n4\n")
+    assert.same({ 1, "lunode: timed out after 0.1 s: n4 is a learner\n" }, { code, err })
+    assert.equal("n4 is now a voter\n", c:ok("n2", "promote", "n4"))
+    assert.truthy(c:ok("n3", "remove", "n4"):find "n4 is no longer a member")
+    assert.truthy(c:ok("n1", "status"):find "\npermanently removed: n4\n")
 
     c:member("n5")
     redis.wait_ready("127.0.0.1", c.clients.n5, c.nodes.n5.process, c.password)
     code, out = c:run("n5", "status")
-    assert.same({ 1, "n5 waits to be added to a cluster\n" }, { code, out })
-    assert.truthy(c:ok("n1", "add", "n5", "127.0.0.1:" .. c.ports.n5):find "n5 is a learner now")
-    assert.equal("n5 is a voter now\n", c:ok("n1", "promote", "n5"))
+    assert.same({ 1, "n5 is waiting to be added to a cluster\n" }, { code, out })
+    assert.truthy(c:ok("n1", "add", "n5", "127.0.0.1:" .. c.ports.n5):find "n5 is now a learner")
+    assert.equal("n5 is now a voter\n", c:ok("n1", "promote", "n5"))
     c:ok("n1", "wait")
 
     local to = other(c, c:leader())
-    assert.equal(to .. " leads now\n", c:ok("n1", "transfer", to))
+    assert.equal(to .. " is now the leader\n", c:ok("n1", "transfer", to))
     assert.equal(to, c:leader())
-    assert.equal(to .. " leads now\n", c:ok("n1", "transfer", to))
+    assert.equal(to .. " is now the leader\n", c:ok("n1", "transfer", to))
 
     for _, case in ipairs {
       { "n9 is not a member; add it first", "promote", "n9" }, { "n9 is not a member", "remove", "n9" },
@@ -319,7 +319,7 @@ describe("lunode cluster, beside three members with a secret and a password", fu
       code, out, err = c:run("n1", "wait", "leader", "--timeout", "0.3")
       return code == 1
     end, 20, "n1 to step down")
-    assert.equal("lunode: not within 0.3 s: there is no leader\n", err)
+    assert.equal("lunode: timed out after 0.3 s: there is no leader\n", err)
     assert.equal("", out)
     out = select(2, c:run("n1", "status"))
     assert.truthy(out:find ": no leader is known to n1; 3 voters, quorum 2\n", out)
@@ -377,7 +377,7 @@ describe("lunode cluster recover", function()
     local dir = c.dir .. "/n1"
     local code, out, err = lunode.run { "cluster", "recover", dir, "--yes" }
     assert.same({ 1, "" }, { code, out })
-    assert.truthy(err:find "in use by process %d+; stop it; only a member that is stopped can be recovered\n$", err)
+    assert.truthy(err:find "in use by process %d+; stop it; only a stopped member can be recovered\n$", err)
 
     for _, id in ipairs(c.ids) do
       c.nodes[id]:kill9()
@@ -386,19 +386,21 @@ describe("lunode cluster recover", function()
       data.sh("chown nobody %s", dir)
       code, out, err = lunode.run { "cluster", "recover", dir, "--yes" }
       assert.same({ 1, "" }, { code, out })
-      assert.truthy(err:find "belongs to nobody, who could not open what another user writes there; run this as nobody")
+      assert.truthy(err:find("belongs to nobody, who could not open files that another user writes there; "
+        .. "run this command as nobody"))
       data.sh("chown root %s", dir)
     end
     code, out, err = lunode.run { "cluster", "recover", dir, stdin = "no\n" }
     assert.equal(1, code)
-    assert.truthy(out:find("holds n1 of the cluster %x+, whose other members are n2 %(voter, 127.0.0.1:%d+%), n3"), out)
-    assert.truthy(out:find "Its log ends with entry %d+ of term %d+; its last command is of 20%d%d%-", out)
-    assert.truthy(out:find "Lost is what the others have acknowledged and this one has not got", out)
-    assert.truthy(err:find "nothing was changed: that was no yes", err)
+    assert.truthy(out:find("contains member n1 of the cluster %x+, whose other members are n2 %(voter, "
+      .. "127.0.0.1:%d+%), n3"), out)
+    assert.truthy(out:find "Its log ends with entry %d+ of term %d+; its last command was written at 20%d%d%-", out)
+    assert.truthy(out:find "acknowledged but this member did not receive will be lost", out)
+    assert.truthy(err:find "nothing was changed: not confirmed", err)
 
     code, out, err = lunode.run { "cluster", "recover", dir, stdin = "yes\n" }
     assert.same({ 0, "" }, { code, err })
-    assert.truthy(out:find "n1 is the only member of the cluster %x+ now%. Start it as before; then let others")
+    assert.truthy(out:find "n1 is now the only member of the cluster %x+%. Start it as before, then add other members")
     code, out, err = lunode.run { "cluster", "recover", dir, "--yes" }
     assert.same({ 1, "" }, { code, out })
     assert.truthy(err:find "n1 is its cluster's only voter already: start it", err)

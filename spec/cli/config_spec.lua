@@ -44,8 +44,8 @@ describe("a config file", function()
   end)
 
   it("is refused when it sets nothing", function()
-    refused('local listen = "a:1"', "node.lua: it sets nothing: `local` keeps a value in the file")
-    refused('local node = { listen = "a:1" }', "node.lua: it sets nothing: .* a table wants `return` before it")
+    refused('local listen = "a:1"', "node.lua: the file sets nothing: `local` variables are not settings")
+    refused('local node = { listen = "a:1" }', "node.lua: the file sets nothing: .* a table needs `return` before it")
   end)
 
   it("is refused where a text lacks its quotes", function()
@@ -67,9 +67,9 @@ describe("a config file", function()
   end)
 
   it("cannot run for ever, nor take all the memory", function()
-    refused("while true do end", ":1: it runs for too long")
-    refused("local function f() return f() end f()", ":1: it runs for too long")
-    refused('local s = "xxxxxxxx" while true do s = s .. s end', ":1: it takes too much memory")
+    refused("while true do end", ":1: evaluation took too long")
+    refused("local function f() return f() end f()", ":1: evaluation took too long")
+    refused('local s = "xxxxxxxx" while true do s = s .. s end', ":1: evaluation used too much memory")
   end)
 
   it("cannot be bytecode", function()

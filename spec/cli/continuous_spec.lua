@@ -80,10 +80,10 @@ describe("a continuous backup", function()
     assert.equal(1, #data.sh("ls %s", out):gsub("[^\n]", ""))
     local code, _, err = lunode.run { "restore", "--to", "2001-02-03 04:05", out, tmp.dir() .. "/x" }
     assert.equal(1, code)
-    assert.is_truthy(err:find("goes back to 20%d%d%-[^ ]* %(entry %d+%), and no further"), err)
+    assert.is_truthy(err:find("covers nothing before 20%d%d%-[^ ]* %(entry %d+%)"), err)
     code, _, err = lunode.run { "restore", "--to", "2026-02-30 04:05", out, tmp.dir() .. "/x" }
     assert.equal(2, code)
-    assert.is_truthy(err:find "give a moment, as in", err)
+    assert.is_truthy(err:find "give a time such as", err)
   end)
 
   it("follows a member of a cluster, and becomes the data of a node by itself", function()
@@ -124,7 +124,7 @@ describe("a continuous backup", function()
     node:start()
     set "another"
     wait.till(function()
-      return copier:stderr():find "a new copy begins: the log has entries 1 to 1, and none that follows yours"
+      return copier:stderr():find "starting a new base backup: the log has entries 1 to 1, and none that follows yours"
         and select(2, copier:stdout():gsub("following the log", "")) == 2
     end)
     assert.equal("another", restored "n")
@@ -159,7 +159,7 @@ describe("a continuous backup", function()
     follow()
     wait.till(function()
       local _, text = lunode.run { "check", out }
-      return #history.list(out) == 2 and text:find "goes back to" and not text:find "has a gap"
+      return #history.list(out) == 2 and text:find ": covers " and not text:find "has a gap"
     end, 20, "a second copy that joins the first")
     set "3"
     wait_for(3)
@@ -218,7 +218,7 @@ describe("a continuous backup", function()
       assert.equal("OK", client:call("SET", "big" .. i % 4, big).ok)
     end
     wait.till(function()
-      return copier:stderr():find "trying again"
+      return copier:stderr():find "retrying"
     end)
     set "last"
     data.sh("mount -o remount,size=400m %s", disk)

@@ -52,7 +52,8 @@ describe("lunode dump", function()
     local code, out, err = lunode.run { "dump", node.dir }
     assert.equal(1, code)
     has(' MSET "k1" ', out)
-    has("^lunode: the store in [^\n]* is not shown: process " .. node.process.pid .. " has it open; [^\n]*\n$", err)
+    has("^lunode: the store in [^\n]* is not shown because process " .. node.process.pid .. " has it open; [^\n]*\n$",
+      err)
     assert.is_truthy(dump(node.dir, "--log") == out)
   end)
 
@@ -68,7 +69,7 @@ describe("lunode dump", function()
     local code, out, err = lunode.run { "dump", "--log", node.dir }
     assert.equal(1, code)
     has("0000000000000001:256 damage: ", out)
-    has("^lunode: the log in [^\n]* is damaged; `lunode check ", err)
+    has("^lunode: the log in [^\n]* is damaged; run `lunode check ", err)
   end)
 
   it("ends in silence when nobody reads on", function()

@@ -59,12 +59,12 @@ describe("lunode on the command line", function()
 
   it("refuses an unknown verb, names the nearest, and exits 2", function()
     local code, out, err = lunode.run { "vk" }
-    assert.same({ 2, "", 'lunode: unknown verb "vk"; did you mean kv?\n' }, { code, out, err })
+    assert.same({ 2, "", 'lunode: unknown subcommand "vk"; did you mean kv?\n' }, { code, out, err })
     assert.equal(2, (lunode.run { "help", "versoin" }))
     code, out, err = lunode.run { "qqqqqqqq" }
     assert.equal("", out)
     assert.equal(2, code)
-    assert.is_truthy(err:find("known are " .. table.concat(VERBS, ", "), 1, true), err)
+    assert.is_truthy(err:find("expected one of " .. table.concat(VERBS, ", "), 1, true), err)
   end)
 
   it("refuses arguments that it has no use for", function()

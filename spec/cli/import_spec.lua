@@ -83,7 +83,7 @@ describe("lunode import", function()
     local node = lunode.kv()
     local import = lunode.start { "import", server.host .. ":" .. server.port, "--node", node.host .. ":" .. node.port }
     wait.till(function()
-      return import:stdout():find "Ctrl%-C ends it"
+      return import:stdout():find "press Ctrl%-C to finish"
     end)
     same(node)
     source:pipeline { { "INCR", "visits" }, { "DEL", "text" }, { "MULTI" }, { "LPOP", "list" }, { "SPOP", "mixed" },
@@ -100,7 +100,8 @@ describe("lunode import", function()
     wait.till(function()
       return target:call("LLEN", "while it was away") == 100
     end)
-    assert.matches("it has closed the connection; trying again\n.* is there again; nothing was missed", import:stdout())
+    assert.matches("it has closed the connection; retrying\n.* is reachable again; no changes were missed",
+      import:stdout())
     import:kill "INT"
     assert.equal(0, import:wait())
   end)
@@ -109,7 +110,7 @@ describe("lunode import", function()
     local node = lunode.kv()
     local import = lunode.start { "import", server.host .. ":" .. server.port, "--node", node.host .. ":" .. node.port }
     wait.till(function()
-      return import:stdout():find "Ctrl%-C ends it"
+      return import:stdout():find "press Ctrl%-C to finish"
     end)
     source:pipeline { { "CONFIG", "SET", "repl-backlog-size", "16kb" }, { "MULTI" },
       { "CLIENT", "KILL", "TYPE", "replica" }, { "SET", "text", ("x"):rep(1 << 17) }, { "EXEC" } }
@@ -126,7 +127,7 @@ describe("lunode import", function()
     node:client():call("RPUSH", "list", "one more")
     local code, _, err = lunode.run { "import", file, "--node", address }
     assert.equal(1, code)
-    assert.matches("has keys already; with %-%-add", err)
+    assert.matches("already has keys; give %-%-add", err)
     assert.equal(0, (lunode.run { "import", "--node", address, "--add", file }))
     same(node)
   end)
@@ -310,7 +311,7 @@ describe("lunode import is complete, or it fails:", function()
     source:pipeline { { "MULTI" }, { "INCR", "{a}n" }, { "INCR", "{b}n" }, { "EXEC" }, { "DEL", "{b}n" } }
     import:kill "INT"
     succeeds(import)
-    fails("has keys already", start_import(server, node))
+    fails("already has keys", start_import(server, node))
     source:pipeline { { "SELECT", 1 }, { "SET", "a", "of database 1" } }
     fails("keys in database 1", start_import(server, node, "--add", "--once"))
     assert.same({ "of database 0", "1" }, target:call("MGET", "a", "{a}n"))

@@ -48,7 +48,7 @@ describe("messages of the log", function()
     local node = lunode.kv { "--log-format=json" }
     assert.equal(0, node:stop())
     local message = json.decode(node.process:stderr():match "[^\n]+")
-    assert.equal("SIGTERM: answering what is under way, then ending", message.message)
+    assert.equal("SIGTERM: finishing requests in progress, then shutting down", message.message)
   end)
 
   it("have no other form", function()

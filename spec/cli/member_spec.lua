@@ -53,7 +53,7 @@ describe("the directory of a member that has ended", function()
     assert.equal(0, node:stop())
     local report = run(0, "check", dir)
     has("\nstore: .*; 101 keys, 0 of them expire; entries up to %d+\n", report)
-    has("\nnote: it is of the member n1 of the cluster", report)
+    has("\nnote: the directory belongs to member n1 of cluster", report)
     has(": no damage\n$", report)
   end)
 

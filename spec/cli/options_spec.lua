@@ -91,7 +91,7 @@ describe("a wrong setting is refused with its place and what is accepted:", func
     refused("unknown option --lisetn; did you mean --listen?", 2, { "--lisetn", "a:1" })
     refused("unknown option --lisetn; did you mean --listen?", 2, { "--lisetn=a:1" })
     refused(
-      "unknown option -x; known are --listen, --log-level, --size, --safe, --key-file, --config, --help",
+      "unknown option -x; expected one of --listen, --log-level, --size, --safe, --key-file, --config, --help",
       2,
       { "-x" }
     )
@@ -101,19 +101,19 @@ describe("a wrong setting is refused with its place and what is accepted:", func
     local path = write_config 'log_levle = "low"'
     refused(path .. ":1: unknown key log_levle; did you mean log_level?", 2, { "--config", path })
     path = write_config "return { 7 }"
-    refused(path .. ": unknown key 1; known are listen, log_level, size, safe, key_file", 2, { "--config", path })
+    refused(path .. ": unknown key 1; expected one of listen, log_level, size, safe, key_file", 2, { "--config", path })
   end)
 
   it("a config file that names a config file", function()
     local path = write_config 'config = "x"'
-    refused(path .. ":1: unknown key config; known are listen, log_level, size, safe, key_file", 2,
+    refused(path .. ":1: unknown key config; expected one of listen, log_level, size, safe, key_file", 2,
       { "--config", path })
   end)
 
   it("a config file that is missing or broken, which is no wrong usage", function()
     refused("config file: /no/such: No such file or directory", 1, { "--config", "/no/such" })
     local path = write_config "size ="
-    refused("config file: " .. path .. ":1: unexpected symbol near <eof>; its lines are as in: "
+    refused("config file: " .. path .. ":1: unexpected symbol near <eof>; expected lines such as: "
       .. 'listen = "127.0.0.1:7000"', 1, { "--config", path })
   end)
 

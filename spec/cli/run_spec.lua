@@ -115,7 +115,7 @@ describe("lunode run", function()
   it("needs a file, and has no options of its own", function()
     local code, _, err = lunode.run { "run" }
     assert.equal(2, code)
-    assert.is_truthy(err:find("^lunode: run needs the name of a script"), err)
+    assert.is_truthy(err:find("^lunode: run needs a script file"), err)
     code, _, err = lunode.run { "run", "--fast", "x.lua" }
     assert.equal(2, code)
     assert.is_truthy(err:find("^lunode: unknown option %-%-fast"), err)

@@ -50,7 +50,7 @@ describe("under systemd", function()
   it("a node serves though nobody listens there, and says so", function()
     local node = lunode.kv { env = { NOTIFY_SOCKET = socket .. "/no" } }
     assert.equal("PONG", node:client():call("PING").ok)
-    assert.is_truthy(node.process:stderr():find("the service manager was not told READY=1: ", 1, true))
+    assert.is_truthy(node.process:stderr():find("cannot send READY=1 to the service manager: ", 1, true))
     node.process:kill "HUP"
     wait.till(function()
       return node.process:stderr():find("SIGHUP: the configuration was read again", 1, true)

@@ -38,7 +38,7 @@ describe("lunode trace", function()
   end)
 
   it("says when nothing has come, and what it lacks", function()
-    assert.same({ 1, "", "lunode: no command on other has come\n" },
+    assert.same({ 1, "", "lunode: no command on other arrived before the timeout\n" },
       { lunode.run { "trace", "--node", at, "--timeout", "1", "other" } })
     assert.same({ 2, "", "lunode: trace needs a key (see `lunode help trace`)\n" }, { lunode.run { "trace" } })
   end)

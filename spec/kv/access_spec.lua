@@ -69,6 +69,6 @@ describe("commands with other names", function()
     end
     local code, _, err = lunode.run { "kv", "--rename-command", "GET" }
     assert.equal(2, code)
-    assert.is_truthy(err:find("names to names", 1, true), err)
+    assert.is_truthy(err:find("NAME=NEW pairs", 1, true), err)
   end)
 end)

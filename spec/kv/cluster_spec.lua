@@ -581,7 +581,7 @@ describe("the options of a member", function()
       return { dir = "x", id = id or "n1", cluster = cluster_options }
     end
     misuse("needs an id", function() kv.start { dir = "x", cluster = { listen = "127.0.0.1:1" } } end)
-    misuse("id is for a member of a cluster", function() kv.start { dir = "x", id = "n1" } end)
+    misuse("id applies only to cluster members", function() kv.start { dir = "x", id = "n1" } end)
     misuse("cluster.listen is missing", function() kv.start(given {}) end)
     misuse("unknown option cluster.lisen", function() kv.start(given { lisen = "x" }) end)
     misuse("cluster.init must be a table", function() kv.start(given { listen = "x", init = "y" }) end)

@@ -546,7 +546,7 @@ describe("an address that cannot be listened on", function()
     if tonumber(first) < 100 then
       pending("here all ports are for everyone")
     end
-    local pattern = "127%.0%.0%.1 port 99: Permission denied; ports below 1024 are for root"
+    local pattern = "127%.0%.0%.1 port 99: Permission denied; ports below 1024 require root"
     listen_refused("127.0.0.1:99", pattern, unprivileged)
   end)
 end)

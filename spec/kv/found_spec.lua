@@ -95,7 +95,8 @@ describe("a member that founds a cluster alone", function()
         "kv", "--listen=127.0.0.1:0", "--data=" .. node.dir, "--id=n1", "--cluster-listen=" .. where, option,
       }
       assert.equal(1, code)
-      assert.matches("or found a cluster from them: %-%-cluster%-init with n1 alone, and the others %-%-join\n$", err)
+      assert.matches("or bootstrap a cluster from the data: %-%-cluster%-init with only n1, "
+        .. "and %-%-join on the other members\n$", err)
     end
     node:start()
     assert_filled(node:client())

@@ -42,7 +42,7 @@ describe("a node with a certificate", function()
     start()
     local function assert_refused(reason)
       local log = reload(node)
-      assert.matches("the certificate stays as it is; .*" .. reason, log)
+      assert.matches("the certificate stays unchanged; .*" .. reason, log)
       assert.matches("not applied: the certificate", log)
       assert.equal("PONG\n", ping(good))
     end

@@ -86,7 +86,8 @@ describe("attach", function()
     local without = lunode.kv { "--no-console" }
     local status, _, err = attach(without, "-e", "1")
     assert.equal(1, status)
-    assert.equal(("lunode: there is no console at %s/console.sock: is the node running, and not with --no-console?\n")
+    assert.equal(("lunode: there is no console at %s/console.sock; check that the node is running without "
+      .. "--no-console\n")
       :format(without.dir), err)
   end)
 
@@ -95,7 +96,8 @@ describe("attach", function()
     node:kill9()
     local status, _, err = attach(node, "-e", "1")
     assert.equal(1, status)
-    assert.equal(("lunode: nobody listens at %s/console.sock: the node that made it has ended\n"):format(node.dir), err)
+    assert.equal(("lunode: nothing is listening at %s/console.sock: "
+      .. "the node that created the socket has exited\n"):format(node.dir), err)
     node:start()
     assert.equal("1\n", evaluate(node, "1"))
   end)
@@ -111,7 +113,7 @@ describe("attach", function()
     tmp.write(dir .. "/file.sock", "text")
     assert.matches("file.sock is not a console's socket", said(dir .. "/file.sock"))
     assert.matches("there is no console at .*/nowhere/console.sock", said(dir .. "/nowhere"))
-    assert.matches("at most 107 bytes", said(dir .. "/" .. ("d"):rep(120)))
+    assert.matches("limited to 107 bytes", said(dir .. "/" .. ("d"):rep(120)))
     local redis = process.start { "redis-server", "--port", "0", "--unixsocket", dir .. "/redis.sock", "--dir", dir }
     wait.till(function()
       return process.run { "test", "-S", dir .. "/redis.sock" } == 0
@@ -226,7 +228,7 @@ describe("attach", function()
     local t = terminal.start { lunode.bin, "attach", node.dir }
     t:wait(("127.0.0.1:%d>"):format(node.port))
     node:kill9()
-    t:wait "the node has gone"
+    t:wait "lost the connection to the node"
     assert.equal(1, t:ended())
   end)
 
@@ -368,13 +370,13 @@ describe("a console", function()
   it("does not keep a node from starting where it cannot be opened, unless it was asked for", function()
     local dir = tmp.dir() .. "/" .. ("d"):rep(90)
     local node = lunode.kv { dir = dir }
-    assert.matches("warn there is no console: ", node.process:stderr())
+    assert.matches("warn cannot open the console: ", node.process:stderr())
     assert.equal("PONG", node:client():call("PING").ok)
     assert.equal(0, node:stop())
     local status, _, err = lunode.run {
       "kv", "--listen", "127.0.0.1:0", "--data", tmp.dir() .. "/data", "--console", "/nowhere/at/all.sock",
     }
     assert.equal(1, status)
-    assert.matches("^lunode: there is no console: [^\n]*%(%-%-console PATH, %-%-no%-console%)\n$", err)
+    assert.matches("^lunode: cannot open the console: [^\n]*%(%-%-console PATH, %-%-no%-console%)\n$", err)
   end)
 end)

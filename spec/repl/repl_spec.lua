@@ -98,7 +98,7 @@ describe("lunode repl", function()
     end
     local code, _, err = lunode.run { "run", "--repl", "-" }
     assert.equal(2, code)
-    assert.matches("needs the name of a script", err)
+    assert.matches("needs a script file", err)
   end)
 
   it("pokes a real server from a script", function()

@@ -61,12 +61,12 @@ describe("members of a service", function()
     start(3)
     local node = "--node=" .. cluster.addresses[1]
     assert.equal(0, (run("cluster", "wait", node)))
-    assert.same({ 0, "n2 leads now\n" }, { run("cluster", "transfer", "n2", node) })
+    assert.same({ 0, "n2 is now the leader\n" }, { run("cluster", "transfer", "n2", node) })
     wait.till(function() -- each tells its address a little later
       local code, out = run("cluster", "status", node)
       return code == 0 and out:find("n2 leads", 1, true) and out:find(cluster.addresses[3], 1, true)
     end, 20, "n3's address")
-    assert.same({ 0, "n3 is a learner now\n" }, { run("cluster", "demote", "n3", node) })
+    assert.same({ 0, "n3 is now a learner\n" }, { run("cluster", "demote", "n3", node) })
   end)
 
   it("are backed up while they run, checked, dumped, and come back from the copy", function()
@@ -115,7 +115,7 @@ describe("members of a service", function()
     tmp.write(config, 'log_level = "wrong"\n')
     cluster.nodes[1]:kill "HUP"
     wait.till(function()
-      return cluster.nodes[1]:stderr():find "stays as it was: .*log_level"
+      return cluster.nodes[1]:stderr():find "stays unchanged: .*log_level"
     end, 30, "it says what is wrong")
     assert.equal(last + 10, adder:add(1))
   end)
@@ -203,7 +203,8 @@ describe("lunode new service", function()
   it("writes one that passes its spec", function()
     local dir = tmp.dir()
     local code, out = process.run { lunode.bin, "new", "service", "shop", cwd = dir }
-    assert.same({ 0, "shop/ has shop.lua, shop_spec.lua and README.md, which says how to go on\n" }, { code, out })
+    assert.same({ 0, "created shop/ with shop.lua, shop_spec.lua and README.md, which lists the next steps\n" },
+      { code, out })
     code, out = process.run { lunode.bin, "test", cwd = dir .. "/shop", seconds = 100 }
     assert.equal(0, code, out)
     assert.equal(1, (process.run { lunode.bin, "new", "service", "shop", cwd = dir }))

@@ -112,8 +112,8 @@ describe("lunode kv --tls-clients", function()
   it("says what lacks, or does not go together", function()
     for text, words in pairs {
       ["%-%-tls%-http needs a certificate: %-%-tls%-cert%-file FILE"] = { "--tls-http", "yes" },
-      ["%-%-tls%-http is for %-%-http HOST:PORT"] = { "--tls-http", "yes", "--tls-cert-file", "x" },
-      ["give one of them"] = { "--tls-port", "1", "--tls-clients", "yes", "--tls-cert-file", "x" },
+      ["%-%-tls%-http requires %-%-http HOST:PORT"] = { "--tls-http", "yes", "--tls-cert-file", "x" },
+      ["give only one of them"] = { "--tls-port", "1", "--tls-clients", "yes", "--tls-cert-file", "x" },
       ["need %-%-tls%-clients yes"] = { "--tls-cert-file", "x" },
     } do
       local code, _, err = lunode.run { "kv", table.unpack(words) }

@@ -12,18 +12,19 @@ local SECONDS = 30
 M.help = [[
 usage: lunode attach [-e CODE] [-f FILE|-] [--format lua|json] [--timeout SECONDS] [unix:PATH | DATA_DIR]
 
-Opens a prompt inside of a running node, through the console that `lunode kv` opens in its data directory (default
-./data), or another socket. What you type runs in the node, with its objects at hand: node, sessions(), and db and store
-to read; command("SET", "key", "value") runs a command as a client does, and is how to write. Your globals are yours
-alone. The node logs each evaluation, and goes on serving meanwhile: what holds it up for more than a second is ended.
-help() lists what is at hand, such as tasks(), connections() and profile(seconds).
+Opens a Lua prompt inside a running node, through the console socket in its data directory (default ./data) or the given
+socket. Code runs in the node and can use node, sessions(), and the read-only db and store. To write, use
+command("SET", "key", "value"), which runs a command as a client would. Each session has its own globals.
+
+The node logs each evaluation and keeps serving; code that blocks it for more than a second is aborted. help() lists the
+available functions, such as tasks(), connections() and profile(seconds).
 
 options:
-  -e CODE            evaluate CODE and print its results, instead of a prompt; may be repeated
-  -f FILE            the same with what is in FILE (- is the standard input), as one piece
-  --format lua|json  how results are printed; with json errors are JSON, too, on the standard error (default lua)
-  --timeout SECONDS  that one evaluation may take (default 30)
-  --help             this text
+  -e CODE            evaluate CODE and print its results instead of opening a prompt; may be repeated
+  -f FILE            evaluate FILE (- for standard input) as one chunk and print its results
+  --format lua|json  output format; with json, errors on standard error are JSON too (default lua)
+  --timeout SECONDS  time limit for each evaluation (default 30)
+  --help             show this help
 
 examples:
   lunode attach
@@ -31,9 +32,9 @@ examples:
   lunode attach unix:/run/lunode/console.sock --format json -f report.lua
 
 exit codes:
-  0    all well
-  1    an error in what was evaluated, or there is no node to attach to
-  2    wrong usage
+  0    success
+  1    the code raised an error, or there is no node to attach to
+  2    usage error
   130  interrupted]]
 
 local function complain(text)
@@ -66,7 +67,7 @@ local function run(path, options)
   remote.on_gone = function(why)
     left = true
     prompt:leave()
-    complain(("the node has gone: %s"):format(why))
+    complain(("lost the connection to the node: %s"):format(why))
   end
   local code = arguments.perform(prompt, options)
   prompt:close()
@@ -82,7 +83,7 @@ function M.main(words)
     print(M.help)
     return 0
   elseif options and #options.files > 1 then
-    options, message = nil, "one node at a time"
+    options, message = nil, "give only one socket or data directory"
   end
   if not options then
     complain(exit_code and message or message .. " (see `lunode help attach`)")
@@ -90,7 +91,8 @@ function M.main(words)
   end
   local path = path_of(options.files[1] or "data")
   if #path > 107 then
-    complain(("%s: the path of a socket has at most 107 bytes; cd nearer to it"):format(path))
+    complain(("%s: a socket path is limited to 107 bytes; change to a directory closer to it and use a "
+      .. "relative path"):format(path))
     return 1
   end
   log.open()

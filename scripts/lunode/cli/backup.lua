@@ -14,27 +14,28 @@ M.help = [[
 usage: lunode backup DATA|unix:PATH OUT
        lunode backup --continuous [--keep DAYS] [DATA|unix:PATH] OUT
 
-Copies the data of a node into the directory OUT, which must be empty or not there. A node that runs is asked through
-its console (DATA/console.sock, or the socket that is given), and goes on serving: the copy is what it had committed
-when it began. OUT is a path as this command sees it, even if the node runs in a sandbox or as another user. Run as
-root, the command gives OUT to the node's user.
+Backs up a node's data to the directory OUT, which must be empty or not exist. A running node is contacted through its
+console (DATA/console.sock, or the given socket) and keeps serving; the backup contains everything that was committed
+when it started. OUT is a path as this command sees it, even if the node runs in a sandbox or as another user. When run
+as root, the command makes the node's user the owner of OUT.
 
-Of a node that does not run, the store is copied, and what the log has beyond that; of a member of a cluster, the store
-alone, as nobody but its cluster knows what of the log counts. A copy of a member's data is that of a node by itself.
+For a stopped node, the backup contains the store and the log entries after it. For a stopped cluster member, it
+contains only the store, because only the cluster knows which log entries are committed. A member's backup restores as
+a standalone node.
 
-OUT is a data directory: `lunode kv --data OUT` runs from it, `lunode check OUT` checks it, `lunode restore OUT DATA`
-copies it back. What is interrupted or fails is deleted; where that is impossible (SIGKILL, a power cut), no node starts
-from what is left.
+OUT is a data directory: `lunode kv --data OUT` runs from it, `lunode check OUT` checks it, and
+`lunode restore OUT DATA` restores it. An interrupted or failed backup is deleted. If that is impossible (SIGKILL, power
+loss), nodes refuse to start from the incomplete directory.
 
-With --continuous it goes on: OUT gets a copy, and every entry of the node's log as it is written, so that the data can
-be restored as they were at any moment (`lunode restore --to`). It runs until it is interrupted, waits for a node that
-is away, and begins with a new copy each day. Members of a cluster, and services, can be followed, too. Whatever ends
-it, what is in OUT can be restored, and it goes on there.
+With --continuous, OUT receives a base backup and then every log entry as it is written, for point-in-time recovery
+(`lunode restore --to`). The command runs until it is interrupted, waits while the node is down, and starts a new base
+backup each day. It also works for cluster members and services. However it is stopped, OUT remains restorable, and the
+next run resumes there.
 
 options:
-  --continuous  keep a copy that follows the node (DATA is ./data where it is not given)
-  --keep DAYS   how far back one can go then (default 7)
-  --help        this text
+  --continuous  follow the node's log continuously (DATA defaults to ./data)
+  --keep DAYS   retention period of a continuous backup (default 7)
+  --help        show this help
 
 examples:
   lunode backup /var/lib/lunode /backup/2026-11-22
@@ -42,9 +43,9 @@ examples:
   lunode backup --continuous /var/lib/lunode /backup/lunode
 
 exit codes:
-  0    there is a whole copy
-  1    there is none: the message says why
-  2    wrong usage
+  0    the backup is complete
+  1    no backup was made; see the error message
+  2    usage error
   130  interrupted]]
 
 local STALE_RETRIES = 3 -- a full disk on the node can take the snapshot away
@@ -63,11 +64,12 @@ local function watch(stream, chunk, out)
   progress:close()
   local result, err = stream:result()
   if err then
-    return nil, err.code == "ENOMETHOD" and "what has this console makes no copies: is it an older node?"
+    return nil, err.code == "ENOMETHOD"
+      and "the process behind this console does not support backups; upgrade it if it is an older node"
       or err.message, err.code
   elseif type(result) ~= "table" or not (math.tointeger(result.rows) and math.tointeger(result.bytes)
     and math.tointeger(result.index)) then
-    return nil, "the node has answered with something else than what it copied"
+    return nil, "the node sent an unexpected reply to the backup request"
   elseif not store.inspect(out) then
     return nil, ("the node wrote the copy to its own %s, which is not this directory (PrivateTmp, or a container); "
       .. "upgrade the node, or give a directory that both can see"):format(out)
@@ -103,7 +105,7 @@ end
 -- Asks the node, in a task.
 local function ask(path, out, on_interrupt)
   if store.inspect(out) then -- a node with other mounts would not notice
-    return nil, ("%s holds data already; give an empty or a new directory"):format(out)
+    return nil, ("%s already contains data; give an empty or a new directory"):format(out)
   end
   local peer, started = require("lunode.rpc").peer("unix:" .. path, { timeout = 60 }), loop.time()
   on_interrupt(function()

@@ -82,7 +82,8 @@ local function validate(self, wanted, is_member)
   end
   err = validity_error(wanted.tls_cert_file, certificate)
   if not err and is_member and certificate.untrusted and self.current and not self.current.untrusted then
-    err = ("the authorities in %s do not accept the certificate in %s (%s), so other members would reject it"):format(
+    err = ("the CA certificates in %s do not verify the certificate in %s (%s), "
+      .. "so other members would reject it"):format(
       wanted.tls_ca_cert_file, wanted.tls_cert_file, certificate.untrusted)
   end
   return not err and certificate or nil, err
@@ -129,7 +130,7 @@ end
 function methods:collect(writer)
   if self.current then
     writer:put("lunode_tls_certificate_expiry_time_seconds", "gauge",
-      "When the certificate in use expires, since the Unix epoch", self.current.not_after)
+      "Expiry time of the certificate in use, in seconds since the Unix epoch", self.current.not_after)
   end
 end
 

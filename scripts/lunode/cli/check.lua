@@ -18,28 +18,29 @@ local M = {}
 M.help = [[
 usage: lunode check [--format text|json] DATA
 
-Looks for damage in a data directory, and changes nothing. It reads every record of the log against its checksum, and
-the commands in it; every row of the store, whose blocks have checksums, too; and it holds the keys against the expiry
-index and the counts. What the log has beyond the store is not carried out: nodes do that when they start.
+Checks a data directory for corruption without changing it. The command verifies the checksum and the commands of every
+log record, reads every row of the store (whose blocks also have checksums), and compares the keys with the expiry index
+and the key counts. Log entries that are not yet in the store are not applied; a node does that when it starts.
 
-A torn tail is what a crash has left of the last write, unfinished: it is told, and is no damage, as nothing in it was
-acknowledged as being on disk; the next start cuts it off. While a node has the directory open its log can be checked,
-but its store cannot: make a backup and check that.
+A torn tail is a last write that a crash interrupted. It is reported, but it is not corruption, because nothing in it
+was acknowledged as durable; the next start truncates it. While a node has the directory open, only its log can be
+checked. To check the store, make a backup and check that.
 
-Of what `lunode backup --continuous` keeps, it checks every copy, and tells to which moments they can be restored.
+For the output of `lunode backup --continuous`, the command checks every base backup and prints the time ranges that can
+be restored.
 
 options:
-  --format text|json  how to report (default text)
-  --help              this text
+  --format text|json  output format (default text)
+  --help              show this help
 
 examples:
   lunode check /var/lib/lunode
   lunode check --format json /backup/2026-11-22 | jq .ok
 
 exit codes:
-  0    no damage in what was looked at
-  1    damaged, or it cannot be read: the report says where and why
-  2    wrong usage
+  0    no corruption in the parts that were checked
+  1    the directory is corrupt or unreadable; the report gives the location and the cause
+  2    usage error
   130  interrupted]]
 
 local MOST = 100 -- damages of the log that are told one by one
@@ -74,8 +75,8 @@ local function check_log(report)
     if found.kind == "damage" then
       damage("%s: %s", place(found), found.what)
     elseif found.kind == "torn" then
-      report.notes[#report.notes + 1] = ("log: a torn tail in %s (%s): what a crash left of the last write; the next "
-        .. "start cuts it off"):format(place(found), found.what)
+      report.notes[#report.notes + 1] = ("log: a torn tail in %s (%s): a crash interrupted the last write; "
+        .. "the next start truncates it"):format(place(found), found.what)
     elseif found.kind == "entry" and found.type == 1 then
       local time, why = readable.commands(found, function()
         commands = commands + 1
@@ -85,7 +86,7 @@ local function check_log(report)
       elseif not time and found.term > 0 then
         foreign = foreign + 1
       elseif not time then
-        damage("%s: entry %d holds no commands: %s", place(found), found.index, why)
+        damage("%s: entry %d contains no valid commands: %s", place(found), found.index, why)
       end
     end
   end)
@@ -96,7 +97,7 @@ local function check_log(report)
     result.damages, result.ok, result.commands = nil, nil, commands
     report.log, report.foreign = result, foreign > 0 and foreign or nil
   elseif code == "ENOENT" then
-    report.notes[#report.notes + 1] = "there is no log: it is a backup, or no node ever ran from it"
+    report.notes[#report.notes + 1] = "there is no log: the directory is a backup, or no node has run from it"
   else
     damages[#damages + 1] = "log: " .. err
   end
@@ -107,13 +108,13 @@ local function check_both(report)
   local entries, rows = report.log, report.store
   if rows.rows == 0 and rows.unreadable == 0 and not entries then
     report.damages[#report.damages + 1] =
-      "there is nothing in it: no node ever ran from it, or a copy ended as it began"
+      "the directory is empty: no node has run from it, or a backup was interrupted at its start"
   elseif entries and report.member and entries.last < rows.applied then
-    report.damages[#report.damages + 1] = ("the store holds entries up to %d, and the log ends with %d: the files are "
-      .. "not of one member"):format(rows.applied, entries.last)
+    report.damages[#report.damages + 1] = ("the store contains entries up to %d, but the log ends at %d: "
+      .. "the files belong to different members"):format(rows.applied, entries.last)
   elseif entries and entries.last > rows.applied and entries.first > rows.applied + 1 then
-    report.damages[#report.damages + 1] = ("the log begins with entry %d, and the store holds entries up to %d only: "
-      .. "the files are not of one node"):format(entries.first, rows.applied)
+    report.damages[#report.damages + 1] = ("the log starts at entry %d, but the store contains entries only up to %d: "
+      .. "the files belong to different nodes"):format(entries.first, rows.applied)
   end
 end
 
@@ -201,17 +202,20 @@ end
 local function describe_store(report)
   local rows, whose = report.store, report.member
   if whose then
-    report.notes[#report.notes + 1] = ("it is of the member %s of the cluster %s"):format(whose.id, whose.cluster)
+    report.notes[#report.notes + 1] = ("the directory belongs to member %s of cluster %s"):format(whose.id,
+      whose.cluster)
   end
   if report.foreign and rows and rows.format then
-    report.damages[#report.damages + 1] = ("log: %s no commands"):format(
-      report.foreign == 1 and "1 entry holds" or ("%d entries hold"):format(report.foreign))
+    report.damages[#report.damages + 1] = ("log: %s no valid commands"):format(
+      report.foreign == 1 and "1 entry contains" or ("%d entries contain"):format(report.foreign))
   end
   if rows and rows.saved then
-    report.notes[#report.notes + 1] = "the store is a backup, or comes from one, of " .. readable.time(rows.saved)
+    report.notes[#report.notes + 1] = "the store is a backup, or was restored from one, taken at "
+      .. readable.time(rows.saved)
   end
   if rows and rows.unknown > 0 then
-    report.notes[#report.notes + 1] = ("store: %s that a key-value node does not make: of scripts?"):format(
+    report.notes[#report.notes + 1] = ("store: %s that a key-value node does not create, "
+      .. "possibly written by scripts"):format(
       files.count(rows.unknown, "row"))
   end
 end
@@ -236,7 +240,7 @@ local function run_history(dir, format, run)
     code = math.max(code, result)
   end
   if format ~= "json" then
-    print(("%s%s: goes back to %s, and up to %s"):format(table.concat(gaps), dir, history.describe(from),
+    print(("%s%s: covers %s up to %s"):format(table.concat(gaps), dir, history.describe(from),
       history.describe(to)))
   end
   return code
@@ -257,8 +261,8 @@ local function run(dir, format, span)
   else
     check_log(report)
     if info.locked then
-      report.not_checked[1] = ("the store, as process %s has it open: make a backup (lunode backup %s OUT) and check "
-        .. "that"):format(info.pid or "?", dir)
+      report.not_checked[1] = ("the store, because process %s has it open: make a backup (lunode backup %s OUT) and "
+        .. "check that"):format(info.pid or "?", dir)
     else
       code = interruptible.run(function(on_interrupt)
         check_store(report, on_interrupt)

@@ -63,7 +63,7 @@ local function check_collection(self, row, value)
     damage(self, "key %s is a collection of %d elements", quote(keys.key(row)), count)
   end
   if keys.is_version_to_come(version, self.version) then
-    damage(self, "key %s has version %d, and the last one that was given is %d", quote(keys.key(row)), version,
+    damage(self, "key %s has version %d, but the last assigned version is %d", quote(keys.key(row)), version,
       self.version)
   end
   local prefix = keys.element_prefix(home, version)
@@ -79,9 +79,9 @@ local function check_elements(self)
   end
   for _, prefix in ipairs(sorted.keys(self.balances)) do
     local balance = self.balances[prefix]
-    damage(self, "of the collection with version %d in %s, %d rows of elements are %s",
+    damage(self, "collection with version %d in %s: %d element rows are %s",
       (string.unpack(">i8", prefix, 4)), readable.where(prefix), math.abs(balance),
-      balance > 0 and "there that it does not count" or "missing")
+      balance > 0 and "not included in its count" or "missing")
   end
 end
 
@@ -91,7 +91,7 @@ local function check_key(self, row, value)
   local counted = self.counts[place]
   report.keys, counted.keys = report.keys + 1, counted.keys + 1
   if slot.row(keys.kind(place), keys.key(row)) ~= row then
-    damage(self, "the row of key %s is not where the key belongs", name)
+    damage(self, "key %s is stored under the wrong prefix", name)
   end
   local head = value:byte()
   if not head or #value < keys.payload_start(value) - 1 or not keys.TYPE_NAMES[keys.type(value)] then
@@ -128,7 +128,7 @@ end
 
 local function check_unindexed(self)
   for _, row in ipairs(sorted.keys(self.unindexed)) do
-    damage(self, "key %s expires, and is missing in the expiry index", quote(keys.key(row)))
+    damage(self, "key %s has an expiry time but is missing from the expiry index", quote(keys.key(row)))
   end
 end
 
@@ -190,7 +190,7 @@ local function walk(self, yield)
     end
     slots = last == from and slots * 2 or 1
     self.report.unreadable = self.report.unreadable + 1
-    damage(self, "rows behind %s cannot be read: %s", last == "" and "the beginning" or quote(last), self.explain(err))
+    damage(self, "rows after %s cannot be read: %s", last == "" and "the beginning" or quote(last), self.explain(err))
     from = behind(last, slots)
   end
 end
@@ -201,10 +201,10 @@ local function check_count(self, place, counted)
   if stored and #stored == 16 then
     count, expires = keys.counts(stored)
   elseif stored then
-    return damage(self, "the row of the counts is malformed")
+    return damage(self, "the key count row is malformed")
   end
   if count ~= counted.keys or expires ~= counted.expires then
-    damage(self, "the counts%s say %d keys, %d of them expire, and there are %d and %d",
+    damage(self, "the stored counts%s are %d keys and %d with an expiry time, but the actual counts are %d and %d",
       place > 0 and " of place " .. place or "", count, expires, counted.keys, counted.expires)
   end
 end
@@ -237,7 +237,7 @@ function M.check(store, explain, yield)
   if version and #version == 8 then
     self.version = keys.version(version)
   elseif version then
-    damage(self, "the row of the versions is malformed")
+    damage(self, "the version row is malformed")
   end
   if walk(self, yield) == "interrupted" then
     return nil
@@ -246,9 +246,9 @@ function M.check(store, explain, yield)
   local saved = store:get(keys.SAVED_ROW)
   report.saved = saved and #saved == 8 and keys.saved(saved) or nil
   if report.format == keys.UNFINISHED then
-    damage(self, "it is a copy that was never finished; make it again")
+    damage(self, "it is a backup that was never finished; make the backup again")
   elseif report.format and not keys.FORMATS[report.format] then
-    damage(self, "its keys have format %s, and this lunode reads format %s", quote(report.format), keys.FORMAT)
+    damage(self, "the keys have format %s, but this lunode reads format %s", quote(report.format), keys.FORMAT)
   elseif report.unreadable == 0 then -- else they cannot agree
     for place = 0, keys.DATABASES - 1 do
       check_count(self, place, self.counts[place])
@@ -256,7 +256,7 @@ function M.check(store, explain, yield)
     check_elements(self)
     check_unindexed(self)
     if not report.format and report.keys > 0 then
-      damage(self, "there are keys, and no row that says which format they have")
+      damage(self, "the store has keys, but the row with their format number is missing")
     end
   end
   if self.count > MOST then

@@ -47,7 +47,7 @@ local function own_check(store)
     return {}
   end
   local list, failure = executors.observe(machine, nil, machine.code.definition.check, TIMES)
-  return failure and { "the check of the service has failed: " .. failure.message } or type(list) == "table" and list
+  return failure and { "the service's check failed: " .. failure.message } or type(list) == "table" and list
     or {}
 end
 
@@ -81,7 +81,7 @@ function M.check(store, explain, yield)
     report.damages[#report.damages + 1] = "rows cannot be read: " .. explain(err)
   end
   if store:get(keys.FORMAT_ROW) == keys.UNFINISHED then
-    report.damages[#report.damages + 1] = "it is a copy that was never finished; make it again"
+    report.damages[#report.damages + 1] = "it is a backup that was never finished; make the backup again"
   end
   for _, damage in ipairs(own_check(store)) do
     report.damages[#report.damages + 1] = tostring(damage)

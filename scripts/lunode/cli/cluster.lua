@@ -28,45 +28,47 @@ usage: lunode cluster status [OPTION…]
        lunode cluster groups|rebalance|add-group|remove-group|replace-group|move|cancel [ARGUMENT…] [OPTION…]
        lunode cluster backup OUT [OPTION…]
 
-Looks after a cluster of `lunode kv` nodes, or of nodes of a service (`lunode run`). Any of them can be asked; changes
-are made by the leader.
+Manages a cluster of `lunode kv` nodes or service nodes (`lunode run`). The command can contact any member; the leader
+makes the changes.
 
-  status    shows the members: who leads, how far each is, when it was last heard, its version and commit
-  add       adds a server as a learner, by its id and its cluster address (or start that one with --join)
+  status    shows the leader and each member's progress, last contact, version and commit
+  add       adds a server as a learner, by id and cluster address (or start the server with --join)
   promote   makes a learner a voter, once it has caught up
-  demote    makes a voter a learner, which gets all data and counts for nothing
-  remove    takes a member out for good: no server comes back under its id
-  transfer  hands the leadership to another voter, say before a restart
-  wait      until there is a leader; until all members are well (the default); until one of them is; or, with
-            groups, until the whole sharded deployment is healthy and no slots are migrating
-  verify    compares the data of all members at one log index, online, and names the keys that differ; in a
-            sharded deployment, in every group
-  rebuild   replaces the data of a running member with a snapshot of the majority's, and verifies the result
-  recover   when a majority is lost for good: makes what one stopped member has a cluster of that one alone.
-            It says what may be lost, and asks
+  demote    makes a voter a learner, which receives all data but does not vote
+  remove    removes a member permanently; its id cannot be reused
+  transfer  transfers leadership to another voter, for example before a restart
+  wait      waits until there is a leader, all members are healthy (the default), or the given member is healthy;
+            with groups, until the whole sharded deployment is healthy and no slots are migrating
+  verify    compares the data of all members at one log index, online, and lists the keys that differ; in a
+            sharded deployment, it does so in every group
+  rebuild   replaces the data of a running member with a snapshot from the majority, and verifies the result
+  recover   turns one stopped member into a single-member cluster after the permanent loss of a majority.
+            It shows what may be lost and asks for confirmation
 
-Many groups share the slots where nodes have a --topology. These show what they would move, and ask:
+In a sharded deployment (nodes with --topology), each shard is a Raft group. Subcommands that migrate slots show their
+plan and ask for confirmation:
 
-  groups        shows the groups: their nodes, who leads, slots, keys, members that are not well, and moves
-  rebalance     gives each group its share of the slots; GROUP=WEIGHT gives one a larger share
-  add-group     gives GROUP its share, once its nodes have been started
-  remove-group  gives the slots of GROUP to the others; then its nodes can be ended
-  replace-group replaces each lost GROUP by the cluster of that name that waits: a restored backup, or empty
-                nodes. It says what is lost, and fences the old cluster
-  move          moves SLOTS, such as 0-100,200, to GROUP
-  cancel        stops all moves, or the one with this ID: what has moved stays
-  backup        writes a consistent backup of all groups, with the map, to OUT/GROUP; it asks nothing
+  groups        shows each group's nodes, leader, slots, keys, unhealthy members and slot migrations
+  rebalance     distributes the slots evenly over the groups; GROUP=WEIGHT changes a group's share
+  add-group     migrates a share of the slots to GROUP, whose nodes must be running
+  remove-group  migrates the slots of GROUP to the other groups, after which its nodes can be stopped
+  replace-group replaces each lost GROUP with the waiting cluster of that name: a restored backup, or empty
+                nodes. It shows what is lost, and fences the old cluster
+  move          migrates SLOTS, such as 0-100,200, to GROUP
+  cancel        cancels all migrations, or the one with the given ID; slots that have moved are not moved back
+  backup        writes a consistent backup of all groups, with the shard map, to OUT/GROUP
 
 options:
-  --node HOST:PORT[,…]  where to ask, as clients do; those that answer name the rest, and the newest answer counts
+  --node HOST:PORT[,…]  client addresses of nodes; the other members are discovered, and the newest answer is used
                         (default 127.0.0.1:6380; LUNODE_NODE)
-  --format text|json    of status, verify and groups (default text)
-  --timeout SECONDS     to try for (default 10; of wait 60; of verify, rebuild and moves a day)
-  --from ID             rebuild from this member's data, even if no majority agrees with them
-  --yes                 go on without being asked
-  --dry-run             show what would move, and end
-  --no-wait             do not wait until slots have moved
-  --rate BYTES          a second, that each group takes in at most, as in 20mb; it stays so; 0: no limit
+  --format text|json    output format of status, verify and groups (default text)
+  --timeout SECONDS     time limit (default 10; 60 for wait; one day for verify, rebuild and migrations)
+  --from ID             rebuild from this member's data, even if no majority agrees with it
+  --yes                 do not ask for confirmation
+  --dry-run             show the migration plan and exit
+  --no-wait             do not wait for the migration to finish
+  --rate BYTES          limit on the bytes per second that migrate into each group, such as 20mb; the setting
+                        persists; 0: no limit
 %s
 
 %s
@@ -77,10 +79,10 @@ examples:
   lunode cluster rebalance --dry-run
 
 exit codes:
-  0    done; of status, groups and wait: there is a leader, and all members are well; of groups also: etcd
-       answers, slots are assigned, and no move is blocked; of verify: all members were compared and are identical
-  1    it failed, or is not so: the message says why
-  2    wrong usage
+  0    success. For status, groups and wait: there is a leader and all members are healthy. For groups, also: etcd
+       responds, slots are assigned and no migration is blocked. For verify: all members were compared and are identical
+  1    the command failed, or the condition does not hold; see the message
+  2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
 -- ---------------------------------------------------------------- the command line
@@ -109,11 +111,11 @@ local function seconds(text)
 end
 
 local KNOWN = {
-  node = { parse = nodes_of, accepts = "HOST:PORT, or several with commas between them" },
+  node = { parse = nodes_of, accepts = "HOST:PORT, or a comma-separated list of them" },
   format = { parse = options.one_of { "text", "json" }, accepts = "text or json" },
-  timeout = { parse = seconds, accepts = "seconds, from above 0 to 86400" },
-  rate = { parse = kinds.parse_bytes, accepts = "bytes a second, as in 20mb, or 0 for no limit" },
-  from = { parse = function(id) return id ~= "" and id end, accepts = "the id of a member" },
+  timeout = { parse = seconds, accepts = "seconds, greater than 0 and at most 86400" },
+  rate = { parse = kinds.parse_bytes, accepts = "bytes per second, such as 20mb, or 0 for no limit" },
+  from = { parse = function(id) return id ~= "" and id end, accepts = "a member id" },
   yes = {}, ["dry-run"] = {}, ["no-wait"] = {},
 }
 local NAMES = { "--format", "--help", "--node", "--timeout", "--yes", "--rate", "--dry-run", "--no-wait", "--from" }
@@ -215,7 +217,7 @@ end
 -- What keeps the cluster, or a member, from being well; nil: nothing.
 local function trouble(status, id)
   if status.voters == 0 then
-    return ("%s waits to be added to a cluster"):format(status.id)
+    return ("%s is waiting to be added to a cluster"):format(status.id)
   elseif status.leader == "" then
     return "there is no leader"
   end
@@ -286,7 +288,7 @@ function verbs.wait(names, given)
     return not err, err
   end)
   if not ok then
-    return files.complain(("not within %g s: %s"):format(given.timeout, err))
+    return files.complain(("timed out after %g s: %s"):format(given.timeout, err))
   end
   return 0
 end
@@ -308,7 +310,7 @@ local function try_change(given, ...)
     return reply or not PASSING[code] and { failure = err }, err
   end)
   if not reply or type(reply) == "table" then
-    return nil, reply and reply.failure or ("not within %g s: %s"):format(given.timeout, err)
+    return nil, reply and reply.failure or ("timed out after %g s: %s"):format(given.timeout, err)
   end
   return true
 end
@@ -323,13 +325,13 @@ local function change(given, done, ...)
 end
 
 function verbs.add(names, given)
-  return change(given, ("%s is a learner now; once it has caught up, `lunode cluster promote %s` makes it a voter")
+  return change(given, ("%s is now a learner; once it has caught up, `lunode cluster promote %s` makes it a voter")
     :format(names[2], names[2]), "ADD", names[2], names[3])
 end
 
 local DONE = {
-  promote = "%s is a voter now", demote = "%s is a learner now", remove = "%s is no member any more; end its process",
-  transfer = "%s leads now",
+  promote = "%s is now a voter", demote = "%s is now a learner", remove = "%s is no longer a member; stop its process",
+  transfer = "%s is now the leader",
 }
 for name, done in pairs(DONE) do
   verbs[name] = function(names, given)
@@ -369,10 +371,10 @@ end
 
 -- Words behind the verb, at least and at most, and what they are.
 local WANTS = {
-  status = { 0, 0, "nothing more is" }, add = { 2, 2, "ID and HOST:PORT are" }, promote = { 1, 1, "ID is" },
+  status = { 0, 0, "no argument is" }, add = { 2, 2, "ID and HOST:PORT are" }, promote = { 1, 1, "ID is" },
   demote = { 1, 1, "ID is" }, remove = { 1, 1, "ID is" }, transfer = { 1, 1, "ID is" },
   wait = { 0, 1, "leader, members, groups or an ID is" }, recover = { 1, 1, "DATA is" },
-  verify = { 0, 0, "nothing more is" }, rebuild = { 1, 1, "ID is" },
+  verify = { 0, 0, "no argument is" }, rebuild = { 1, 1, "ID is" },
 }
 local TIMEOUTS = { wait = 60, verify = 86400, rebuild = 86400 } -- seconds
 
@@ -385,12 +387,12 @@ local function fault_of(names, given)
   end
   local wants = WANTS[verb or ""]
   if not verb then
-    return "a verb is needed: " .. table.concat(VERBS, ", ")
+    return "a subcommand is required: " .. table.concat(VERBS, ", ")
   elseif not wants then
-    return ("unknown verb %q%s"):format(verb, suggest.hint(verb, VERBS))
+    return ("unknown subcommand %q%s"):format(verb, suggest.hint(verb, VERBS))
   elseif #names - 1 < wants[1] or #names - 1 > wants[2] then
-    return ("%s: %s needed, and %d %s given"):format(verb, wants[3], #names - 1,
-      #names == 2 and "word was" or "words were")
+    return ("%s: %s expected, but %d %s given"):format(verb, wants[3], #names - 1,
+      #names == 2 and "argument was" or "arguments were")
   elseif verb == "add" and not options.address(names[3]) then
     return ("add: %q is not acceptable; give HOST:PORT"):format(names[3])
   end

@@ -48,77 +48,77 @@ M.options = {
   {
     name = "id",
     value = "NAME",
-    help = "of this member of a cluster",
-    accepts = "letters, digits, _ . and -, at most 64 of them",
+    help = "id of this cluster member",
+    accepts = "at most 64 characters: letters, digits, _ . and -",
     parse = id,
   },
   {
     name = "cluster-listen",
     value = "HOST:PORT",
     help = "address to listen on for the other members",
-    accepts = "HOST:PORT, with a port from 1",
+    accepts = "HOST:PORT with a nonzero port",
     parse = address,
   },
   {
     name = "cluster-address",
     value = "HOST:PORT",
-    help = "where the others reach it, if not as --cluster-init or --cluster-listen says",
-    accepts = "HOST:PORT, with a port from 1",
+    help = "address advertised to the other members (default: from --cluster-init or --cluster-listen)",
+    accepts = "HOST:PORT with a nonzero port",
     parse = address,
   },
   {
     name = "cluster-init",
     value = "ID=HOST:PORT,…",
-    help = "those who found the cluster, the same for each of them: their cluster addresses",
-    accepts = "a list as n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001, each id once",
+    help = "ids and cluster addresses of the initial members; must be the same on each of them",
+    accepts = "a list such as n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001, with unique ids",
     parse = founders,
   },
   {
     name = "join",
     value = "HOST:PORT",
-    help = "the cluster address of any member: this one asks there to be added",
-    accepts = "HOST:PORT, with a port from 1",
+    help = "join an existing cluster through the cluster address of any member",
+    accepts = "HOST:PORT with a nonzero port",
     parse = address,
   },
   {
     name = "cluster-secret-file",
     value = "FILE",
-    help = "file with the secret that all members share; needed where other machines reach --cluster-listen",
-    accepts = "the name of a file",
+    help = "file with the members' shared secret; required if other machines can reach --cluster-listen",
+    accepts = "a file name",
     parse = options.nonempty,
   },
   {
     name = "cluster-alternate-secret-file",
     value = "FILE",
-    help = "file with a second secret that is accepted during a rotation; SIGHUP reads both again",
-    accepts = "the name of a file",
+    help = "file with a second secret that is accepted during a rotation; SIGHUP reloads both",
+    accepts = "a file name",
     parse = options.nonempty,
   },
   {
     name = "cluster-secret",
     value = "TEXT",
-    help = "the secret itself; `ps` shows it here, so rather use the variable or the file",
+    help = "the shared secret; visible in `ps`, so prefer the environment variable or the file",
     accepts = "a secret",
     parse = options.anything,
   },
   {
     name = "announce",
     value = "HOST:PORT",
-    help = "where clients reach it, for clients of Redis Cluster (default as --listen says)",
-    accepts = "HOST:PORT, with a port from 1",
+    help = "address advertised to Redis Cluster clients (default: from --listen)",
+    accepts = "HOST:PORT with a nonzero port",
     parse = address,
   },
   {
     name = "redirect",
     value = "HOW",
-    help = "what clients get from a member that does not lead: forward (the leader's reply) or moved (-MOVED)",
+    help = "how a follower handles clients: forward (to the leader) or moved (reply with -MOVED)",
     accepts = "one of " .. table.concat(REDIRECTS, ", "),
     parse = options.one_of(REDIRECTS),
   },
   {
     name = "election-timeout",
     value = "MS",
-    help = "silence of a leader after which another is elected: ten round trips, the same on all (default 300)",
+    help = "leader silence that starts an election; at least ten round trips, same on all members (default 300)",
     accepts = "milliseconds, from 50 to 60000",
     parse = options.integer(50, 60000),
     instead_of = { "--cluster-node-timeout" },
@@ -126,7 +126,7 @@ M.options = {
   {
     name = "heartbeat-interval",
     value = "MS",
-    help = "how often a leader says that it is there (default a tenth of that)",
+    help = "interval between the leader's heartbeats (default: a tenth of the election timeout)",
     accepts = "milliseconds, from 5 to 20000",
     parse = options.integer(5, 20000),
   },
@@ -158,8 +158,8 @@ local function secret_of(settings, tls)
   if err then
     refuse(options.EXIT_USAGE, "%s: %s", settings.cluster_secret_file or "--cluster-secret", err)
   elseif not ok and not (tls and not tls.plain) and not is_loopback(settings.cluster_listen) then
-    refuse(options.EXIT_USAGE, "--cluster-listen %s: other machines reach that, so the members need a secret "
-      .. "(--cluster-secret-file FILE; make one with `head -c 32 /dev/urandom | base64`), or certificates "
+    refuse(options.EXIT_USAGE, "--cluster-listen %s is reachable from other machines, so the members need a secret "
+      .. "(--cluster-secret-file FILE; create one with `head -c 32 /dev/urandom | base64`) or certificates "
       .. "(--tls-cluster yes)", settings.cluster_listen)
   end
   return ok
@@ -176,7 +176,7 @@ local function alternate_of(settings)
   if err then
     refuse(options.EXIT_USAGE, "%s: %s", path, err)
   elseif not settings.cluster.secret then
-    refuse(options.EXIT_USAGE, "--cluster-alternate-secret-file needs a first secret: --cluster-secret-file FILE")
+    refuse(options.EXIT_USAGE, "--cluster-alternate-secret-file requires a primary secret: --cluster-secret-file FILE")
   end
   return secret
 end
@@ -208,22 +208,23 @@ local function combine(settings)
   local init = settings.cluster_init
   if not settings.id or not settings.cluster_listen then
     if settings.tls_cluster and settings.tls_cluster ~= "no" then
-      refuse(options.EXIT_USAGE, "--tls-cluster is for a member of a cluster, which needs --id NAME and "
-        .. "--cluster-listen HOST:PORT, too")
+      refuse(options.EXIT_USAGE,
+        "--tls-cluster applies only to cluster members; also give --id NAME and --cluster-listen HOST:PORT")
     end
     for _, option in ipairs(M.options) do
       local value = settings[options.config_key(option.name)]
       if value and value ~= "" then
-        refuse(options.EXIT_USAGE, "--%s is for a member of a cluster, which needs --id NAME and "
-          .. "--cluster-listen HOST:PORT, too", option.name)
+        refuse(options.EXIT_USAGE,
+          "--%s applies only to cluster members; also give --id NAME and --cluster-listen HOST:PORT", option.name)
       end
     end
     return nil
   elseif init and settings.join then
-    refuse(options.EXIT_USAGE, "--cluster-init is for those who found a cluster, --join for those who come later: "
-      .. "give one of them")
+    refuse(options.EXIT_USAGE,
+      "--cluster-init bootstraps a new cluster and --join joins an existing one; give only one of them")
   elseif init and not init[settings.id] then
-    refuse(options.EXIT_USAGE, "--cluster-init: this member, %s, is not among %s; give the same list to each of them",
+    refuse(options.EXIT_USAGE,
+      "--cluster-init: this member, %s, is not among %s; give every initial member the same list",
       settings.id, sorted_ids(init))
   end
   local election_timeout, heartbeat = timeouts(settings)

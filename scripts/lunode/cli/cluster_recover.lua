@@ -24,26 +24,28 @@ end
 
 local function tell(dir, survivor)
   local unsure = survivor.last - survivor.committed
-  print(("%s holds %s of the cluster %s, whose other members are %s."):format(dir, survivor.id, survivor.group,
+  print(("%s contains member %s of the cluster %s, whose other members are %s."):format(dir, survivor.id,
+    survivor.group,
     others(survivor)))
   print(("Its log ends with entry %d of term %d%s."):format(survivor.last, survivor.last_term, survivor.time
-    and os.date("; its last command is of %Y-%m-%d %H:%M:%S", survivor.time // 1000) or ""))
+    and os.date("; its last command was written at %Y-%m-%d %H:%M:%S", survivor.time // 1000) or ""))
   if unsure > 0 then
-    print(("Entries up to %d are known to be committed. The %s behind that may be, or not: they will count as such.")
+    print(("Entries up to %d are known to be committed. The %s after that may be uncommitted, "
+      .. "and will be treated as committed.")
       :format(survivor.committed, entries(unsure)))
   end
   print [[
-Lost is what the others have acknowledged and this one has not got: there is no way to tell from here how much that is.
-If one of the others can still be started, or has more (see what this says of its directory), do that instead.]]
-  print(("From now on %s is a cluster of its own. The others are refused for good: let servers join it with empty "
-    .. "directories, under new ids."):format(survivor.id))
+Writes that the other members acknowledged but this member did not receive will be lost; their number is unknown here.
+If another member can still be started, start it instead. If it has a longer log (this command shows it), recover it.]]
+  print(("%s will become a single-member cluster. The other members are permanently rejected; "
+    .. "add servers with empty directories and new ids."):format(survivor.id))
 end
 
 local function is_confirmed(yes)
   if yes then
     return true
   end
-  io.stdout:write "Go on? (yes or no) "
+  io.stdout:write "Continue? (yes or no) "
   io.stdout:flush()
   return io.read("l") == "yes"
 end
@@ -55,7 +57,7 @@ local function run(dir, survivor, yes)
   end
   tell(dir, survivor)
   if not is_confirmed(yes) then
-    return files.complain("nothing was changed: that was no yes (--yes says so without being asked)")
+    return files.complain("nothing was changed: not confirmed (--yes skips the confirmation)")
   end
   local done = task.event()
   survivor:recover(function(err, group)
@@ -63,9 +65,9 @@ local function run(dir, survivor, yes)
   end)
   local result = done:wait()
   if result.err then
-    return files.complain(("it may not be done: %s; recover it again"):format(result.err))
+    return files.complain(("the recovery may be incomplete: %s; run it again"):format(result.err))
   end
-  print(("%s is the only member of the cluster %s now. Start it as before; then let others --join it.")
+  print(("%s is now the only member of the cluster %s. Start it as before, then add other members with --join.")
     :format(survivor.id, result.group))
   return 0
 end
@@ -81,7 +83,7 @@ function M.run(dir, yes)
   local survivor, err, code = recover.open(dir)
   if not survivor then
     return files.complain(("nothing was changed: %s%s"):format(files.without_option(err), code == "ELOCKED"
-      and "; only a member that is stopped can be recovered" or ""))
+      and "; only a stopped member can be recovered" or ""))
   end
   local result = run(dir, survivor, yes)
   survivor:close()

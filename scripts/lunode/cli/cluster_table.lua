@@ -61,13 +61,14 @@ end
 
 local function headline(status)
   if status.voters == 0 then
-    return ("%s waits to be added to a cluster"):format(status.id)
+    return ("%s is waiting to be added to a cluster"):format(status.id)
   end
   local count = ("%d voter%s, quorum %d"):format(status.voters, status.voters == 1 and "" or "s", status.quorum)
   if status.leader == "" then
     return ("cluster %s: no leader is known to %s; %s"):format(status.group, status.id, count)
   end
-  return ("cluster %s: %s leads in term %d; %s; committed up to %d"):format(status.group, status.leader, status.term,
+  return ("cluster %s: %s leads in term %d; %s; committed up to %d"):format(status.group, status.leader,
+    status.term,
     count, status.commit)
 end
 
@@ -90,7 +91,7 @@ function M.render(status)
     lines[#lines + 1] = line
   end
   if status.removed[1] then
-    lines[#lines + 1] = "removed for good: " .. table.concat(status.removed, ", ")
+    lines[#lines + 1] = "permanently removed: " .. table.concat(status.removed, ", ")
   end
   return table.concat(lines, "\n")
 end

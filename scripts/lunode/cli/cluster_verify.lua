@@ -70,7 +70,7 @@ local function find_groups(access, nodes)
   if tostring(err):find("is in no group", 1, true) then
     return { { nodes = nodes } }
   elseif not map then
-    return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the map cannot be read")
+    return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the shard map cannot be read")
   end
   local groups = {}
   for i, name in ipairs(maps.names(map)) do
@@ -183,7 +183,7 @@ local function copy(access, nodes, id, source, deadline)
   local status, err = access.status(nodes)
   local ok = status ~= nil
   if status and status.leader ~= source then
-    print(("transferring the leadership to %s"):format(source))
+    print(("transferring leadership to %s"):format(source))
     ok, err = access.change(nodes, "TRANSFER", source)
   end
   if ok then
@@ -215,7 +215,7 @@ function M.rebuild(access, given, id)
   local rebuilt, original = report and find(report.members, id), report and find(report.members, source)
   if not report or not (rebuilt and original) or rebuilt.reason ~= "" or original.reason ~= "" then
     return files.complain(("%s was rebuilt, but could not be compared with %s: %s"):format(id, source,
-      rebuilt and original and rebuilt.reason .. original.reason or err or "the members have changed"))
+      rebuilt and original and rebuilt.reason .. original.reason or err or "the membership has changed"))
   elseif rebuilt.fingerprint ~= original.fingerprint then
     print(reports.render(report))
     return files.complain(("%s was rebuilt, and differs from %s again"):format(id, source))

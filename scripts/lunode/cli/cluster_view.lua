@@ -19,7 +19,7 @@ local function ask_all(nodes, ask, answers)
     tasks[i] = task.spawn(function()
       local status, err = ask(node)
       if status and not is_status(status) then
-        status, err = nil, "what answers there is no node of a cluster"
+        status, err = nil, "the server at this address is not a cluster member"
       end
       return { node = node, status = status, err = err }
     end)
@@ -61,15 +61,15 @@ end
 local function says_otherwise(status, best)
   for _, id in ipairs(best.removed) do
     if id == status.id then
-      return ("%s was removed, and still runs"):format(id)
+      return ("%s was removed but is still running"):format(id)
     end
   end
   if status.group ~= best.group then
     return ("%s belongs to another cluster, %s"):format(status.id, status.group ~= "" and status.group or "or to none")
   elseif status.leader == "" and best.leader ~= "" then
-    return ("%s says that there is no leader: is it cut off from the others?"):format(status.id)
+    return ("%s reports no leader; it may be partitioned from the other members"):format(status.id)
   elseif status.leader ~= best.leader then
-    return ("%s says that %s leads in term %d"):format(status.id, status.leader, status.term)
+    return ("%s reports that %s leads in term %d"):format(status.id, status.leader, status.term)
   end
 end
 

@@ -12,7 +12,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
-local EXAMPLE = '; its lines are as in: listen = "127.0.0.1:7000"'
+local EXAMPLE = '; expected lines such as: listen = "127.0.0.1:7000"'
 local MAX_BYTES = 1024 * 1024
 local MAX_INSTRUCTIONS = 100000
 local MAX_KILOBYTES = 16 * 1024 -- that it may take while it runs
@@ -32,9 +32,9 @@ local function run_bounded(chunk)
   local function watch()
     instructions = instructions + 1
     if instructions > MAX_INSTRUCTIONS then
-      error("it runs for too long: is there a loop without an end?", 2)
+      error("evaluation took too long; check the file for an infinite loop", 2)
     elseif collectgarbage("count") > limit then
-      error("it takes too much memory", 2)
+      error("evaluation used too much memory", 2)
     end
   end
   local thread = coroutine.create(chunk)
@@ -61,7 +61,7 @@ function M.load(path)
     __index = function(_, name)
       local value = values[name]
       if value == nil then -- in a table that is returned, it would count as not given
-        error(name .. ' is not set in this file; to give the word itself, put it in quotes: "' .. name .. '"', 2)
+        error(name .. ' is not set in this file; to use it as a string, put it in quotes: "' .. name .. '"', 2)
       end
       return value
     end,
@@ -84,9 +84,10 @@ function M.load(path)
     return nil, type(result) == "string" and result or path .. ": error in the file"
   end
   if result ~= nil and type(result) ~= "table" then
-    return nil, ("%s: returns a %s; a config file returns a table or nothing"):format(path, type(result))
+    return nil, ("%s: returns a %s; a config file must return a table or nothing"):format(path, type(result))
   elseif result == nil and #entries == 0 and instructions > INSTRUCTIONS_OF_NOTHING then
-    return nil, path .. ": it sets nothing: `local` keeps a value in the file, and a table wants `return` before it"
+    return nil,
+      path .. ": the file sets nothing: `local` variables are not settings, and a table needs `return` before it"
       .. EXAMPLE
   end
   local keys = sorted.keys(result or {}, function(a, b)

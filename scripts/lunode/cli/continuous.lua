@@ -44,7 +44,7 @@ local LAG_WARNING = 30 -- seconds
 local function complain(self, text)
   if text ~= self.told then
     self.told = text
-    logger.warn("%s; trying again", text)
+    logger.warn("%s; retrying", text)
   end
 end
 
@@ -97,7 +97,7 @@ local function open_newest(self)
   end
   local began = moments.parse(name)
   if not began then
-    return nil, ("%s/%s is not named after a valid time; move it away"):format(self.out, name)
+    return nil, ("%s/%s is not named after a valid time; move it out of the backup directory"):format(self.out, name)
   end
   self.dir, self.began, self.segments = self.out .. "/" .. name, began.time, 0
   self.watermark = history.read_watermark(self.dir .. "/log")
@@ -138,7 +138,7 @@ local function make_copy(self, index)
   local name = os.date("!%Y-%m-%dT%H%M%SZ", math.floor(loop.time()))
   local dir = self.out .. "/" .. name
   if files.exists(dir) then
-    return nil, "two copies in a second"
+    return nil, "two base backups were started within one second"
   end
   local result, err = self.copy(self.path, dir)
   local ok = result ~= nil
@@ -251,7 +251,7 @@ local function follow(self, ends)
     elseif index == 0 then -- a sign of life
       return true
     elseif index ~= handle:last() + 1 then
-      return nil, "the entries do not follow each other", "ESTALE"
+      return nil, "the log entries are not consecutive", "ESTALE"
     end
     return handle:append(kind, payload, 0)
   end
@@ -300,7 +300,7 @@ local function connect(self)
     local code
     err, code = follow(self, self.began + DAY * 1000)
     if code == "ESTALE" or code == "ETIME" then
-      logger.info("a new copy begins: %s", err)
+      logger.info("starting a new base backup: %s", err)
       ok, err = (code == "ETIME" and rotate or begin)(self)
     elseif code ~= "EOF" then
       return err
@@ -323,7 +323,7 @@ function M.run(path, out, keep, copy, on_interrupt)
   if not ok then
     return files.complain(err)
   elseif files.exists(out .. "/FORMAT") then
-    return files.complain(("%s is a data directory; give another one for the copies"):format(out))
+    return files.complain(("%s is a data directory; give a different directory for the backup"):format(out))
   end
   local self = { path = path, out = out, keep = keep, copy = copy, log = nil, began = 0, stopped = false,
     delay = RETRY, dir = nil, watermark = nil, segments = 0, owner = nil, is_new = is_new, is_lagging = false }

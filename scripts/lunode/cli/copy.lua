@@ -73,9 +73,9 @@ end
 -- Copies what is open, in a task.
 local function perform(from, handle, tail, to, on_interrupt)
   if handle:get(keys.FORMAT_ROW) == keys.UNFINISHED then
-    return nil, ("%s is a copy that was never finished; make it again"):format(from)
+    return nil, ("%s is a backup that was never finished; make the backup again"):format(from)
   elseif handle:scan("")() == nil and not tail then
-    return nil, ("%s holds no data: no node ever ran from it"):format(from)
+    return nil, ("%s contains no data: no node has run from it"):format(from)
   end
   local snapshot, err = handle:snapshot()
   if not snapshot then
@@ -91,7 +91,8 @@ end
 local function open_data(from, limit)
   local info = store.inspect(from)
   if info and info.locked then
-    return nil, nil, ("%s is in use by process %s; stop that, or make a backup of it (lunode backup %s OUT)"):format(
+    return nil, nil,
+      ("%s is in use by process %s; stop that process, or make an online backup (lunode backup %s OUT)"):format(
       from, info.pid or "?", from)
   end
   local opened, err = view.open(from)
@@ -110,7 +111,7 @@ local function open_data(from, limit)
   if why then
     return nil, nil, whose == nil and why:find(from, 1, true) and why or ("%s: %s"):format(from, why)
   elseif not whose.dir then
-    return nil, nil, ("%s is of the member %s of a cluster, and has no keys yet"):format(from, whose.id)
+    return nil, nil, ("%s belongs to cluster member %s and has no keys yet"):format(from, whose.id)
   end
   opened, err = view.open(whose.dir)
   return opened, nil, err

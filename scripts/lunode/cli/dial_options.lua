@@ -10,16 +10,16 @@ end
 
 ---@type lunode.cli.option[]
 M.options = {
-  text("user", "NAME", "who asks (default: the user default)", "the name of a user"),
+  text("user", "NAME", "user to authenticate as (default: the default user)", "a user name"),
   { name = "tls", value = "", help = "speak TLS", accepts = "yes or no", parse = options.yes_no, flag = true },
-  text("cacert", "FILE", "speak TLS, and trust these authorities (default: the system's)", "the name of a file"),
-  text("cert", "FILE", "the certificate to show", "the name of a file"),
-  text("key", "FILE", "its key (default: in the same file)", "the name of a file"),
+  text("cacert", "FILE", "use TLS and trust these CA certificates (default: the system's)", "a file name"),
+  text("cert", "FILE", "client certificate", "a file name"),
+  text("key", "FILE", "private key of the certificate (default: in the certificate file)", "a file name"),
 }
 
 M.help = [[
-The password of nodes that want one is read from the variable LUNODE_REQUIREPASS. LUNODE_USER, LUNODE_CACERT and so on
-stand for the options of these names.]]
+The password is read from the environment variable LUNODE_REQUIREPASS. LUNODE_USER, LUNODE_CACERT and so on set the
+options with those names.]]
 
 ---@class lunode.cli.caller
 ---@field user string?

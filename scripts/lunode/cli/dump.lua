@@ -16,24 +16,25 @@ local M = {}
 M.help = [[
 usage: lunode dump DATA [--log] [--store]
 
-Shows what is in a data directory: the records of its log, then the rows of its store, a line each. Bytes that cannot be
-printed are escaped as in Lua (\x00). Of a member of a cluster: its own store, then the one with the data. Changes
-nothing. While a node has the directory open its log can be shown, but its
-store cannot: show a backup instead. Names such as (expire) are commands of the node's own.
+Prints the contents of a data directory without changing it: the log records, then the store rows, one per line.
+Unprintable bytes are escaped as in Lua (\x00). Names such as (expire) are internal commands. For a cluster member, the
+member's own store is printed before the store with the data.
+
+While a node has the directory open, only its log can be printed. To see the store, dump a backup.
 
 options:
-  --log    the log only
-  --store  the store only
-  --help   this text
+  --log    print only the log
+  --store  print only the store
+  --help   show this help
 
 examples:
   lunode dump /var/lib/lunode --log | tail
   lunode dump /backup/2026-11-22 --store | grep '^key "user:'
 
 exit codes:
-  0    all of it was shown
-  1    it cannot be read, or not to its end: the message says why
-  2    wrong usage
+  0    everything was printed
+  1    the directory cannot be read completely; see the error message
+  2    usage error
   130  interrupted]]
 
 local TURN = 1000 -- lines, between two looks at signals
@@ -65,7 +66,7 @@ local function dump_log(dir)
   end)
   if report then
     return report.ok and 0
-      or files.complain(("the log in %s is damaged; `lunode check %s` tells more"):format(dir, dir))
+      or files.complain(("the log in %s is damaged; run `lunode check %s` for details"):format(dir, dir))
   elseif code == "ENOENT" then
     return 0 -- as of a backup
   end
@@ -89,8 +90,8 @@ end
 local dump_store
 function dump_store(dir, info, state)
   if info.locked then
-    return files.complain(("the store in %s is not shown: process %s has it open; make a backup (`lunode backup %s "
-      .. "OUT`) and show that"):format(dir, info.pid or "?", dir))
+    return files.complain(("the store in %s is not shown because process %s has it open; "
+      .. "make a backup (`lunode backup %s OUT`) and dump that"):format(dir, info.pid or "?", dir))
   end
   local opened, err = view.open(dir)
   if not opened then

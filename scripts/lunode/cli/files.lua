@@ -24,12 +24,13 @@ end
 function M.greet(peer, path)
   local hello, err = peer:call("console.hello", { { version = require("lunode.repl.console").VERSION } })
   if err then
-    local what = err.code == "ENOENT" and "there is no console at %s: is the node running, and not with --no-console?"
-      or err.code == "ECONNREFUSED" and "nobody listens at %s: the node that made it has ended"
-      or "cannot ask the node at %s: " .. err.message:gsub("%%", "%%%%")
+    local what = err.code == "ENOENT"
+      and "there is no console at %s; check that the node is running without --no-console"
+      or err.code == "ECONNREFUSED" and "nothing is listening at %s: the node that created the socket has exited"
+      or "cannot query the node at %s: " .. err.message:gsub("%%", "%%%%")
     return nil, what:format(path)
   elseif type(hello) ~= "table" then
-    return nil, ("what listens at %s is not a console"):format(path)
+    return nil, ("the socket %s is not a lunode console"):format(path)
   end
   return true
 end
@@ -81,7 +82,8 @@ function M.read(words, count, what, known, fewest)
     i = i + 1
   end
   if #names > count or #names < (fewest or count) then
-    return nil, ("%s needed, and %d %s given"):format(what, #names, #names == 1 and "word was" or "words were")
+    return nil,
+      ("%s expected, but %d %s given"):format(what, #names, #names == 1 and "argument was" or "arguments were")
   end
   return names, given
 end
@@ -151,7 +153,8 @@ end
 function M.foreign(dir)
   local owner, me = M.shell("stat -c %U -- " .. M.quote(dir)), M.shell "id -un"
   if owner and me and owner ~= me then
-    return ("%s belongs to %s, who could not open what another user writes there; run this as %s"):format(dir, owner,
+    return ("%s belongs to %s, who could not open files that another user writes there; "
+      .. "run this command as %s"):format(dir, owner,
       owner)
   end
 end

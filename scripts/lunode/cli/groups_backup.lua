@@ -84,7 +84,7 @@ local function take_snapshots(attempt)
   local slots = 0
   for _, reply in pairs(replies) do -- in any order
     if reply[3] ~= attempt.map.next_move then
-      return nil, "the map has changed meanwhile"
+      return nil, "the shard map changed during the backup"
     end
     slots = slots + reply[2]
   end

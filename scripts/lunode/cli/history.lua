@@ -196,12 +196,12 @@ end
 -- Why no copy covers a moment. `before` is where the copy before it ends, `after` where the copy after it begins.
 local function not_covered(dir, before, after)
   if not before then
-    return ("%s goes back to %s, and no further"):format(dir, M.describe(after))
+    return ("%s covers nothing before %s"):format(dir, M.describe(after))
   elseif after then
-    return ("%s has a gap from %s to %s; give one of these, or a moment outside the gap"):format(dir,
+    return ("%s has a gap from %s to %s; give one of these times, or a time outside the gap"):format(dir,
       M.describe(before), M.describe(after))
   end
-  return ("%s covers nothing after %s; give an earlier moment, or omit --to for its last state"):format(dir,
+  return ("%s covers nothing after %s; give an earlier time, or omit --to for its last state"):format(dir,
     M.describe(before))
 end
 
@@ -240,7 +240,7 @@ local function find_in_directory(dir, moment)
   if not info then
     return nil, err
   elseif info.locked then
-    return nil, ("%s is in use by process %s; stop that first"):format(dir, info.pid or "?")
+    return nil, ("%s is in use by process %s; stop that process first"):format(dir, info.pid or "?")
   end
   local opened
   opened, err = view.open(dir)

@@ -17,9 +17,10 @@ local writers = require "lunode.cli.import.writer"
 local M = {}
 
 local SOURCE_OPTIONS = {
-  { name = "source-user", value = "NAME", help = "who asks the Redis server (default: the user default)",
-    accepts = "the name of a user", parse = options.nonempty },
-  { name = "source-tls", value = "", help = "speak TLS to it", accepts = "yes or no", parse = options.yes_no,
+  { name = "source-user", value = "NAME", help = "user on the Redis server (default: the default user)",
+    accepts = "a user name", parse = options.nonempty },
+  { name = "source-tls", value = "", help = "connect to the Redis server with TLS", accepts = "yes or no",
+    parse = options.yes_no,
     flag = true },
 }
 
@@ -29,14 +30,14 @@ usage: lunode import HOST:PORT|FILE [OPTION…]
 Copies the keys, expiry times and functions of a Redis server, a Redis Cluster (give any of its nodes) or a dump file
 (dump.rdb) into a node. From a server, it then follows the changes until Ctrl-C, and resumes after a lost connection.
 
-To move an application: wait until this says that the node has all changes, stop the application, and press Ctrl-C.
+To move an application: wait for the message that the node has all changes, stop the application, and press Ctrl-C.
 The import applies the remaining changes. If it exits with 0, start the application with the node's address.
 The source's user needs +psync +replconf +ping +info, and in a cluster +cluster|nodes.
 
 options:
-  --node HOST:PORT      where to (default 127.0.0.1:6380; LUNODE_NODE)
-  --add                 also where the node has keys: those of the same name are replaced
-  --once                end as soon as the node has caught up with the source
+  --node HOST:PORT      destination node (default 127.0.0.1:6380; LUNODE_NODE)
+  --add                 import even if the node has keys; keys with the same name are replaced
+  --once                exit as soon as the node has caught up with the source
   --verify              after the import, compare all keys, values and expiry times with the source, which must be
                         idle; if the node already has keys and --add is not given, only compare
 %s
@@ -51,8 +52,8 @@ examples:
 
 exit codes:
   0    the import is complete, and --verify found no difference
-  1    it is incomplete, or the node differs: the message says why
-  2    wrong usage
+  1    the import is incomplete, or the node differs from the source; see the error message
+  2    usage error
   130  interrupted before it was complete]]):format((options.help(SOURCE_OPTIONS, 20):gsub("\n[^\n]*$", "")),
     options.help(dial_options.options, 20), dial_options.help)
 
@@ -148,7 +149,7 @@ end
 local function run(job)
   local settings = job.settings
   if not job.is_file and not options.address(job.from) then
-    error("there is no such file, and it is no address as in 10.0.0.5:6379", 0)
+    error("no such file, and not an address such as 10.0.0.5:6379", 0)
   end
   local target <close> = targets.connect(addresses.join(settings.node.host, settings.node.port),
     dial_options.read(settings))
@@ -158,9 +159,9 @@ local function run(job)
   if settings.add or not target.had_keys then
     copy(job, target)
   elseif settings.verify then
-    print "the node has keys already, so nothing is imported; comparing only"
+    print "the node already has keys, so nothing is imported; comparing only"
   else
-    error("the node has keys already; with --add they stay, and those of the same name are replaced", 0)
+    error("the node already has keys; give --add to keep them and replace those with the same name", 0)
   end
   if settings.verify then
     verify(job, target)
@@ -209,7 +210,7 @@ function M.main(words)
   end
   local settings, message, from = read(table.move(words, 1, #words, 1, {}))
   if not settings or #words < 2 then
-    return files.complain((message or "where from? an address, or a file, is needed") .. " (see `lunode help import`)",
+    return files.complain((message or "a source address or file is required") .. " (see `lunode help import`)",
       files.EXIT_USAGE)
   end
   local job = {

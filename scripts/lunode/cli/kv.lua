@@ -22,7 +22,7 @@ local OWN = {
   {
     name = "sync",
     value = "WHEN",
-    help = "when a write is on disk: always (before its reply), everysec, no",
+    help = "when writes are synced to disk: always (before the reply), everysec or no",
     default = "everysec",
     accepts = "one of " .. table.concat(SYNCS, ", "),
     parse = options.one_of(SYNCS),
@@ -31,7 +31,7 @@ local OWN = {
   {
     name = "maxclients",
     value = "N",
-    help = "connections at the same time",
+    help = "maximum number of client connections",
     default = "10000",
     accepts = "a number from 1 to 1000000",
     parse = options.integer(1, 1000000),
@@ -39,15 +39,15 @@ local OWN = {
   {
     name = "maxmemory-clients",
     value = "BYTES",
-    help = "memory for replies that clients have not read yet, of all together; 0: no limit",
+    help = "total memory limit for replies that clients have not read yet; 0: no limit",
     default = "1gb",
-    accepts = "an amount as in 64mb or 1gb",
+    accepts = "a size such as 64mb or 1gb",
     parse = kinds.parse_bytes,
   },
   {
     name = "protected",
     value = "yes|no",
-    help = "without a password, refuse clients from other machines",
+    help = "refuse clients from other machines if no password is set",
     default = "yes",
     accepts = "yes or no",
     parse = options.yes_no,
@@ -56,15 +56,15 @@ local OWN = {
   {
     name = "rename-command",
     value = "NAME=NEW,…",
-    help = "other names for commands; with nothing behind the =, no name at all",
-    accepts = "names to names, as in CONFIG=,FLUSHALL=flush-it-all",
+    help = "rename commands; an empty new name disables the command",
+    accepts = "NAME=NEW pairs, such as CONFIG=,FLUSHALL=flush-it-all",
     parse = options.renames,
   },
   {
     name = "load",
     value = "FILE,…",
-    help = "scripts that add commands with kv.command, before the node starts",
-    accepts = "names of Lua scripts, with commas between them",
+    help = "scripts to run before the node starts, which add commands with kv.command",
+    accepts = "a comma-separated list of Lua scripts",
     parse = options.names,
     instead_of = { "--loadmodule" },
   },
@@ -74,7 +74,7 @@ local OWN = {
     value = "TEXT",
     help = "",
     hidden = true, -- the lines `user …` of Redis's own config file
-    accepts = "lines as ACL LIST shows them",
+    accepts = "lines in the format of ACL LIST",
     parse = options.anything,
   },
   {
@@ -104,7 +104,8 @@ do
     if one.set and not taken[name] and not rewrite.OPTIONS[name] then
       PARAMETERS[#PARAMETERS + 1] = name
       M.options[#M.options + 1] = {
-        name = name, value = "VALUE", help = "", hidden = true, accepts = "what CONFIG SET takes", explains = true,
+        name = name, value = "VALUE", help = "", hidden = true, accepts = "a value that CONFIG SET accepts",
+        explains = true,
         parse = function(text)
           local fault = one.fault(text)
           return (not fault or one.is_harmless and one.is_harmless(text)) and text or nil, fault
@@ -117,41 +118,41 @@ end
 M.help = ([[
 usage: lunode kv [OPTION…]
 
-Runs a key-value node that Redis clients talk to, until SIGTERM, SIGINT or SIGHUP. Where it has a --config, or other
-files, SIGHUP has it read them again: what can change while it runs does, and the log names the rest.
+Runs a Redis-compatible key-value node until SIGTERM, SIGINT or SIGHUP. If the node was started with --config or other
+files, SIGHUP reloads them instead: settings that can change at run time are applied, and the log lists the others.
 
 options (also --option=VALUE):
 %s
 
-Each can be given as a variable, too (LUNODE_LISTEN, LUNODE_LOG_LEVEL, …), or in the config file, which is Lua that
-sets values and can do nothing else. The option counts before the variable, the variable before the file. So can what
-CONFIG SET takes: --slowlog-max-len 1000, LUNODE_SLOWLOG_MAX_LEN, slowlog_max_len. CONFIG REWRITE puts what was set
-while the node ran into the file.
+Each option can also be set by an environment variable (LUNODE_LISTEN, LUNODE_LOG_LEVEL, …) or in the config file, a Lua
+file that can only set values. Command-line options override environment variables, which override the config file.
+CONFIG SET parameters can be given in the same three ways: --slowlog-max-len 1000, LUNODE_SLOWLOG_MAX_LEN,
+slowlog_max_len. CONFIG REWRITE saves run-time changes to the file.
 
   listen = "127.0.0.1:7000"
   maxclients = 100
   log_level = "warn"
 
-A redis.conf will do, too, with its users: what has no meaning here is ignored, but a setting for security,
-durability or a limit that would have no effect is refused, or logged if the node is at least as safe without it.
+The config file can also be a redis.conf, including its users. Settings that do not apply are ignored, except that a
+security, durability or limit setting that would have no effect is refused, or logged if the node is as safe without it.
 
 examples:
   lunode kv
   lunode kv --listen [::1]:7000 --data /var/lib/lunode --sync always
   LUNODE_REQUIREPASS=secret lunode kv --config node.lua
 
-Three such nodes are a cluster, which goes on while two of them live (`lunode help cluster` tells how to look after it):
+A cluster of three nodes stays available while two of them are running (see `lunode help cluster` to manage it):
   lunode kv --id n1 --cluster-listen 10.0.0.1:7001 --cluster-secret-file /etc/lunode/secret \
     --cluster-init n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
---cluster-init counts when the data directory is new; later it may be left out, and is only compared with what is there.
-With one member alone it may be a directory with the data of a node, or of a restored backup: the cluster begins with
-them, and the others --join.
+--cluster-init takes effect only with a new data directory; later it is optional and is only compared with the stored
+membership. If it lists a single member, the directory may contain a standalone node's data or a restored backup: the
+cluster starts with that data, and the other members use --join.
 
 exit codes:
-  0    ended in good order
-  1    could not start, or had to end: the message says why
-  2    a wrong option, variable or config key
-  130  a second SIGINT cut the end short]]):format(options.help(M.options))
+  0    clean shutdown
+  1    the node could not start, or stopped after an error; see the error message
+  2    invalid option, environment variable or config key
+  130  a second SIGINT aborted the shutdown]]):format(options.help(M.options))
 
 -- ---------------------------------------------------------------- the start
 
@@ -159,7 +160,7 @@ exit codes:
 local REMEDIES = {
   member = ": give its --id and --cluster-listen, or another --data",
   founders = " (--cluster-init)",
-  data = "; or found a cluster from them: --cluster-init with %s alone, and the others --join",
+  data = "; or bootstrap a cluster from the data: --cluster-init with only %s, and --join on the other members",
   listen = " (--listen HOST:PORT)",
   aclfile = " (--aclfile)",
   tls_listen = " (--tls-port)",
@@ -169,7 +170,7 @@ local REMEDIES = {
 
 local function explain_failure(message, code, reason, settings)
   if code == "EACCES" and (reason == "listen" or reason == "cluster_listen") then
-    message = message .. "; ports below 1024 are for root, so choose another one"
+    message = message .. "; ports below 1024 require root, so choose another port"
   end
   return message .. (REMEDIES[reason] or ""):format(settings.id)
 end
@@ -283,7 +284,7 @@ local function readable(object, name)
     __index = function(_, key)
       if WRITES[key] then
         return function()
-          local text = '%s:%s would pass the log by; command("SET", "key", "value") writes as a client does'
+          local text = '%s:%s would bypass the log; write with command("SET", "key", "value") instead'
           error(text:format(name, key), 0)
         end
       end
@@ -296,7 +297,7 @@ local function readable(object, name)
       end
     end,
     __newindex = function(_, key)
-      error(("%s.%s cannot be set from here"):format(name, tostring(key)), 2)
+      error(("%s.%s cannot be set from the console"):format(name, tostring(key)), 2)
     end,
   })
 end
@@ -336,7 +337,7 @@ local function parameter(name)
     local text = type(value) == "boolean" and (value and "yes" or "no") or tostring(value or "")
     local fault = one.fault(text)
     if value == nil and (fault or name == "client-output-buffer-limit") then -- for which "" changes nothing
-      return "it is not set any more, which takes a restart"
+      return "removing this setting requires a restart"
     elseif fault then
       return fault
     end
@@ -371,7 +372,7 @@ local CHANGES = {
   maxmemory_clients = parameter "maxmemory-clients", requirepass = change_password,
   users = function(node, text, settings)
     if node.aclfile then
-      return "the users come from --aclfile: give one of them"
+      return "users are also defined by --aclfile; define them in only one place"
     end
     return replace_users(node, settings.config, text or "")
   end,
@@ -396,7 +397,7 @@ local function renew(node, settings)
   if file and node.groups then
     local map, fault = topology_options.read_file(file)
     if not map then
-      return "the map of the groups stays as it is: " .. fault
+      return "the shard map is unchanged: " .. fault
     end
     node.groups:set_map(map)
   end

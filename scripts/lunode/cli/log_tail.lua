@@ -29,10 +29,10 @@ function M.read(dir, applied, limit)
   if not report then
     return nil, code ~= "ENOENT" and err or nil
   elseif not report.ok then
-    return nil, ("the log in %s is damaged; `lunode check %s` tells more"):format(dir, dir)
+    return nil, ("the log in %s is damaged; run `lunode check %s` for details"):format(dir, dir)
   elseif report.last > applied and report.first > applied + 1 then
-    return nil, ("the log in %s begins with entry %d, but the store holds entries up to %d only: the files are not of "
-      .. "one node; ask `lunode check %s`"):format(dir, report.first, applied, dir)
+    return nil, ("the log in %s starts at entry %d, but the store contains entries only up to %d: "
+      .. "the files belong to different nodes; run `lunode check %s`"):format(dir, report.first, applied, dir)
   end
   return self
 end

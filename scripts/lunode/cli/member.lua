@@ -27,7 +27,7 @@ function M.of(store, dir)
   if type(identity) ~= "table" or type(identity.id) ~= "string" or type(identity.cluster) ~= "string"
     or type(snapshot) ~= "table" or math.type(snapshot.index) ~= "integer"
     or type(snapshot.data or FIRST) ~= "string" then
-    return nil, "the rows that say whose it is are malformed"
+    return nil, "the rows that identify the member are malformed"
   end
   local data = dir .. "/" .. (snapshot.data or FIRST)
   return {

@@ -7,7 +7,7 @@ local M = {}
 ---@field index? integer  the last entry to include
 ---@field time? integer   milliseconds since the epoch; later entries are excluded
 
-local EXAMPLES = 'give a moment, as in "2026-12-18 14:03", "2026-12-18T14:03:20+01:00" or @1797602600, or entry:INDEX'
+local EXAMPLES = 'give a time such as "2026-12-18 14:03", "2026-12-18T14:03:20+01:00" or @1797602600, or entry:INDEX'
 local DAY = 86400
 local FIRST_YEAR, LAST_YEAR = 2020, 2099 -- a bare number is taken for a possible date within these years
 local UTC = { Z = true, UTC = true, GMT = true }

@@ -7,20 +7,19 @@ local M = {}
 M.help = [[
 usage: lunode new service NAME
 
-Makes the directory NAME, and in it a service of twenty lines, a spec that runs three members of it in a simulated
-world where everything fails, a .busted file with which the `busted` command runs that spec, and a README that says how
-to go on.
+Creates the directory NAME with a twenty-line service, a spec that runs three members in a deterministic simulation with
+fault injection, a .busted file for running that spec with the `busted` command, and a README with the next steps.
 
 options:
-  --help  this text
+  --help  show this help
 
 example:
   lunode new service jobs && cd jobs && lunode test jobs_spec.lua && lunode run jobs.lua --watch
 
 exit codes:
-  0  it is there
-  1  it is not: the message says why
-  2  wrong usage]]
+  0  the service was created
+  1  the service was not created; see the error message
+  2  usage error]]
 
 local SCRIPT = [[
 local service = require "lunode.service"
@@ -80,14 +79,14 @@ local README = [[
 # NAME
 
 ```sh
-lunode test NAME_spec.lua            # three members, in worlds where everything fails
+lunode test NAME_spec.lua            # simulate three members with injected faults
 busted                               # the same with busted's own command
-lunode run NAME.lua --watch          # one, here, with its data in ./data; takes what you save
-lunode attach                        # a prompt in it: NAME:add("a", 1)
-lunode run NAME.lua --help           # as a cluster, with clients of the Redis protocol, …
+lunode run NAME.lua --watch          # run one node with its data in ./data; reload on save
+lunode attach                        # open a prompt in the node: NAME:add("a", 1)
+lunode run NAME.lua --help           # list the options for clusters, Redis clients and HTTP
 ```
 
-The guide of lunode, docs/guide/service.md, has the rest.
+See docs/guide/service.md in lunode's documentation for more.
 ]]
 
 -- The directory of this binary is the fallback, for a lunode that is not on PATH.
@@ -115,16 +114,16 @@ function M.main(words)
     print(M.help)
     return 0
   elseif names and names[1] ~= "service" then
-    names, message = nil, ("%q cannot be made; a service can"):format(names[1])
+    names, message = nil, ("cannot create a %q; use `lunode new service NAME`"):format(names[1])
   elseif names and not names[2]:find "^%a[%w_]*$" then
-    names, message = nil, ("%q is not acceptable; a name is letters, digits and _"):format(names[2])
+    names, message = nil, ("%q is not acceptable; a name consists of letters, digits and _"):format(names[2])
   end
   if not names then
     return files.complain(message .. " (see `lunode help new`)", files.EXIT_USAGE)
   end
   local name = names[2]
   if files.exists(name) then
-    return files.complain(("%s is there already; choose another name"):format(name))
+    return files.complain(("%s already exists; choose another name"):format(name))
   end
   local ok, err = os.execute("mkdir -- " .. name), nil -- a name of letters alone
   for file, text in pairs { [name .. ".lua"] = SCRIPT, [name .. "_spec.lua"] = SPEC, ["README.md"] = README } do
@@ -136,9 +135,9 @@ function M.main(words)
     ok, err = write(name .. "/.busted", busted_file())
   end
   if not ok then
-    return files.complain(err or ("the directory %s could not be made"):format(name))
+    return files.complain(err or ("cannot create the directory %s"):format(name))
   end
-  print(("%s/ has %s.lua, %s_spec.lua and README.md, which says how to go on"):format(name, name, name))
+  print(("created %s/ with %s.lua, %s_spec.lua and README.md, which lists the next steps"):format(name, name, name))
   return 0
 end
 

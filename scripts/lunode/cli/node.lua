@@ -73,7 +73,7 @@ end
 
 local function warn_of_misspelt(list)
   for _, variable in ipairs(options.misspelt(list, variable_names())) do
-    logger.warn("the variable %s is not known and not used; is %s meant?", variable.name, variable.meant)
+    logger.warn("ignoring the unknown environment variable %s; did you mean %s?", variable.name, variable.meant)
   end
 end
 
@@ -91,7 +91,7 @@ end
 local function notify(text)
   local told, err = supervisor.notify(text)
   if told == nil then
-    logger.warn("the service manager was not told %s: %s", text:match "%C*", err)
+    logger.warn("cannot send %s to the service manager: %s", text:match "%C*", err)
   end
   return told
 end
@@ -134,7 +134,7 @@ local function open_console(kind, node, settings)
   local console, err = require("lunode.repl.console").listen(path, objects, given)
   if not console then
     local say = settings.console and M.complain or logger.warn
-    say(("there is no console: %s (--console PATH, --no-console)"):format(err))
+    say(("cannot open the console: %s (--console PATH, --no-console)"):format(err))
     return not settings.console
   end
   function node:close()
@@ -161,7 +161,8 @@ local function open_http(kind, node, settings)
       require("lunode.groups.overview").collect(view.shards(), writer)
     end
     if node.followed then
-      writer:put("lunode_backup_lag_seconds", "gauge", "Age of the last moment that the continuous backup has",
+      writer:put("lunode_backup_lag_seconds", "gauge",
+        "Age of the latest point in time that the continuous backup covers",
         math.max(loop.time() - node.followed.to, 0))
     end
   end, view)
@@ -181,7 +182,7 @@ local function on_signals(node, settings, reloader)
     if ending and name == "INT" then
       os.exit(130) -- without closing anything: somebody does not want to wait any longer
     elseif not ending then
-      logger.info("SIG%s: answering what is under way, then ending", name)
+      logger.info("SIG%s: finishing requests in progress, then shutting down", name)
       ending = true
       notify "STOPPING=1"
       node:stop()

@@ -158,7 +158,7 @@ local function unknown_option(list, word)
     names[#names + 1] = not option.hidden and "--" .. option.name or nil
     for _, other in ipairs(option.instead_of or {}) do
       if word == other then
-        refuse(M.EXIT_USAGE, "unknown option %s; --%s %s is for that", word, option.name, option.value)
+        refuse(M.EXIT_USAGE, "unknown option %s; use --%s %s instead", word, option.name, option.value)
       end
     end
   end
@@ -356,7 +356,7 @@ function M.help(list, least)
     width = math.max(width, utf8.len(left))
     ::continue::
   end
-  rows[#rows + 1] = { "--help", "this text" }
+  rows[#rows + 1] = { "--help", "show this help" }
   for i, row in ipairs(rows) do
     rows[i] = ("  %s%s  %s"):format(row[1], (" "):rep(width - utf8.len(row[1])), row[2])
   end

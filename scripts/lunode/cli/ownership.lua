@@ -36,7 +36,8 @@ function M.give(dir, owner)
   end
   local ok, err = files.shell(("chown -R -h %s -- %s"):format(owner.ids, files.quote(dir .. "/")))
   if not ok then
-    files.complain(("warning: %s could not be given to %s, whose node cannot open it: %s"):format(dir, owner.name,
+    files.complain(("warning: cannot change the owner of %s to %s, so that user's node cannot open it: %s"):format(dir,
+      owner.name,
       tostring(err):match "%C*"))
     return ""
   end

@@ -80,11 +80,11 @@ function kinds.u(name, rules)
 end
 
 function kinds.w(_, bytes)
-  return ("requests from before the service was spread are kept until %.3f"):format((">i8"):unpack(bytes) / 1000)
+  return ("requests from before the service was sharded are kept until %.3f"):format((">i8"):unpack(bytes) / 1000)
 end
 
 function kinds.x(mark)
-  return ("row %q ends at %.3f, unless it was written anew"):format(mark:sub(9), (">d"):unpack(mark))
+  return ("row %q ends at %.3f, unless it has been rewritten"):format(mark:sub(9), (">d"):unpack(mark))
 end
 
 function kinds.f(_, bytes)

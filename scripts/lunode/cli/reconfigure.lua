@@ -10,7 +10,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
-local RESTART = "that takes a restart"
+local RESTART = "this requires a restart"
 local FILE_KEYS = {
   "config", "requirepass_file", "aclfile", "cluster_secret_file", "cluster_alternate_secret_file", "tls_cert_file",
   "tls_key_file", "tls_ca_cert_file",
@@ -136,7 +136,7 @@ local function apply_aclfile(self, read)
   end
   local text, err = text_file.read(path)
   if not text then
-    attempt(self, "aclfile", "the users stay as they are", error, err, 0)
+    attempt(self, "aclfile", "the users stay unchanged", error, err, 0)
   elseif text ~= self.aclfile_text and change(self, "aclfile", self.kind.changes.aclfile_text, self.node, text, read)
   then
     self.aclfile_text = text
@@ -171,7 +171,7 @@ local function reload(self)
     end)
   end
   if not read then
-    return logger.error("SIGHUP: the configuration stays as it was: %s", err)
+    return logger.error("SIGHUP: the configuration stays unchanged: %s", err)
   end
   self.skipped = {}
   local had_password = self.settings.requirepass ~= nil
@@ -182,12 +182,12 @@ local function reload(self)
   apply_aclfile(self, read)
   apply_secrets(self, read)
   if self.settings.load then
-    logger.info "SIGHUP: the scripts of --load are not read again; that takes a restart"
+    logger.info "SIGHUP: the --load scripts are not reloaded; that requires a restart"
   end
   local copies = os.getenv "CREDENTIALS_DIRECTORY"
   for _, path in ipairs(copies and paths_of(read) or {}) do
     if path:sub(1, #copies + 1) == copies .. "/" then
-      logger.warn("SIGHUP: %s is a copy that systemd made at the start; a changed credential takes a restart", path)
+      logger.warn("SIGHUP: %s is a copy that systemd made at startup; a changed credential requires a restart", path)
     end
   end
   if self.kind.renew then
@@ -198,7 +198,7 @@ local function reload(self)
     end
   end
   if self.certificates then
-    attempt(self, "the certificate", "the certificate stays as it is", self.certificates.reload, self.certificates,
+    attempt(self, "the certificate", "the certificate stays unchanged", self.certificates.reload, self.certificates,
       read)
   end
   if self.skipped[1] then
@@ -212,7 +212,7 @@ end
 function methods:run()
   local ok, err = pcall(reload, self)
   if not ok then
-    logger.error("SIGHUP: the reload has failed: %s", tostring(err))
+    logger.error("SIGHUP: the reload failed: %s", tostring(err))
   end
 end
 

@@ -8,24 +8,24 @@ local M = {}
 M.help = [[
 usage: lunode reload [--spec FILE] DATA|unix:PATH
 
-Asks a running member of a service (`lunode run FILE`), through its console, to take the new code: all members read
-their scripts again and check them, and all switch at the same moment. Data, connections and timers stay. Where one of
-the scripts is wrong, or is another than the rest, all go on with the old code, and the message says which. The
-command waits for as long as a migration takes. In a sharded service it reloads only the group of that member.
+Hot-reloads a service (`lunode run FILE`) through the console of a running member. All members reread and validate their
+scripts, then switch at the same log position. Data, connections and timers are kept. If a member's script is invalid or
+differs from the others, all members keep the old code, and the message names that member. The command waits for a data
+migration to finish. In a sharded service it reloads only the group of that member.
 
 options:
-  --spec FILE  run this spec first (`lunode test FILE`), and ask nobody where it fails
-  --help       this text
+  --spec FILE  run this spec first (`lunode test FILE`), and do not reload if it fails
+  --help       show this help
 
 examples:
   lunode reload data
   lunode reload --spec jobs_spec.lua /var/lib/jobs
 
 exit codes:
-  0    the new code runs; members that are down get it when they return
-  1    the old one runs: the message says why
-  2    wrong usage
-  3    the outcome is not known, or the members switch later: the message says why
+  0    the new code is running; members that are down receive it when they return
+  1    the old code is still running; see the error message
+  2    usage error
+  3    the outcome is unknown, or the members will switch later; see the message
   130  interrupted]]
 
 local SECONDS = 10
@@ -46,7 +46,7 @@ local function ask(path, on_interrupt)
     result, failure = peer:call("reload", { SECONDS })
   until not (failure and failure.code == "EINPROGRESS")
   if failure then
-    return nil, failure.code == "ENOMETHOD" and "what has this console is no service" or failure.message,
+    return nil, failure.code == "ENOMETHOD" and "the process behind this console is not a service" or failure.message,
       not failure.definite
   end
   return result
@@ -80,7 +80,7 @@ function M.main(words)
     print(M.help)
     return 0
   elseif not names or spec == "" then
-    return files.complain(("%s (see `lunode help reload`)"):format(names and "--spec needs the name of a file"
+    return files.complain(("%s (see `lunode help reload`)"):format(names and "--spec needs a file name"
       or message), files.EXIT_USAGE)
   elseif spec and require("lunode.cli.test").main { "test", spec } ~= 0 then
     return files.complain(("the old code stays: %s fails"):format(spec))
@@ -96,7 +96,7 @@ function M.main(words)
     print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,
       result.group and " of group " .. result.group or "",
       absent ~= "" and (" but %s, which cannot be reached"):format(absent) or "",
-      result.group and "; reload each other group, too" or ""))
+      result.group and "; reload each of the other groups too" or ""))
     return 0
   end)
 end

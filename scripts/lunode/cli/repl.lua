@@ -12,40 +12,40 @@ local M = {}
 M.help = [[
 usage: lunode repl [-e CODE] [-f FILE|-] [--format lua|json] [FILE…]
 
-Opens a prompt for Lua that shares the event loop: timers and connections go on while you type. The FILEs are run
-before, and their globals are at hand. Without a terminal the lines of the standard input are evaluated, one by one.
+Opens a Lua prompt that shares the event loop, so timers and connections keep running while you type. Each FILE is run
+first, and its globals are available at the prompt. Without a terminal, standard input is evaluated line by line.
 
 options:
-  -e CODE            evaluate CODE and print its results, instead of a prompt; may be repeated
-  -f FILE            the same with what is in FILE (- is the standard input), as one piece
-  --format lua|json  how results are printed; with json errors are JSON, too, on the standard error (default lua)
-  --help             this text
+  -e CODE            evaluate CODE and print its results instead of opening a prompt; may be repeated
+  -f FILE            evaluate FILE (- for standard input) as one chunk and print its results
+  --format lua|json  output format; with json, errors on standard error are JSON too (default lua)
+  --help             show this help
 
 at the prompt:
-  expression          prints its results; _ is the last one. One that waits is waited for
-  redis "HOST:PORT"   a Redis server: r = redis "127.0.0.1:6379", then r:set("k", "v"), r:get("k")
-  peer "HOST:PORT"    a node that speaks MessagePack-RPC: n = peer "127.0.0.1:7000", then n:call("ping")
-  tcp "HOST:PORT"     a raw connection: t:send(bytes), t:read(), t:line()
-  peers()             all of them, with state and latency
-  broadcast(fn)       calls fn(peer) for each, at the same time; returns the answers by name, then the errors
-  help(), help(x)     what is at hand; the reference for a function, module or object
-  tasks(), connections(), profile(seconds)  what the process is doing
-  show(value)         prints more of a value
-  Tab                 completes; Ctrl-C interrupts, Ctrl-D leaves
+  expression          prints its results, waiting for them if necessary; _ is the last result
+  redis "HOST:PORT"   connects to a Redis server: r = redis "127.0.0.1:6379", then r:set("k", "v"), r:get("k")
+  peer "HOST:PORT"    connects to a MessagePack-RPC node: n = peer "127.0.0.1:7000", then n:call("ping")
+  tcp "HOST:PORT"     opens a raw connection: t:send(bytes), t:read(), t:line()
+  peers()             lists these connections with their state and latency
+  broadcast(fn)       calls fn(peer) for all peers concurrently; returns the results by name, then the errors
+  help(), help(x)     lists the available functions; shows the reference for a function, module or object
+  tasks(), connections(), profile(seconds)  show what the process is doing
+  show(value)         prints a value in more detail
+  Tab                 completes; Ctrl-C interrupts, Ctrl-D exits
 
 variables:
-  LUNODE_HISTORY      where lines are kept; empty: nowhere (default $XDG_STATE_HOME/lunode_history, ~/.lunode_history)
-  NO_COLOR            when set, no colours
+  LUNODE_HISTORY      history file; empty disables it (default $XDG_STATE_HOME/lunode_history, ~/.lunode_history)
+  NO_COLOR            disables colours if set
 
 examples:
   lunode repl
   lunode repl -e 'r = redis "127.0.0.1:6380"' -e 'r:incr("visits")'
-  lunode repl --format json -f questions.lua
+  lunode repl --format json -f queries.lua
 
 exit codes:
-  0    all well
-  1    an error in what was evaluated, or no such file
-  2    wrong usage
+  0    success
+  1    the code raised an error, or a file does not exist
+  2    usage error
   130  interrupted]]
 
 local function complain(text)

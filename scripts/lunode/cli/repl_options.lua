@@ -36,7 +36,7 @@ end
 takers["--timeout"] = function(options, value)
   local seconds = tonumber(value)
   if not seconds or not (seconds > 0 and seconds <= 3600) then
-    return ("--timeout: %q is not acceptable; give seconds, from above 0 to 3600"):format(value)
+    return ("--timeout: %q is not acceptable; give seconds, greater than 0 and at most 3600"):format(value)
   end
   options.timeout = seconds + 0.0
 end

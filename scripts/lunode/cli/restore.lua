@@ -14,24 +14,24 @@ M.help = [[
 usage: lunode restore BACKUP DATA
        lunode restore --to MOMENT BACKUP [DATA]
 
-Copies a backup into the directory DATA, which must be empty or not there: then `lunode kv --data DATA` runs from it, or
-of a service `lunode run FILE --data DATA`. The backup stays as it is, and may be on read-only media. (To run from the
-backup itself, give it as --data.)
+Restores a backup into the directory DATA, which must be empty or not exist. Then start the node with
+`lunode kv --data DATA`, or a service with `lunode run FILE --data DATA`. The backup is not changed and may be on
+read-only media. (To run from the backup itself, give it as --data.)
 
-From what `lunode backup --continuous` keeps, it brings the last state, or with --to that of a moment, and prints the
-time that it has reached: keys that have expired since are gone once a node runs. A moment that the backup does not
-cover is refused; `lunode check BACKUP` prints what it covers.
+From the output of `lunode backup --continuous`, the command restores the latest state, or with --to the state at a
+point in time, and prints the time that it reached. Keys that have expired since then are deleted when a node starts. A
+time that the backup does not cover is refused; `lunode check BACKUP` prints the covered ranges.
 
-Run as root, the command gives DATA to the first owner other than root of: DATA itself, its parent, BACKUP.
+When run as root, the command makes DATA belong to the first non-root owner of DATA itself, its parent, or BACKUP.
 
-To restore a cluster, start the first member with --cluster-init that names it alone: it founds a cluster from DATA, and
-the others --join with empty directories.
+To restore a cluster, start the first member with a --cluster-init that lists only that member. It bootstraps a cluster
+from DATA, and the other members use --join with empty directories.
 
 options:
-  --to MOMENT  "2026-12-18 14:03", also with seconds and a fraction, in this machine's time zone or followed by Z, UTC
-               or an offset such as +01:00; @SECONDS, a Unix time; or entry:INDEX, the last log entry to include (the
-               number alone will do if it looks like no date or Unix time). DATA is ./data where it is not given
-  --help       this text
+  --to MOMENT  "2026-12-18 14:03", optionally with seconds and a fraction, in this machine's time zone or followed by Z,
+               UTC or an offset such as +01:00; @SECONDS, a Unix time; or entry:INDEX, the last log entry to include (a
+               plain number is accepted unless it looks like a date or Unix time). DATA defaults to ./data
+  --help       show this help
 
 examples:
   lunode restore /backup/2026-11-22 /var/lib/lunode
@@ -39,8 +39,8 @@ examples:
 
 exit codes:
   0    DATA is ready
-  1    it is not, and holds nothing: the message says why
-  2    wrong usage
+  1    nothing was restored; see the error message
+  2    usage error
   130  interrupted]]
 
 local function fail(err)

@@ -10,17 +10,17 @@ local M = {}
 M.help = [[
 usage: lunode run [--repl] [--log-format text|json] FILE [ARGUMENT…]
 
-Runs the Lua script FILE (- is the standard input), then the loop until nothing is active or the script calls
-loop.stop(). The script finds its arguments in `...` and in the table `arg`, as with the stock `lua`.
+Runs the Lua script FILE (- for standard input), then the event loop until nothing is active or the script calls
+loop.stop(). The script receives its arguments in `...` and in the table `arg`, as with the standard `lua`.
 
-A script that returns a service (lunode.service) is a node of that, alone or as a member of a cluster. Its options come
-after its name, and `lunode run FILE --help` lists them.
+If the script returns a service (lunode.service), the process runs it as a standalone node or a cluster member. The
+service's options follow the file name; `lunode run FILE --help` lists them.
 
-With --repl a prompt opens once the script has run, in the same process: see `lunode help repl`. The script's globals
-are at hand there. Ctrl-D ends the process.
+With --repl, a prompt opens in the same process after the script has run (see `lunode help repl`). The script's globals
+are available there. Ctrl-D exits the process.
 
-What scripts tell lunode.logger goes to the standard error. --log-format json writes it for programs; the variable
-LUNODE_LOG_FORMAT does, too.
+Messages from lunode.logger go to standard error. --log-format json, or the environment variable LUNODE_LOG_FORMAT,
+writes them as JSON.
 
 examples:
   lunode run examples/echo_server.lua 127.0.0.1:7000
@@ -29,9 +29,9 @@ examples:
   echo 'print(require("lunode.loop").now())' | lunode run -
 
 exit codes:
-  0  the script and the loop have ended (or what the script gave to os.exit)
-  1  an error in the script's main chunk, or no such file
-  2  wrong usage]]
+  0  the script and the event loop finished (os.exit sets another code)
+  1  the script's main chunk raised an error, or the file does not exist
+  2  usage error]]
 
 -- As lua.c does it: objects may say for themselves what went wrong.
 local function describe(err)
@@ -66,7 +66,7 @@ end
 -- A service's script runs as its members run it, and once.
 local function run_service(read_code, definition, file, with_prompt)
   if with_prompt then
-    complain(("run --repl: %s returns a service, which opens no prompt"):format(file))
+    complain(("run --repl: %s returns a service; use `lunode attach` for a prompt"):format(file))
     return 2
   elseif not definition then
     local code, err = read_code()
@@ -105,18 +105,18 @@ function M.main(words)
     print(M.help)
     return 0
   elseif word and word:find("^%-.") then
-    complain(("unknown option %s; options of the script come after its name"):format(word))
+    complain(("unknown option %s; the script's options come after its name"):format(word))
     return 2
   end
   local file = words[position]
   if not file then
-    complain("run needs the name of a script; see `lunode help run`")
+    complain("run needs a script file; see `lunode help run`")
     return 2
   end
 
   local from_stdin = file == "-" and not is_literal
   if from_stdin and with_prompt then
-    complain("run --repl needs the name of a script: the standard input is for what you type")
+    complain("run --repl needs a script file, because the prompt reads standard input")
     return 2
   end
   local chunk, err = text_file.load(not from_stdin and file or nil)

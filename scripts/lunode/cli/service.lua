@@ -41,22 +41,22 @@ local OWN = {
   {
     name = "redis-listen",
     value = "HOST:PORT",
-    help = "address for clients that speak the Redis protocol, as in `redis-cli -p PORT OPERATION ARGUMENT…`",
-    accepts = "HOST:PORT, as in 127.0.0.1:6381",
+    help = "address for Redis protocol clients, such as `redis-cli -p PORT OPERATION ARGUMENT…`",
+    accepts = "HOST:PORT, such as 127.0.0.1:6381",
     parse = options.address,
   },
   {
     name = "http-listen",
     value = "HOST:PORT",
-    help = "address for clients that speak HTTP with JSON, as in `curl -d '[ARGUMENT,…]' HOST:PORT/OPERATION`",
-    accepts = "HOST:PORT, as in 127.0.0.1:8080",
+    help = "address for HTTP/JSON clients, such as `curl -d '[ARGUMENT,…]' HOST:PORT/OPERATION`",
+    accepts = "HOST:PORT, such as 127.0.0.1:8080",
     parse = options.address,
   },
   {
     name = "http-origins",
     value = "ORIGIN,…",
     help = "origins of the web pages that may use --http-listen (CORS), or * for all (default: none)",
-    accepts = "* or origins in lower case without a path, as in https://app.example.com,http://localhost:5173",
+    accepts = "* or lowercase origins without a path, such as https://app.example.com,http://localhost:5173",
     parse = function(text)
       local origins = text == "*" and text or options.names(text)
       return origins and pcall(cors.new, { origins = origins }) and origins or nil
@@ -65,7 +65,7 @@ local OWN = {
   {
     name = "watch",
     value = "",
-    help = "take what is in the script whenever it is saved: for while you write it",
+    help = "reload the script whenever it is saved; for development",
     accepts = "yes or no",
     parse = options.yes_no,
     flag = true,
@@ -73,35 +73,35 @@ local OWN = {
   {
     name = "operation-instructions",
     value = "N",
-    help = "maximum number of Lua instructions of one operation (default 50000000)",
-    accepts = "an integer from 10000",
+    help = "maximum number of Lua instructions per operation (default 50000000)",
+    accepts = "an integer of at least 10000",
     parse = options.integer(10000, 1 << 50),
   },
   {
     name = "operation-memory",
     value = "SIZE",
-    help = "maximum memory of one operation, its writes included (default 512mb)",
-    accepts = "a size from 1mb, as in 512mb or 2gb",
+    help = "maximum memory per operation, including its writes (default 512mb)",
+    accepts = "a size of at least 1mb, such as 512mb or 2gb",
     parse = quantity(SIZES, 1 << 20, 1 << 50),
   },
   {
     name = "operation-seconds",
     value = "SECONDS",
-    help = "maximum processor time of one operation (default 10)",
+    help = "maximum CPU time per operation (default 10)",
     accepts = "seconds from 0.1 to 86400",
     parse = quantity(UNITS, 0.1, 86400),
   },
   {
     name = "idempotency-window",
     value = "DURATION",
-    help = "time for which an idempotency key is remembered (default 24h)",
-    accepts = "a duration from 1s to 365d, as in 90s, 15m, 24h or 7d",
+    help = "retention time of idempotency keys (default 24h)",
+    accepts = "a duration from 1s to 365d, such as 90s, 15m, 24h or 7d",
     parse = quantity(UNITS, 1, 365 * 86400),
   },
 }
 
-local FOREIGN = "; to begin a cluster with what is there, copy it (lunode backup %s NEW), and start from NEW with "
-  .. "--cluster-init that names %s alone"
+local FOREIGN = "; to bootstrap a cluster from this data, back it up (lunode backup %s NEW) and start from NEW with a "
+  .. "--cluster-init that lists only %s"
 
 local function option_list()
   local of_members = {}
@@ -116,13 +116,14 @@ end
 local HELP = [[
 usage: lunode run %s [OPTION…]
 
-Runs the service %s (version %d), until SIGTERM or SIGINT. Its operations: %s.
+Runs the service %s (version %d) until SIGTERM or SIGINT. Its operations: %s.
 
 options (also --option=VALUE):
 %s
 
-Each can be given as a variable, too (LUNODE_LISTEN, LUNODE_DATA, …), or in the config file, which is Lua that sets
-values. SIGHUP has that read again, and the script: what can change while it runs does, and the log names the rest.
+Each option can also be set by an environment variable (LUNODE_LISTEN, LUNODE_DATA, …) or in the config file, a Lua file
+that sets values. SIGHUP reloads the config file and the script: settings that can change at run time are applied, and
+the log lists the others.
 
 examples:
   lunode run %s --data /var/lib/%s
@@ -130,10 +131,10 @@ examples:
     --cluster-secret-file secret --cluster-init n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
 
 exit codes:
-  0    ended in good order
-  1    could not start, or had to end: the message says why
-  2    a wrong option, variable or config key
-  130  a second SIGINT cut the end short]]
+  0    clean shutdown
+  1    the node could not start, or stopped after an error; see the error message
+  2    invalid option, environment variable or config key
+  130  a second SIGINT aborted the shutdown]]
 
 local function text_of(address)
   return address and nodes.join(address.host, address.port)
@@ -150,7 +151,7 @@ local function call(member, caller, name, args, given)
   suggest.check("call", given, { "key", "stale", "timeout" }, 2)
   local request, count = { caller = caller, stale = given.stale == true }, args.n or #args
   if given.key ~= nil and (type(given.key) ~= "string" or given.key == "") then
-    error("call: key must be a string that is not empty", 0)
+    error("call: key must be a non-empty string", 0)
   elseif given.key then
     request = member:with_key(request, name, given.key)
   end
@@ -267,12 +268,12 @@ end
 -- ---------------------------------------------------------------- figures
 
 local CALLS = {
-  { "calls", "Operations that clients have called here" },
-  { "calls_failed", "Those that have raised, and are undone" },
-  { "calls_refused", "Those that did not run, or of which nobody knows whether they did" },
+  { "calls", "Operations that clients called on this member" },
+  { "calls_failed", "Operations that raised an error and were rolled back" },
+  { "calls_refused", "Operations that did not run or whose outcome is unknown" },
   { "waiter_wakeups", "Calls that were parked by ctx:wait and have run again" },
   { "watch_changes", "Changes that were sent to watchers" },
-  { "watch_log_reads", "Requests of watchers that had fallen behind, and were answered from the log" },
+  { "watch_log_reads", "Requests of lagging watchers that were answered from the log" },
 }
 
 local function collect(member, writer)
@@ -287,7 +288,7 @@ local function collect(member, writer)
   member.migrator:collect(writer)
   member.usage:collect(writer)
   writer:put("lunode_service_waiters", "gauge", "Calls that ctx:wait has parked on this member", of_member.waiters)
-  writer:put("lunode_service_watchers", "gauge", "Watchers that wait for a change", of_member.watchers)
+  writer:put("lunode_service_watchers", "gauge", "Watchers that are waiting for a change", of_member.watchers)
   for _, name in ipairs(suggest.names(own)) do
     writer:put(prefix .. "_" .. name, "gauge", name:gsub("_", " "), own[name])
   end

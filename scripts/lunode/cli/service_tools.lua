@@ -40,7 +40,7 @@ end
 function M.slowlog(usage, seconds)
   if seconds ~= nil then
     if type(seconds) ~= "number" or seconds ~= seconds or seconds < 0 then
-      error(("slowlog: the threshold must be seconds from 0, got %s"):format(tostring(seconds)), 0)
+      error(("slowlog: the threshold must be a non-negative number of seconds, got %s"):format(tostring(seconds)), 0)
     end
     usage:set_threshold(seconds)
   end
@@ -86,7 +86,7 @@ function M.repair(member, fn, options)
     error(("repair: %s (%s)"):format(err.message, (err.definite or not options.commit) and "nothing was written"
       or "it may have been committed: check with a dry run"), 0)
   elseif result.committed then
-    logger.warn("console: a repair has written %d rows", #result.rows + result.internal_rows)
+    logger.warn("console: a repair wrote %d rows", #result.rows + result.internal_rows)
   end
   return listing.new(result, format_repair)
 end

@@ -7,25 +7,25 @@ local M = {}
 M.help = [[
 usage: lunode test [OPTION…] [FILE|DIRECTORY…]
 
-Runs busted specs: the files named, and all *_spec.lua in the directories named (default: spec; without it, the
-current directory if it has a spec file). Each file runs in a process of its own. The body of an `it` is a task: it may
-wait, and it may turn the loop itself. docs/testing.md is the guide.
+Runs busted specs: the given files, and all *_spec.lua files in the given directories (default: spec, or else the
+current directory if it contains a spec file). Each file runs in its own process. The body of an `it` is a task, so it
+can wait, and it can run the event loop itself. See docs/testing.md.
 
 options:
-  --filter PATTERN   only tests whose full name has this Lua pattern
-  --jobs N           files at a time (default 1)
-  --timeout SECONDS  for each test, and for each seed of a sim_it (default 30); they last longer on a busy machine
-  --shuffle[=SEED]   tests and files in random order; the seed is told
-  --seed N           sim_it: with this seed only
-  --seeds N          sim_it: with so many seeds
-  --keep ID,…        sim_it: of the faults that a swarm draws, only these; "none" for none
+  --filter PATTERN   run only tests whose full name matches this Lua pattern
+  --jobs N           number of files to run in parallel (default 1)
+  --timeout SECONDS  time limit per test and per sim_it seed (default 30); extended on a busy machine
+  --shuffle[=SEED]   run tests and files in random order, and print the seed
+  --seed N           sim_it: run only this seed
+  --seeds N          sim_it: number of seeds to run
+  --keep ID,…        sim_it: inject only these of a swarm's faults; "none" injects no faults
   --trace            sim_it: print the whole transcript
-  --trace-html FILE  sim_it: draw the transcript as a page
-  --rewrite          keep new golden texts
-  --tap              results in the Test Anything Protocol
-  --junit FILE       results as JUnit's XML, too
-  --coverage[=FILE]  line coverage, simulated nodes included: a summary, and LCOV in FILE (default lcov.info)
-  --help             this text
+  --trace-html FILE  sim_it: write the transcript as an HTML page
+  --rewrite          update the golden files
+  --tap              print results in the Test Anything Protocol
+  --junit FILE       also write results as JUnit XML
+  --coverage[=FILE]  line coverage, including simulated nodes: a summary, and LCOV in FILE (default lcov.info)
+  --help             show this help
 
 examples:
   lunode test --jobs 2
@@ -33,9 +33,9 @@ examples:
   lunode test --seed 1234 --trace spec/register_spec.lua
 
 exit codes:
-  0  all tests passed
-  1  one failed, or something outside of a test did, or there was none to run
-  2  wrong usage
+  0    all tests passed
+  1    a test failed, an error occurred outside a test, or there were no tests
+  2    usage error
   130  interrupted]]
 
 -- ---------------------------------------------------------------- options
@@ -73,22 +73,22 @@ local function path(text)
   return text ~= "" and text or nil
 end
 
-local SEED = "a whole number from 0 to 9223372036854775807"
+local SEED = "an integer from 0 to 9223372036854775807"
 
 local OPTIONS = {
-  filter = { parse = pattern, accepts = "a Lua pattern (a ( or % in a name wants a % before it)" },
-  jobs = { parse = integer(1, 256), accepts = "a whole number from 1 to 256" },
+  filter = { parse = pattern, accepts = "a Lua pattern (escape a literal ( or % with %)" },
+  jobs = { parse = integer(1, 256), accepts = "an integer from 1 to 256" },
   timeout = { parse = seconds, accepts = "seconds, at most 86400" },
-  shuffle = { parse = integer(0, (1 << 31) - 1), accepts = "a whole number from 0 to 2147483647", optional = true },
+  shuffle = { parse = integer(0, (1 << 31) - 1), accepts = "an integer from 0 to 2147483647", optional = true },
   seed = { parse = integer(0, math.maxinteger), accepts = SEED },
-  seeds = { parse = integer(1, 1 << 31), accepts = "a whole number, at least 1" },
-  keep = { parse = ids, accepts = 'numbers of faults such as 1,4,7, or "none"' },
+  seeds = { parse = integer(1, 1 << 31), accepts = "an integer of at least 1" },
+  keep = { parse = ids, accepts = 'fault numbers such as 1,4,7, or "none"' },
   trace = { flag = true },
-  ["trace-html"] = { parse = path, accepts = "the name of a file" },
+  ["trace-html"] = { parse = path, accepts = "a file name" },
   rewrite = { flag = true },
   tap = { flag = true },
-  junit = { parse = path, accepts = "the name of a file" },
-  coverage = { parse = path, accepts = "the name of a file", optional = true },
+  junit = { parse = path, accepts = "a file name" },
+  coverage = { parse = path, accepts = "a file name", optional = true },
 }
 
 local function refuse(format, ...)
@@ -130,7 +130,7 @@ local function read_option(settings, words, i)
     refuse(
       "--%s: %s; give %s",
       name,
-      text and ("%q is not acceptable"):format(text) or "a value is needed",
+      text and ("%q is not acceptable"):format(text) or "a value is required",
       option.accepts
     )
   end
@@ -156,7 +156,7 @@ local function read(words)
     i = i + 1
   end
   if settings.seed and settings.seeds then
-    refuse "--seed is one seed and --seeds is many: give one of them"
+    refuse "--seed and --seeds cannot be combined; give only one of them"
   end
   return settings, paths
 end
@@ -214,7 +214,7 @@ local function finish(total, interrupted, settings, report)
     return 130
   elseif total.passed + total.failed + total.skipped == 0 then
     complain(
-      settings.filter and ("no test has %q in its name"):format(settings.filter) or "there is no test in these files"
+      settings.filter and ("no test has %q in its name"):format(settings.filter) or "these files contain no tests"
     )
     return 1
   end
@@ -251,7 +251,7 @@ local function run(settings, paths)
     coverage = settings.coverage ~= nil,
   }, report)
   if not ok then
-    complain("the run has ended early: " .. tostring(total))
+    complain("the run ended early: " .. tostring(total))
     return 1
   end
   return finish(total, interrupted, settings, report)

@@ -7,7 +7,7 @@ local M = {}
 local CHECKS = { "yes", "no", "optional" }
 
 local function file(name, help)
-  return { name = name, value = "FILE", help = help, accepts = "the name of a file", parse = options.nonempty }
+  return { name = name, value = "FILE", help = help, accepts = "a file name", parse = options.nonempty }
 end
 
 local function choice(name, help)
@@ -20,14 +20,13 @@ end
 ---Those of every node.
 ---@type lunode.cli.option[]
 M.options = {
-  choice("tls-clients", "whether clients speak TLS where the node listens; optional: those without may come, too "
-    .. "(default no)"),
-  choice("tls-http", "the same of --http (default no)"),
-  choice("tls-cluster", "the same of members of a cluster; optional is for a change-over (default no)"),
-  file("tls-cert-file", "the node's certificate, in PEM format; SIGHUP reads it again"),
-  file("tls-key-file", "its key (default: in the same file)"),
-  file("tls-ca-cert-file", "the authorities whose clients, and members, may come"),
-  choice("tls-auth-clients", "whether clients need a certificate (default yes where there is a --tls-ca-cert-file)"),
+  choice("tls-clients", "use TLS for clients; optional also accepts plaintext connections (default no)"),
+  choice("tls-http", "use TLS for --http (default no)"),
+  choice("tls-cluster", "use TLS between cluster members; optional is for enabling it without downtime (default no)"),
+  file("tls-cert-file", "the node's certificate, in PEM format; SIGHUP reloads it"),
+  file("tls-key-file", "private key of the certificate (default: in the certificate file)"),
+  file("tls-ca-cert-file", "the CA certificates that verify clients and members"),
+  choice("tls-auth-clients", "require client certificates (default yes if --tls-ca-cert-file is set)"),
 }
 M.options[1].instead_of = { "--tls-port" } -- where a node has none
 
@@ -36,8 +35,8 @@ M.options[1].instead_of = { "--tls-port" } -- where a node has none
 M.port = {
   name = "tls-port",
   value = "[HOST:]PORT",
-  help = "a port for clients with TLS, beside the plain one (default: none)",
-  accepts = "PORT, at the host of --listen, or HOST:PORT",
+  help = "additional port for TLS clients, next to the plaintext port (default: none)",
+  accepts = "PORT (on the host of --listen) or HOST:PORT",
   parse = function(text)
     local port = options.integer(0, 65535)(text)
     return port and { port = port } or options.address(text)
@@ -53,8 +52,8 @@ function M.of_members(settings)
   if not how or how == "no" then
     return nil
   elseif not (cert and ca) then
-    return nil, ("--tls-cluster %s needs a certificate and the authorities of the members': --tls-cert-file FILE and "
-      .. "--tls-ca-cert-file FILE"):format(how)
+    return nil, ("--tls-cluster %s needs a certificate and the members' CA: "
+      .. "--tls-cert-file FILE and --tls-ca-cert-file FILE"):format(how)
   end
   return { cert = cert, key = settings.tls_key_file, ca = ca, plain = how == "optional" }
 end
@@ -75,15 +74,16 @@ local function fault_of(settings)
   if not wanted then
     local is_used = settings.tls_cluster or topology_options.uses_tls(settings)
     local idle = check or not is_used and (cert or ca or settings.tls_key_file)
-    return idle and "the options of TLS need --tls-clients yes, --tls-http yes or --tls-cluster yes" or nil
+    return idle and "the TLS options need --tls-clients yes, --tls-http yes or --tls-cluster yes" or nil
   elseif not cert then
     return ("--%s needs a certificate: --tls-cert-file FILE"):format(wanted)
   elseif not ca and check and check ~= "no" then
-    return "--tls-auth-clients needs the authorities to trust: --tls-ca-cert-file FILE"
+    return "--tls-auth-clients needs the CA certificates to trust: --tls-ca-cert-file FILE"
   elseif settings.tls_port and (settings.tls_clients or "no") ~= "no" then
-    return "--tls-port is a port beside a plain one, and --tls-clients makes that speak TLS: give one of them"
+    return "--tls-port adds a TLS port next to the plaintext port, and --tls-clients enables TLS on that port; "
+      .. "give only one of them"
   elseif settings.tls_http and not settings.http then
-    return "--tls-http is for --http HOST:PORT, which is missing"
+    return "--tls-http requires --http HOST:PORT"
   end
 end
 

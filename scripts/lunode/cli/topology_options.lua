@@ -6,7 +6,7 @@ local M = {}
 
 local MAX_FILE = 64 << 20 -- bytes
 local DEFAULT_NAME = "kv" -- of the store
-local NAMES = "letters, digits, _ . and -, at most 64 of them"
+local NAMES = "at most 64 characters: letters, digits, _ . and -"
 
 -- A node in no group does without the memory that they take.
 local function parse_name(text)
@@ -41,8 +41,8 @@ M.options = {
   {
     name = "topology",
     value = "URL,…|FILE",
-    help = "where the map of the groups is that share the slots: etcd, as in http://HOST:2379/NAME, or a file",
-    accepts = "URLs of etcd, as in http://10.0.0.1:2379,http://10.0.0.2:2379/shop, or the name of a JSON file",
+    help = "location of the shard map: an etcd URL such as http://HOST:2379/NAME, or a JSON file",
+    accepts = "etcd URLs, such as http://10.0.0.1:2379,http://10.0.0.2:2379/shop, or a JSON file name",
     parse = function(text)
       if text:find "^%a+://" then
         return urls(text)
@@ -54,28 +54,28 @@ M.options = {
     name = "cluster",
     setting = "store_name",
     value = "NAME",
-    help = "of the store that all groups are together, in etcd; the same as /NAME behind --topology",
+    help = "name of the sharded deployment in etcd; equivalent to appending /NAME to --topology",
     accepts = NAMES,
     parse = parse_name,
   },
   {
     name = "group",
     value = "NAME",
-    help = "of the group that this node's cluster is",
+    help = "name of the shard (Raft group) that this node belongs to",
     accepts = NAMES,
     parse = parse_name,
   },
   {
     name = "redirect-port",
     value = "PORT",
-    help = "where clients of Redis Cluster, and other groups, reach a node with a --group (default --listen's + 10000)",
+    help = "port for Redis Cluster clients and other groups, with --group (default: --listen port + 10000)",
     accepts = "a number from 1 to 65535",
     parse = options.integer(1, 65535),
   },
   {
     name = "cross-slot",
     value = "yes|no",
-    help = "in groups: transactions, MSET, MGET, … over several groups are done as a whole, or not at all",
+    help = "allow atomic transactions and multi-key commands (MSET, MGET, …) across groups",
     default = "no",
     accepts = "yes or no",
     parse = options.yes_no,
@@ -93,7 +93,7 @@ function M.read_file(path)
   local maps = require "lunode.groups.map"
   local map, fault = maps.decode(text)
   if map and #map.slots == 0 then
-    map, fault = nil, "the map of groups: slots 0 to 16383 are given to no group; add them to slots"
+    map, fault = nil, "shard map: slots 0 to 16383 are not assigned to any group; add them to slots"
   end
   return map and maps.with(map, { fixed = true }), fault and ("--topology %s: %s"):format(path, fault)
 end
@@ -114,14 +114,14 @@ function M.read(settings, name)
   if not topology and not group then
     local option = settings.redirect_port and "--redirect-port" or settings.cross_slot and "--cross-slot"
       or store and "--cluster"
-    return option and option .. " is for a node with a --topology and a --group" or nil
+    return option and option .. " requires --topology and --group" or nil
   elseif not (topology and group) then
-    return "--topology and --group belong together: where the map of the groups is, and which one this is"
+    return "--topology and --group must be given together: the location of the shard map, and this node's group"
   elseif not cluster then
-    return "--topology is for a member of a group, which is a cluster, be it of one: give --id NAME, "
-      .. "--cluster-listen HOST:PORT and --cluster-init NAME=HOST:PORT, too"
+    return "--topology requires a cluster member, even in a group of one; also give --id NAME, "
+      .. "--cluster-listen HOST:PORT and --cluster-init NAME=HOST:PORT"
   elseif store and (topology.file or (topology.name or store) ~= store) then
-    return ("--cluster %s: --topology names the store already; give one name"):format(store)
+    return ("--cluster %s: --topology already names the deployment; give only one name"):format(store)
   end
   cluster.redirect_port = settings.redirect_port
   if topology.file then

@@ -16,28 +16,28 @@ M.help = ([[
 usage: lunode trace [OPTION…] KEY
        lunode trace [OPTION…] COMMAND KEY [ARGUMENT…]
 
-Shows what a command goes through in a cluster of `lunode kv` nodes: which member takes it, who gets it from that, when
-it is in the log, on the disk of each, committed, applied, and answered. With a KEY alone, the next command on that is
-followed, whoever sends it; else the COMMAND is sent. The members look closer meanwhile, and not any more afterwards.
+Traces a command through a cluster of `lunode kv` nodes: which member receives it, where it is forwarded, and when it is
+appended to the log, synced on each member, committed, applied and answered. With only a KEY, the next command on that
+key from any client is traced; otherwise COMMAND is sent and traced. The members record events only during the trace.
 
 options:
-  --node HOST:PORT[,…]  members: the first that answers gets the COMMAND, and names the rest (default 127.0.0.1:6380;
-                        LUNODE_NODE)
-  --timeout SECONDS     to wait for a command on the key (default 60)
+  --node HOST:PORT[,…]  member addresses; the first that responds receives COMMAND, and the others are discovered
+                        (default 127.0.0.1:6380; LUNODE_NODE)
+  --timeout SECONDS     time to wait for a command on the key (default 60)
 %s
 
 %s
-Times are those of the members' clocks, set right by what a question to each tells: within half of the time that its
-answer takes.
+Times come from the members' clocks, corrected by an offset measured for each member. They are accurate to half the
+round-trip time.
 
 examples:
   lunode trace --node 10.0.0.1:6380 SET greeting hello
   lunode trace user:17:cart
 
 exit codes:
-  0    a command was followed
-  1    there was none in time, or the members cannot be asked
-  2    wrong usage
+  0    a command was traced
+  1    no command arrived in time, or the members are unreachable
+  2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
 local function seconds(text)
@@ -55,7 +55,7 @@ end
 
 local OPTIONS = {
   { name = "node", value = "", help = "", default = "127.0.0.1:6380", parse = addresses,
-    accepts = "HOST:PORT, or several with commas between them" },
+    accepts = "HOST:PORT, or a comma-separated list of them" },
   { name = "timeout", value = "", help = "", default = "60", parse = seconds, accepts = "seconds, from 1 to 3600" },
 }
 table.move(dial_options.options, 1, #dial_options.options, #OPTIONS + 1, OPTIONS)
@@ -198,7 +198,7 @@ local function run(settings, words)
     peer:close()
   end
   if not events then
-    return files.complain(("no command on %s has come"):format(key), options.EXIT_FAILURE)
+    return files.complain(("no command on %s arrived before the timeout"):format(key), options.EXIT_FAILURE)
   end
   show(events)
   return 0

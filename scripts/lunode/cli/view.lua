@@ -51,7 +51,7 @@ end
 function M.open(dir)
   local place, err = files.shell "mktemp -d \"${TMPDIR:-/tmp}/lunode-view-XXXXXX\""
   if not place then
-    return nil, "there is no room for a temporary directory: " .. err
+    return nil, "cannot create a temporary directory: " .. err
   end
   local self = setmetatable({ dir = dir, place = place, store = nil }, view_mt)
   local from, to = files.quote(files.absolute(dir)), files.quote(place)

@@ -206,7 +206,7 @@ end
 local function open_target(options)
   local dir = options.dir
   if store.inspect(dir) then
-    return nil, ("%s holds data already; give an empty or a new directory"):format(dir), "EEXIST"
+    return nil, ("%s already contains data; give an empty or a new directory"):format(dir), "EEXIST"
   end
   local target, err, code = store.open(dir, { engine = options.engine or "leveldb", cache = 1 << 20 })
   if not target then

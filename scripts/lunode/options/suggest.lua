@@ -62,7 +62,7 @@ function M.hint(word, candidates)
   if near then
     return ("; did you mean %s?"):format(near)
   end
-  return "; known are " .. table.concat(candidates, ", ")
+  return "; expected one of " .. table.concat(candidates, ", ")
 end
 
 ---The keys of a table that is made of names, sorted.

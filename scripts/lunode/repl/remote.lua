@@ -25,9 +25,9 @@ local function explain(path, err)
     file:close()
     return ("%s is not a console's socket"):format(path)
   elseif err.code == "ENOENT" then
-    return ("there is no console at %s: is the node running, and not with --no-console?"):format(path)
+    return ("there is no console at %s; check that the node is running without --no-console"):format(path)
   elseif err.code == "ECONNREFUSED" then
-    return ("nobody listens at %s: the node that made it has ended"):format(path)
+    return ("nothing is listening at %s: the node that created the socket has exited"):format(path)
   elseif err.code == "EACCES" then
     return ("no permission for %s: a console is for the user who runs the node, and for root"):format(path)
   elseif err.code == "ETIMEDOUT" then

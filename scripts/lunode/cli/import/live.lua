@@ -114,11 +114,11 @@ function methods:replicate(shard)
     options.target:flush()
     if is_lost then
       is_lost = false
-      print(shard.address .. " is there again; nothing was missed")
+      print(shard.address .. " is reachable again; no changes were missed")
     end
   end, function(why)
     is_lost = true
-    print(("%s: %s; trying again"):format(shard.address, why))
+    print(("%s: %s; retrying"):format(shard.address, why))
   end)
   if err then
     error(#self.shards > 1 and ("%s: %s"):format(shard.address, err) or err, 0)
@@ -202,7 +202,7 @@ function methods:transfer(layout)
   end
   self:catch_up()
   if not options.once then
-    print "following the source's changes; stop the application, then Ctrl-C ends it"
+    print "following the source's changes; stop the application, then press Ctrl-C to finish"
     local reporter <close> = self:spawn(self.report)
     self:await(function()
       return options.stop:is_resolved()

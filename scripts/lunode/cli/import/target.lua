@@ -92,7 +92,7 @@ function methods:send_batch(queue, first)
   end
   local replies, err = self.client:pipeline(commands)
   if not replies then
-    error("the node is lost, and may have all or nothing of the last commands: " .. err, 0)
+    error("lost the connection to the node, which may or may not have applied the last commands: " .. err, 0)
   end
   for i, command in ipairs(commands) do
     if handlers[i] then
