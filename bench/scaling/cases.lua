@@ -50,6 +50,8 @@ local function with_generic(cases)
   return table.move(generic, 1, #generic, #cases + 1, cases)
 end
 
+local FIELD = "FIELDS 1 f$any"
+local HPERSIST = "HPERSIST $key " .. FIELD
 local RPUSH, SADD, ZADD = "RPUSH $key e$new", "SADD $key m$new", "ZADD $key $new m$new"
 local XADD, XREADGROUP = "XADD $key $new-0 f v", "XREADGROUP GROUP g c COUNT 1 STREAMS $key >"
 local XACK, XDEL = "XACK $key g $old-0", "XDEL $key $old-0"
@@ -93,6 +95,11 @@ M.DATASETS = {
       "HRANDFIELD $key", "HRANDFIELD $key 5 WITHVALUES", "HSCAN $key 0", "HSET $key f$any $any", "HMSET $key f$any 1",
       "HSETNX $key f$any 1", "HINCRBY $key f$any 1", followed_by("HINCRBYFLOAT $key f$any 1.5", "HSET $key f$any 1"),
       followed_by("HDEL $key f$any", "HSET $key f$any 1"), "HGETALL $key", "HKEYS $key", "HVALS $key",
+      followed_by("HEXPIRE $key 9999 " .. FIELD, HPERSIST), followed_by("HPEXPIRE $key 9999000 " .. FIELD, HPERSIST),
+      followed_by("HEXPIREAT $key 9999999999 " .. FIELD, HPERSIST),
+      followed_by("HPEXPIREAT $key 9999999999000 " .. FIELD, HPERSIST),
+      preceded_by(HPERSIST, "HEXPIRE $key 9999 " .. FIELD), "HTTL $key " .. FIELD, "HPTTL $key " .. FIELD,
+      "HEXPIRETIME $key " .. FIELD, "HPEXPIRETIME $key " .. FIELD,
     },
   },
   {
