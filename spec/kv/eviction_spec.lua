@@ -69,6 +69,43 @@ describe("a node with maxmemory", function()
     end)
   end)
 
+  sim_it("counts a few large keys once, and notices when they come and go", { seeds = 2 }, function(world)
+    with_node(world, function(call, task)
+      local function evicted()
+        task.sleep(3)
+        return tonumber(call("INFO", "stats"):match "evicted_keys:(%d+)")
+      end
+      for i = 1, 6000, 3 do
+        call("MSET", "a" .. i, "x", "b" .. i, "x", "c" .. i, "x")
+      end
+      call("SET", "old", ("x"):rep(400000))
+      call("RPUSH", "uneven", ("x"):rep(100000), TEXT:byte(1, -1))
+      limit(call, "1mb", "allkeys-lru")
+      call("SET", "new", ("x"):rep(300000))
+      assert.equal(0, evicted())
+      call("DEL", "old")
+      call("SET", "newer", ("x"):rep(400000))
+      assert.equal(0, evicted())
+      call("APPEND", "newer", ("x"):rep(200000))
+      assert.is_true(evicted() > 0)
+    end)
+  end)
+
+  sim_it("keeps a large collection that is only read", { seeds = 1 }, function(world)
+    with_node(world, function(call, task)
+      limit(call, "50kb", "allkeys-lru")
+      for i = 1, 200 do
+        call("HSET", "hot", i, "v")
+      end
+      for round = 1, 10 do
+        task.sleep(1)
+        assert.equal("v", call("HGET", "hot", "1"))
+        task.sleep(0.2)
+        fill(call, "new:" .. round .. ":", 80)
+      end
+    end)
+  end)
+
   sim_it("lets go those first that expire first, and others not at all", { seeds = 3 }, function(world)
     with_node(world, function(call)
       limit(call, "50kb", "volatile-ttl")
@@ -95,6 +132,38 @@ describe("a node with maxmemory", function()
 end)
 
 describe("the members of a cluster with maxmemory", function()
+  sim_it("keep the keys that are read on a follower", { seeds = 1, full = 20 }, function(world)
+    local cluster, told = cluster_kit.cluster(world, 3), {}
+    local leader = cluster:leader()
+    world:node("client", function()
+      local redis, task = require "lunode.redis", require "lunode.task"
+      task.spawn(function()
+        for i = 1, 3 do
+          local r <close> = redis.connect("n" .. i .. ":6380")
+          assert(r:config("SET", "maxmemory", "20kb", "maxmemory-policy", "allkeys-lru"))
+        end
+        local writer <close> = redis.connect(leader .. ":6380")
+        local reader <close> = redis.connect((leader == "n1" and "n2" or "n1") .. ":6380")
+        for round = 0, 10 do
+          local words = {}
+          for i = 1, 30 do
+            table.move({ round .. ":" .. i, TEXT }, 1, 2, #words + 1, words)
+          end
+          assert(writer:mset(table.unpack(words)))
+          task.sleep(0.5)
+          told.kept = 0
+          for i = 1, 30 do
+            told.kept = told.kept + (reader:get("0:" .. i) == TEXT and 1 or 0)
+          end
+        end
+        told.count = writer:dbsize()
+      end)
+    end)
+    assert(world:run_until(function() return told.count end, 600))
+    assert.is_true(told.count < 200, told.count)
+    assert.equal(30, told.kept)
+  end)
+
   sim_it("let the same keys go, whoever leads", { seeds = 2, full = 50 }, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local told = {}

@@ -7,6 +7,7 @@
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local admin = require "lunode.raft.admin"
 local canonical = require "lunode.kv.cluster.canonical"
+local idle_times = require "lunode.kv.cluster.idle_times"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -147,6 +148,8 @@ function M.open(node, options)
   talk:add(node.admin, "admin")
   talk:add(node.writes, "replies")
   talk:add(node.writes.applier, "kill")
+  node.idle_times = idle_times.new(node, node.cluster)
+  talk:add(node.idle_times, "idle")
   node.writes.standing:set_redirect(given.redirect)
   return function()
     start(node, given, talk)

@@ -22,36 +22,43 @@ command.command("MEMORY", {
   summary = "A container for memory diagnostics commands",
 })
 
--- As of `elements`; several lie in a row.
-local function list_elements(db, key, count, samples)
-  local c, bytes = db.collections:read(key, keys.LIST), 0
-  local seen = samples > 0 and math.min(samples, count) or count
-  for _, element in ipairs(list.range(db, c, 0, seen - 1)) do
-    bytes = bytes + #element + LENGTH_BYTES
+-- The size of `count` elements, from that of the first ones. The largest of these may be an outlier, so it counts once.
+local function extrapolate(sizes, count)
+  local sum, largest = 0, 0
+  for _, size in ipairs(sizes) do
+    sum, largest = sum + size, math.max(largest, size)
   end
-  return bytes * count // seen
+  local typical = #sizes > 1 and (sum - largest) / (#sizes - 1) or sum
+  return sum + math.floor(math.max(count - #sizes, 0) * typical)
+end
+
+-- As of `elements`; several lie in a row. The list is not opened, because that would count as a use of it.
+local function list_elements(db, value, samples)
+  local home, version, count, more = keys.collection(value)
+  local c, sizes = { prefix = keys.element_prefix(home, version), count = count, more = more }, {}
+  for i, element in ipairs(list.range(db, c, 0, (samples > 0 and math.min(samples, count) or count) - 1)) do
+    sizes[i] = #element + LENGTH_BYTES
+  end
+  return extrapolate(sizes, count)
 end
 
 -- The rows of a collection's elements: from the first few, what all of them take.
-local function elements(db, key, value, samples)
+local function elements(db, value, samples)
   local home, version, count = keys.collection(value)
   if keys.type(value) == keys.LIST then
-    return list_elements(db, key, count, samples)
+    return list_elements(db, value, samples)
   elseif keys.type(value) == keys.STRING then
     return math.min(count * keys.STRING_CHUNK, keys.string_length(value))
   end
   local prefix = keys.element_prefix(home, version)
-  local bytes, seen = 0, 0
+  local sizes, extra = {}, keys.first_deadline(value) and DEADLINE_BYTES or 0 -- as if each field had one
   for row, element in db.store:scan(prefix, keys.past(prefix)) do
-    bytes, seen = bytes + #row + #element, seen + 1
-    if seen == samples then
+    sizes[#sizes + 1] = #row + #element + extra
+    if #sizes == samples then
       break
     end
   end
-  if keys.first_deadline(value) then -- as if each field had one
-    bytes = bytes + seen * DEADLINE_BYTES
-  end
-  return seen > 0 and bytes * math.max(count, seen) // seen or 0
+  return extrapolate(sizes, count)
 end
 
 ---What a key takes in the store.
@@ -61,7 +68,7 @@ end
 ---@param samples? integer  elements that are looked at; 0: all (default 5)
 ---@return integer bytes
 function M.size(db, row, value, samples)
-  return #row + #value + (keys.is_collection(value) and elements(db, keys.key(row), value, samples or SAMPLES) or 0)
+  return #row + #value + (keys.is_collection(value) and elements(db, value, samples or SAMPLES) or 0)
 end
 
 command.command("MEMORY|USAGE", {

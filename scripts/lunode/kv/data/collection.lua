@@ -57,6 +57,7 @@ local LENT = keys.element_prefix(LENT_HOME, 0):sub(1, 3)
 ---@field command integer   the last command that opened it for writing, and what it was before:
 ---@field was_count integer
 ---@field was_more integer
+---@field is_used boolean   since `mark_used`
 ---@field born integer      the command that made it, or loaded it and may have made it: a rollback drops it
 local function new(born, stored, key, type, expiry, home, version, count, more)
   return {
@@ -64,7 +65,7 @@ local function new(born, stored, key, type, expiry, home, version, count, more)
     prefix = keys.element_prefix(home, version), index = nil, ranks = nil,
     row = nil, packed = nil,
     stored = stored, stored_count = count, stored_more = more, dirty = false,
-    command = -1, was_count = 0, was_more = 0, born = born,
+    command = -1, was_count = 0, was_more = 0, born = born, is_used = false,
   }
 end
 
@@ -124,7 +125,7 @@ end
 
 -- What a rollback returns to.
 local function remember(self, c)
-  c.command, c.was_count, c.was_more = self.command, c.count, c.more
+  c.command, c.was_count, c.was_more, c.is_used = self.command, c.count, c.more, true
   local n = self.opened_count + 1
   self.opened[n], self.opened_count = c, n
 end
@@ -256,7 +257,7 @@ function methods:read(key, type)
     c = find(self, key, type)
   end
   if c then
-    db.hits = db.hits + 1
+    db.hits, c.is_used = db.hits + 1, true
   else
     db:miss(key)
   end
@@ -513,6 +514,9 @@ function methods:save()
     local c = dirty[i]
     if c.dirty then
       store:put(meta_row(self, c), meta_value(c))
+      if self.db.resized then
+        self.db.resized[c.row] = true
+      end
       if c.ranks then
         zset_ranks.save(store, c)
       end
@@ -523,6 +527,18 @@ function methods:save()
   self.dirty_count = 0
   if self.kept_count > GENERATION then
     self:grow_old()
+  end
+end
+
+---Reads the meta rows of the collections that were used since the last call, so that the store marks them for eviction:
+---commands on a collection that is kept do not touch that row.
+---@param kind string  of this database
+function methods:mark_used(kind)
+  for key, c in next, self.kept do -- in any order
+    if c.is_used then
+      c.is_used = false
+      self.db.store:get(keys.row(key, kind))
+    end
   end
 end
 

@@ -56,6 +56,8 @@ local M = {}
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
 ---@field on_fields_expired fun(key: string, is_gone: boolean)  expired fields were deleted; the key too, if `is_gone`
 ---@field groups lunode.kv.groups?   where it has some of the slots only
+---@field resized table<string, true>|false  if eviction asks for them: the meta rows of keys that may be large and have
+---  been written; `all`: keys have come or gone in bulk
 ---@field on_new fun(key: string)?     a key was created
 ---@field on_miss fun(key: string)?    a command that reads has not found a key
 local methods = {}
@@ -91,6 +93,10 @@ local function check_format(store, replicated)
 end
 
 local function nothing() end
+
+local function resize_all(self)
+  self.resized = self.resized and { all = true }
+end
 
 -- What writes small collections: nothing, as long as others might not read them.
 local function bind_packed(self)
@@ -162,6 +168,7 @@ function M.open(store, replicated)
     on_deleted = function() end,
     on_fields_expired = function() end,
     groups = nil,
+    resized = false,
     on_new = nil,
     replaced = nil, -- a key that is not new when it is stored next
     on_miss = nil,
@@ -200,6 +207,7 @@ function methods:attach(store)
   if not format then
     return nil, err, code
   end
+  resize_all(self)
   return bind(self, store, format, true)
 end
 
@@ -253,6 +261,10 @@ function methods:find(key)
   return row, value
 end
 
+local function may_be_large(value)
+  return value and (byte(value) & IS_COLLECTION ~= 0 or #value > MAX_INLINE)
+end
+
 ---Writes a key's row, or deletes it, with what is derived from it; of a collection the meta row alone.
 ---@param row string
 ---@param old string?
@@ -268,6 +280,9 @@ function methods:write_row(row, old, value)
   end
   if old and byte(old) >= HAS_DEADLINES or value and byte(value) >= HAS_DEADLINES then
     self:index_deadline(row, old and keys.first_deadline(old), value and keys.first_deadline(value))
+  end
+  if self.resized and (may_be_large(old) or may_be_large(value)) then
+    self.resized[row] = true
   end
   if value then
     store:put(row, value)
@@ -825,6 +840,7 @@ function methods:forget_cached()
   self.changed = true
   self.collections:save()
   self.collections:drop()
+  resize_all(self)
   for _, box in pairs(self.packed) do -- in any order
     box:forget()
   end
@@ -860,6 +876,7 @@ local function forget_keys(self)
   keep_counts(self)
   self.collections:drop()
   self.keys, self.expires = 0, 0
+  resize_all(self)
 end
 
 ---Deletes all keys at once, or those of all databases.

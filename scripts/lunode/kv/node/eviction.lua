@@ -1,27 +1,27 @@
 -- Keeps the keys of a node within `maxmemory`, where `maxmemory-policy` lets some go: `node.eviction`, nil where it
 -- does not. Where a turn of the loop ends with too many keys, it looks at some that are neighbours, whose order is that
 -- of their hashes, and those go that nobody has used for longest. Through the log, as all that changes keys; in a
--- cluster the leader decides, which knows what the clients read that ask it.
+-- cluster the leader decides, after it has asked the other members which of these keys their clients have read.
 --
--- Keys lie on the disk, so the limit is one of their rows. Nobody counts these bytes: they are the number of keys,
--- times what those take that were looked at last.
+-- Keys lie on the disk, so the limit is one of their rows, which kv.node.key_bytes estimates.
+local key_bytes = require "lunode.kv.node.key_bytes"
 local keys = require "lunode.kv.keys"
 local logger = require "lunode.logger"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
-local memory = require "lunode.kv.commands.memory"
 local slot = require "lunode.slot"
 
 local M = {}
 
-local LOOK = 256 -- keys that are looked at together
-local MOST = 1024 -- … where only some of them may go
-local REMEMBERED = 1024 -- keys that the mean size is made of, about
-local ROUNDS = 64 -- looks in a turn
+local MIN_LOOK, MAX_LOOK = 256, 8192 -- candidates that are compared together
+local MAX_NAMES = 1 << 20 -- bytes of their rows
+local VISITS = 4 -- keys that are visited for a candidate, where only some may go
+local SLACK = 0.02 -- of the limit: so much more is evicted than necessary, because each look costs
+local ROUNDS = 4 -- looks in a turn
 local MARKS = 10 -- a second, by which it is told when keys were used
 local LATE = 5 -- seconds after which the log is asked once more
 local PAUSE = 1 -- seconds where nothing may go
-local LAST_HASH = 0xFFFFFFFF
+local NEVER = 0xFFFFFFFF -- the idle time of a key that was not used since marks began
 
 ---@class lunode.kv.eviction
 ---@field private node lunode.kv.node
@@ -29,8 +29,8 @@ local LAST_HASH = 0xFFFFFFFF
 ---@field private samples integer     of so many keys one goes
 ---@field private may_stay boolean    keys that do not expire stay
 ---@field private by "use"|"expiry"|"chance"
----@field private mean number         bytes of a key
----@field private seen integer        keys that it is made of
+---@field private bytes lunode.kv.key_bytes
+---@field private mark integer        that the store gives to rows that are used now
 ---@field rests_until number          keys are on their way out, or none may go
 ---@field private tells boolean       it has said that there is nothing to delete
 local methods = {}
@@ -43,64 +43,63 @@ function M.update(node)
   local limit, samples = settings.maxmemory or 0, settings["maxmemory-samples"] or 5
   local which, by = (settings["maxmemory-policy"] or "noeviction"):match "^(%a+)%-(%a+)$"
   if limit == 0 or not which then
-    node.eviction = nil
+    node.eviction, node.db.resized = nil, false
     node.db.store:mark_use(0)
     return
   end
   node.eviction = setmetatable({
     node = node, limit = limit, samples = samples, may_stay = which == "volatile",
-    by = by == "ttl" and "expiry" or by == "random" and "chance" or "use", mean = 0, seen = 0, rests_until = 0,
-    tells = false,
+    by = by == "ttl" and "expiry" or by == "random" and "chance" or "use", bytes = key_bytes.new(node, limit),
+    mark = 0, rests_until = 0, tells = false,
   }, metatable)
   node.eviction:tick()
 end
 
 -- ---------------------------------------------------------------- which keys
 
--- What a key counts for: of several, the lowest goes.
-local RANKS = {
-  use = function(store, row)
-    return store:last_use(row)
-  end,
-  expiry = function(_, _, value)
-    return keys.expiry(value)
-  end,
-  chance = function()
-    return loop.random(0, LAST_HASH)
-  end,
-}
+---How long ago this node last used each row, in marks.
+---@param rows string[]
+---@return integer[]
+function methods:idle_times(rows)
+  local store, times = self.node.db.store, {}
+  for i, row in ipairs(rows) do
+    local used = store:last_use(row)
+    times[i] = used > 0 and self.mark - used or NEVER
+  end
+  return times
+end
 
--- Looks at some keys of the selected database. Returns those that are to go, if any have to.
-local function look(self)
-  local db, store, groups = self.node.db, self.node.db.store, self.node.db.groups
-  local rows, ranks, seen, bytes = {}, {}, 0, 0
-  local rank, may_stay, count = RANKS[self.by], self.may_stay, 0
-  local function visit(row, value)
-    if (not may_stay or keys.expiry(value)) and (not groups or groups:may_expire(row)) then
-      count = count + 1
-      rows[count], ranks[count] = row, rank(store, row, value) -- before its size is looked at
+-- Candidates of one database, which is selected afterwards. Of several, the one with the highest rank goes.
+local function look(self, wanted)
+  local groups, found = self.node.db.groups, { rows = {}, ranks = {}, sizes = {} }
+  local count, visits, names = 0, 0, 0
+  self.bytes:sample(function(row, value, bytes)
+    local expiry = keys.expiry(value)
+    if (expiry or not self.may_stay) and (not groups or groups:may_expire(row)) then
+      count, names = count + 1, names + #row
+      found.rows[count], found.sizes[count] = row, bytes
+      found.ranks[count] = self.by == "expiry" and -expiry or self.by == "chance" and loop.random(0, NEVER) or nil
     end
-    local is_large = value:byte() & keys.IS_COLLECTION ~= 0
-    seen, bytes = seen + 1, bytes + (is_large and memory.size(db, row, value) or #row + #value)
-    return count == LOOK or seen == MOST
-  end
-  db:walk(loop.random(0, db:slots() - 1), loop.random(0, LAST_HASH), visit)
-  if count < LOOK and seen < MOST then
-    rows, ranks, count = {}, {}, 0
-    db:walk(0, 0, visit) -- behind the last one comes the first one
-  end
-  self.seen = math.min(self.seen + seen, REMEMBERED)
-  self.mean = self.mean + (bytes / math.max(seen, 1) - self.mean) * seen / math.max(self.seen, 1)
-  return rows, ranks
+    visits = visits + 1
+    return count == wanted or visits == VISITS * wanted or names >= MAX_NAMES
+  end)
+  found.ranks = self.by == "use" and self:idle_times(found.rows) or found.ranks
+  return found
 end
 
 -- The names of those that go.
-local function choose(self, rows, ranks)
-  local count, sorted, list = math.ceil(#rows / self.samples), table.move(ranks, 1, #ranks, 1, {}), {}
-  table.sort(sorted)
-  for i, row in ipairs(rows) do
-    if #list < count and ranks[i] <= sorted[count] then
-      list[#list + 1] = keys.key(row)
+local function choose(self, found, excess)
+  local order, ranks, list = {}, found.ranks, {}
+  for i = 1, #found.rows do
+    order[i] = i
+  end
+  table.sort(order, function(a, b)
+    return ranks[a] > ranks[b] or ranks[a] == ranks[b] and a < b
+  end)
+  for i = 1, math.ceil(#order / self.samples) do
+    list[i], excess = keys.key(found.rows[order[i]]), excess - found.sizes[order[i]]
+    if excess <= 0 then
+      break
     end
   end
   return list
@@ -108,74 +107,65 @@ end
 
 -- ---------------------------------------------------------------- when
 
-local function count_keys(db)
-  local total = 0
-  for number = 0, #db.list > 1 and keys.DATABASES - 1 or 0 do
-    total = total + db:counts(number)
-  end
-  return total
-end
-
--- Looks at keys of a database: at those of each one as often as it has some.
-local function look_into_one(self)
-  local node = self.node
-  local total, number = count_keys(node.db), 0
-  local at = total > 0 and loop.random(1, total) - node.db:counts(0) or 0
-  while at > 0 do
-    number = number + 1
-    at = at - node.db:counts(number)
-  end
-  node.executor:select(number)
-  return look(self)
-end
-
--- Has some keys deleted: perhaps more than must go, as each look costs. Returns whether there were any.
-local function delete_some(self)
-  local node, list = self.node, choose(self, look_into_one(self))
-  if list[1] then
-    self.rests_until = loop.now() + LATE
-    node.writes:internal("evict", table.unpack(list))
-  end
+-- Has some keys deleted. Returns whether there were any.
+local function delete_some(self, total, count)
+  local node, excess = self.node, total - self.limit * (1 - SLACK)
+  local needed = math.ceil((total - self.limit) / total * count) * self.samples
+  local found = look(self, math.max(MIN_LOOK, math.min(needed, MAX_LOOK)))
+  local database = node.db.number
   node.executor:select(0)
-  return list[1] ~= nil
+  if not found.rows[1] then
+    return false
+  end
+  local function evict()
+    if node.eviction == self then
+      node.executor:select(database)
+      node.writes:internal("evict", table.unpack(choose(self, found, excess)))
+      node.executor:select(0)
+    end
+  end
+  self.rests_until = loop.now() + LATE
+  if node.idle_times and self.by == "use" then
+    node.idle_times:ask(found.rows, found.ranks, evict)
+  else
+    evict()
+  end
+  return true
 end
 
 ---To be called at the end of each turn of the loop, before its commands become an entry.
 function methods:end_turn()
-  local node = self.node
-  if loop.now() < self.rests_until or not node.writes:leads() then
+  if loop.now() < self.rests_until or not self.node.writes:leads() or self.bytes:total() <= self.limit then
     return
   end
   self.rests_until = 0
-  if self.seen < LOOK then
-    self:estimate()
-  end
-  local rounds, found = 0, true
-  while count_keys(node.db) * self.mean > self.limit and found and rounds < ROUNDS do
-    found, rounds = delete_some(self), rounds + 1
-    if self.rests_until > 0 then
+  for _ = 1, ROUNDS do
+    self.bytes:update()
+    local total, count = self.bytes:total()
+    if total <= self.limit or self.rests_until > 0 then
       return
     end
-  end
-  if not found then
-    self.rests_until = loop.now() + PAUSE
-    if not self.tells then
-      logger.warn("there are more than maxmemory %d bytes of keys, and none that maxmemory-policy lets go", self.limit)
+    local found = delete_some(self, total, count)
+    if not found then
+      self.rests_until = loop.now() + PAUSE
+      if not self.tells then
+        logger.warn("there are more than maxmemory %d bytes of keys, and none that maxmemory-policy lets go",
+          self.limit)
+      end
     end
+    self.tells = not found
   end
-  self.tells = not found
-end
-
----Looks how large keys are.
-function methods:estimate()
-  look_into_one(self)
-  self.node.executor:select(0)
 end
 
 ---To be called several times a second: values may grow while keys stay as many.
 function methods:tick()
-  self.node.db.store:mark_use(math.floor(loop.now() * MARKS) + 1)
-  self:estimate()
+  local db = self.node.db
+  for _, own in ipairs(db.list) do
+    own.collections:mark_used(own.kind)
+  end
+  self.bytes:tick() -- before the next mark, because it reads the rows that were written under this one
+  self.mark = math.floor(loop.now() * MARKS) + 1
+  db.store:mark_use(self.mark)
 end
 
 -- Keys that were chosen.

@@ -1,0 +1,197 @@
+-- Estimates how many bytes the keys of a node take, for eviction. Counting them exactly would slow down every write.
+--
+-- Small keys are sampled. A sample that hits a large key would multiply its size by thousands, so large keys are
+-- measured one by one instead: when they are written, and when a continuous sweep over all keys meets them.
+local keys = require "lunode.kv.keys"
+local loop = require "lunode.loop"
+local memory = require "lunode.kv.commands.memory"
+
+local M = {}
+
+local SAMPLE = 256 -- keys that are sampled together
+local WINDOW = 4096 -- keys that the mean is made of, about
+local FIRST_SWEEP, SWEEP = 4096, 64 -- keys a tick: until all have been seen once, and afterwards
+local MAX_LARGE = 65536 -- large keys that fit into the limit
+local ELEMENTS = 16 -- from which the size of a collection is estimated
+local LAST_HASH = 0xFFFFFFFF
+
+---@class lunode.kv.key_bytes
+---@field private node lunode.kv.node
+---@field private threshold integer  bytes above which a key is large
+---@field private mean number  bytes of a key; a large one counts as 0
+---@field private square number  the mean of their squares
+---@field private seen integer  keys that these are made of
+---@field private large table<string, integer>  bytes, by meta row
+---@field private large_bytes integer
+---@field private unswept table<string, true>  large keys that the current sweep has not met yet
+---@field private cursor integer[]  of the sweep: database, slot, hash
+---@field private has_swept boolean
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.key_bytes" }
+
+---@param node lunode.kv.node
+---@param limit integer  bytes
+---@return lunode.kv.key_bytes
+function M.new(node, limit)
+  local self = setmetatable({
+    node = node, threshold = math.max(keys.MAX_INLINE_STRING, limit // MAX_LARGE), mean = 0, square = 0, seen = 0,
+    large = nil, large_bytes = nil, unswept = nil, cursor = nil, has_swept = nil,
+  }, metatable)
+  self:restart()
+  return self
+end
+
+---@private
+function methods:restart()
+  self.large, self.large_bytes, self.unswept, self.cursor, self.has_swept = {}, 0, {}, { 0, 0, 0 }, false
+  self.node.db.resized = {}
+end
+
+---@private
+---@param row string
+---@param bytes integer
+function methods:note(row, bytes)
+  local large = bytes > self.threshold and bytes or nil
+  self.large_bytes = self.large_bytes + (large or 0) - (self.large[row] or 0)
+  self.large[row], self.unswept[row] = large, nil
+end
+
+---The size of a key of the selected database.
+---@param row string
+---@param value string
+---@return integer bytes
+function methods:measure(row, value)
+  local db, bytes = self.node.db, #row + #value
+  if keys.is_collection(value) then
+    bytes = memory.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS)
+  end
+  if bytes > self.threshold or self.large[row] then
+    self:note(row, bytes)
+  end
+  return bytes
+end
+
+---Measures the keys that db.resized lists.
+function methods:update()
+  local db = self.node.db
+  local resized = db.resized
+  if not resized or resized.all then
+    return self:restart()
+  elseif next(resized) == nil then
+    return
+  end
+  db.resized = {}
+  for row in pairs(resized) do -- in any order
+    self.node.executor:select(db.places:find(string.char(keys.place(row)), 1, true) - 1)
+    local value = db.store:get(row)
+    self:note(row, value and self:measure(row, value) or 0)
+  end
+  self.node.executor:select(0)
+end
+
+---@private
+---@return integer
+function methods:count_keys()
+  local db, total = self.node.db, 0
+  for number = 0, #db.list > 1 and keys.DATABASES - 1 or 0 do
+    total = total + db:counts(number)
+  end
+  return total
+end
+
+---Selects a database, in proportion to its keys, and visits consecutive keys from a random one on, until `visit`
+---returns true. They count as a sample.
+---@param visit fun(row: string, value: string, bytes: integer): boolean
+function methods:sample(visit)
+  local db, total, number = self.node.db, self:count_keys(), 0
+  local at = total > 0 and loop.random(1, total) - db:counts(0) or 0
+  while at > 0 do
+    number = number + 1
+    at = at - db:counts(number)
+  end
+  self.node.executor:select(number)
+  local seen, sum, squares, first, is_done = 0, 0, 0, nil, false
+  local function take(row, value)
+    is_done = row == first
+    if not is_done then
+      local bytes = self:measure(row, value)
+      local small = bytes <= self.threshold and bytes or 0
+      first, seen, sum, squares = first or row, seen + 1, sum + small, squares + small ^ 2
+      is_done = visit(row, value, bytes)
+    end
+    return is_done
+  end
+  db:walk(loop.random(0, db:slots() - 1), loop.random(0, LAST_HASH), take)
+  if not is_done then
+    db:walk(0, 0, take)
+  end
+  if seen > 0 then
+    self.seen = math.max(math.min(self.seen + seen, WINDOW, total), seen)
+    self.mean = self.mean + (sum - seen * self.mean) / self.seen
+    self.square = self.square + (squares - seen * self.square) / self.seen
+  end
+end
+
+---@private
+function methods:sample_some()
+  local left = SAMPLE
+  self:sample(function()
+    left = left - 1
+    return left == 0
+  end)
+  self.node.executor:select(0)
+end
+
+-- Continues the sweep. At its end, large keys that it has not met are gone.
+---@private
+function methods:sweep()
+  local db, left = self.node.db, self.has_swept and SWEEP or FIRST_SWEEP
+  local number, at, hash = table.unpack(self.cursor)
+  while number < (#db.list > 1 and keys.DATABASES or 1) do
+    if db:counts(number) > 0 then
+      self.node.executor:select(number)
+      db:walk(at, hash, function(row, value)
+        left = left - 1
+        if left < 0 then
+          self.cursor = { number, db:position(row) }
+          return true
+        end
+        self:measure(row, value)
+      end)
+      self.node.executor:select(0)
+    end
+    if left < 0 then
+      return
+    end
+    number, at, hash = number + 1, 0, 0
+  end
+  for row in pairs(self.unswept) do -- in any order
+    self:note(row, 0)
+  end
+  for row in pairs(self.large) do -- in any order
+    self.unswept[row] = true
+  end
+  self.cursor, self.has_swept = { 0, 0, 0 }, true
+end
+
+---To be called several times a second.
+function methods:tick()
+  self:update()
+  self:sample_some()
+  self:sweep()
+end
+
+---The estimate. It is one standard error low, so that a lucky sample evicts nothing.
+---@return number bytes
+---@return integer keys
+function methods:total()
+  local count = self:count_keys()
+  if self.seen < math.min(SAMPLE, count) then
+    self:sample_some()
+  end
+  local unseen = math.max(1 - self.seen / math.max(count, 1), 0)
+  local variance = math.max(self.square - self.mean ^ 2, 0) / math.max(self.seen, 1) * unseen
+  return count * math.max(self.mean - math.sqrt(variance), 0) + self.large_bytes, count
+end
+
+return M
