@@ -1885,15 +1885,16 @@ local script = {}
 ---@class lunode.script_options
 ---@field names lunode.resp.names  the commands that come short: see `short`
 ---@field short fun(value: any, ...: any): any  runs one of them: the value of its name, its arguments as a short message has them; returns the reply
----@field long fun(name: string, args: string[], protocol: 2|3): any  runs any other command
+---@field long fun(name: string, args: string[], protocol: 0|2|3): any  runs any other command; with protocol 0 it returns 1 or 0, whether the command is permitted (redis.acl_check_cmd)
 ---@field failed fun(err: any): any  what one of these has raised, as the reply to the script; nil: the run ends as if `crowded`
 ---@field traceback fun(err: any): any  the message handler of their calls
 ---@field log fun(level: integer, text: string)  redis.log: 0 debug, 1 verbose, 2 notice, 3 warning
 
 ---A state of Lua 5.1, in which one script runs at a time.
 ---@param options lunode.script_options  all are needed
+---@param is_7_4? boolean  scripts see Redis 7.4.0, and redis.acl_check_cmd asks `long` (default: 7.0.11, and it permits everything)
 ---@return lunode.script_state
-function script.new(options) end
+function script.new(options, is_7_4) end
 
 ---@param text any   a string or a view
 ---@return string digits  40 in lower case

@@ -78,7 +78,7 @@ static void push_value(lua_State *L, const struct ln_script_value *value) {
     }
 }
 
-static int call(lua_State *L, bool raises) {
+static int call(lua_State *L, int protocol, bool raises) {
     struct ln_script *s = ln_script_of(L);
     struct ln_script_word words[WORDS];
     char digits[WORDS][DIGITS];
@@ -96,7 +96,7 @@ static int call(lua_State *L, bool raises) {
     if (!read_arguments(L, count, &arguments))
         return fail(L, "Lua redis lib command arguments must be strings or integers", raises);
     ln_script_spend(L, CALL_STEPS);
-    s->host->call(s->run->context, arguments.words, (size_t)count, s->protocol, &value);
+    s->host->call(s->run->context, arguments.words, (size_t)count, protocol, &value);
     value.steps += (int64_t)value.len / BYTES_A_STEP;
     if (value.steps > 0)
         ln_script_spend(L, (size_t)value.steps);
@@ -105,11 +105,21 @@ static int call(lua_State *L, bool raises) {
 }
 
 static int redis_call(lua_State *L) {
-    return call(L, true);
+    return call(L, ln_script_of(L)->protocol, true);
 }
 
 static int redis_pcall(lua_State *L) {
-    return call(L, false);
+    return call(L, ln_script_of(L)->protocol, false);
+}
+
+static int redis_acl_check_cmd(lua_State *L) {
+    bool is_permitted = true;
+    if (ln_script_of(L)->is_7_4) {
+        (void)call(L, LN_SCRIPT_CHECK, true);
+        is_permitted = lua_tointeger(L, -1) != 0;
+    }
+    lua_pushboolean(L, is_permitted);
+    return 1;
 }
 
 /* ---- replies */
@@ -215,24 +225,24 @@ static int nothing(lua_State *L) {
 }
 
 void ln_script_open_redis(lua_State *L, bool library) {
-    static const luaL_Reg functions[] = {
-        {"log", redis_log}, /* the only one for a library */
-        {"call", redis_call},
-        {"pcall", redis_pcall},
-        {"error_reply", redis_error_reply},
-        {"status_reply", redis_status_reply},
-        {"setresp", redis_setresp},
-        {"sha1hex", redis_sha1hex},
-        {"set_repl", redis_set_repl},
-        {"replicate_commands", push_true},
-        {"acl_check_cmd", push_true}, /* there are no access lists */
-        {"breakpoint", push_false},   /* there is no debugger */
-        {"debug", nothing},
-        {NULL, NULL}};
-    static const struct {
+    static const luaL_Reg functions[] = {{"log", redis_log}, /* the only one for a library */
+                                         {"call", redis_call},
+                                         {"pcall", redis_pcall},
+                                         {"error_reply", redis_error_reply},
+                                         {"status_reply", redis_status_reply},
+                                         {"setresp", redis_setresp},
+                                         {"sha1hex", redis_sha1hex},
+                                         {"set_repl", redis_set_repl},
+                                         {"replicate_commands", push_true},
+                                         {"acl_check_cmd", redis_acl_check_cmd},
+                                         {"breakpoint", push_false}, /* there is no debugger */
+                                         {"debug", nothing},
+                                         {NULL, NULL}};
+    bool is_7_4 = ln_script_of(L)->is_7_4;
+    const struct {
         const char *name;
         int value;
-    } numbers[] = {{"REDIS_VERSION_NUM", 0x07000b},
+    } numbers[] = {{"REDIS_VERSION_NUM", is_7_4 ? 0x070400 : 0x07000b},
                    {"LOG_DEBUG", 0},
                    {"LOG_VERBOSE", 1},
                    {"LOG_NOTICE", 2},
@@ -251,6 +261,6 @@ void ln_script_open_redis(lua_State *L, bool library) {
         lua_pushinteger(L, numbers[i].value);
         lua_setfield(L, -2, numbers[i].name);
     }
-    lua_pushliteral(L, "7.0.11");
+    lua_pushstring(L, is_7_4 ? "7.4.0" : "7.0.11");
     lua_setfield(L, -2, "REDIS_VERSION");
 }

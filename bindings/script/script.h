@@ -44,8 +44,11 @@ struct ln_script_value {
     int64_t steps; /* that the command has taken, beside what each does */
 };
 
+enum { LN_SCRIPT_CHECK = 0 };
+
 /* Whoever runs the script. None of these may raise. */
 struct ln_script_host {
+    /* With the protocol LN_SCRIPT_CHECK the command does not run: the value says whether it may. */
     void (*call)(void *context, const struct ln_script_word *words, size_t count, int protocol,
                  struct ln_script_value *value);
     void (*log)(void *context, int level, const char *text, size_t len);
@@ -78,8 +81,9 @@ struct ln_script_run {
 
 enum { LN_SCRIPT_TEXT = 256 }; /* of an error, with its end */
 
-/* NULL: no memory. The host is borrowed. */
-struct ln_script *ln_script_new(const struct ln_script_host *host);
+/* NULL: no memory. The host is borrowed. Without `is_7_4`, scripts see Redis 7.0.11 and a
+ * redis.acl_check_cmd that permits everything, as in release 0.1.0. */
+struct ln_script *ln_script_new(const struct ln_script_host *host, bool is_7_4);
 void ln_script_free(struct ln_script *s);
 
 /* Compiles a script, or a library of functions: its number, from 1 on; or 0, and why.

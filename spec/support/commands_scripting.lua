@@ -3,6 +3,30 @@
 --
 -- luacheck: no max line length
 return {
+  { "function names are case-insensitive", [[
+    FUNCTION LOAD "#!lua name=a\nredis.register_function('Hello', function() return 1 end)"
+    FCALL hello 0
+    FCALL HELLO 0
+    FCALL Hello 0
+    FUNCTION LOAD "#!lua name=b\nredis.register_function('hELLO', function() return 2 end)"
+    FUNCTION LOAD REPLACE "#!lua name=a\nredis.register_function('hELLO', function() return 3 end)"
+    FCALL Hello 0
+    FUNCTION DELETE a
+    FCALL hello 0
+  ]] },
+
+  { "redis.acl_check_cmd", [[
+    EVAL "return {redis.acl_check_cmd('set', 'a', 1), redis.acl_check_cmd('config', 'get', 'port')}" 0
+    EVAL "return redis.acl_check_cmd()" 0
+    EVAL "return redis.acl_check_cmd('nosuch')" 0
+    EVAL "return redis.acl_check_cmd('get', {})" 0
+    ACL SETUSER x on nopass +eval +ping +get +publish ~a &news
+    x: AUTH x any
+    x: EVAL "return {redis.acl_check_cmd('get', 'a'), redis.acl_check_cmd('get', 'b')}" 0
+    x: EVAL "return {redis.acl_check_cmd('set', 'a', 1), redis.acl_check_cmd('config', 'get', 'port')}" 0
+    x: EVAL "return {redis.acl_check_cmd('publish', 'news', 1), redis.acl_check_cmd('publish', 'other', 1)}" 0
+  ]] },
+
   { "scripts by their text and by their SHA1", unsharded = "only one group caches an EVAL", [[
     EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0
     EVAL "return 1" 0

@@ -5,6 +5,7 @@
 --
 -- They stay until FUNCTION DELETE or FLUSH.
 local errors = require "lunode.kv.errors"
+local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -55,6 +56,18 @@ function M.find_by_function(db, name)
   return library and M.find(db, library)
 end
 
+---The names of all functions, by their lower-case forms. Before keys format 4, names could differ in case alone.
+---@param db lunode.kv.db
+---@return table<string, string>
+function M.names(db)
+  local names = {}
+  for row in db.store:scan(NAME_ROW, keys.past(NAME_ROW)) do
+    local name = row:sub(#NAME_ROW + 1)
+    names[name:lower()] = name
+  end
+  return names
+end
+
 ---All libraries, ordered by name.
 ---@param db lunode.kv.db
 ---@return lunode.kv.library[]
@@ -92,13 +105,15 @@ function M.add(db, libraries, replace)
       error(errors.quoting("ERR Library %s already exists", one.name), 0)
     end
   end
+  local taken = M.names(db)
   for _, one in ipairs(libraries) do
     for _, described in ipairs((resp.decode(one.described))) do
       local row = NAME_ROW .. described[1]
-      if get(db, row) then
+      if get(db, row) or db.format_4 and taken[described[1]:lower()] then
         error(errors.quoting("ERR Function %s already exists", described[1]), 0)
       end
       db:put_own(row, one.name)
+      taken[described[1]:lower()] = described[1]
     end
     db:put_own(ROW .. one.name, VALUE:pack(one.described) .. one.text)
   end

@@ -21,10 +21,12 @@ local MOST_COMPILED = 2000 -- scripts; then all are compiled anew
 
 ---@class lunode.kv.script_cache
 ---@field state lunode.script_state
+---@field is_7_4 boolean  keys format 4 was in force when it was made
 ---@field known table<string, lunode.kv.script>      those that are in the rows, by SHA1
 ---@field functions table<string, lunode.kv.script>  the same for functions, by name
 ---@field ids table<string, integer>                 of those of them that may write
 ---@field function_ids table<string, integer>
+---@field names table<string, string>?               see function_rows.names; nil until it is needed
 local methods = {}
 local metatable = { __name = "lunode.kv.script_cache", __index = methods }
 
@@ -33,7 +35,7 @@ local metatable = { __name = "lunode.kv.script_cache", __index = methods }
 ---@return lunode.kv.script_cache
 function M.new(db, calls)
   local self = setmetatable({
-    db = db, calls = calls, store = db.store, state = nil,
+    db = db, calls = calls, store = db.store, state = nil, is_7_4 = db.format_4,
     compiled = nil, -- sha → lunode.kv.script; "library " .. sha → id
     compiled_count = 0, known = nil, functions = nil, ids = nil, function_ids = nil,
   }, metatable)
@@ -50,19 +52,19 @@ function methods:renew()
   end
   self.compiled, self.compiled_count = {}, 0
   self:forget()
-  self.state = script.new {
+  self.state = script.new({
     names = command.names, short = self.calls.short, long = self.calls.long, failed = self.calls.failed,
     traceback = errors.with_traceback,
     log = function(level, text)
       logger[LEVELS[level]]("script: %s", text)
     end,
-  }
+  }, self.is_7_4)
   self.calls.state = self.state
 end
 
 ---The rows are about to lose some.
 function methods:forget()
-  self.known, self.functions, self.ids, self.function_ids = {}, {}, {}, {}
+  self.known, self.functions, self.ids, self.function_ids, self.names = {}, {}, {}, {}, nil
 end
 
 ---Compiles a script. Raises what is wrong with it.
@@ -158,6 +160,14 @@ function methods:find(sha)
   return one
 end
 
+-- The function whose name differs from this one in case alone.
+local function find_in_other_case(self, name)
+  local names = self.names or function_rows.names(self.db)
+  self.names = not is_unsure(self) and names or nil
+  local own = names[name:lower()]
+  return own and own ~= name and self:find_function(own) or nil
+end
+
 ---The function of a name, if a library has it.
 ---@param name string
 ---@return lunode.kv.script?
@@ -166,7 +176,7 @@ function methods:find_function(name)
   local one = self.functions[name]
   local library = not one and function_rows.find_by_function(self.db, name)
   if not library then
-    return one
+    return one or self.is_7_4 and find_in_other_case(self, name) or nil
   end
   local read_only = false
   for _, its in ipairs(library.functions) do

@@ -4,6 +4,7 @@
 -- The store can undo a command as a whole, and no part of it. So where a command of a script fails after it has changed
 -- something, the script is undone and runs again: it comes to the same place, as all that it sees follows from its
 -- entry, and there this command fails at once, with the same error.
+local acl_check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
@@ -19,6 +20,10 @@ local UNKNOWN = resp.error("ERR Unknown Redis command called from script")
 local WRONG_ARITY = resp.error("ERR Wrong number of args calling Redis command from script")
 local NOT_ALLOWED = resp.error("ERR This Redis command is not allowed from script")
 local READ_ONLY = resp.error("ERR Write commands are not allowed from read-only scripts.")
+local CHECK_UNKNOWN = resp.error("ERR Invalid command passed to redis.acl_check_cmd()")
+local CHECK_ARITY = resp.error("ERR Wrong number of args for redis.acl_check_cmd()")
+
+local CHECK = 0 -- in place of a protocol
 
 -- Commands that neither read nor write keys, and are the same on each member.
 local OTHERS = { ping = true, echo = true, select = true, publish = true, spublish = true }
@@ -45,8 +50,21 @@ local function may_call(entry)
     may = may and flag ~= "noscript"
   end
   entry.cost = not entry.custom and script_costs.of(entry.name) or nil
-  entry.scripted = may and not (entry.cost or entry.may_replicate or entry.custom or entry.blocks) -- no more checks
+  entry.scripted = may -- without further questions
+    and not (entry.cost or entry.may_replicate or entry.custom or entry.blocks or entry.options.gated)
   return may
+end
+
+-- redis.acl_check_cmd: 1 if the script's user may run a command, otherwise 0.
+local function check(ctx, entry, args)
+  if not entry then
+    return CHECK_UNKNOWN
+  elseif not ctx.as then
+    return 1
+  elseif #args < entry.min or #args > entry.max then -- its keys cannot be found
+    return CHECK_ARITY
+  end
+  return acl_check.fault(ctx.as.user, entry, args) and 0 or 1
 end
 
 -- TIME's reply: for all of the script the same, and for all who run it.
@@ -105,6 +123,8 @@ function M.new(node)
     local reply = self.replies and self.replies[self.state:calls()]
     if reply then
       return reply
+    elseif entry.options.gated and not ctx:is_7_4() then
+      return UNKNOWN
     elseif entry.name == "time" and not entry.custom then
       show(entry, name, a)
       return time_of(ctx)
@@ -158,7 +178,9 @@ function M.new(node)
     if recording and not recording.is_declared then -- members may have different custom commands
       entry = command.built_in(entry)
     end
-    if not entry or not entry.run or entry.options.gated and not ctx:is_7_4() then
+    if protocol == CHECK then
+      return check(ctx, entry, args)
+    elseif not entry or not entry.run or entry.options.gated and not ctx:is_7_4() then
       return UNKNOWN
     elseif #args < entry.min or #args > entry.max then
       return WRONG_ARITY

@@ -58,7 +58,7 @@ function M.new(node)
     lasted = nil,
     database = 0, -- in which it began
   }, metatable)
-  if not self.renamed then
+  if not self.renamed and self.cache.is_7_4 then -- otherwise each script has to pass `of`, which notices the switch
     self.ctx.run_known = quick_form(self)
   end
   return self
@@ -264,7 +264,7 @@ end
 function M.of(ctx)
   local node = ctx.node
   local runner = node.scripts
-  if not runner or runner.ctx ~= ctx then
+  if not runner or runner.ctx ~= ctx or runner.cache.is_7_4 ~= ctx.db.format_4 then
     runner = M.new(node)
     node.scripts = runner
   end
