@@ -29,7 +29,7 @@ local NOTES = {
   ["command|docs"] = "without `history`; of arguments, what redis-cli shows, all of the type `string`",
   copy = "of a collection, row by row within the command: more than a second for each million elements",
   debug = "Redis refuses it by default, too",
-  dump = "a format of our own, with a checksum; at most 512 MiB",
+  dump = "at most 512 MiB",
   eval = "a script that takes too much is ended and undone ([bounds](guide/kv.md#scripts))",
   evalsha = "as EVAL",
   fcall = "the variables of a library do not last from call to call ([why](guide/kv.md#scripts))",
@@ -67,7 +67,6 @@ local NOTES = {
   publish = "in a cluster it goes through the log: delivered on every member, in one order with the writes",
   replconf = "replication is Raft: `lunode cluster`",
   replicaof = "replication is Raft: `lunode cluster`",
-  restore = "takes what DUMP gives here",
   ["restore-asking"] = "slots move by `lunode cluster`",
   bgsave = "a backup, see [operations](guide/operations.md)",
   save = "its client alone waits for the end of the copy; the others are served",
@@ -78,6 +77,7 @@ local NOTES = {
   ["script|kill"] = "also where the script has written: it is undone",
   ["script|load"] = "it stays through restarts, and every member of a cluster has it",
   setbit = "writes the string anew: O(its length)",
+  set = "also Valkey's `IFEQ`",
   sort = "what is equal comes in a fixed order; ALPHA compares bytes, whatever the locale; a number is judged by "
     .. "itself alone (Redis may refuse any after one out of a double's range)",
   sort_ro = "as SORT",
@@ -140,6 +140,10 @@ local GENERAL = [[
   through the log, by the time of the log's entries; one that the reading commands of a transaction have met, after
   the transaction, so `DBSIZE` still counts it for a moment. In a cluster, `DBSIZE` counts every expired key until the
   leader has deleted it.
+- **Hash fields that expire** are invisible from their deadline on, also to `HLEN`, and a key whose fields have all
+  expired does not exist. They are deleted in the background as keys are; `hexpired` events and invalidations are sent
+  then. Such a hash takes a row for each field and two for each deadline, and lists its fields in no particular order.
+  `INFO keyspace` has no `subexpiry`.
 - **Eviction.** Values lie on disk, memory holds caches. `maxmemory` bounds what the keys take on disk, about, where
   `maxmemory-policy` lets some go; with `noeviction`, the default, it bounds nothing. The `lfu` policies go by the last
   use, as `lru`. In a cluster the leader chooses, by what it was asked itself.

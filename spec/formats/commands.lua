@@ -39,6 +39,10 @@ local function kinds(name)
       SET $:expires:string v PXAT 4102444800001
       HSET $:expires:hash f v
       PEXPIREAT $:expires:hash 4102444800002
+      HSET $:expires:fields a 1 b 2 c 3
+      HPEXPIREAT $:expires:fields 4102444800006 FIELDS 2 a b
+      HEXPIREAT $:expires:fields 4102444801 GT FIELDS 1 a
+      HPERSIST $:expires:fields FIELDS 1 b
       RPUSH $:expires:list v
       PEXPIREAT $:expires:list 4102444800003
       SADD $:expires:set v

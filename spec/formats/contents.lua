@@ -66,6 +66,15 @@ local function ask(client, names, command_of)
   return client:pipeline(commands)
 end
 
+-- The fields of a hash that expire. Releases without field expiry answer with an error, and so have none.
+local function add_deadlines(lines, client, key)
+  local fields = client:call("HKEYS", key)
+  table.sort(fields)
+  for i, deadline in ipairs(client:call("HPEXPIRETIME", key, "FIELDS", #fields, table.unpack(fields))) do
+    lines[#lines + 1] = deadline > 0 and ("  %s expires %d"):format(quote(fields[i]), deadline) or nil
+  end
+end
+
 ---@param client spec.redis.client
 ---@return string
 function M.read(client)
@@ -81,6 +90,9 @@ function M.read(client)
       expiries[i] > 0 and " expires " .. expiries[i] or "")
     for _, line in ipairs(READ[kinds[i].ok].tell(values[i])) do
       lines[#lines + 1] = "  " .. line
+    end
+    if kinds[i].ok == "hash" then
+      add_deadlines(lines, client, key)
     end
   end
   return table.concat(lines, "\n") .. "\n"

@@ -3,6 +3,7 @@
 local groups_kit = require "spec.sim.groups_kit"
 local kit = require "spec.sim.kv_cluster_kit"
 local kv_kit = require "spec.sim.kv_kit"
+local moves_kit = require "spec.sim.moves_kit"
 local recent = require "spec.support.commands_recent"
 local resp = require "lunode.resp"
 
@@ -74,11 +75,17 @@ describe("the commands of Redis 7.2 and 7.4", function()
       end
       local OLD_ERRORS = {
         { "ERR Wrong number of args calling Redis command from script", "ZRANK", "z", "a", "WITHSCORE" },
+        { "ERR Unknown Redis command called from script", "HEXPIRE", "h", 1000, "FIELDS", 1, "f" },
+        { "ERR syntax error", "SET", "a", 2, "IFEQ", 1 },
         { "ERR syntax error", "HSCAN", "h", 0, "NOVALUES" },
         { "ERR This Redis command is not allowed from script", "XREAD", "STREAMS", "x", 0 },
       }
       local REFUSED = {
         { { "MULTI" }, { "SET", "a", 1 }, { "WAITAOF", 0, 0, 0 }, { "EXEC" } },
+        { { "HEXPIRE", "h", 1000, "FIELDS", 1, "f" } },
+        { { "ONCE", "id", "HPERSIST", "h", "FIELDS", 1, "f" } },
+        { { "MULTI" }, { "SET", "a", 1 }, { "HTTL", "h", "FIELDS", 1, "f" }, { "EXEC" } },
+        { { "SET", "a", 2, "IFEQ", 1 } },
         { { "ACL", "SETUSER", "u", "+client|setinfo" } },
       }
       for _, case in ipairs(OLD_ERRORS) do
@@ -87,6 +94,10 @@ describe("the commands of Redis 7.2 and 7.4", function()
       for _, commands in ipairs(REFUSED) do
         assert.matches("^TRYAGAIN .* all members", ask("n1", table.unpack(commands))[#commands].err)
       end
+      assert.equal("ERR Unknown Redis command called from script", in_script({ "WAITAOF", 0, 0, 0 }).err)
+      local VERSION = { "EVAL", "return redis.REDIS_VERSION", 0 }
+      ask("n1", { "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('Name', function() return 1 end)" })
+      assert.same({ "7.0.11", { err = "ERR Function not found" } }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       assert.same({ { 0, "1" } }, ask("n1", { "ZRANK", "z", "a", "WITHSCORE" })) -- a read is not in the log
 
       cluster.states.n3.is_upgraded = true
@@ -94,6 +105,7 @@ describe("the commands of Redis 7.2 and 7.4", function()
       world:restart "n3"
       cluster:leader()
       world:run(2)
+      assert.same({ "7.4.0", 1 }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       for _, case in ipairs(OLD_ERRORS) do
         assert.not_matches("^%-", recent.render(in_script { table.unpack(case, 2) }))
       end
@@ -102,6 +114,67 @@ describe("the commands of Redis 7.2 and 7.4", function()
       end
       cluster:agree()
     end)
+end)
+
+describe("expired hash fields", function()
+  local function fill(key, count, milliseconds)
+    local hset, hpexpire = { "HSET", key }, { "HPEXPIRE", key, milliseconds, "FIELDS", count }
+    for i = 1, count do
+      hset[2 * i + 1], hset[2 * i + 2], hpexpire[5 + i] = "f" .. i, "v", "f" .. i
+    end
+    return hset, hpexpire
+  end
+
+  local function count_rows(node)
+    return node.db.store:count("", "\xFF")
+  end
+
+  sim_it("are reclaimed on every member, also after a failover and a restart", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    local leader = cluster:leader()
+    ask(leader, { "HSET", "some", "stays", "v" }, fill("some", 600, 2000))
+    ask(leader, { "SELECT", 3 }, fill("all", 5, 2000))
+    world:crash(leader)
+    world:restart(leader)
+    world:run(4)
+    cluster:agree()
+    for _, name in ipairs(cluster.names) do
+      assert.equal(2, count_rows(cluster:is_up(name))) -- the key and its field
+      assert.same({ { "stays", "v" } }, ask(name, { "HGETALL", "some" }))
+    end
+  end)
+
+  sim_it("abort a transaction that watches their key, before they are reclaimed", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    for _, name in ipairs(cluster.names) do
+      cluster:is_up(name).timers.expire:close()
+    end
+    local function commits(...)
+      local list = { { "HSET", "h", "a", 1, "b", 1 }, { "HPEXPIRE", "h", 300, "FIELDS", 1, "a" }, ... }
+      table.move({ { "MULTI" }, { "SET", "x", 1 }, { "EXEC" } }, 1, 3, #list + 1, list)
+      return recent.render(ask(follower(cluster), table.unpack(list))[#list]) ~= "nil"
+    end
+    local WATCH, PAUSE = { "WATCH", "h" }, { "BLPOP", "none", 0.5 }
+    assert.same({ true, true, false, false },
+      { commits(WATCH), commits(PAUSE, WATCH), commits(WATCH, PAUSE), commits(WATCH, PAUSE, { "WATCH", "x" }) })
+  end)
+
+  sim_it("keep their deadlines through a slot migration", { seeds = 1 }, function(world)
+    local moving, key = moves_kit.start(world, { g1 = 1, g2 = 1 }), moves_kit.key(1)
+    local function ask(...)
+      return kv_kit.ask_at(world, moving.groups.g2.places[1], ...)
+    end
+    world:run(2)
+    ask({ "HSET", key, "stays", "v" }, fill(key, 3, 10000))
+    local deadlines = ask { "HPEXPIRETIME", key, "FIELDS", 2, "f1", "stays" }
+    assert.is_true(deadlines[1][1] > 0)
+    moving:move(0, 3, "g1", "g2")
+    moving:wait()
+    assert.same(deadlines, ask { "HPEXPIRETIME", key, "FIELDS", 2, "f1", "stays" })
+    world:run(11)
+    assert.same({ 0, 2 }, { count_rows(moving.groups.g1:is_up "g1-1"), count_rows(moving.groups.g2:is_up "g2-1") })
+    moving:agree()
+  end)
 end)
 
 describe("SENTINEL", function()

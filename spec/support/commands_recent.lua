@@ -59,11 +59,55 @@ M.TRANSCRIPTS = {
     RPUSH {r}l a => 1
     EVAL "return redis.call('BLPOP', KEYS[1], 0)" 1 {r}l => ["{r}l" "a"]
     EVAL "return redis.call('XINFO', 'CONSUMERS', KEYS[1], 'g')[1][7]" 1 {r}x => "inactive"
-    EVAL "return redis.call('XINFO', 'STREAM', KEYS[1], 'FULL')[18][1][14][1][5]" 1 {r}x => "active-time"
+    EVAL "local s = redis.call('XINFO', 'STREAM', KEYS[1], 'FULL') s = s[#s][1] return s[#s][1][5]" 1 {r}x => "active…
   ]] },
   { "SORT BY a constant in a script", [[
     SADD {r}s d b 10 c 9 a => 6
     EVAL "return redis.call('SORT', KEYS[1], 'BY', 'nosort')" 1 {r}s => ["10" "9" "a" "b" "c" "d"]
+  ]] },
+  { "SET IFEQ", server = "valkey", [[
+    SET {r}a new IFEQ "" => nil
+    SET {r}a old EX 1000 => OK
+    SET {r}a new IFEQ other GET => "old"
+    SET {r}a new IFEQ old KEEPTTL GET => "old"
+    PERSIST {r}a => 1
+    SET {r}a newer IFEQ old => nil
+    SET {r}a newer ifeq new PXAT 4102444800000 => OK
+    PEXPIRETIME {r}a => 4102444800000
+    GET {r}a => "newer"
+    SET {r}a x IFEQ newer NX => -ERR syntax error
+    SET {r}a x XX IFEQ newer => -ERR syntax error
+    SET {r}a x IFEQ => -ERR syntax error
+    HSET {r}h f v => 1
+    SET {r}h x IFEQ v => -WRONGTYPE …
+  ]] },
+  { "the expiry of hash fields", [[
+    HSET {r}h a 1 b 2 c 3 d 4 => 4
+    HPEXPIREAT {r}h 4102444800001 FIELDS 3 a b x => [1 1 -2]
+    HEXPIRETIME {r}h FIELDS 3 a c x => [4102444801 -1 -2]
+    HEXPIREAT {r}h 4102444900 NX FIELDS 2 a c => [0 1]
+    HEXPIREAT {r}h 4102444850 GT FIELDS 3 a c d => [1 0 0]
+    HEXPIREAT {r}h 4102444870 LT FIELDS 3 a c d => [0 1 1]
+    HPERSIST {r}h FIELDS 3 d d x => [1 -1 -2]
+    HEXPIRE {r}h 0 XX FIELDS 2 b d => [2 0]
+    HINCRBY {r}h a 1 => 2
+    HSET {r}h c 5 => 0
+    COPY {r}h {r}copy => 1
+    RENAME {r}copy {r}renamed => OK
+    HPEXPIRETIME {r}renamed FIELDS 4 a b c d => [4102444850000 -2 -1 -1]
+    OBJECT ENCODING {r}renamed => "listpackex"
+    HEXPIRE {r}h 1000 FIELDS 1 d => [1]
+    HTTL {r}h FIELDS 2 c d => [-1 …
+    HPEXPIRE {r}h 0 FIELDS 3 a c d => [2 2 2]
+    EXISTS {r}h => 0
+    HPTTL {r}h FIELDS 2 a b => [-2 -2]
+    HEXPIRE {r}h -1 FIELDS 1 a => -ERR invalid expire time, must be >= 0
+    HPEXPIREAT {r}h 70368744177664 FIELDS 1 a => -ERR invalid expire time in 'hpexpireat' command
+    HEXPIRE {r}h 1 NX XX FIELDS 1 a => -ERR Mandatory argument FIELDS is missing or not at the right position
+    HEXPIRE {r}h 1 FIELDS 0 a => -ERR Parameter `numFields` should be greater than 0
+    HTTL {r}h FIELDS 2 a => -ERR The `numfields` parameter must match the number of arguments
+    SET {r}s v => OK
+    HPERSIST {r}s FIELDS 1 a => -WRONGTYPE …
   ]] },
   { "COMMAND", [[
     COMMAND GETKEYS EVAL "return 1" 0 => []

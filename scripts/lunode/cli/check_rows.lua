@@ -2,6 +2,7 @@
 -- collections have the elements that they count, and that the expiry index and the counts agree with them. Reads a
 -- store, and prints nothing.
 
+local deadlines = require "lunode.kv.data.field_deadlines"
 local expiries = require "lunode.kv.data.expiries"
 local keys = require "lunode.kv.keys"
 local readable = require "lunode.cli.readable"
@@ -54,6 +55,18 @@ local function weigh_element(self, row, value)
   end
 end
 
+-- Each deadline has two rows and a field, and is not before the time that the meta row gives.
+local function check_deadlines(self, row, prefix, first)
+  local ok, all = pcall(deadlines.all, self.store, prefix)
+  for _, field in ipairs(ok and sorted.keys(all) or {}) do
+    weigh(self.balances, keys.deadline_prefix(prefix), -2)
+    if all[field] < first or not self.store:get(keys.member_row(prefix, field)) then
+      damage(self, "key %s has an invalid deadline for field %s", quote(keys.key(row)), quote(field))
+    end
+  end
+  self.unindexed[keys.deadline_prefix(row)] = math.maxinteger -- any time will do: a migrating slot's are postponed
+end
+
 local function check_collection(self, row, value)
   if #value ~= keys.payload_start(value) - 1 + COLLECTION_BYTES then
     return damage(self, "the value of key %s is malformed", quote(keys.key(row)))
@@ -67,6 +80,9 @@ local function check_collection(self, row, value)
       self.version)
   end
   local prefix = keys.element_prefix(home, version)
+  if keys.first_deadline(value) then
+    check_deadlines(self, row, prefix, more)
+  end
   self.lists[prefix] = keys.type(value) == keys.LIST or nil
   weigh(self.balances, prefix, keys.type(value) == keys.ZSET and -2 * count - more or -count)
 end
@@ -141,6 +157,8 @@ local function check_row(self, row, value)
     check_key(self, row, value)
   elseif readable.is_element(row) then
     weigh_element(self, row, value)
+  elseif readable.is_deadline(row) then
+    weigh(self.balances, row:sub(1, keys.ELEMENT_PREFIX_BYTES), 1)
   elseif readable.is_expiry(row) then
     check_expiry(self, row, value)
   elseif row < keys.SYSTEM_START then -- those behind it are the node's own

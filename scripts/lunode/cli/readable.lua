@@ -156,6 +156,23 @@ function M.is_expiry(row)
   return #row >= 9 and row > "\xE1" and row < "\xF1"
 end
 
+---Whether a row has the deadline of a hash field.
+---@param row string
+---@return boolean
+function M.is_deadline(row)
+  return #row > keys.ELEMENT_PREFIX_BYTES + 4 and keys.is_of_users(row) and row:byte(3) == keys.DEADLINE
+end
+
+local function deadline_row(row, value)
+  local rest = row:sub(keys.ELEMENT_PREFIX_BYTES + 2)
+  local time, field = value, rest:sub(5)
+  if value == "" then -- the row that orders the fields by deadline
+    time, field = rest:sub(1, 8), rest:sub(9)
+  end
+  return ("deadline of version %d %s: %s %s"):format(string.unpack(">i8", row, 4), M.where(row), quote(field),
+    #time == 8 and M.time((string.unpack(">i8", time))) or quote(time))
+end
+
 local function places(value)
   local list = {}
   for i = 1, #value do
@@ -171,6 +188,8 @@ end
 function M.row(row, value)
   if M.is_key(row) then
     return key_row(row, value)
+  elseif M.is_deadline(row) then
+    return deadline_row(row, value)
   elseif M.is_element(row) then
     local _, _, version = string.unpack(">I2Bi8", row)
     return ("element of version %d %s: %s %s"):format(version, M.where(row),

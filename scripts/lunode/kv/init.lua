@@ -42,6 +42,7 @@ require "lunode.kv.commands.bits"
 require "lunode.kv.commands.bitfield"
 require "lunode.kv.commands.hyperloglog"
 require "lunode.kv.commands.hashes"
+require "lunode.kv.commands.hash_expiry"
 require "lunode.kv.commands.sets"
 require "lunode.kv.commands.zsets"
 require "lunode.kv.commands.zset_ranges"
@@ -256,7 +257,7 @@ end
 function methods:reset_stats()
   stats_module.reset(self)
   local db = self.db
-  db.hits, db.misses, db.expired = 0, 0, 0
+  db.hits, db.misses, db.expired, db.expired_fields = 0, 0, 0, 0
   self.timing:reset()
 end
 

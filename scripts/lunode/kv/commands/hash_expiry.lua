@@ -7,7 +7,7 @@ local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
-local HASH = keys.HASH
+local HASH, words = keys.HASH, resp.words
 
 local NO_FIELDS = resp.error("ERR Mandatory argument FIELDS is missing or not at the right position")
 local BAD_EXPIRE_COUNT = resp.error("ERR Parameter `numFields` should be greater than 0")
@@ -24,12 +24,15 @@ local function define(name, arity, flags, syntax, summary, run)
     access = flags[1] == "write" and "RW update" or "RO access", group = "hash", since = "7.4.0",
     complexity = "O(N) where N is the number of specified fields", summary = summary,
     syntax = ("key %sFIELDS numfields field..."):format(syntax), run = run,
+    list = function(ctx, args)
+      return run(ctx, { words(args) })
+    end,
   })
 end
 
 -- Checks "FIELDS numfields field…" at `at`, and returns the position of the first field.
 local function find_fields(args, at, bad_count)
-  if args[at]:upper() ~= "FIELDS" then
+  if args[at] ~= "FIELDS" and args[at]:upper() ~= "FIELDS" then
     error(NO_FIELDS, 0)
   end
   local count = numbers.parse(args[at + 1])
@@ -89,7 +92,8 @@ local function expire(ctx, name, unit, args)
   ctx:require_7_4(errors.NOT_UPGRADED)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
-  local at, condition = parse_deadline(name, unit, args[2], db.now), CONDITIONS[args[3]:upper()]
+  local at = parse_deadline(name, unit, args[2], db.now)
+  local condition = args[3] ~= "FIELDS" and CONDITIONS[args[3]:upper()]
   local first, replies, has_changed = find_fields(args, condition and 4 or 3, BAD_EXPIRE_COUNT), {}, false
   if c then
     deadlines.reclaim_named(db, c, args, first, 1)

@@ -17,12 +17,23 @@ local TIME_AT = keys.ELEMENT_PREFIX_BYTES + 2 -- in a row by time
 local HASH_BYTES = 4
 local RECLAIMED_PER_WRITE = 16 -- so that a hash with many writes does not outrun the background expiry
 
-local function by_field(prefix)
-  return keys.deadline_prefix(prefix) .. BY_FIELD
-end
-
 local function by_time(prefix, at)
   return keys.deadline_prefix(prefix) .. BY_TIME .. pack(TIME, at)
+end
+
+---What is cached of a hash with deadlines, in `c.index`.
+---@class lunode.kv.deadline_index
+---@field by_field string  row prefixes
+---@field by_time string
+---@field before integer  the time of the last `count_expired`
+---@field expired integer  deadlines before that time
+
+---@param c lunode.kv.collection
+---@return lunode.kv.deadline_index
+local function new_index(c)
+  local prefix = keys.deadline_prefix(c.prefix)
+  c.index = { by_field = prefix .. BY_FIELD, by_time = prefix .. BY_TIME, before = 0, expired = 0 }
+  return c.index
 end
 
 -- ---- reading
@@ -32,7 +43,7 @@ end
 ---@param field string
 ---@return integer? deadline
 function M.get(db, c, field)
-  local value = c.more ~= 0 and db.store:get(keys.member_row(by_field(c.prefix), field))
+  local value = c.more ~= 0 and db.members:get((c.index or new_index(c)).by_field, field)
   return value and unpack(TIME, value) or nil
 end
 
@@ -41,7 +52,7 @@ end
 ---@param prefix string  of the hash's elements
 ---@return table<string, integer>
 function M.all(store, prefix)
-  local start, deadlines = by_field(prefix), {}
+  local start, deadlines = keys.deadline_prefix(prefix) .. BY_FIELD, {}
   for row, value in store:scan(start, keys.past(start)) do
     deadlines[sub(row, #start + HASH_BYTES + 1)] = unpack(TIME, value)
   end
@@ -67,8 +78,8 @@ function M.has_expired(db, c, field)
   return c.more ~= 0 and c.more < db.now and (M.get(db, c, field) or db.now) < db.now
 end
 
----How many fields have expired and are not reclaimed yet. The count is cached in `c.index` and updated incrementally,
----so that a large backlog is not counted again by each command.
+---How many fields have expired and are not reclaimed yet. The count is cached and updated incrementally, so that a
+---large backlog is not counted again by each command.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
 ---@return integer
@@ -77,20 +88,14 @@ function M.count_expired(db, c)
   if c.more == 0 or c.more >= now then
     return 0
   end
-  local known = c.index or { before = 0, count = 0 }
-  known.count = known.count + M.count_between(db.store, c.prefix, math.max(known.before, c.more), now)
-    - M.count_between(db.store, c.prefix, now, known.before) -- an entry's time can be before that of the last read
-  known.before, c.index = now, known
-  return known.count
+  local index = c.index or new_index(c)
+  index.expired = index.expired + M.count_between(db.store, c.prefix, math.max(index.before, c.more), now)
+    - M.count_between(db.store, c.prefix, now, index.before) -- an entry's time can be before that of the last read
+  index.before = now
+  return index.expired
 end
 
 -- ---- writing; the caller then calls db.collections:changed(c)
-
-local function adjust_count(c, deadline, by)
-  if c.index and deadline < c.index.before then
-    c.index.count = c.index.count + by
-  end
-end
 
 local function set_first(db, c, first)
   if c.stored then -- otherwise it is indexed when its meta row is written
@@ -99,10 +104,15 @@ local function set_first(db, c, first)
   c.more = first or 0
 end
 
+local function delete_by_time(db, index, field, deadline)
+  db.store:delete(index.by_time .. pack(TIME, deadline) .. field)
+  index.expired = index.expired - (deadline < index.before and 1 or 0)
+end
+
 local function delete(db, c, field, deadline)
-  db.store:delete(keys.member_row(by_field(c.prefix), field))
-  db.store:delete(by_time(c.prefix, deadline) .. field)
-  adjust_count(c, deadline, -1)
+  local index = c.index or new_index(c)
+  db.members:delete(index.by_field, field)
+  delete_by_time(db, index, field, deadline)
 end
 
 ---Removes a field's deadline.
@@ -125,10 +135,13 @@ end
 ---@param deadline integer
 function M.set(db, c, field, deadline)
   assert(db.format_4 and deadline > 0, "a field deadline that cannot be stored")
-  M.clear(db, c, field)
-  db.store:put(keys.member_row(by_field(c.prefix), field), pack(TIME, deadline))
-  db.store:put(by_time(c.prefix, deadline) .. field, "")
-  adjust_count(c, deadline, 1)
+  local index, old, time = c.index or new_index(c), M.get(db, c, field), pack(TIME, deadline)
+  if old then
+    delete_by_time(db, index, field, old)
+  end
+  db.members:put(index.by_field, field, time)
+  db.store:put(index.by_time .. time .. field, "")
+  index.expired = index.expired + (deadline < index.before and 1 or 0)
   if c.more == 0 or deadline < c.more then
     set_first(db, c, deadline)
   end

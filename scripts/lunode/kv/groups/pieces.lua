@@ -18,6 +18,7 @@ local function count(db, copy, row, old, value)
   if before ~= after then
     db:index_expiry(row, before, after)
   end
+  db:index_deadline(row, old and keys.first_deadline(old), value and keys.first_deadline(value))
   -- What the first group had before it became one has versions from 1 on, as the group with the number 0 gives them.
   local version = value and keys.is_collection(value) and select(2, keys.collection(value))
   if version and keys.is_version_to_come(version, db.version) then

@@ -1,0 +1,267 @@
+-- Hash fields while their deadlines pass, on a node whose clock and background expiry the spec drives.
+local check_rows = require "lunode.cli.check_rows"
+local fake_node = require "spec.kv.fake_node"
+local prng = require "spec.support.prng"
+local resp = require "lunode.resp"
+
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
+local function start()
+  local node = fake_node.new()
+  finally(function()
+    node:close()
+  end)
+  return node, node:client()
+end
+
+local function reclaim(node)
+  while node.db:find_due(node.clock) do
+    node.executor:select(node.db:find_due(node.clock))
+    node.writes:internal "expire"
+    node.executor:select(0)
+    node:finish_turn()
+  end
+end
+
+local function rows(node)
+  node:finish_turn()
+  return node.db.store:collect("", "\x40"), node.db.store:collect("\x80", "\xFF")
+end
+
+local function assert_intact(node)
+  node:reopen()
+  local report = check_rows.check(node.db.store, tostring, function() end)
+  assert.same({ {}, 0 }, { report.damages, report.unknown })
+end
+
+local function fill(client, key, count, milliseconds)
+  local pairs_of, names = { key }, { key, tostring(milliseconds), "FIELDS", tostring(count) }
+  for i = 1, count do
+    pairs_of[2 * i], pairs_of[2 * i + 1], names[4 + i] = "f" .. i, "v", "f" .. i
+  end
+  client("HSET", pairs_of)
+  client("HPEXPIRE", names)
+end
+
+local function sorted(list)
+  table.sort(list)
+  return table.concat(list, " ")
+end
+
+-- A key's fields in the model: name → { value, deadline }.
+local function live(model, key, now)
+  local hash = model[key] or {}
+  for name, field in pairs(hash) do
+    hash[name] = (field.deadline or now) >= now and field or nil
+  end
+  model[key] = hash
+  return hash
+end
+
+local function check_readers(client, key, hash, name, now)
+  local names, values, both, field = {}, {}, {}, hash[name]
+  for one, own in pairs(hash) do
+    names[#names + 1], values[#values + 1], both[#both + 1], both[#both + 2] = one, own.value, one, own.value
+  end
+  local value = field and field.value or resp.null
+  assert.equal(#names > 0 and 1 or 0, client("EXISTS", key))
+  assert.equal(#names, client("HLEN", key))
+  assert.equal(value, client("HGET", key, name))
+  assert.same({ value }, client("HMGET", key, name))
+  assert.equal(field and 1 or 0, client("HEXISTS", key, name))
+  assert.equal(value, client("EVAL", "return redis.call('HGET', KEYS[1], ARGV[1])", "1", key, name))
+  assert.same({ value }, client("SORT_RO", key .. ":name", "BY", "nosort", "GET", "*->" .. name))
+  assert.same({ not field and -2 or field.deadline and field.deadline - now or -1 },
+    client("HPTTL", key, "FIELDS", "1", name))
+  assert.equal(sorted(names), sorted(client("HKEYS", key)))
+  assert.equal(sorted(values), sorted(client("HVALS", key)))
+  assert.equal(sorted(both), sorted(client("HGETALL", key)))
+  assert.equal(sorted(names), sorted(client("HSCAN", key, "0", "COUNT", "1000", "NOVALUES")[2]))
+  assert.equal(sorted(both), sorted(client("HRANDFIELD", key, "1000", "WITHVALUES")))
+  for count, expected in pairs { ["2"] = math.min(#names, 2), ["-5"] = #names > 0 and 5 or 0 } do
+    local drawn = client("HRANDFIELD", key, count)
+    assert.equal(expected, #drawn)
+    for _, one in ipairs(drawn) do
+      assert.is_truthy(hash[one])
+    end
+  end
+  assert.equal(#names > 0, hash[client("HRANDFIELD", key)] ~= nil)
+end
+
+local function run_model(seed)
+  local node, client = start()
+  local random, model, size = prng.new(seed), {}, seed % 2 == 0 and 4 or 60
+  client("RPUSH", "h:name", "h")
+  client("RPUSH", "g:name", "g")
+  for step = 1, 300 do
+    local key, name, now = random:pick { "h", "h", "g" }, "f" .. random:int(1, size), node.clock
+    local hash, other = live(model, key, now), key == "h" and "g" or "h"
+    local field = hash[name]
+    random:weighted {
+      { 4, function()
+        assert.equal(field and 0 or 1, client("HSET", key, name, tostring(step)))
+        hash[name] = { value = tostring(step) }
+      end },
+      { 1, function()
+        local milliseconds = random:int(1, 40)
+        fill(client, key, size - 1, milliseconds)
+        for i = 1, size - 1 do
+          hash["f" .. i] = { value = "v", deadline = now + milliseconds }
+        end
+      end },
+      { 5, function()
+        local milliseconds = random:int(1, 40)
+        assert.same({ field and 1 or -2 }, client("HPEXPIRE", key, tostring(milliseconds), "FIELDS", "1", name))
+        hash[name] = field and { value = field.value, deadline = now + milliseconds }
+      end },
+      { 1, function()
+        assert.same({ not field and -2 or field.deadline and 1 or -1 }, client("HPERSIST", key, "FIELDS", "1", name))
+        hash[name] = field and { value = field.value }
+      end },
+      { 1, function()
+        assert.equal(field and 1 or 0, client("HDEL", key, name))
+        hash[name] = nil
+      end },
+      { 1, function()
+        assert.equal(field and 0 or 1, client("HSETNX", key, name, "7"))
+        hash[name] = field or { value = "7" }
+      end },
+      { 2, function()
+        local sum = math.tointeger(field and field.value or 0)
+        local reply = client("HINCRBY", key, name, "1")
+        assert.equal(sum and sum + 1 or "ERR hash value is not an integer", sum and reply or reply.err)
+        hash[name] = sum and { value = tostring(sum + 1), deadline = field and field.deadline } or field
+      end },
+      { 1, function()
+        local is_copy = random:odds(0.5)
+        client(is_copy and "COPY" or "RENAME", { key, other, is_copy and "REPLACE" or nil })
+        if next(hash) then
+          model[key], model[other] = is_copy and hash or {}, {}
+          for one, own in pairs(hash) do
+            model[other][one] = own
+          end
+        end
+      end },
+      { 1, function() -- a command that fails after a write makes the script roll back and run again
+        client("EVAL", "redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, ARGV[1]) redis.pcall('HEXPIRE', KEYS[2], 1, "
+          .. "'FIELDS', 2, 'f')", "2", key, other, name)
+        hash[name] = field and { value = field.value }
+      end },
+      { 4, function()
+        node:advance(random:int(1, 15))
+      end },
+      { 1, function()
+        reclaim(node)
+      end },
+      { step % 2, function()
+        assert_intact(node)
+      end },
+    }()
+    if random:odds(0.3) then
+      check_readers(client, key, live(model, key, node.clock), name, node.clock)
+    end
+  end
+  local replayed = node:replay()
+  assert.same({ rows(node) }, { rows(replayed) })
+  replayed:close()
+  node:advance(100)
+  reclaim(node)
+  assert_intact(node)
+  assert.same({}, select(2, rows(node)))
+end
+
+describe("hash fields with deadlines", function()
+  for seed = 1, FULL and 100 or 4 do
+    it(("behave as a model says, and a replay writes the same rows (seed %d)"):format(seed), function()
+      run_model(seed)
+    end)
+  end
+
+  it("take their key with them, for every command that looks at keys", function()
+    local node, client = start()
+    for _, case in ipairs {
+      { 0, "EXISTS", "h" }, { "none", "TYPE", "h" }, { -2, "TTL", "h" }, { resp.null, "GET", "h" }, { {}, "KEYS", "*" },
+      { 0, "DEL", "h" }, { 0, "EXPIRE", "h", "100" }, { 1, "RPUSH", "h", "a" }, { 1, "SETNX", "h", "a" },
+      { resp.null, "DUMP", "h" }, { 1, "INCR", "h" }, { 0, "STRLEN", "h" }, { { resp.null }, "MGET", "h" },
+    } do
+      client "FLUSHALL"
+      fill(client, "h", 3, 10)
+      client("EXPIRE", "h", "1000")
+      node:advance(11)
+      assert.same(case[1], client(table.unpack(case, 2)), case[2])
+      assert_intact(node)
+    end
+  end)
+
+  it("leave no rows when their key is deleted, replaced, moved or expires", function()
+    local node, client = start()
+    for _, commands in ipairs {
+      { { "DEL", "h" } }, { { "SET", "h", "v" }, { "DEL", "h" } }, { { "HDEL", "h", "f1", "f2" } },
+      { { "MOVE", "h", "1" }, { "SELECT", "1" }, { "RENAME", "h", "g" }, { "DEL", "g" }, { "SELECT", "0" } },
+      { { "PEXPIRE", "h", "1" } },
+    } do
+      fill(client, "h", 2, 100000000)
+      for _, words in ipairs(commands) do
+        client(table.unpack(words))
+      end
+      node:advance(2)
+      reclaim(node)
+      assert.same({ {}, {} }, { rows(node) })
+    end
+  end)
+
+  it("notify subscribers, tracking clients and watchers", function()
+    local node, client = start()
+    local subscriber, tracker, watcher = node:client(), node:client(), node:client()
+    client("HSET", "h", "a", "1", "b", "2", "c", "3")
+    client("CONFIG", "SET", "notify-keyspace-events", "KA")
+    subscriber("SUBSCRIBE", "__keyspace@0__:h")
+    client("HPEXPIRE", "h", "10", "FIELDS", "2", "a", "b")
+    client("HPERSIST", "h", "FIELDS", "1", "b")
+    client("HPEXPIRE", "h", "0", "FIELDS", "1", "c")
+    tracker("HELLO", "3")
+    tracker("CLIENT", "TRACKING", "ON")
+    tracker("HGETALL", "h")
+    watcher("WATCH", "h")
+    node:advance(11)
+    watcher "MULTI"
+    assert.equal(resp.null, watcher "EXEC")
+    reclaim(node)
+    assert.same({ "invalidate", { "h" } }, { table.unpack(tracker:reply()) })
+    client("HPEXPIRE", "h", "10", "FIELDS", "1", "b")
+    node:advance(11)
+    reclaim(node)
+    local events = {}
+    for message in subscriber.reply, subscriber do
+      events[#events + 1] = message[3]
+    end
+    assert.equal("hexpire hpersist hdel hexpired hexpire hexpired del", table.concat(events, " "))
+    assert.matches("expired_keys:0\r\nexpired_subkeys:2\r\n", client("INFO", "stats"))
+  end)
+
+  it("are reclaimed in bounded batches, and a backlog is counted once", function()
+    local node, client = start()
+    client("HSET", "h", "stays", "v")
+    fill(client, "h", 3000, 10)
+    node:advance(11)
+    local deadlines, counted = require "lunode.kv.data.field_deadlines", 0
+    local count_between = deadlines.count_between
+    finally(function()
+      deadlines.count_between = count_between
+      node:close()
+    end)
+    function deadlines.count_between(...)
+      local count = count_between(...)
+      counted = counted + count
+      return count
+    end
+    for i = 1, 10 do
+      assert.equal(1, client("HSET", "h", "f" .. i, "new"))
+      assert.equal(1 + i, client("HLEN", "h"))
+      node:advance(1)
+    end
+    node.writes:internal "expire"
+    assert.equal(3000, counted)
+    assert.is_true(node.db.expired_fields > 500 and node.db.expired_fields < 700)
+  end)
+end)
