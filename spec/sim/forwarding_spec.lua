@@ -66,6 +66,22 @@ describe("a node that passes commands on", function()
       end)
   end
 
+  for groups, sizes in ipairs { { g1 = 1 }, { g1 = 1, g2 = 1 } } do
+    sim_it(("sorts by keys of other slots only if one group has all slots (%d)"):format(groups), { seeds = 1 },
+      function(world)
+        local client = session.open(world, kit.start(world, sizes).places[1])
+        client:call({ "RPUSH", "ids", "1", "2" }, { "MSET", "w1", "9", "w2", "8", "{ids}w1", "7", "{ids}w2", "6" })
+        assert.same({ "6", "7" }, client:call { "SORT", "ids", "BY", "{ids}w*", "GET", "{ids}w*" })
+        for _, words in ipairs {
+          { "SORT", "ids", "BY", "w*" }, { "SORT_RO", "ids", "DESC", "GET", "w*" },
+          { "EVAL", "return redis.call('sort', KEYS[1], 'by', 'w*')", "1", "ids" },
+        } do
+          local reply = client:call(words)
+          assert.matches(groups == 1 and "^[28] [19]$" or "^CROSSSLOT .*{tag}", reply.err or table.concat(reply, " "))
+        end
+      end)
+  end
+
   sim_it("follows a new leader with a restricted user's script", { seeds = 1 }, function(world)
     local moving = kit.start(world, { g1 = 1, g2 = 3 })
     kv_kit.ask_at(world, moving.places[1], { "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous" })

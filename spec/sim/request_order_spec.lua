@@ -142,3 +142,53 @@ sim_it("MONITOR does not show what other groups forward", { seeds = 1 }, functio
   assert.matches('"own"', table.concat(seen))
   assert.not_matches('"forwarded"', table.concat(seen))
 end)
+
+describe("a client's messages", function()
+  -- Returns a function that gives the messages that a subscriber of the node has got so far.
+  local function subscribe(world, place)
+    local seen = {}
+    world:node("subscriber", function()
+      require("lunode.tcp_client").connect(place.host, place.port, { on_read = function(_, data)
+        seen[#seen + 1] = data
+      end }):write "SUBSCRIBE news\r\n"
+    end)
+    world:run(0.1)
+    return function()
+      return (table.concat(seen):gsub(".-<(%d)>\r\n", "%1"):match "^%d*")
+    end
+  end
+
+  local function script(key, message)
+    return { "EVAL", "redis.call('publish', 'news', ARGV[1])", "1", key, message }
+  end
+
+  sim_it("arrive in order, also from transactions and scripts", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1, g3 = 1 }, { cross_slot = true })
+    local messages, client = subscribe(world, moving.places[3]), session.open(world, moving.places[2])
+    world:fault { kind = "latency", nodes = { "g1-1", "g3-1" }, latency = 0.03 }
+    client:call(script(HOME, "<1>"), { "PUBLISH", "news", "<2>" }, { "MULTI" }, { "MSET", HOME, "v", FREE, "v" },
+      { "PUBLISH", "news", "<3>" }, { "EXEC" }, { "PUBLISH", "news", "<4>" })
+    world:run(1)
+    assert.equal("1234", messages())
+  end)
+
+  sim_it("do not overtake the writes before them", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 })
+    local messages, client = subscribe(world, moving.places[1]), session.open(world, moving.places[1])
+    world:fault { kind = "disk_latency", nodes = { "g2-1" }, seconds = 0.3 }
+    client:send({ "SET", FREE, "v" }, { "PUBLISH", "news", "<1>" })
+    assert(world:run_until(function() return messages() == "1" end, 2))
+    assert.same(OK, client.replies[1])
+  end)
+
+  sim_it("delay a script only once if another group is down", { seeds = 1 }, function(world)
+    local client = session.open(world, moves_kit.start(world, { g1 = 1, g2 = 1 }).places[1])
+    client:call(script(HOME, "<0>"))
+    world:crash "g2-1"
+    local began = world.now
+    for _ = 1, 5 do
+      assert.equal(resp.null, client:call(script(HOME, "<1>")))
+    end
+    assert.is_true(world.now < began + 0.8)
+  end)
+end)

@@ -7,12 +7,15 @@ local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
+local slot = require "lunode.slot"
 
 local M = {}
 
 local null = resp.null
 
 local NOT_NUMBERS = resp.error("ERR One or more scores can't be converted into double")
+local OTHER_SLOT = resp.error("CROSSSLOT The keys that BY and GET look up must be in the slot of the sorted key, "
+  .. "because other slots may be in other groups: give the key and the patterns the same {tag}")
 
 -- Where a pattern's first "*" is. It ends at a NUL, as C strings do.
 local function star_of(pattern)
@@ -30,6 +33,7 @@ end
 ---@field start integer
 ---@field count integer     negative: all
 ---@field store string?
+---@field slot integer?     that the keys of patterns must be in
 ---@field in_script boolean?
 
 local function parse(args, read_only, on_pattern)
@@ -77,7 +81,7 @@ end
 
 -- A function from an element to the string that the pattern means for it: at the key, or in the field of the hash at
 -- the key, where the element stands for the first "*". nil: there is none.
-local function look_up(db, pattern)
+local function look_up(db, pattern, only_slot)
   if pattern == "#" then
     return function(element)
       return element
@@ -95,6 +99,9 @@ local function look_up(db, pattern)
   local before, behind = name:sub(1, star - 1), name:sub(star + 1)
   return function(element)
     local key = before .. element .. behind
+    if only_slot and slot.of(key) ~= only_slot then
+      error(OTHER_SLOT, 0)
+    end
     local text = not field and db.get_row(db.rows, key, keys.STRING)
     if text then
       return text
@@ -113,8 +120,8 @@ end
 -- ---- order
 
 -- What each element is sorted by; false: it lacks that.
-local function texts_of(db, list, pattern)
-  local texts, find = {}, look_up(db, pattern)
+local function texts_of(db, list, options)
+  local texts, find = {}, look_up(db, options.by, options.slot)
   for i = 1, #list do
     texts[i] = find(list[i]) or false
   end
@@ -124,7 +131,7 @@ end
 -- Where an element lacks what it is sorted by, it comes first, or counts as 0. What is equal keeps an order of its own,
 -- so that every node comes to the same.
 local function sorted(db, list, options)
-  local weights = options.by and texts_of(db, list, options.by) or list
+  local weights = options.by and texts_of(db, list, options) or list
   if not options.alpha then
     weights = score.weights(weights) or error(NOT_NUMBERS, 0)
   end
@@ -160,7 +167,7 @@ local function results(db, list, options)
   end
   local shown, finds = {}, {}
   for k, pattern in ipairs(options.get) do
-    finds[k] = look_up(db, pattern)
+    finds[k] = look_up(db, pattern, options.slot)
   end
   for i = first + 1, last do
     for k = 1, #finds do
@@ -175,6 +182,7 @@ local SORTABLE = { [keys.LIST] = true, [keys.SET] = true, [keys.ZSET] = true }
 local function sort(ctx, args, read_only)
   local db = ctx.db
   local options = parse(args, read_only)
+  options.slot = ctx.node.executor:confined_slot(args[1])
   options.in_script = args.in_script and ctx:is_7_4()
   local _, value = db:find(args[1])
   local type = value and keys.type(value)

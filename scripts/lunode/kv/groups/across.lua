@@ -220,7 +220,7 @@ function methods:add(place, bytes)
   if self.left > 0 then
     return
   end
-  local failure = errands.failure(self.call.entry, self.replies)
+  local failure = errands.failure(self.call.entry, self.replies, self.is_offered)
   self.router:finish(self.call, failure or self.way.combine(self.replies, self.parts))
 end
 
@@ -230,8 +230,10 @@ end
 ---@param call lunode.kv.group_call
 function M.begin(router, way, call)
   local parts = way:split(router.groups, call.args)
-  local whole = setmetatable({ router = router, way = way, call = call, parts = parts, replies = {}, left = #parts },
-    metatable)
+  local is_offered = way.is_by_group and call.entry.write and router.groups.spare[1] ~= nil
+  local whole = setmetatable({
+    router = router, way = way, call = call, parts = parts, replies = {}, left = #parts, is_offered = is_offered,
+  }, metatable)
   for i, part in ipairs(parts) do
     router:send {
       session = call.session, order = call.order, number = call.number, protocol = call.protocol,
@@ -239,7 +241,7 @@ function M.begin(router, way, call)
       deadline = call.deadline,
     }
   end
-  if way.is_by_group and call.entry.write then
+  if is_offered then
     for _, name in ipairs(router.groups.spare) do -- they may have subscribers, or slots by a newer map
       errands.offer(router, name, call.entry, call.args)
     end

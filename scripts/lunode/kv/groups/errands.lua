@@ -24,7 +24,7 @@ end
 
 ---Sends a command of the node's own to a group, this one's own included.
 ---@param router lunode.kv.router
----@param group string
+---@param group string?  nil: the one that has the command's keys
 ---@param name string  as log_commands has it
 ---@param args string[]
 ---@param fn fun(bytes: string)  with the reply; UNKNOWN where it may have been done
@@ -42,18 +42,19 @@ function M.offer(router, group, entry, args)
   send(router, group, entry, args, ignore, 2, BRIEFLY)
 end
 
-local NOT_EXECUTED = { CLUSTERDOWN = "has no leader or is behind", MISCONF = "has a full disk" }
+local NOT_EXECUTED = { CLUSTERDOWN = "has no leader or is behind", MISCONF = "has a full disk", TRYAGAIN = "is busy" }
 
 ---The error for a command that several shards have answered, if any has failed. A refusal says that nothing was
 ---executed, which is untrue for a write that another shard has accepted.
 ---@param entry lunode.kv.entry
 ---@param replies string[]
+---@param has_effect boolean?  it was also offered to shards that nobody waits for
 ---@return string? bytes
-function M.failure(entry, replies)
-  local failure, has_effect = nil, false
+function M.failure(entry, replies, has_effect)
+  local failure
   for _, bytes in ipairs(replies) do
     local code = bytes:match "^%-(%u*)"
-    failure = failure or code and bytes
+    failure = code == "UNKNOWN" and bytes or failure or code and bytes
     has_effect = has_effect or not code
   end
   local code = failure and failure:match "^%-(%u*)"

@@ -138,6 +138,14 @@ function methods.slot_of(_, entry, args)
   return key_slots.of(entry, args)
 end
 
+---The slot of a key, unless this group has all slots.
+---@param key string
+---@return integer?
+function methods:confined_slot(key)
+  local has_all = self.ownership:state(0) == "here" and self.ownership:last_here(0) == keys.SLOTS - 1
+  return not has_all and slot_of(key) or nil
+end
+
 ---Raises while slots change hands: what a command did to their keys now, their new group would not know.
 function methods:check_none_leaving()
   if self.ownership:find "leaving" then

@@ -37,9 +37,10 @@ end
 
 ---@param address string
 ---@param protocol 2|3
+---@param lane string?  names a separate link, for commands that must not wait for the others
 ---@return lunode.kv.link
-function methods:shared(address, protocol)
-  local key = protocol .. address
+function methods:shared(address, protocol, lane)
+  local key = (lane or "") .. protocol .. address
   local link = self.links[key]
   if not link or link.closed then
     link = links.new(self.node, address, protocol, self.on_reply, self.on_lost)

@@ -13,17 +13,19 @@ local across = require "lunode.kv.groups.across"
 local all_keys = require "lunode.kv.groups.all_keys"
 local blocking = require "lunode.kv.path.blocking"
 local claims = require "lunode.kv.groups.transactions.claims"
-local errands = require "lunode.kv.groups.errands"
 local errors = require "lunode.kv.errors"
 local feeding = require "lunode.kv.groups.feeds"
 local key_slots = require "lunode.kv.groups.key_slots"
 local loop = require "lunode.loop"
 local order = require "lunode.kv.groups.order"
 local pools = require "lunode.kv.groups.pool"
+local pops = require "lunode.kv.groups.pops"
+local relays = require "lunode.kv.groups.relay"
 local resp = require "lunode.resp"
 local routers = require "lunode.kv.path.router"
 local sessions = require "lunode.kv.path.session"
 local slot_of = require("lunode.slot").of
+local wakeups = require "lunode.kv.groups.wakeups"
 local wire = require "lunode.kv.groups.wire"
 
 local base, single = routers.methods, key_slots.single
@@ -37,6 +39,7 @@ local CROSS_SLOT_TO_PLAIN = resp.error(TO_PLAIN)
 local CROSS_SLOT_IN_EXEC = resp.error(TO_PLAIN .. ", or start all nodes with --cross-slot yes")
 local NOT_SERVED = errors.refusal_of(errors.NOT_SERVED)
 local OF_TRANSACTIONS = { exec = true, watch = true, watched_exec = true }
+local FOR_LEADER = { part_lock = true, part_decide = true, part_commit = true } -- it has the claims and the relay
 local UNWATCH = { log_name = "\0unwatch" }
 
 -- Seconds until a command is retried, by the code of its refusal.
@@ -70,6 +73,8 @@ local MOST_BYTES = 64 << 20 -- of commands under way to one node: past it, clien
 ---@field crossing lunode.kv.crossing?  what crosses slots does so as a whole
 ---@field feeds lunode.kv.feeds  what clients here listen for in other groups
 ---@field claims lunode.kv.claims
+---@field relay lunode.kv.relay
+---@field wakeups lunode.kv.wakeups
 ---@field pool lunode.kv.link_pool
 ---@field private pauses table<lunode.timer, boolean>   after which something is sent again
 ---@field closed boolean
@@ -82,9 +87,9 @@ local metatable = { __index = methods, __name = "lunode.kv.shard_router" }
 function M.new(node, groups)
   local self = setmetatable({
     node = node, groups = groups, pool = nil, feeds = nil, crossing = nil, pauses = {}, closed = false,
-    is_sharded = true, claims = claims.new(groups),
+    is_sharded = true, claims = claims.new(groups), relay = nil, wakeups = nil,
   }, metatable)
-  self.feeds = feeding.new(self)
+  self.feeds, self.relay, self.wakeups = feeding.new(self), relays.new(self), wakeups.new(self)
   self.pool = pools.new(node, function(...)
     self:was_answered(...)
   end, function(...)
@@ -177,7 +182,9 @@ local function plan_whole(self, request)
     return false, refusal_of(self, session, entry, args, at)
   end
   at = watched_slot(session, entry, at)
-  if at == false then
+  if at == false and self.crossing and pops.TYPES[entry.name] then
+    return true
+  elseif at == false then
     return false, OF_TRANSACTIONS[entry.name] and not self.crossing and CROSS_SLOT_IN_EXEC or CROSS_SLOT_TO_PLAIN
   end
   local own = at and not session.redirects and OF_TRANSACTIONS[entry.name] and key_slots.of_connection(entry, args)
@@ -315,7 +322,9 @@ end
 
 local function forward(self, call, name, address)
   local route, of = route_of(call), call.order
-  local link = call.entry.blocks and self.pool:own(call.session, address) or self.pool:shared(address, call.protocol)
+  local is_relayed = call.entry.name == "publish" and not call.session.conn -- replies on other links wait for it
+  local link = call.entry.blocks and self.pool:own(call.session, address)
+    or self.pool:shared(address, call.protocol, is_relayed and "relay" or nil)
   if route.links[name] and route.links[name] ~= link and of.flying > 0 then
     return park(self, call, 0) -- another node leads the group: what is on its way to the one before comes first
   end
@@ -339,7 +348,7 @@ local function deliver(self, call)
   local way = not call.group and way_of(self, entry)
   local name = call.group or way and way:group(groups, call.args) or not way and group_of(groups, call)
   local is_here = name == groups.name and (call.group or not is_for_leader(self, call.session, entry))
-    and (entry.name ~= "part_lock" or groups:leads()) -- the leader has the claims
+    and (not FOR_LEADER[entry.name] or groups:leads())
   if way and (not name or not is_here and way.of_transactions and key_slots.of_connection(entry, call.args)) then
     return send_across(self, way, call)
   elseif not takes_turn(call, entry.name == "publish" and "publish" or nil) then -- it announces earlier writes
@@ -379,6 +388,9 @@ function methods:send(call)
   elseif must_wait(self, call, route) then
     return park(self, call, 0)
   elseif not call.whole and key_slots.of(call.entry, call.args) == false then
+    if call.entry.blocks then
+      return self.crossing.pops:begin(call)
+    end
     order.mark(route.guarded, call)
   end
   deliver(self, call)
@@ -433,11 +445,7 @@ local function is_of_slot(call, refusal)
     and key_slots.of(call.entry, call.args) ~= nil
 end
 
----A request has returned from this group's log.
----@param call lunode.kv.group_call
----@param bytes string
----@param refusal lunode.kv.refusal?
-function methods:settle(call, bytes, _, refusal)
+local function settle(self, call, bytes, refusal)
   call.order:land(1)
   if not call.session.is_node then
     return conclude(self, call, bytes, refusal and (call.whole or is_of_slot(call, refusal)) and refusal or nil)
@@ -445,6 +453,19 @@ function methods:settle(call, bytes, _, refusal)
     order.fence(call.session, call.entry, call.args)
   end
   self:finish(call, (call.entry.write or call.entry.reads) and not refusal and wire.encode_result(bytes) or bytes)
+end
+
+---A request has returned from this group's log.
+---@param call lunode.kv.group_call
+---@param bytes string
+---@param refusal lunode.kv.refusal?
+function methods:settle(call, bytes, _, refusal)
+  if self.relay.last and call.entry.write and call.entry.name ~= "publish" and not refusal then
+    return self.relay:await(function()
+      settle(self, call, bytes)
+    end)
+  end
+  settle(self, call, bytes, refusal)
 end
 
 -- An earlier release also sends MOVED for a script that has run, and used a key of another group that it was not given.
@@ -546,11 +567,7 @@ end
 ---@param channel string
 ---@param message string
 function methods:publish(channel, message)
-  for _, name in ipairs(self.groups:leads() and not self.groups:is_new() and self.groups:names() or {}) do
-    if name ~= self.groups.name then
-      errands.send(self, name, "publish", { channel, message }, function() end)
-    end
-  end
+  self.relay:publish(channel, message)
 end
 
 ---Why a command cannot be a part of a transaction; nil: it can.
@@ -596,6 +613,8 @@ end
 ---To be called several times in an election timeout.
 ---@param seconds number  since the last time
 function methods:tick(seconds)
+  self.relay:tick()
+  self.wakeups:tick()
   self.feeds:tick()
   if self.crossing then
     self.crossing:tick()

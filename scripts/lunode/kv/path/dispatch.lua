@@ -22,7 +22,7 @@ local RAW = getmetatable(resp.OK)
 local MAX_SEQUENCE = 64 << 10 -- bytes
 
 -- These depend on no earlier command, and have had their effect on later ones on arrival.
-local INDEPENDENT = { ping = true, echo = true, select = true, resume = true }
+local INDEPENDENT = { ping = true, echo = true, select = true, resume = true, wake = true }
 
 local function run(node, session, entry, args)
   session.command = entry

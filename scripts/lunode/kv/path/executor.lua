@@ -178,6 +178,14 @@ function methods:slot_of(entry, args)
   return self.groups and self.groups:slot_of(entry, args)
 end
 
+---The slot to which a command has to confine the keys that it derives from data; nil: it may use any key. Entries
+---of the earlier format have to run as they always did.
+---@param key string  one that the command names
+---@return integer?
+function methods:confined_slot(key)
+  return self.groups and not (self.is_legacy and self.db.writing) and self.groups:confined_slot(key) or nil
+end
+
 ---Raises if this node does not serve the keys of a command that bypasses `run`.
 ---@param entry lunode.kv.entry
 ---@param args string[]

@@ -8,6 +8,7 @@ local commits = require "lunode.kv.groups.transactions.commit"
 local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
 local plans = require "lunode.kv.groups.transactions.plan"
+local pops = require "lunode.kv.groups.pops"
 local queues = require "lunode.kv.groups.transactions.queue"
 local reads = require "lunode.kv.groups.transactions.reads"
 local resp = require "lunode.resp"
@@ -41,6 +42,7 @@ local CHANGES_PROTOCOL = resp.encode(resp.error("ERR HELLO cannot change the pro
 
 ---@class lunode.kv.crossing
 ---@field count integer  transactions that wait for locks, or hold them
+---@field pops lunode.kv.pops
 ---@field private number integer  of the last id
 ---@field private done table<string, string[]>  home → ids of decisions that all groups know, and it may forget
 ---@field private pauses table<lunode.timer, boolean>  of transactions that are tried again
@@ -338,6 +340,7 @@ end
 
 ---To be called several times in an election timeout.
 function methods:tick()
+  self.pops:tick()
   for _, home in ipairs(sorted.keys(self.done)) do
     local list = self.done[home]
     if loop.now() >= list.since + FORGET_AFTER then
@@ -349,6 +352,7 @@ end
 
 ---The node ends.
 function methods:close()
+  self.pops:close()
   for timer in next, self.pauses do -- in any order
     timer:close()
   end
@@ -359,7 +363,7 @@ end
 function M.new(router)
   local self = setmetatable({
     router = router, groups = router.groups, origin = loop.random(math.mininteger, math.maxinteger), number = 0,
-    count = 0, done = {}, pauses = {}, queue = nil, reads = reads.new(router),
+    count = 0, done = {}, pauses = {}, queue = nil, reads = reads.new(router), pops = pops.new(router),
   }, metatable)
   self.queue = queues.new(function(batch)
     run_batch(self, batch)
