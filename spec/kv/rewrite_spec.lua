@@ -3,6 +3,7 @@
 local lunode = require "spec.support.lunode"
 local rewrite = require "lunode.kv.node.rewrite"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 describe("CONFIG REWRITE", function()
   it("keeps what was set over a restart, and the rest of the file as it is", function()
@@ -127,9 +128,46 @@ user ann on >pw ~a* +@all
     end
   end)
 
+  it("may be a stock file of any version, and one warning lists what is ignored", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/dump.rdb", "Redis's")
+    local stock = [[
+bind 127.0.0.1 ::1
+daemonize yes
+save 3600 1
+appendonly no
+lua-time-limit 4000
+hash-max-ziplist-entries 100
+server_cpulist 0
+locale-collate ""
+hide-user-data-from-log yes
+log-format legacy
+array-slice-size 4096
+loadmodule /usr/lib/redis/modules/rejson.so
+tls-auth-clients-user off
+dir %s/
+]]
+    local node = lunode.kv { "--config", tmp.write(dir .. "/redis.conf", stock:format(dir)), dir = dir .. "/other" }
+    local warnings = {}
+    for line in node.process:stderr():gmatch " warn ([^\n]*)" do
+      warnings[#warnings + 1] = line:match "ignored: ([^;]*)" or line
+    end
+    assert.same({ "bind ::1, appendonly, array-slice-size, daemonize, hide-user-data-from-log, loadmodule, "
+      .. "locale-collate, save, server_cpulist, tls-auth-clients-user" }, warnings)
+    assert.same({ "lua-time-limit", "4000" }, node:client():call("CONFIG", "GET", "lua-time-limit"))
+
+    local own = lunode.start { "kv", "--config", dir .. "/redis.conf", "--listen", "127.0.0.1:0" }
+    wait.till(function()
+      return own:stdout():find "listens" or not own:is_alive()
+    end)
+    assert.matches("data in " .. dir .. "/lunode-data,", own:stdout() .. own:stderr(), 1, true)
+  end)
+
   it("is refused with its line where it would be another node, or a user is wrong", function()
     for text, fault in pairs {
       ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not for this node: give %-%-id",
+      ["port 1\nloadmodule /opt/auth.so\n"] = "redis.conf:2: loadmodule is not for this node",
+      ["port 1\ntls-auth-clients-user CN\n"] = "redis.conf:2: tls%-auth%-clients%-user is not for this node",
       ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens at one address",
       ["port 1\ntls-protocols TLSv1.3\n"] = "redis.conf:2: tls_protocols: not supported: .*MinProtocol",
       ["port 1\nproto-max-bulk-len 1mb\n"] = "redis.conf:2: proto_max_bulk_len: not supported",

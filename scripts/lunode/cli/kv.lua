@@ -78,6 +78,14 @@ local OWN = {
     parse = options.anything,
   },
   {
+    name = "ignored",
+    value = "NAME,…",
+    help = "",
+    hidden = true, -- the settings of Redis's own config file that have no effect
+    accepts = "a list of names",
+    parse = options.anything,
+  },
+  {
     name = "databases",
     value = "N",
     help = "",
@@ -133,7 +141,7 @@ slowlog_max_len. CONFIG REWRITE saves run-time changes to the file.
   maxclients = 100
   log_level = "warn"
 
-The config file can also be a redis.conf, including its users. Settings that do not apply are ignored, except that a
+The config file can also be a redis.conf, including its users. One warning lists the settings that are ignored. A
 security, durability or limit setting that would have no effect is refused, or logged if the node is as safe without it.
 
 examples:
@@ -217,6 +225,13 @@ local function parameters_of(settings)
   return values
 end
 
+local function warn_of_ignored(node, names)
+  if names then
+    logger.warn("%s: these settings have no effect and are ignored: %s; Redis's data files are not loaded (see "
+      .. "`lunode help import`)", node.config_file, names)
+  end
+end
+
 local function start(settings)
   local kv = require "lunode.kv"
   local values, refusal = parameters_of(settings)
@@ -247,11 +262,14 @@ local function start(settings)
     return nil, explain_failure(err, code, reason, settings)
   end
   node.config_file = settings.config
+  warn_of_ignored(node, settings.ignored)
+  node.settings.has_warned = settings.ignored ~= nil -- so that a setting gets no warning of its own
   for _, name in ipairs(PARAMETERS) do
     if values[name] then
       parameters.parameters[name].set(node, values[name])
     end
   end
+  node.settings.has_warned = nil
   local databases = parameters.parameters.databases.get(node)
   if settings.databases and settings.databases ~= databases then
     logger.warn("databases %s is ignored; this node has %s", settings.databases, databases)
@@ -369,7 +387,7 @@ end
 
 local CHANGES = {
   sync = parameter "appendfsync", maxclients = parameter "maxclients", protected = parameter "protected-mode",
-  maxmemory_clients = parameter "maxmemory-clients", requirepass = change_password,
+  maxmemory_clients = parameter "maxmemory-clients", requirepass = change_password, ignored = warn_of_ignored,
   users = function(node, text, settings)
     if node.aclfile then
       return "users are also defined by --aclfile; define them in only one place"

@@ -139,7 +139,7 @@ local function add(name, kind, default, ...)
   local arguments = table.pack(...)
   arguments[arguments.n + 1], arguments[arguments.n + 2] = get, function(node, value)
     set(node, value)
-    if WARNINGS[name] and value ~= default then
+    if WARNINGS[name] and value ~= default and not node.settings.has_warned then
       logger.warn("CONFIG SET %s is kept and shown, and changes nothing: %s", name, WARNINGS[name])
     end
   end

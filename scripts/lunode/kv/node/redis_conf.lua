@@ -1,8 +1,10 @@
--- Redis's own configuration file, as `lunode kv --config` takes it: its lines become options of `lunode kv`. What has
--- no meaning here is passed over, as CONFIG SET does it. `user` lines are users that are there from the start.
+-- Redis's own configuration file, as `lunode kv --config` takes it: its lines become options of `lunode kv`. Settings
+-- without an effect are listed in the option `ignored`. `user` lines are users that are there from the start.
+local kept = require "lunode.kv.node.kept_parameters"
 local parameters = require "lunode.kv.node.parameters"
 local rewrite = require "lunode.kv.node.rewrite"
 local sorted = require "lunode.sorted"
+local store = require "lunode.store"
 
 local M = {}
 
@@ -44,7 +46,42 @@ local REFUSED = {
   loadmodule = "--load FILE takes scripts that add commands", unixsocket = "clients come by TCP",
   replicaof = "give --id and --cluster-listen for a member of a cluster",
 }
-REFUSED.slaveof = REFUSED.replicaof
+REFUSED.slaveof, REFUSED["rdma-port"] = REFUSED.replicaof, REFUSED.unixsocket
+REFUSED["tls-auth-clients-user"] = "a client certificate does not select a user; clients must send AUTH"
+local DISABLED = { no = true, off = true, ["0"] = true, [""] = true }
+
+-- The packages of Redis 8 load these, which only add data types. Another module might enforce access rules.
+local BUNDLED_MODULES = { redisbloom = true, redisearch = true, redistimeseries = true, rejson = true }
+
+-- Settings of Redis 6.2 to 8.8 and of Valkey 9 that CONFIG does not know, and whose absence costs no safety.
+local FOREIGN = {}
+for name in ([[
+  active-defrag-cycle-us aof-load-corrupt-tail-max-size aof-rewrite-cpulist array-slice-size array-sparse-kmax
+  array-sparse-kmin availability-zone bgsave-cpulist bio-cpulist cluster-announce-client-ipv4
+  cluster-announce-client-ipv6 cluster-announce-client-port cluster-announce-client-tls-port
+  cluster-announce-human-nodename cluster-blacklist-ttl cluster-compatibility-sample-ratio cluster-config-save-behavior
+  cluster-databases cluster-manual-failover-timeout cluster-slot-migration-handoff-max-lag-bytes
+  cluster-slot-migration-log-max-len cluster-slot-migration-write-pause-timeout cluster-slot-stats-enabled
+  commandlog-execution-slower-than commandlog-large-reply-max-len commandlog-large-request-max-len
+  commandlog-reply-larger-than commandlog-request-larger-than commandlog-slow-execution-max-len
+  dual-channel-replication-enabled extended-redis-compatibility gopher-enabled hash-seed hide-user-data-from-log
+  import-mode key-load-delay key-memory-histograms loadmodule locale-collate log-timestamp-format lookahead
+  lua-replicate-commands max-new-connections-per-cycle max-new-tls-connections-per-cycle mptcp prefetch-batch-max-size
+  primaryauth primaryuser rdb-key-save-delay rdb-version-check rdma-bind rdma-completion-vector rdma-port rdma-rx-size
+  repl-mptcp replica-full-sync-buffer-limit server-cpulist set-max-listpack-entries set-max-listpack-value
+  slot-migration-max-failover-repl-bytes slowlog-entry-max-argc slowlog-entry-max-string-len stream-idmp-duration
+  stream-idmp-maxsize tls-auth-clients-user tls-auto-reload-interval unixsocketgroup use-exit-on-panic
+  vset-force-single-threaded-execution watchdog-period
+]]):gmatch "%S+" do
+  FOREIGN[name] = true
+end
+
+local function is_refused(name, value)
+  if name == "loadmodule" and BUNDLED_MODULES[value:match "([^/]+)%.so$"] then
+    return false
+  end
+  return REFUSED[name] and not DISABLED[value]
+end
 
 -- Several lines of these are one value.
 local TOGETHER = { ["client-output-buffer-limit"] = true, save = true }
@@ -61,7 +98,7 @@ local function read_lines(text, path)
     users[number] = name == "user" and line or ""
     if not words[1] and line:find "^%s*[^#%s]" then
       return nil, where .. ": a quote is open"
-    elseif REFUSED[name] and words[2] ~= "no" and words[2] ~= "" then
+    elseif is_refused(name, words[2] or "?") then
       return nil, ("%s: %s is not for this node: %s"):format(where, name, REFUSED[name])
     elseif name ~= "" and name ~= "user" then
       local value, before = table.concat(words, " ", 2), seen[name]
@@ -81,12 +118,14 @@ local function read_lines(text, path)
 end
 
 -- bind, port and tls-port: port 0 leaves the one with TLS alone.
-local function add_addresses(seen, entries)
+local function add_addresses(seen, entries, ignored)
   local bind, port, tls_port = seen.bind, seen.port, seen["tls-port"]
   seen.bind, seen.port, seen["tls-port"] = nil, nil, nil
   local host = "127.0.0.1"
   for word in (bind and bind.value or ""):gmatch "%S+" do
-    if word:sub(1, 1) ~= "-" then
+    if word:sub(1, 1) == "-" or word == "::1" and bind.found then -- Debian's file for Redis 6.0 has no "-" before it
+      ignored[#ignored + 1] = "bind " .. word
+    else
       if bind.found then
         return bind.where .. ": bind: " .. SEVERAL
       end
@@ -112,6 +151,34 @@ local KEYS = { dir = "data", aclfile = "aclfile", databases = "databases" }
 -- is of another order of magnitude.
 local WITHOUT_OPTION = { appendonly = true, ["cluster-node-timeout"] = true }
 
+-- Redis's directory usually holds other files, such as its dump, and a data directory must not. One with a store or a
+-- log in it is a corrupt data directory, which the node must refuse rather than start empty.
+local function data_directory(dir)
+  local function is_foreign(path)
+    return select(3, store.inspect(path)) == "EFOREIGN"
+  end
+  return is_foreign(dir) and not (is_foreign(dir .. "/db") or is_foreign(dir .. "/log"))
+    and dir:gsub("/*$", "", 1) .. "/lunode-data" or dir
+end
+
+local function value_of(name, value)
+  if name == "dir" then
+    return data_directory(value)
+  elseif name == "log-format" and (value == "legacy" or value == "logfmt") then -- Valkey's
+    return "text"
+  end
+  return name == "loglevel" and (rewrite.LEVELS[value] or value == "nothing" and "error") or value
+end
+
+local function has_no_effect(name)
+  local parameter = parameters.parameters[name]
+  if not parameter then
+    return FOREIGN[name]
+  end
+  local is_unused = kept[name] == parameter and not parameter.is_option and parameter ~= kept["busy-reply-threshold"]
+  return not KEYS[name] and (is_unused or not parameter.set)
+end
+
 ---@param text string
 ---@param path string
 ---@return lunode.cli.config_entry[]? entries
@@ -121,17 +188,21 @@ function M.entries(text, path)
   if not seen then
     return nil, entries
   end
-  local err = add_addresses(seen, entries)
+  local ignored = {}
+  local err = add_addresses(seen, entries, ignored)
   if err then
     return nil, err
   end
   for _, name in ipairs(sorted.keys(seen)) do
     local one, known = seen[name], parameters.parameters[name]
     local key = KEYS[name] or rewrite.OPTIONS[name] or name:gsub("-", "_")
-    if not known or known.set and not WITHOUT_OPTION[name] or KEYS[name] then
-      entries[#entries + 1] = { key = key, value = name == "loglevel" and rewrite.LEVELS[one.value] or one.value,
-        where = one.where }
+    ignored[#ignored + 1] = has_no_effect(name) and name or nil
+    if not (known or FOREIGN[name]) or known and known.set and not WITHOUT_OPTION[name] or KEYS[name] then
+      entries[#entries + 1] = { key = key, value = value_of(name, one.value), where = one.where }
     end
+  end
+  if ignored[1] then
+    entries[#entries + 1] = { key = "ignored", value = table.concat(ignored, ", "), where = path }
   end
   return entries
 end

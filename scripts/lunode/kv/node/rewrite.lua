@@ -23,7 +23,7 @@ M.LEVELS = LEVELS
 function M.is_of_redis(text)
   local found = false
   for line in text:gmatch "[^\r\n]+" do
-    if line:find "^%s*[%a][%w-]*%s+[^%s=]" then
+    if line:find "^%s*[%a][%w_-]*%s+[^%s=]" then
       found = true
     elseif line:find "^%s*[^#%s]" then
       return false
