@@ -173,8 +173,8 @@ g1 → g3  5461 slots  5462-10922
     end
     run("move", stays .. "," .. leaves, "g2")
     nodes[1]:client():call("RPUSH", "{leaves}list", ("v"):rep(10000)) -- a large collection, with a version of g2's
-    for i = 1, 20 do
-      nodes[1]:client():call("SET", "{comes}" .. i, ("v"):rep(50000))
+    for i = 1, 32 do -- each in one row, so that keys arrive from the start
+      nodes[1]:client():call("SET", "{comes}" .. i, ("v"):rep(32000))
     end
     local function back_up(node)
       local dir = tmp.dir() .. "/backup"
