@@ -1,7 +1,9 @@
-/* lunode.json: Lua values as JSON and back, by libyajl. Types in lunode.meta.lua. Null and the tags
- * for arrays and objects are lunode.msgpack's, so that a value of one format can be written in the
- * other. */
+/* lunode.json: converts between Lua values and JSON; json_reader.h does the parsing. Types are in
+ * lunode.meta.lua. Null and the tags for arrays and objects are lunode.msgpack's, so that a value
+ * decoded from one format can be encoded in the other. */
+#include "buffer.h"
 #include "decoder.h"
+#include "json_reader.h"
 #include "msgpack_value.h"
 #include "resp_value.h"
 
@@ -11,13 +13,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <yajl/yajl_gen.h>
-#include <yajl/yajl_parse.h>
 
 #define STATE_TYPE "lunode.json.state"
 
 enum {
-    MAX_DEPTH = 100, /* yajl_gen has room for 128 */
+    MAX_DEPTH = 100,
     BUFFER_KEPT = 64 << 10,
     LONGEST_SHORT_NUMBER = 64,
     FEW_KEYS = 8, /* that an object can have without an allocation for sorting them */
@@ -25,38 +25,56 @@ enum {
 static const size_t MOST_ENCODED = (size_t)1 << 30;
 static const lua_Integer DEFAULT_MAX_BYTES = 64 << 20;
 
-/* What every function has as its upvalue; its user value 1 is the types. It owns what yajl
- * allocates, so that an error raised in between leaks nothing. */
+/* Owns the memory that a call needs, so that an error raised during the call leaks nothing. */
 struct state {
-    yajl_gen gen;
-    yajl_handle parser;
-    const struct ln_msgpack_types *types;
+    struct ln_buffer output;
+    const char *indent; /* NULL: the output is one line */
+    struct ln_json_reader *reader;
+    size_t input_size;
+    const struct ln_msgpack_types *types; /* the upvalue of every function */
 };
 
-static struct state *get_state(lua_State *L) {
-    return lua_touserdata(L, lua_upvalueindex(1));
-}
+static const char idle_state_key;
 
-static void free_parser(struct state *state) {
-    if (state->parser)
-        yajl_free(state->parser);
-    state->parser = NULL;
-}
-
-static void free_gen(struct state *state) {
-    if (state->gen)
-        yajl_gen_free(state->gen);
-    state->gen = NULL;
+static void free_state(struct state *state) {
+    ln_buffer_free(&state->output);
+    ln_json_reader_free(state->reader);
+    *state = (struct state){0};
 }
 
 static int state_gc(lua_State *L) {
-    struct state *state = lua_touserdata(L, 1);
-    free_parser(state);
-    free_gen(state);
+    free_state(lua_touserdata(L, 1));
     return 0;
 }
 
-/* ---- Unicode. yajl accepts overlong forms, surrogates and code points above U+10FFFF. */
+/* Keeps the state for the next call, without its memory if the document was large. */
+static int state_close(lua_State *L) {
+    struct state *state = lua_touserdata(L, 1);
+    if (state->input_size > BUFFER_KEPT || ln_buffer_len(&state->output) > BUFFER_KEPT)
+        free_state(state);
+    ln_buffer_truncate(&state->output, 0);
+    lua_settop(L, 1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &idle_state_key);
+    return 0;
+}
+
+/* Pushes a state for this call alone, because a finalizer that runs during the call may use JSON
+ * too. The state is closed when the call returns or raises. */
+static struct state *take_state(lua_State *L) {
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &idle_state_key) != LUA_TUSERDATA) {
+        lua_pop(L, 1);
+        *(struct state *)lua_newuserdatauv(L, sizeof(struct state), 0) = (struct state){0};
+        luaL_setmetatable(L, STATE_TYPE);
+    }
+    lua_pushboolean(L, false);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &idle_state_key);
+    lua_toclose(L, -1);
+    struct state *state = lua_touserdata(L, -1);
+    state->types = lua_touserdata(L, lua_upvalueindex(1));
+    return state;
+}
+
+/* ---- Unicode */
 
 /* The length of the longest prefix of text that is UTF-8 (RFC 3629, section 4). */
 static size_t utf8_prefix(const char *text, size_t len) {
@@ -102,8 +120,8 @@ static enum surrogate surrogate_at(const char *text) {
 }
 
 /* Returns text, or a copy on the stack in which U+FFFD replaces each escaped surrogate that has no
- * partner. yajl would merge such a surrogate with the next escape, or emit bytes that are not
- * UTF-8. The copy has the same length, so the positions in errors stay right. */
+ * partner, which the parser would reject. The copy has the same length, so the positions in errors
+ * stay right. */
 static const char *replace_lone_surrogates(lua_State *L, const char *text, size_t len) {
     char *copy = NULL;
     const char *escape = NULL;
@@ -130,22 +148,55 @@ static const char *replace_lone_surrogates(lua_State *L, const char *text, size_
 
 static void encode_value(lua_State *L, struct state *state, int index, int depth);
 
-static size_t encoded_size(struct state *state) {
-    const unsigned char *text = NULL;
-    size_t len = 0;
-    (void)yajl_gen_get_buf(state->gen, &text, &len);
-    return len;
+static inline void put(lua_State *L, struct state *state, const char *bytes, size_t len) {
+    struct ln_buffer *output = &state->output;
+    if (len < output->cap - output->tail) { /* most pieces are one byte, so a call costs more */
+        memcpy(output->base + output->tail, bytes, len);
+        output->tail += len;
+    } else if (ln_buffer_append(output, bytes, len) != LN_OK) {
+        luaL_error(L, "%s", ln_status_text(-ENOMEM));
+    }
+}
+
+static void put_line_break(lua_State *L, struct state *state, int depth) {
+    if (!state->indent)
+        return;
+    put(L, state, "\n", 1);
+    for (int i = 0; i < depth; i++)
+        put(L, state, state->indent, strlen(state->indent));
+}
+
+static void put_escape(lua_State *L, struct state *state, unsigned char byte) {
+    static const char letters[] = {['"'] = '"',  ['\\'] = '\\', ['\b'] = 'b', ['\f'] = 'f',
+                                   ['\n'] = 'n', ['\r'] = 'r',  ['\t'] = 't'};
+    static const char hex[] = "0123456789ABCDEF";
+    if (letters[byte])
+        put(L, state, (char[]){'\\', letters[byte]}, 2);
+    else
+        put(L, state, (char[]){'\\', 'u', '0', '0', hex[byte >> 4], hex[byte & 15]}, ESCAPE_LENGTH);
 }
 
 static void encode_string(lua_State *L, struct state *state, const char *text, size_t len) {
     if (utf8_prefix(text, len) < len)
         luaL_error(L, "cannot encode a string that is not UTF-8");
-    (void)yajl_gen_string(state->gen, (const unsigned char *)text, len);
+    put(L, state, "\"", 1);
+    size_t written = 0;
+    for (size_t i = 0; i < len; i++) {
+        unsigned char byte = (unsigned char)text[i];
+        if (byte < ' ' || byte == '"' || byte == '\\') {
+            put(L, state, text + written, i - written);
+            put_escape(L, state, byte);
+            written = i + 1;
+        }
+    }
+    put(L, state, text + written, len - written);
+    put(L, state, "\"", 1);
 }
 
 /* Writes magnitude / 10^decimals, without the zeros that end its fraction but the first. printf
  * would take longer than all other work on a small document. */
-static void encode_decimal(struct state *state, bool negative, uint64_t magnitude, int decimals) {
+static void encode_decimal(lua_State *L, struct state *state, bool negative, uint64_t magnitude,
+                           int decimals) {
     char text[LONGEST_SHORT_NUMBER];
     size_t at = sizeof text;
     for (; decimals > 1 && magnitude % 10 == 0; decimals--)
@@ -158,14 +209,14 @@ static void encode_decimal(struct state *state, bool negative, uint64_t magnitud
     } while (magnitude > 0 || decimals >= 0);
     if (negative)
         text[--at] = '-';
-    (void)yajl_gen_number(state->gen, text + at, sizeof text - at);
+    put(L, state, text + at, sizeof text - at);
 }
 
 static void encode_number(lua_State *L, struct state *state, int index) {
     char text[LONGEST_SHORT_NUMBER];
     if (lua_isinteger(L, index)) {
         lua_Integer n = lua_tointeger(L, index);
-        encode_decimal(state, n < 0, n < 0 ? 0 - (uint64_t)n : (uint64_t)n, 0);
+        encode_decimal(L, state, n < 0, n < 0 ? 0 - (uint64_t)n : (uint64_t)n, 0);
         return;
     }
     double number = lua_tonumber(L, index);
@@ -176,7 +227,7 @@ static void encode_number(lua_State *L, struct state *state, int index) {
     if (size >= 1e-4 && size < 1e9) { /* at most 15 digits, which %g writes without an exponent */
         uint64_t millionths = (uint64_t)(size * 1e6 + 0.25);
         if ((double)millionths / 1e6 == size) {
-            encode_decimal(state, number < 0, millionths, 6);
+            encode_decimal(L, state, number < 0, millionths, 6);
             return;
         }
     }
@@ -190,7 +241,7 @@ static void encode_number(lua_State *L, struct state *state, int index) {
         text[len++] = '.';
         text[len++] = '0';
     }
-    (void)yajl_gen_number(state->gen, text, (size_t)len);
+    put(L, state, text, (size_t)len);
 }
 
 struct key {
@@ -257,12 +308,14 @@ static void encode_object(lua_State *L, struct state *state, int table, size_t c
         sort_few(keys, n);
     else
         qsort(keys, n, sizeof *keys, compare_keys);
-    (void)yajl_gen_map_open(state->gen);
     for (size_t i = 0; i < n; i++) {
         if (i > 0 && compare_keys(&keys[i - 1], &keys[i]) == 0)
             luaL_error(L, "cannot encode a table that has the key %s as a string and as an integer",
                        keys[i].digits);
+        put(L, state, i == 0 ? "{" : ",", 1);
+        put_line_break(L, state, depth);
         encode_string(L, state, key_text(&keys[i]), keys[i].len);
+        put(L, state, ": ", state->indent ? 2 : 1);
         if (keys == few) {
             encode_value(L, state, keys[i].value, depth);
             continue;
@@ -276,18 +329,21 @@ static void encode_object(lua_State *L, struct state *state, int table, size_t c
         encode_value(L, state, lua_gettop(L), depth);
         lua_pop(L, 1);
     }
-    (void)yajl_gen_map_close(state->gen);
+    put_line_break(L, state, depth - 1);
+    put(L, state, "}", 1);
     lua_settop(L, top);
 }
 
 static void encode_array(lua_State *L, struct state *state, int table, size_t count, int depth) {
-    (void)yajl_gen_array_open(state->gen);
     for (size_t i = 1; i <= count; i++) {
+        put(L, state, i == 1 ? "[" : ",", 1);
+        put_line_break(L, state, depth);
         lua_rawgeti(L, table, (lua_Integer)i);
         encode_value(L, state, lua_gettop(L), depth);
         lua_pop(L, 1);
     }
-    (void)yajl_gen_array_close(state->gen);
+    put_line_break(L, state, depth - 1);
+    put(L, state, "]", 1);
 }
 
 /* One with the tag may have holes, where its field n tells its length, as table.pack does. */
@@ -314,9 +370,8 @@ static void encode_table(lua_State *L, struct state *state, int index, int depth
                        : ln_msgpack_count_pairs(L, index, &is_array);
     if (tagged)
         is_array = tag == state->types->array;
-    if (count ==
-        0) /* as a number is written: between brackets of its own, yajl would break the line */
-        (void)yajl_gen_number(state->gen, is_array ? "[]" : "{}", 2);
+    if (count == 0)
+        put(L, state, is_array ? "[]" : "{}", 2);
     else if (is_array)
         encode_array(L, state, index, count, depth + 1);
     else
@@ -326,7 +381,7 @@ static void encode_table(lua_State *L, struct state *state, int index, int depth
 /* index is absolute. */
 static void encode_value(lua_State *L, struct state *state, int index, int depth) {
     size_t len = 0;
-    if (encoded_size(state) > MOST_ENCODED)
+    if (ln_buffer_len(&state->output) > MOST_ENCODED)
         luaL_error(L, "cannot encode a value of more than 1 GiB");
     switch (lua_type(L, index)) {
     case LUA_TSTRING: {
@@ -338,10 +393,13 @@ static void encode_value(lua_State *L, struct state *state, int index, int depth
         encode_number(L, state, index);
         return;
     case LUA_TNIL:
-        (void)yajl_gen_null(state->gen);
+        put(L, state, "null", 4);
         return;
     case LUA_TBOOLEAN:
-        (void)yajl_gen_bool(state->gen, lua_toboolean(L, index));
+        if (lua_toboolean(L, index))
+            put(L, state, "true", 4);
+        else
+            put(L, state, "false", 5);
         return;
     case LUA_TTABLE:
         encode_table(L, state, index, depth);
@@ -350,162 +408,129 @@ static void encode_value(lua_State *L, struct state *state, int index, int depth
         if (lua_touserdata(L, index) != state->types->null &&
             !luaL_testudata(L, index, LN_RESP_NULL_TYPE))
             luaL_error(L, "cannot encode a %s", luaL_typename(L, index));
-        (void)yajl_gen_null(state->gen);
+        put(L, state, "null", 4);
     }
 }
 
 static int json_encode(lua_State *L) {
-    struct state *state = get_state(L);
     luaL_checkany(L, 1);
     const char *indent = luaL_optstring(L, 2, NULL);
     luaL_argcheck(L, !indent || indent[strspn(indent, " \t")] == '\0', 2,
                   "spaces or tabs expected");
     lua_settop(L, 2);
-    if (!state->gen && !(state->gen = yajl_gen_alloc(NULL)))
-        return luaL_error(L, "%s", ln_status_text(-ENOMEM));
-    yajl_gen_reset(state->gen, NULL); /* what an error left there */
-    yajl_gen_clear(state->gen);
-    (void)yajl_gen_config(state->gen, yajl_gen_beautify, indent != NULL);
-    (void)yajl_gen_config(state->gen, yajl_gen_indent_string, indent ? indent : "");
+    struct state *state = take_state(L);
+    state->indent = indent;
     encode_value(L, state, 1, 0);
-    const unsigned char *text = NULL;
-    size_t len = 0;
-    (void)yajl_gen_get_buf(state->gen, &text, &len);
-    if (indent && len > 0 && text[len - 1] == '\n')
-        len--;
-    lua_pushlstring(L, (const char *)text, len);
-    if (len > BUFFER_KEPT)
-        free_gen(state);
+    lua_pushlstring(L, ln_buffer_data(&state->output), ln_buffer_len(&state->output));
     return 1;
 }
 
 /* ---- decoding. The containers that are open lie on the stack, and above one of objects its key.
  */
 
-struct reader {
+struct builder {
     lua_State *L;
-    int types; /* index of the types' userdata */
-    int depth, max_depth;
+    int depth;
     lua_Integer counts[MAX_DEPTH + 1]; /* values in the array that is open so deep; -1: an object */
-    char error[64];
 };
-
-static int refuse(struct reader *r, const char *format, int number) {
-    (void)snprintf(r->error, sizeof r->error, format, number);
-    return 0;
-}
 
 /* Puts the value on top of the stack where it belongs. */
-static int put_value(struct reader *r) {
-    if (r->depth == 0)
-        return 1;
-    if (r->counts[r->depth] < 0)
-        lua_rawset(r->L, -3);
+static void put_value(struct builder *b) {
+    if (b->depth == 0)
+        return;
+    if (b->counts[b->depth] < 0)
+        lua_rawset(b->L, -3);
     else
-        lua_rawseti(r->L, -2, ++r->counts[r->depth]);
-    return 1;
+        lua_rawseti(b->L, -2, ++b->counts[b->depth]);
 }
 
-static int on_null(void *arg) {
-    struct reader *r = arg;
-    lua_getiuservalue(r->L, r->types, LN_MSGPACK_USER_NULL);
-    return put_value(r);
+static void on_null(void *arg) {
+    struct builder *b = arg;
+    lua_getiuservalue(b->L, lua_upvalueindex(1), LN_MSGPACK_USER_NULL);
+    put_value(b);
 }
 
-static int on_boolean(void *arg, int value) {
-    struct reader *r = arg;
-    lua_pushboolean(r->L, value);
-    return put_value(r);
+static void on_boolean(void *arg, bool value) {
+    struct builder *b = arg;
+    lua_pushboolean(b->L, value);
+    put_value(b);
 }
 
-static int on_number(void *arg, const char *text, size_t len) {
-    struct reader *r = arg;
-    char digits[LONGEST_SHORT_NUMBER];
-    if (len < sizeof digits) {
-        memcpy(digits, text, len);
-        digits[len] = '\0';
-        (void)lua_stringtonumber(r->L, digits);
-    } else {
-        lua_pushlstring(r->L, text, len);
-        (void)lua_stringtonumber(r->L, lua_tostring(r->L, -1));
-        lua_remove(r->L, -2);
-    }
-    if (!isfinite(lua_tonumber(r->L, -1)))
-        return refuse(r, "a number that is too large", 0);
-    return put_value(r);
+static void on_integer(void *arg, int64_t value) {
+    struct builder *b = arg;
+    lua_pushinteger(b->L, value);
+    put_value(b);
 }
 
-static int on_string(void *arg, const unsigned char *text, size_t len) {
-    struct reader *r = arg;
-    lua_pushlstring(r->L, (const char *)text, len);
-    return put_value(r);
+static void on_float(void *arg, double value) {
+    struct builder *b = arg;
+    lua_pushnumber(b->L, value);
+    put_value(b);
 }
 
-static int on_key(void *arg, const unsigned char *text, size_t len) {
-    struct reader *r = arg;
-    lua_pushlstring(r->L, (const char *)text, len);
-    return 1;
+static void on_string(void *arg, const char *text, size_t len) {
+    struct builder *b = arg;
+    lua_pushlstring(b->L, text, len);
+    put_value(b);
 }
 
-static int open_container(struct reader *r, lua_Integer count) {
-    if (r->depth == r->max_depth)
-        return refuse(r, "more than %d arrays and objects in each other", r->max_depth);
-    r->counts[++r->depth] = count;
+static void on_key(void *arg, const char *text, size_t len) {
+    struct builder *b = arg;
+    lua_pushlstring(b->L, text, len);
+}
+
+static void on_open(void *arg, bool is_object) {
+    struct builder *b = arg;
+    b->counts[++b->depth] = is_object ? -1 : 0;
     /* A table that grows is rebuilt at each power of two. There is only one outermost value, so it
      * may waste more. */
-    lua_createtable(r->L, count == 0 ? 2 : 0, count == 0 ? 0 : r->depth == 1 ? 8 : 2);
-    return 1;
+    lua_createtable(b->L, is_object ? 0 : 2, !is_object ? 0 : b->depth == 1 ? 8 : 2);
 }
 
-static int on_array(void *arg) {
-    return open_container(arg, 0);
-}
-
-static int on_object(void *arg) {
-    return open_container(arg, -1);
-}
-
-static int on_end(void *arg) {
-    struct reader *r = arg;
-    if (r->counts[r->depth--] <
-        0) { /* without the tag, an object that is emptied becomes an array */
-        lua_getiuservalue(r->L, r->types, LN_MSGPACK_USER_MAP);
-        lua_setmetatable(r->L, -2);
+static void on_close(void *arg) {
+    struct builder *b = arg;
+    /* Without the tag, an object that is emptied would become an array. */
+    if (b->counts[b->depth--] < 0) {
+        lua_getiuservalue(b->L, lua_upvalueindex(1), LN_MSGPACK_USER_MAP);
+        lua_setmetatable(b->L, -2);
     }
-    return put_value(r);
+    put_value(b);
 }
 
-static const yajl_callbacks callbacks = {
-    .yajl_null = on_null,
-    .yajl_boolean = on_boolean,
-    .yajl_number = on_number,
-    .yajl_string = on_string,
-    .yajl_start_map = on_object,
-    .yajl_map_key = on_key,
-    .yajl_end_map = on_end,
-    .yajl_start_array = on_array,
-    .yajl_end_array = on_end,
+static const struct ln_json_callbacks callbacks = {
+    on_null, on_boolean, on_integer, on_float, on_string, on_key, on_open, on_close,
 };
 
-/* What is wrong, and where: after so many bytes. */
-static int push_error(lua_State *L, struct state *state, struct reader *r, const char *text,
-                      size_t at) {
-    size_t line = 1, start = 0;
-    if (!r->error[0]) {
-        unsigned char *why = yajl_get_error(state->parser, 0, NULL, 0);
-        (void)snprintf(r->error, sizeof r->error, "%s", why ? (const char *)why : "malformed");
-        r->error[strcspn(r->error, "\n")] = '\0';
-        if (why)
-            yajl_free_error(state->parser, why);
-    }
-    for (size_t i = 0; i < at; i++) {
+/* Pushes the failure for the byte at offset, with its line and its position in that line. */
+static int push_error(lua_State *L, enum ln_json_status status, const char *text, size_t len,
+                      size_t offset, int max_depth) {
+    static const char *const reasons[] = {
+        [LN_JSON_NOT_UTF8] = "lexical error: invalid bytes in UTF8 string.",
+        [LN_JSON_TRUNCATED] = "parse error: premature EOF",
+        [LN_JSON_TRAILING] = "parse error: trailing garbage",
+        [LN_JSON_TOO_DEEP] = "more than %d arrays and objects in each other",
+        [LN_JSON_NUMBER_RANGE] = "a number that is too large",
+        [LN_JSON_BAD_NUMBER] = "lexical error: malformed number",
+        [LN_JSON_BAD_LITERAL] = "lexical error: invalid string in json text.",
+        [LN_JSON_BAD_ESCAPE] = "lexical error: invalid escape sequence inside string.",
+        [LN_JSON_CONTROL_CHARACTER] = "lexical error: invalid character inside string.",
+        [LN_JSON_BAD_VALUE] = "lexical error: invalid char in json text.",
+        [LN_JSON_BAD_STRUCTURE] = "parse error: unexpected token",
+    };
+    if (status == LN_JSON_NO_MEMORY)
+        return luaL_error(L, "%s", ln_status_text(-ENOMEM));
+    if (status == LN_JSON_NOT_UTF8)
+        offset = utf8_prefix(text, len);
+    size_t consumed = offset < len ? offset + 1 : len, line = 1, start = 0;
+    for (size_t i = 0; i < consumed; i++) {
         if (text[i] == '\n') {
             line++;
             start = i + 1;
         }
     }
     struct ln_detail detail;
-    ln_detail_set(&detail, -EPROTO, "%s (line %zu, byte %zu)", r->error, line, at - start);
+    ln_detail_set(&detail, -EPROTO, "%s (line %zu, byte %zu)",
+                  lua_pushfstring(L, reasons[status], max_depth), line, consumed - start);
     return ln_push_failure(L, -EPROTO, &detail);
 }
 
@@ -527,11 +552,12 @@ static void check_decode_options(lua_State *L, int index, struct decode_options 
 }
 
 static int json_decode(lua_State *L) {
-    struct state *state = get_state(L);
     size_t len = 0;
     const char *text = luaL_checklstring(L, 1, &len);
     struct decode_options o = {DEFAULT_MAX_BYTES, MAX_DEPTH};
     check_decode_options(L, 2, &o);
+    if ((size_t)o.max_bytes > LN_JSON_MAX_BYTES)
+        o.max_bytes = (lua_Integer)LN_JSON_MAX_BYTES;
     if (len > (size_t)o.max_bytes) {
         struct ln_detail detail;
         ln_detail_set(&detail, -EMSGSIZE, "%zu bytes, and max_bytes is %lld", len,
@@ -540,28 +566,16 @@ static int json_decode(lua_State *L) {
     }
     luaL_checkstack(L, 2 * MAX_DEPTH + LUA_MINSTACK, NULL);
     text = replace_lone_surrogates(L, text, len);
-    (void)ln_msgpack_push_types(L);
-    struct reader r = {.L = L, .types = lua_gettop(L), .max_depth = (int)o.max_depth};
-    size_t valid = utf8_prefix(text, len);
-    if (valid < len) {
-        (void)refuse(&r, "lexical error: invalid bytes in UTF8 string.", 0);
-        return push_error(L, state, &r, text, valid + 1);
-    }
-    free_parser(state); /* that an error left */
-    state->parser = yajl_alloc(&callbacks, NULL, &r);
-    if (!state->parser)
+    struct state *state = take_state(L);
+    state->input_size = len;
+    int max_depth = (int)o.max_depth;
+    if (!state->reader && !(state->reader = ln_json_reader_new()))
         return luaL_error(L, "%s", ln_status_text(-ENOMEM));
-    (void)yajl_config(state->parser, yajl_dont_validate_strings, 1); /* checked above */
-    yajl_status status = yajl_parse(state->parser, (const unsigned char *)text, len);
-    size_t at = status == yajl_status_ok ? len : yajl_get_bytes_consumed(state->parser);
-    if (status == yajl_status_ok)
-        status = yajl_complete_parse(state->parser);
-    if (status == yajl_status_ok) /* yajl overlooks an unterminated string after the value */
-        status = yajl_parse(state->parser, (const unsigned char *)"\n", 1);
-    int results =
-        status == yajl_status_ok ? 1 : push_error(L, state, &r, text, at < len ? at : len);
-    free_parser(state);
-    return results;
+    struct builder b = {.L = L};
+    size_t offset = 0;
+    enum ln_json_status status =
+        ln_json_read(state->reader, text, len, max_depth, &callbacks, &b, &offset);
+    return status == LN_JSON_OK ? 1 : push_error(L, status, text, len, offset, max_depth);
 }
 
 /* ---- the module */
@@ -582,9 +596,10 @@ int luaopen_lunode_json(lua_State *L) {
     take_from_msgpack(L, "array", "array");
     take_from_msgpack(L, "map", "object");
     lua_pop(L, 1);
-    struct state *state = ln_new_state(L, sizeof *state, 1, STATE_TYPE, state_gc);
-    state->types = ln_msgpack_push_types(L);
-    lua_setiuservalue(L, -2, 1);
+    luaL_newmetatable(L, STATE_TYPE);
+    luaL_setfuncs(L, (luaL_Reg[]){{"__gc", state_gc}, {"__close", state_close}, {NULL, NULL}}, 0);
+    lua_pop(L, 1);
+    (void)ln_msgpack_push_types(L);
     luaL_setfuncs(L, functions, 1);
     return 1;
 }

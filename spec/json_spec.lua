@@ -112,6 +112,16 @@ describe("json", function()
     assert.equal("EPROTO", refused("too large", "[1e400]"))
   end)
 
+  it("reads numbers of any length as Lua does", function()
+    local random = prng.new(3)
+    for _ = 1, 3000 do
+      local text = ("%d.%d%de%d"):format(random:int(-2, 2) * (random:int(0, 1) << random:int(0, 60)),
+        random:int(0, 1 << random:int(0, 60)), random:int(0, 1 << random:int(0, 60)), random:int(-330, 280))
+      assert(json.decode(text) == tonumber(text), text)
+    end
+    assert.equal("EPROTO", refused("too large", "0.83281000052374061190e+309"))
+  end)
+
   it("says what is wrong with a text, and where", function()
     assert.equal("EPROTO", refused("(line 3, byte 8)", '{\n"a": 1,\n  "b": x }'))
     for _, text in ipairs {
@@ -119,6 +129,43 @@ describe("json", function()
     } do
       assert.equal("EPROTO", refused("", text))
     end
+  end)
+
+  it("names the offending byte of each kind of error", function()
+    for text, message in pairs {
+      ["[1, 2"] = "premature EOF (line 1, byte 5)", ['["a'] = "premature EOF (line 1, byte 3)",
+      ["[[1]"] = "premature EOF (line 1, byte 4)", ['{"a":'] = "premature EOF (line 1, byte 5)",
+      ["1,2"] = "trailing garbage (line 1, byte 2)", ["1] [2"] = "trailing garbage (line 1, byte 2)",
+      ["] [1"] = "unexpected token (line 1, byte 1)", ["[1 2]"] = "unexpected token (line 1, byte 4)",
+      ['{"a" 1}'] = "unexpected token (line 1, byte 6)", ["[1,]"] = "unexpected token (line 1, byte 4)",
+      ["[truer]"] = "in json text. (line 1, byte 2)", ["[nul]"] = "in json text. (line 1, byte 2)",
+      ["[1.]"] = "malformed number (line 1, byte 2)", ["-Infinity"] = "malformed number (line 1, byte 1)",
+      ['{"\\q":1}'] = "escape sequence inside string. (line 1, byte 2)",
+      ['[\t"\\"\t"]'] = "invalid character inside string. (line 1, byte 6)",
+      ['"a\xff"'] = "UTF8 string. (line 1, byte 3)",
+    } do
+      assert.equal("EPROTO", refused(message, text))
+    end
+  end)
+
+  it("can be used by a finalizer that runs during another call", function()
+    local list, runs = {}, 0
+    for i = 1, 2000 do
+      list[i] = { a = i, b = 2, c = 3, d = 4, e = 5, f = 6, g = 7, h = 8, i = "text " .. i }
+    end
+    local text, finalized = json.encode(list), {}
+    function finalized.__gc()
+      runs = runs + #json.decode(json.encode { "inner" })
+      if finalized.again then
+        setmetatable({}, finalized)
+      end
+    end
+    finalized.again = true
+    setmetatable({}, finalized)
+    repeat
+      assert(json.encode((json.decode(text))) == text)
+    until runs >= 5
+    finalized.again = false
   end)
 
   it("reads no more than its limits", function()
