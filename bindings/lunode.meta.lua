@@ -2187,6 +2187,20 @@ function ranks_nodes:sum() end
 ---@return string[] rows  row, span:u32be, row …
 function ranks_nodes:unsaved(prefix) end
 
+---Puts the rows that `unsaved` lists into a store. They stay unsaved.
+---@param members lunode.members  of the store
+---@param prefix string
+function ranks_nodes:write(members, prefix) end
+
+---The number of members before a key: the spans before its node, and the rows from there on.
+---@param members lunode.members  of the store
+---@param prefix string  of the rows that are in the order of the keys
+---@param count integer  members of the set
+---@param key any        a string or a view
+---@param member? any    what follows `key`, if that is only a score
+---@return integer
+function ranks_nodes:rank(members, prefix, count, key, member) end
+
 ---They are in the store.
 function ranks_nodes:saved() end
 

@@ -1,6 +1,7 @@
 /* lunode.ranks: the nodes of a large sorted set, in memory. Types in lunode.meta.lua. */
 #include "ranks.h"
 #include "common.h"
+#include "store_members.h"
 #include "view.h"
 
 #include <stdbool.h>
@@ -72,9 +73,14 @@ static uint32_t read_span(lua_State *L, int index) {
     return (uint32_t)bytes[0] << 24 | (uint32_t)bytes[1] << 16 | (uint32_t)bytes[2] << 8 | bytes[3];
 }
 
+static void write_span(char bytes[SPAN_BYTES], uint32_t span) {
+    for (int i = 0; i < SPAN_BYTES; i++)
+        bytes[i] = (char)(span >> (24 - 8 * i));
+}
+
 static void push_span(lua_State *L, uint32_t span) {
-    char bytes[SPAN_BYTES] = {(char)(span >> 24), (char)(span >> 16), (char)(span >> 8),
-                              (char)span};
+    char bytes[SPAN_BYTES];
+    write_span(bytes, span);
     lua_pushlstring(L, bytes, sizeof bytes);
 }
 
@@ -94,20 +100,35 @@ static int ranks_load(lua_State *L) {
     return 0;
 }
 
-/* Of the score at `index`, if there is one, and the member at index 3. */
-static void make_key(lua_State *L, int index, struct key *key) {
-    size_t score_len, len;
+/* Appends bytes to a key; a long one lies in a userdata. */
+static void append(lua_State *L, struct key *key, const char *bytes, size_t len) {
+    char *to = key->len + len <= SMALL ? key->small : lua_newuserdatauv(L, key->len + len, 0);
+    if (key->len > 0 && to != key->bytes)
+        memcpy(to, key->bytes, key->len);
+    if (len > 0)
+        memcpy(to + key->len, bytes, len);
+    key->bytes = to;
+    key->len += len;
+}
+
+static void append_argument(lua_State *L, struct key *key, int index) {
+    size_t len;
+    const char *bytes = ln_check_bytes(L, index, &len);
+    append(L, key, bytes, len);
+}
+
+static void clear(struct key *key) {
     key->bytes = NULL;
     key->len = 0;
+}
+
+/* Of the score at `index`, if there is one, and the member at index 3. */
+static void make_key(lua_State *L, int index, struct key *key) {
+    clear(key);
     if (lua_isnoneornil(L, index))
         return;
-    const char *member = ln_check_bytes(L, 3, &len);
-    const char *score = luaL_checklstring(L, index, &score_len);
-    key->len = score_len + len;
-    char *bytes = key->len <= SMALL ? key->small : lua_newuserdatauv(L, key->len, 0);
-    memcpy(bytes, score, score_len);
-    memcpy(bytes + score_len, member, len);
-    key->bytes = bytes;
+    append_argument(L, key, index);
+    append_argument(L, key, 3);
 }
 
 static int ranks_move(lua_State *L) {
@@ -205,16 +226,79 @@ static int ranks_unsaved(lua_State *L) {
     return 1;
 }
 
+static int ranks_write(lua_State *L) {
+    const struct ln_ranks *ranks = check_box(L)->ranks;
+    struct ln_store *store = ln_store_members_store(L, 2);
+    struct ln_ranks_node node;
+    struct key row;
+    char span[SPAN_BYTES];
+    for (size_t i = 0; ln_ranks_unsaved(ranks, i, &node); i++) {
+        if (!node.key)
+            continue;
+        lua_settop(L, 3);
+        clear(&row);
+        append_argument(L, &row, 3);
+        append(L, &row, node.key, node.klen);
+        write_span(span, node.span);
+        int rc = ln_store_put(store, row.bytes, row.len, span, sizeof span);
+        if (rc != LN_OK)
+            return luaL_error(L, "cannot write: %s", ln_status_text(rc));
+    }
+    return 0;
+}
+
+static uint64_t count_rows(lua_State *L, struct ln_store *store, const struct key *from,
+                           const struct key *to) {
+    struct ln_detail detail;
+    struct ln_scan *scan;
+    uint64_t count = 0;
+    detail.text[0] = 0;
+    int rc = ln_store_scan(store, from->bytes, from->len, to->bytes, to->len, false, &scan);
+    if (rc == LN_OK) {
+        rc = ln_scan_skip(scan, UINT64_MAX, &detail, &count);
+        ln_scan_close(scan);
+    }
+    if (rc != LN_OK)
+        luaL_error(L, "%s", detail.text[0] ? detail.text : ln_status_text(rc));
+    return count;
+}
+
+static int ranks_rank(lua_State *L) {
+    struct ln_ranks *ranks = check_box(L)->ranks;
+    struct ln_store *store = ln_store_members_store(L, 2);
+    uint64_t count = (uint64_t)luaL_checkinteger(L, 4), before = 0;
+    bool has_member = !lua_isnoneornil(L, 6);
+    struct ln_ranks_node node;
+    struct key from, to;
+    luaL_checkany(L, 5);
+    clear(&from);
+    clear(&to);
+    append_argument(L, &from, 3);
+    append_argument(L, &to, 3);
+    append_argument(L, &to, 5);
+    if (has_member)
+        append_argument(L, &to, 6);
+    if (ln_ranks_at(ranks, to.bytes + from.len, to.len - from.len, &node)) {
+        before = count - ln_ranks_sum(ranks) + node.before;
+        append(L, &from, node.key, node.klen);
+    }
+    lua_pushinteger(L, (lua_Integer)(before + count_rows(L, store, &from, &to)));
+    return 1;
+}
+
 static int ranks_saved(lua_State *L) {
     ln_ranks_saved(check_box(L)->ranks);
     return 0;
 }
 
 static const luaL_Reg ranks_methods[] = {
-    {"load", ranks_load},       {"move", ranks_move},     {"add", ranks_add},
-    {"insert", ranks_insert},   {"remove", ranks_remove}, {"rollback", ranks_rollback},
-    {"at", ranks_at},           {"with", ranks_with},     {"sum", ranks_sum},
-    {"unsaved", ranks_unsaved}, {"saved", ranks_saved},   {NULL, NULL},
+    {"load", ranks_load},     {"move", ranks_move},
+    {"add", ranks_add},       {"insert", ranks_insert},
+    {"remove", ranks_remove}, {"rollback", ranks_rollback},
+    {"at", ranks_at},         {"with", ranks_with},
+    {"sum", ranks_sum},       {"unsaved", ranks_unsaved},
+    {"saved", ranks_saved},   {"write", ranks_write},
+    {"rank", ranks_rank},     {NULL, NULL},
 };
 
 static const luaL_Reg ranks_functions[] = {

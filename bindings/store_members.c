@@ -78,6 +78,14 @@ static struct members_box *check_box(lua_State *L) {
     return box;
 }
 
+struct ln_store *ln_store_members_store(lua_State *L, int index) {
+    const struct members_box *box = ln_test_tagged(L, index, &box_tag, sizeof *box);
+    luaL_argexpected(L, box, index, MEMBERS_TYPE);
+    if (!*box->store)
+        luaL_error(L, "store is closed");
+    return *box->store;
+}
+
 /* Of the prefix at index 2 and the member at index 3; a long one lies in a userdata. */
 static struct members_box *check_row(lua_State *L, struct row *row) {
     struct members_box *box = check_box(L);

@@ -16,6 +16,9 @@ struct ln_members_prefix {
 void ln_store_members_ahead(const struct ln_store *store, const struct ln_members_prefix *prefix,
                             const struct ln_store_key *names, size_t count);
 
+/* The store of the members at index. Raises if it is closed, or if they are something else. */
+struct ln_store *ln_store_members_store(lua_State *L, int index);
+
 /* Makes the metatable. */
 void ln_store_members_type(lua_State *L);
 

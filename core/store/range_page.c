@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { SLOT = sizeof(uint16_t), HEAD = 2 * sizeof(uint16_t) };
+enum { SLOT = sizeof(uint16_t), HEAD = 2 * sizeof(uint16_t), CACHE_LINE = 64, PREFETCH = 4096 };
 
 static unsigned load(const char *at) {
     uint16_t n;
@@ -38,6 +38,8 @@ unsigned ln_range_page_search(const struct ln_range_page *page, const char *key,
     unsigned low = 0, high = page->count;
     int order = 1;
     assert(klen >= page->shared);
+    for (unsigned at = 0; at < page->size && at < PREFETCH; at += CACHE_LINE)
+        __builtin_prefetch(page->bytes + at); /* else each step waits for its own miss */
     while (low < high && order != 0) {
         unsigned middle = low + (high - low) / 2;
         struct ln_overlay_row row = ln_range_page_row(page, middle);

@@ -131,7 +131,12 @@ static bool is_before_end(const struct ln_scan *scan, struct bound b) {
 }
 
 static unsigned rows_before(const struct ln_range_page *page, struct bound b) {
-    return b.key ? ln_range_page_search(page, b.key, b.len, NULL) : page->count;
+    const struct ln_range *r = &page->range;
+    if (!b.key || (r->to && b.len == r->to_len && memcmp(b.key, r->to, b.len) == 0))
+        return page->count;
+    if (b.len == r->from_len && memcmp(b.key, r->from, b.len) == 0)
+        return 0;
+    return ln_range_page_search(page, b.key, b.len, NULL);
 }
 
 /* Enters the page at the position. Without one, *limit is where the range without pages ends. */

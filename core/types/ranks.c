@@ -13,7 +13,7 @@
 #include <string.h>
 
 enum {
-    BLOCK = 256,       /* nodes in a sum */
+    BLOCK = 32,        /* nodes in a sum */
     MOST_KEPT = 4096,  /* of changes, whose memory is kept for the next ones */
     FRAGMENT_BYTES = 8 /* of a key */
 };

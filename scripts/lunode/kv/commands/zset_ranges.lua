@@ -11,6 +11,8 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local ZSET, words = keys.ZSET, resp.words
 local KEY = { 1, 1, 1 }
+local byte = string.byte
+local OPEN = byte "("
 
 local NOT_FLOAT = resp.error("ERR min or max is not a float")
 local NOT_LEX = resp.error("ERR min or max not valid string range item")
@@ -22,20 +24,13 @@ local SCORES_BY_LEX = resp.error("ERR syntax error, WITHSCORES not supported in 
 
 -- The first key in a range that begins, or the first past one that ends, with this score.
 local function score_end(text, is_max)
-  local exclusive = text:find("^%(") ~= nil
+  local exclusive = byte(text) == OPEN
   local number = score.bound(exclusive and text:sub(2) or text)
   if not number then
     error(NOT_FLOAT, 0)
   end
   local bytes = score.encode(number)
   return exclusive ~= is_max and zset.past_score(bytes) or bytes
-end
-
-local function score_range(min, max)
-  local from, to = score_end(min, false), score_end(max, true)
-  return function()
-    return from, to
-  end
 end
 
 local LEAST, MOST = 1, 2 -- before all members, past all members
@@ -60,15 +55,6 @@ local function lex_key(bytes, bound)
   return bound == MOST and PAST_ALL or bytes .. bound
 end
 
--- By member is meant for sets whose scores are all the same; of others, a member is sought at the lowest one.
-local function lex_range(min, max)
-  local from, to = lex_end(min, false), lex_end(max, true)
-  return function(common_score)
-    local bytes = (type(from) == "string" or type(to) == "string") and common_score() or ""
-    return lex_key(bytes, from), lex_key(bytes, to)
-  end
-end
-
 -- Indices as Redis has them, from the end where they are negative; nothing where the range is empty.
 local function clamp(first, last, count)
   first = math.max(first < 0 and first + count or first, 0)
@@ -78,130 +64,110 @@ local function clamp(first, last, count)
   end
 end
 
-local bounds = { SCORE = score_range, LEX = lex_range }
-
--- A range as the set has it: the first key in it and the first one past it.
-local function keys_of(range, db, c)
-  return range(function()
-    return zset.common_score(db, c)
-  end)
+-- The ends of a range `by` "RANK", "SCORE" or "LEX". Raises if they are none.
+local function parse_range(by, min, max, reverse)
+  if by == "RANK" then
+    return numbers.integer(min), numbers.integer(max)
+  elseif reverse then
+    min, max = max, min
+  end
+  local parse = by == "SCORE" and score_end or lex_end
+  return parse(min, false), parse(max, true)
 end
 
--- Of a small set: how many members come before the range, and how many before its end; nil: it is none.
-local function ranks_of(range, db, key)
-  local zsets_of = db.zsets
-  local from, to = range(function()
-    local _, member = zsets_of:at(db.now, key, 0)
-    local _, number = zsets_of:get(db.now, key, member or "")
-    return score.encode(number or 0)
-  end)
-  local first, past = zsets_of:ranks(db.now, key, from, to)
-  return first, past and math.max(first, past)
+local function lowest_score(db, key, c)
+  if c then
+    return zset.common_score(db, c)
+  end
+  local _, member = db.zsets:at(db.now, key, 0)
+  local _, number = db.zsets:get(db.now, key, member or "")
+  return score.encode(number or 0)
+end
+
+-- The first key in a range by score or member, and the first one past it; without `c`, of a small set. By member is
+-- meant for sets whose scores are all the same; of others, a member is sought at the lowest one.
+local function keys_of(db, key, c, by, from, to)
+  if by == "SCORE" then
+    return from, to
+  end
+  local bytes = (type(from) == "string" or type(to) == "string") and lowest_score(db, key, c) or ""
+  return lex_key(bytes, from), lex_key(bytes, to)
+end
+
+-- The positions of the first and the last member that are wanted of a small set, in that direction; nil: it is none.
+local function small_range(db, key, by, from, to, reverse, offset, limit)
+  local count = db.zsets:count(db.now, key)
+  if not count then
+    return nil
+  elseif by == "RANK" then
+    local first, last = clamp(from, to, count)
+    return first or 1, last or 0
+  end
+  local first, past = db.zsets:ranks(db.now, key, keys_of(db, key, nil, by, from, to))
+  past = math.max(first, past)
+  if reverse then
+    first, past = count - past, count - first
+  end
+  first = offset >= 0 and first + math.min(offset, count) or past
+  return first, (limit >= 0 and limit < past - first and first + limit or past) - 1
 end
 
 -- ---- ZRANGE
 
--- What is wanted, as a function of a set: its members, or members and scores; with a protocol, perhaps as a reply; or
--- put into `scored`.
-local function selection(by, min, max, reverse, offset, limit, scores, protocol, scored)
+-- The members of a large set, with or without scores; with a protocol, perhaps as a reply; or put into `scored`.
+local function select_large(db, c, by, from, to, reverse, offset, limit, scores, protocol, scored)
   if by == "RANK" then
-    local first, last = numbers.integer(min), numbers.integer(max)
-    return function(db, c)
-      local low, high = clamp(first, last, c.count)
-      return low and zset.by_rank(db, c, low, high, reverse, scores, protocol, scored) or {}
-    end
-  elseif reverse then
-    min, max = max, min
+    local first, last = clamp(from, to, c.count)
+    return first and zset.by_rank(db, c, first, last, reverse, scores, protocol, scored) or {}
+  elseif offset < 0 then
+    return {}
   end
-  local range = bounds[by](min, max)
-  return function(db, c)
-    if offset < 0 then
-      return {}
-    end
-    local from, to = keys_of(range, db, c)
-    return zset.range(db, c, from, to, {
-      reverse = reverse, offset = offset, limit = limit >= 0 and limit or nil, scores = scores,
-      protocol = protocol, scored = scored,
-    })
-  end
+  from, to = keys_of(db, c.key, c, by, from, to)
+  return zset.range(db, c, from, to, limit >= 0 and limit or nil, offset, reverse, scores, protocol, scored)
 end
 
 -- The options from args[first] on. What an older command is by itself can be no option of it, and none comes twice.
 local function parse_options(args, first, by, reverse, storing)
-  local options = { by = by, reverse = reverse, offset = 0, limit = -1, scores = false }
-  local i = first
-  while i <= #args do
+  local offset, limit, scores, i = 0, -1, false, first
+  while args[i] do
     local option = args[i]:upper()
     if option == "WITHSCORES" and not storing then
-      options.scores = true
+      scores = true
     elseif option == "LIMIT" and args[i + 2] then
-      options.offset, options.limit = numbers.integer(args[i + 1]), numbers.integer(args[i + 2])
+      offset, limit = numbers.integer(args[i + 1]), numbers.integer(args[i + 2])
       i = i + 2
-    elseif option == "REV" and options.reverse == nil then
-      options.reverse = true
-    elseif (option == "BYSCORE" or option == "BYLEX") and options.by == nil then
-      options.by = option:sub(3)
+    elseif option == "REV" and reverse == nil then
+      reverse = true
+    elseif (option == "BYSCORE" or option == "BYLEX") and by == nil then
+      by = option:sub(3)
     else
       error(errors.SYNTAX, 0)
     end
     i = i + 1
   end
-  options.by = options.by or "RANK"
-  if options.limit ~= -1 and options.by == "RANK" then
+  by = by or "RANK"
+  if limit ~= -1 and by == "RANK" then
     error(LIMIT_BY_RANK, 0)
-  elseif options.scores and options.by == "LEX" then
+  elseif scores and by == "LEX" then
     error(SCORES_BY_LEX, 0)
   end
-  return options
-end
-
--- The places of the first and the last member that are wanted of a small set, in that direction; nil: it is none.
-local function small_range(db, key, options, min, max)
-  local reverse, count = options.reverse, db.zsets:count(db.now, key)
-  if not count then
-    return nil
-  elseif options.by == "RANK" then
-    local first, last = clamp(numbers.integer(min), numbers.integer(max), count)
-    return first or 1, last or 0
-  elseif reverse then
-    min, max = max, min
-  end
-  local first, past = ranks_of(bounds[options.by](min, max), db, key)
-  if reverse then
-    first, past = count - past, count - first
-  end
-  first = options.offset >= 0 and first + math.min(options.offset, count) or past
-  local limit = options.limit
-  return first, (limit >= 0 and limit < past - first and first + limit or past) - 1
-end
-
--- nil: it is no small set.
-local function reply_small(ctx, args, options)
-  local db = ctx.db
-  local first, last = small_range(db, args[1], options, args[2], args[3])
-  if not first then
-    return nil
-  elseif first > last then
-    return {}
-  end
-  db.hits = db.hits + 1
-  return db.reply_packed(db.zsets, db.now, args[1], first, last, options.scores and "scores" or "keys",
-    options.reverse, ctx:protocol())
+  return by, reverse, offset, limit, scores
 end
 
 -- args: the key, the ends, options.
-local function zrange(ctx, args, by, reverse)
-  local options = parse_options(args, 4, by, reverse, false)
-  local found = reply_small(ctx, args, options)
-  if found then
-    return found
+local function zrange(ctx, args, fixed_by, fixed_reverse)
+  local by, reverse, offset, limit, scores = parse_options(args, 4, fixed_by, fixed_reverse, false)
+  local db, key = ctx.db, args[1]
+  local from, to = parse_range(by, args[2], args[3], reverse)
+  local first, last = small_range(db, key, by, from, to, reverse, offset, limit)
+  if first and first > last then
+    return {}
+  elseif first then
+    db.hits = db.hits + 1
+    return db.reply_packed(db.zsets, db.now, key, first, last, scores and "scores" or "keys", reverse, ctx:protocol())
   end
-  local db, scores = ctx.db, options.scores
-  local protocol = ctx.session and ctx:protocol()
-  local select = selection(options.by, args[2], args[3], options.reverse, options.offset, options.limit, scores,
-    protocol)
-  local c = db.collections:read(args[1], ZSET)
-  local reply = c and select(db, c) or {}
+  local c, protocol = db.collections:read(key, ZSET), ctx.session and ctx:protocol()
+  local reply = c and select_large(db, c, by, from, to, reverse, offset, limit, scores, protocol) or {}
   return scores and type(reply) == "table" and zsets.reply(ctx, reply) or reply
 end
 
@@ -267,12 +233,13 @@ command.command("ZRANGESTORE", {
   complexity = MANY .. "stored into the destination key.",
   summary = "Store a range of members from sorted set into another key",
   run = function(ctx, args)
-    local o, db = parse_options(args, 5, nil, nil, true), ctx.db
+    local by, reverse, offset, limit = parse_options(args, 5, nil, nil, true)
+    local from, to = parse_range(by, args[3], args[4], reverse)
+    local db = ctx.db
     local scored <close> = db.store:scored()
-    local select = selection(o.by, args[3], args[4], o.reverse, o.offset, o.limit, true, nil, scored)
     local c = db.collections:read(args[2], ZSET)
     if c then
-      select(db, c)
+      select_large(db, c, by, from, to, reverse, offset, limit, true, nil, scored)
     end
     return zsets.store(ctx, args[1], scored, "zrangestore")
   end,
@@ -281,25 +248,33 @@ command.command("ZRANGESTORE", {
 -- ---- counting and removing
 
 for name, entry in pairs {
-  ZCOUNT = { "2.0.0", score_range, "Count the members in a sorted set with scores within the given values" },
-  ZLEXCOUNT = { "2.8.9", lex_range,
+  ZCOUNT = { "2.0.0", "SCORE", "Count the members in a sorted set with scores within the given values" },
+  ZLEXCOUNT = { "2.8.9", "LEX",
     "Count the number of members in a sorted set between a given lexicographical range" },
 } do
-  local since, parse, summary = table.unpack(entry)
+  local since, by, summary = table.unpack(entry)
   command.command(name, {
     arity = 4, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "sorted-set", since = since,
     complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary,
     run = function(ctx, key, min, max)
-      local range, db = parse(min, max), ctx.db
-      local first, past = ranks_of(range, db, key)
+      local db, from, to = ctx.db, parse_range(by, min, max)
+      local first, last = small_range(db, key, by, from, to, false, 0, -1)
       if first then
         db.hits = db.hits + 1
-        return past - first
+        return last - first + 1
       end
       local c = db.collections:read(key, ZSET)
-      return c and zset.count_range(db, c, keys_of(range, db, c)) or 0
+      return c and zset.count_range(db, c, keys_of(db, key, c, by, from, to)) or 0
     end,
   })
+end
+
+local function remove_large(db, c, by, from, to)
+  if by ~= "RANK" then
+    return zset.remove_range(db, c, keys_of(db, c.key, c, by, from, to))
+  end
+  local first, last = clamp(from, to, c.count)
+  return first and zset.remove_ranks(db, c, first, last) or 0
 end
 
 for name, entry in pairs {
@@ -313,10 +288,8 @@ for name, entry in pairs {
     arity = 4, flags = { "write" }, keys = KEY, access = "RW delete", group = "sorted-set", since = since,
     complexity = MANY .. "removed by the operation.", summary = summary,
     run = function(ctx, key, min, max)
-      local db = ctx.db
-      local cutter = { count = 0 }
-      local select = selection(by, min, max, false, 0, -1, false, nil, cutter)
-      local first, last = small_range(db, key, { by = by, reverse = false, offset = 0, limit = -1 }, min, max)
+      local db, from, to = ctx.db, parse_range(by, min, max)
+      local first, last = small_range(db, key, by, from, to, false, 0, -1)
       local left = first and first <= last and db.zsets:splice(db.now, key, first, last - first + 1)
       if left or first and first > last then
         if left then
@@ -325,14 +298,11 @@ for name, entry in pairs {
         return left and last - first + 1 or 0
       end
       local c = db.collections:open(key, ZSET)
-      if c then
-        cutter.collect = zset.cutter(db, c)
-        select(db, c)
-      end
-      if cutter.count > 0 then
+      local removed = c and remove_large(db, c, by, from, to) or 0
+      if removed > 0 then
         zsets.removed(ctx, c, event)
       end
-      return cutter.count
+      return removed
     end,
   })
 end

@@ -32,6 +32,7 @@ local KEY = { 1, 1, 1 }
 -- ---- scores given
 
 local ZADD_OPTIONS = { NX = "nx", XX = "xx", GT = "gt", LT = "lt", CH = "ch", INCR = "incr" }
+local INCREMENT = { incr = true }
 
 -- What stands between the key and the first score: (options, where that is).
 local function zadd_options(args)
@@ -112,10 +113,21 @@ local function parse_scores(args, first, read)
   return scores
 end
 
+local function open_set(db, key)
+  return { key = key, c = db.zsets:count(db.now, key) == nil and db.collections:open(key, ZSET) or nil }
+end
+
+local function changed(ctx, set, event)
+  if set.c then
+    ctx.db.collections:changed(set.c)
+  end
+  ctx:notify("z", event, set.key)
+end
+
 local function zadd(ctx, args, options, first)
   local db, key = ctx.db, args[1]
   local scores = parse_scores(args, first, score.parse)
-  local set = { key = key, c = db.zsets:count(db.now, key) == nil and db.collections:open(key, ZSET) or nil }
+  local set = open_set(db, key)
   local added, updated, result = 0, 0, nil
   for i = first, #args, 2 do
     local a, u
@@ -123,10 +135,7 @@ local function zadd(ctx, args, options, first)
     added, updated = added + a, updated + u
   end
   if added + updated > 0 then
-    if set.c then
-      db.collections:changed(set.c)
-    end
-    ctx:notify("z", options.incr and "zincr" or "zadd", key)
+    changed(ctx, set, options.incr and "zincr" or "zadd")
   end
   if options.incr then
     return result
@@ -221,7 +230,13 @@ command.command("ZINCRBY", {
   complexity = "O(log(N)) where N is the number of elements in the sorted set.",
   summary = "Increment the score of a member in a sorted set",
   run = function(ctx, key, by, member)
-    return zadd(ctx, { key, by, member }, { incr = true }, 2)
+    local db, increment = ctx.db, score.parse(by) or error(errors.NOT_FLOAT, 0)
+    local set = open_set(db, key)
+    local added, updated, result = put_if(db, set, member, increment, INCREMENT)
+    if added + updated > 0 then
+      changed(ctx, set, "zincr")
+    end
+    return result
   end,
 })
 
@@ -317,7 +332,7 @@ local function rank_of(ctx, key, member)
   local there, number = db.get_packed(db.zsets, db.now, key, member)
   if there then
     db.hits = db.hits + 1
-    local entry = number and score.encode(number) .. member
+    local entry = number and score.encode(number) .. words(member)
     return entry and db.zsets:ranks(db.now, key, entry, entry), db.zsets:count(db.now, key)
   end
   local c = db.collections:read(key, ZSET)
@@ -348,6 +363,10 @@ command.command("ZRANK", {
   arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
   complexity = "O(log(N))", summary = "Determine the index of a member in a sorted set",
   run = ranking("ZRANK", false),
+  member = 2,
+  short = function(ctx, key, member)
+    return (rank_of(ctx, key, member))
+  end,
 })
 
 command.command("ZREVRANK", {
@@ -355,6 +374,11 @@ command.command("ZREVRANK", {
   complexity = "O(log(N))",
   summary = "Determine the index of a member in a sorted set, with scores ordered from high to low",
   run = ranking("ZREVRANK", true),
+  member = 2,
+  short = function(ctx, key, member)
+    local rank, count = rank_of(ctx, key, member)
+    return rank and count - 1 - rank
+  end,
 })
 
 -- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.

@@ -433,7 +433,7 @@ end
 ---@param c lunode.kv.collection
 function methods:write_out(c)
   if c.dirty and c.ranks then
-    zset_ranks.write(self.db.store, c)
+    zset_ranks.write(self.db, c)
   end
 end
 
@@ -518,7 +518,7 @@ function methods:save()
         self.db.resized[c.row] = true
       end
       if c.ranks then
-        zset_ranks.save(store, c)
+        zset_ranks.save(self.db, c)
       end
       c.dirty, c.stored_count, c.stored_more = false, c.count, c.more
     end

@@ -19,7 +19,6 @@ local M = {}
 local SCORE_BYTES = 8
 local MOST_AHEAD = 64 -- members that are read ahead of the pops that take them
 local FEW = 256 -- members are deleted one by one; all of a larger set, with one mark
-local PAST_ALL = ("\xFF"):rep(9) -- a key behind all others
 
 ---The first key past all those that begin with this score.
 ---@param bytes string
@@ -170,42 +169,29 @@ local function reply(db, z, from, to, limit, offset, reverse, scores, protocol, 
 end
 
 -- The rows of the members with from <= key < to; nil: no end.
-local function keys_between(z, from, to)
-  local first, past = z.scores, z.scores_past
-  if from and z.scores .. from > first then
-    first = z.scores .. from
-  end
-  if to and z.scores .. to < past then
-    past = z.scores .. to
-  end
-  return first, past
+local function rows_between(z, from, to)
+  return from and z.scores .. from or z.scores, to and z.scores .. to or z.scores_past
 end
 
----@class lunode.kv.zset_options
----@field limit integer?
----@field offset integer?
----@field reverse boolean?
----@field scores boolean?
----@field protocol integer?
----@field scored lunode.scored?
-
----The members with from <= key < to; nil: no end.
+---The members with from <= key < to.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
----@param from string?
----@param to string?
----@param options lunode.kv.zset_options
----@return any list  with a protocol: the reply, where it has any; with `scored`: that, and there they are
-function M.range(db, c, from, to, options)
-  local z, protocol = view(c), options.protocol
-  local first, past = keys_between(z, from, to)
-  if first >= past then
-    return options.scored or {}
-  end
+---@param from string
+---@param to string
+---@param limit integer?
+---@param offset integer
+---@param reverse boolean?
+---@param scores boolean?
+---@param protocol integer?
+---@param scored lunode.scored?
+---@return any list  with a protocol: the reply; with `scored`: that, and there they are
+function M.range(db, c, from, to, limit, offset, reverse, scores, protocol, scored)
+  local z = view(c)
+  local first, past = rows_between(z, from, to)
   if protocol then
-    return reply(db, z, first, past, options.limit, options.offset, options.reverse, options.scores, protocol)
+    return reply(db, z, first, past, limit, offset, reverse, scores, protocol)
   end
-  return collect(db, z, first, past, options.limit, options.offset, options.reverse, options.scores, options.scored)
+  return collect(db, z, first, past, limit, offset, reverse, scores, scored)
 end
 
 ---The members that lie in a shape: see store:places.
@@ -218,14 +204,14 @@ function M.places(db, c, shape, most)
   return db.store:places(view(c).scores, shape, most)
 end
 
-local function reversed(list, width)
-  local result, n = {}, #list
-  for i = 1, n, width do
-    for k = 0, width - 1 do
-      result[n - i - width + 2 + k] = list[i + k]
-    end
+-- The rows and the offset at which a scan finds the member with this rank.
+local function rows_from(db, c, z, rank, reverse)
+  if rank == 0 then
+    return z.scores, z.scores_past, 0
   end
-  return result
+  local key, offset = ranks.seek(db, c, rank, reverse)
+  local from, past = rows_between(z, not reverse and key, reverse and key)
+  return from, past, offset
 end
 
 ---The members with first <= rank <= last, both between 0 and the count.
@@ -240,38 +226,11 @@ end
 ---@return any list  with a protocol: perhaps the reply; with `scored`: that
 function M.by_rank(db, c, first, last, reverse, scores, protocol, scored)
   local z, limit = view(c), last - first + 1
-  local from, past = z.scores, z.scores_past
-  local offset = 0
-  if first > 0 then -- from the node before it, or from the end
-    local low = reverse and c.count - 1 - last or first
-    local key
-    key, offset = ranks.seek(db, c, low)
-    if offset > c.count - limit - low then -- the other end is nearer
-      offset = c.count - limit - low
-      if protocol and reverse then
-        return reply(db, z, from, past, limit, offset, true, scores, protocol)
-      end
-      local list = collect(db, z, from, past, limit, offset, true, scores, scored)
-      return (reverse or scored) and list or reversed(list, scores and 2 or 1)
-    elseif reverse then
-      local list = collect(db, z, z.scores .. key, past, limit, offset, false, scores, scored)
-      return scored or reversed(list, scores and 2 or 1)
-    end
-    from = z.scores .. key
-  end
+  local from, past, offset = rows_from(db, c, z, first, reverse)
   if protocol then
     return reply(db, z, from, past, limit, offset, reverse, scores, protocol, limit == c.count and limit or nil)
   end
   return collect(db, z, from, past, limit, offset, reverse, scores, scored)
-end
-
----How many members have a key before this one.
----@param db lunode.kv.db
----@param c lunode.kv.collection
----@param key string
----@return integer
-function M.count_before(db, c, key)
-  return ranks.rank(db, c, view(c), key)
 end
 
 ---How many members have from <= key < to.
@@ -281,22 +240,23 @@ end
 ---@param to string
 ---@return integer
 function M.count_range(db, c, from, to)
+  local z = view(c)
   if from >= to then
     return 0
   elseif c.more == 0 then
-    local z = view(c)
-    return db.store:count(z.scores .. from, z.scores .. to)
+    return db.store:count(rows_between(z, from, to))
   end
-  return M.count_before(db, c, to) - M.count_before(db, c, from)
+  return ranks.rank(db, c, z, to) - ranks.rank(db, c, z, from)
 end
 
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
----@param member string
+---@param member any  a string or a view
 ---@return integer? rank  from 0
 function M.rank(db, c, member)
-  local bytes = db.members:get(view(c).members, member)
-  return bytes and M.count_before(db, c, bytes .. member)
+  local z = view(c)
+  local bytes = db.members:get(z.members, member)
+  return bytes and ranks.rank(db, c, z, bytes, member)
 end
 
 -- ---- many that go
@@ -322,22 +282,35 @@ local function cut(db, c, z, from, to, limit, offset, reverse)
   return count
 end
 
----What takes the place of a lunode.scored's `collect` in `range` and `by_rank`: the members go, and are counted.
+---Removes the members with from <= key < to.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
----@return fun(result: {count: integer}, from: string, to: string, skip: integer, limit?: integer, offset?: integer,
----  reverse?: boolean)
-function M.cutter(db, c)
-  return function(result, from, to, skip, limit, offset, reverse)
-    local z = view(c)
-    local past = to < z.scores_past and sub(to, skip + 1) or PAST_ALL
-    if c.count > FEW and (limit or c.count) >= c.count and (offset or 0) == 0
-      and M.count_range(db, c, sub(from, skip + 1), past) == c.count then
-      result.count = clear(db, c)
-    else
-      result.count = cut(db, c, z, from, to, limit, offset, reverse)
-    end
+---@param from string
+---@param to string
+---@return integer removed
+function M.remove_range(db, c, from, to)
+  local z = view(c)
+  local first, past = rows_between(z, from, to)
+  local found = db.store:count(first, past, FEW + 1)
+  if found > FEW and M.count_range(db, c, from, to) == c.count then
+    return clear(db, c)
   end
+  return found > 0 and cut(db, c, z, first, past) or 0
+end
+
+---Removes the members with first <= rank <= last, both between 0 and the count.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param first integer
+---@param last integer
+---@return integer removed
+function M.remove_ranks(db, c, first, last)
+  local z, limit = view(c), last - first + 1
+  if limit > FEW and limit == c.count then
+    return clear(db, c)
+  end
+  local from, past, offset = rows_from(db, c, z, first, false)
+  return cut(db, c, z, from, past, limit, offset, false)
 end
 
 -- As pop: many of them.

@@ -119,71 +119,74 @@ function M.cut(db, c, low, high, count)
   if not c.dirty then
     collections:make_dirty(c)
   end
-  M.write(db.store, c)
-  local prefix = c.prefix .. NODE
-  local gone = db.store:collect(prefix .. low, prefix .. high .. "\0", "keys", nil, #prefix)
-  for i = 1, #gone do
-    remove_node(db, c, ranks, gone[i])
+  if not db.format_4 then -- older members write these rows here, and the digests must agree
+    M.write(db, c)
   end
-  ranks:add(collections.command, low, #gone - count)
+  local node = ranks:at(high)
+  while node and node >= low do
+    remove_node(db, c, ranks, node)
+    node, count = ranks:at(high), count - 1
+  end
+  ranks:add(collections.command, low, -count)
 end
 
 -- ---- for the collection
 
 ---Writes the rows of the nodes that have changed, at the end of the log's entry.
----@param store lunode.store_handle
+---@param db lunode.kv.db
 ---@param c lunode.kv.collection
-function M.save(store, c)
-  M.write(store, c)
+function M.save(db, c)
+  M.write(db, c)
   c.ranks:saved()
 end
 
 ---The same for who reads the rows before: they count as not written yet, as a rollback would take them back.
----@param store lunode.store_handle
+---@param db lunode.kv.db
 ---@param c lunode.kv.collection
-function M.write(store, c)
-  local rows = c.ranks:unsaved(c.prefix .. NODE)
-  for i = 1, #rows, 2 do
-    store:put(rows[i], rows[i + 1])
-  end
+function M.write(db, c)
+  c.ranks:write(db.members, c.prefix .. NODE)
 end
 
 -- ---- questions
 
----How many members come before `key`.
+local NO_NODES = nodes.new()
+
+local function nodes_of(db, c)
+  return c.more > 0 and (c.ranks or load(db, c)) or NO_NODES
+end
+
+---How many members come before a key.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
 ---@param z lunode.kv.zset
----@param key string
+---@param key any      a string or a view
+---@param member? any  what follows `key`, if that is only a score
 ---@return integer
-function M.rank(db, c, z, key)
-  local ranks = c.more > 0 and (c.ranks or load(db, c))
-  local node, before
-  if ranks then
-    node, before = ranks:at(key)
-  end
-  if not node then
-    return db.store:count(z.scores, z.scores .. key)
-  end
-  return c.count - ranks:sum() + before + db.store:count(z.scores .. node, z.scores .. key)
+function M.rank(db, c, z, key, member)
+  return nodes_of(db, c):rank(db.members, z.scores, c.count, key, member)
 end
 
----A node from which the member with this rank is not far.
+---Where a scan begins that soon reaches the member with this rank.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
 ---@param rank integer
----@return string key, integer offset  the member is so many members behind the first one at or behind `key`
-function M.seek(db, c, rank)
-  local ranks = c.more > 0 and (c.ranks or load(db, c))
-  local rest = ranks and rank - (c.count - ranks:sum()) or -1
-  if rest < 0 then
-    return "", rank
+---@param reverse boolean?  the scan goes backwards, and the rank counts from the end
+---@return string? key      of a node; nil: the end of the set that the scan comes from
+---@return integer offset   members that the scan passes first
+function M.seek(db, c, rank, reverse)
+  local ranks = nodes_of(db, c)
+  local sum = ranks:sum()
+  local position = reverse and sum - 1 - rank or rank - (c.count - sum) -- from the first node on
+  local node, before, span = nil, position - rank, 0
+  if position >= 0 then
+    node, before, span = ranks:with(position)
+    assert(node, "the ranks of a sorted set do not add up")
   end
-  local node, before = ranks:with(rest)
-  if not node then
-    error("the ranks of a sorted set do not add up")
+  if not reverse then
+    return node, position - before
   end
-  return node, rest - before
+  local past = node and before + span or 0
+  return (ranks:with(past)), past - 1 - position
 end
 
 return M
