@@ -20,6 +20,8 @@ local function kinds(name)
     long("ZADD " .. name .. ":zset:small", 5, "%d.5 m%d"), long("ZADD " .. name .. ":zset:128", 128, "%d m%d"),
     long("ZADD " .. name .. ":zset:129", 129, "%d m%d"), long("ZADD " .. name .. ":zset:140", 140, "-%d m%d"),
     ("SET %s:string:5000 %s\n"):format(name, ("x"):rep(5000)),
+    ("SET %s:string:chunked %s PXAT 4102444800010\n"):format(name, ("x"):rep(40000)),
+    ("SETBIT %s:string:sparse 800000 0\n"):format(name),
     ("HSET %s:hash:wide f %s g h\n"):format(name, ("x"):rep(300)),
     ("RPUSH %s:list:wide %s a %s\n"):format(name, ("x"):rep(65), ("y"):rep(9000)),
     ("SADD %s:set:wide %s a\n"):format(name, ("x"):rep(65)),

@@ -165,21 +165,57 @@ describe("a script", function()
       end)
     end
 
-    it("is ended sooner where its commands go through large values, however short their replies are", function()
-      client("SETRANGE", "text", "1000000", "x")
-      for i = 1, 1000 do
-        client("SADD", "set", tostring(i))
-        client("SET", "k" .. i, "v")
-      end
-      for _, call in ipairs {
-        "'getrange', 'text', 0, 1", "'bitcount', 'text'", "'append', 'text', 'x'", "'sintercard', 2, 'set', 'set'",
-        "'sunionstore', 'other', 'set'", "'sort', 'set', 'limit', 0, 1", "'keys', 'none'",
+    describe("is charged", function()
+      local THROUGH_ALL = {
+        "'bitcount', 'text'", "'bitpos', 'text', 1", "'getrange', 'text', 0, -1", "'bitop', 'not', 'other', 'text'",
+        "'sintercard', 2, 'set', 'set'", "'sunionstore', 'other', 'set'", "'sdiff', 'set', 'set'",
+        "'zrangestore', 'other', 'zset', 0, -1", "'sort', 'set', 'limit', 0, 1", "'lrem', 'list', 0, 'none'",
+        "'lpos', 'list', 'none'", "'linsert', 'list', 'after', 'last', 'x'", "'keys', 'none'",
         "'scan', 0, 'match', 'none', 'count', 1000",
-      } do
-        local text = "for i = 1, %d do redis.call(" .. call .. ") end return 'done'"
-        assert.equal("done", client("EVAL", text:format(2), "0"))
-        assert.matches("^ERR the script was ended and undone", client:err("EVAL", text:format(40), "0"))
+      }
+      local THROUGH_LITTLE = {
+        "'getrange', 'text', 0, 1", "'append', 'text', 'x'", "'getbit', 'text', i", "'strlen', 'text'",
+        "'bitcount', 'text', 0, 100", "'bitpos', 'text', 0", "'setbit', 'text', i, 0", "'lrem', 'list', 1, 'e'",
+        "'lpos', 'list', 'last', 'rank', -1", "'sinter', 'set', 'tiny'", "'sdiff', 'tiny', 'set'",
+        "'zinterstore', 'other', 2, 'zset', 'tiny'", "'zrangestore', 'other', 'zset', 0, 1",
+      }
+
+      local function fill()
+        client("SETRANGE", "text", "1000000", "x")
+        for i = 1, 1000 do
+          client("SADD", "set", tostring(i))
+          client("ZADD", "zset", "1", tostring(i))
+          client("RPUSH", "list", "e", "e", "e", "e", "e", "e", "e", "e", "e", "e")
+          client("SET", "k" .. i, "v")
+        end
+        client("RPUSH", "list", "last")
+        client("SADD", "tiny", "1")
       end
+
+      local function repeated(call, count)
+        local reply = client("EVAL", ("for i = 1, %d do redis.call(%s) end return 'done'"):format(count, call), "0")
+        return reply.err and reply.err:match "^ERR the script was (ended) and undone" or reply
+      end
+
+      it("for the part of a value that a command goes through, however short its reply is", function()
+        fill()
+        for _, call in ipairs(THROUGH_ALL) do
+          assert.equal("ended", repeated(call, 40), call)
+          assert.equal("done", repeated(call, 1), call)
+        end
+        for _, call in ipairs(THROUGH_LITTLE) do
+          assert.equal("done", repeated(call, 400), call)
+        end
+      end)
+
+      it("for the whole size of its keys in entries before keys format 4", function()
+        node.db.format_4, node.db.use_format_4 = false, function() end
+        fill()
+        for _, call in ipairs(THROUGH_LITTLE) do
+          assert.equal("done", repeated(call, 1), call)
+          assert.equal("ended", repeated(call, 40), call)
+        end
+      end)
     end)
 
     it("is ended where a command fails again and again", function()

@@ -124,8 +124,9 @@ local function key_row(row, value)
   local kind = keys.TYPE_NAMES[keys.type(value)] or "of an unknown type"
   local payload = value:sub(keys.payload_start(value))
   if keys.is_collection(value) and #payload == 26 then
-    local home, version, count = keys.collection(value)
-    payload = ("of %d elements, version %d in slot %d"):format(count, version, home)
+    local home, version, count, more = keys.collection(value)
+    local size = keys.is_chunked_string(value) and ("%d bytes in %d chunks"):format(more, count) or count .. " elements"
+    payload = ("of %s, version %d in slot %d"):format(size, version, home)
   elseif keys.is_packed(value) and payload ~= "" then
     payload = ("of %d elements %s"):format(keys.count(value), quote(payload:sub(2)))
   else

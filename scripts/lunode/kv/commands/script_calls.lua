@@ -144,13 +144,18 @@ function M.new(node)
       node.tracking:saw_in_script(self.client, entry, list(a, b, c))
     end
     ctx.script_call = (entry.custom or entry.may_replicate) and self.state:calls() or 0
-    if not (entry.write or entry.custom and db.writing) then
-      return run_reader(entry, handler, a, b, c)
+    local touched, value = db.touched
+    if entry.write or entry.custom and db.writing then
+      caller, changes, opened = entry, db.changes, db.collections.opened_count
+      value = executor:run(entry, handler, a, b, c)
+      if executor.watched and db.changes > changes then
+        self.touched[#self.touched + 1] = { entry, list(a, b, c), db.number }
+      end
+    else
+      value = run_reader(entry, handler, a, b, c)
     end
-    caller, changes, opened = entry, db.changes, db.collections.opened_count
-    local value = executor:run(entry, handler, a, b, c)
-    if executor.watched and db.changes > changes then
-      self.touched[#self.touched + 1] = { entry, list(a, b, c), db.number }
+    if entry.cost then
+      self.state:spend(script_costs.after(db, entry, touched, value))
     end
     return value
   end

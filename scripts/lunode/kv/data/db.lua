@@ -36,6 +36,7 @@ local M = {}
 ---@field keys integer     how many there are, expired ones that nobody met yet included
 ---@field expires integer  how many of them have an expiry
 ---@field walked integer   bytes that `walk` has passed: what that costs a script (kv.commands.script_costs)
+---@field touched integer  the same for bytes of strings and lists that commands have gone through
 ---@field hits integer     lookups of reading commands that found a key
 ---@field misses integer
 ---@field expired integer  keys deleted because their time had come
@@ -159,6 +160,7 @@ function M.open(store, replicated)
     now = 0,
     hits = 0,
     walked = 0,
+    touched = 0,
     misses = 0,
     expired = 0,
     expired_fields = 0,

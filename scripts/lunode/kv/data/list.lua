@@ -8,6 +8,8 @@ local list_rows = require "lunode.kv.data.list_rows"
 
 local M = {}
 
+local TOUCHED_BYTES = 128 -- that are copied in the time that one element takes
+
 local LIST = keys.LIST
 
 -- The first number of a new list says how its elements lie: each in a row, or many in one, or some, as they are long.
@@ -117,6 +119,12 @@ function M.reply(db, c, first, last, reverse)
   return db.chunks:reply(c.prefix, c.more + (reverse and last or first), last - first + 1, reverse) or error(MISSING, 0)
 end
 
+-- Counts elements that were compared or moved, for kv.commands.script_costs. A list that could be small counts nothing,
+-- so that the sum does not depend on its form.
+local function touch(db, c, count)
+  db.touched = db.touched + (c.count > keys.MOST_PACKED and count * TOUCHED_BYTES or 0)
+end
+
 ---Where a value is, from the first element on or from the last one.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
@@ -133,6 +141,8 @@ function M.find(db, c, value, limit, reverse, most)
   for i = 1, #found do
     found[i] = found[i] - first
   end
+  local last = limit > 0 and found[limit]
+  touch(db, c, last and (reverse and count - last or last + 1) or math.min(most or count, count))
   return found
 end
 
@@ -228,6 +238,7 @@ end
 ---@param position integer
 ---@param value string
 function M.insert(db, c, position, value)
+  touch(db, c, math.min(position, c.count - position))
   if has_rows(c) then
     return list_rows.insert(db, c, position, value)
   end
@@ -240,6 +251,7 @@ end
 ---@param c lunode.kv.collection
 ---@param positions integer[]  in order
 function M.remove(db, c, positions)
+  touch(db, c, math.min(positions[#positions], c.count - positions[1]))
   if has_rows(c) then
     return list_rows.remove(db, c, positions)
   end

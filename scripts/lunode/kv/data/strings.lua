@@ -34,7 +34,9 @@ function M.read(db, value, offset, count)
   count = math.min(count, M.length(value) - offset)
   if not value or count <= 0 then
     return ""
-  elseif is_chunked(value) then
+  end
+  db.touched = db.touched + count
+  if is_chunked(value) then
     return db.store:read_span(keys.element_prefix(keys.collection(value)), CHUNK, offset, count)
   end
   local start = payload_start(value) + offset
@@ -120,6 +122,7 @@ local function patch_chunks(db, value, patches)
   for i = 1, #patches, 2 do
     count = count + db.store:write_span(prefix, CHUNK, patches[i], patches[i + 1])
     length = math.max(length, patches[i] + #patches[i + 1])
+    db.touched = db.touched + CHUNK + #patches[i + 1]
   end
   return keys.collection_value(keys.STRING, keys.expiry(value), home, version, count, length)
 end
@@ -137,6 +140,7 @@ function M.write(db, row, old, patches)
     if not db.format_4 or math.max(#value - start + 1, reach) <= MAX_INLINE then
       for i = 1, #patches, 2 do
         value = bits.write(value, start - 1 + patches[i], patches[i + 1] --[[@as string]])
+        db.touched = db.touched + #value
       end
       return db:put(row, old, value)
     end
