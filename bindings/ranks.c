@@ -282,7 +282,8 @@ static int ranks_rank(lua_State *L) {
         before = count - ln_ranks_sum(ranks) + node.before;
         append(L, &from, node.key, node.klen);
     }
-    lua_pushinteger(L, (lua_Integer)(before + count_rows(L, store, &from, &to)));
+    before += count_rows(L, store, &from, &to);
+    lua_pushinteger(L, (lua_Integer)before);
     return 1;
 }
 

@@ -62,9 +62,10 @@ local function read(self, name)
 end
 
 ---The CPU time of all its threads.
+---@param is_busy? boolean  it is under load, so an error of a scheduler tick is accepted
 ---@return number seconds
-function methods:cpu()
-  while read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread only at its next tick
+function methods:cpu(is_busy)
+  while not is_busy and read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread only at its next tick
     task.sleep(0.0002)
   end
   if tonumber(read(self, "status"):match "Threads:%s*(%d+)") ~= #self.threads then
