@@ -38,10 +38,7 @@ local RECORD_BYTES = 200 -- the cost of a record, besides its strings
 ---@field move integer?
 ---@field to string?  the group that has taken the slots; nil: they have arrived here
 
----@class lunode.kv.shard_queue
----@field first integer
----@field last integer
----@field [integer] lunode.kv.shard_record
+---@alias lunode.kv.shard_queue {first: integer, last: integer, [integer]: lunode.kv.shard_record}
 
 ---@class lunode.kv.shard_history
 ---@field private groups lunode.kv.groups
