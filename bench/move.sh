@@ -1,6 +1,14 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # What bench/run move starts: etcd, and two groups of three members. bench/move.lua has the load. Sourced.
 
+start_member() { # GROUP MEMBER OPTION...
+  group=$1 member=$2 redirect=$(cat "$work/$2/redirect")
+  shift 2
+  launch "$member" "$lunode" kv --id "$member" --listen "$(address_of "$member")" --data "$work/$member/data" \
+    --cluster-listen "$(cat "$work/$member/peer")" --redirect-port "${redirect##*:}" \
+    --topology "http://$(address_of etcd)" --group "$group" "$@"
+}
+
 start_group() { # GROUP
   members=
   for member in "$1-1" "$1-2" "$1-3"; do
@@ -8,12 +16,15 @@ start_group() { # GROUP
     members=$members${members:+,}$member=$(cat "$work/$member/peer")
   done
   for member in "$1-1" "$1-2" "$1-3"; do
-    redirect=$(cat "$work/$member/redirect")
-    launch "$member" "$lunode" kv --id "$member" --listen "$(address_of "$member")" --data "$work/$member/data" \
-      --cluster-listen "$(cat "$work/$member/peer")" --cluster-init "$members" --redirect-port "${redirect##*:}" \
-      --topology "http://$(address_of etcd)" --group "$1" --log-level warn
+    start_member "$1" "$member" --cluster-init "$members" --log-level warn
   done
   "$lunode" cluster wait --node "$(address_of "$1-1")" >/dev/null || lost "$1"
+}
+
+run_phase() { # PHASE MEMBER
+  # shellcheck disable=SC2046 # one argument for each process
+  "$lunode" run bench/move.lua "$1" "$(address_of "$2")" "$(cat "$work/$2/redirect")" "$megabytes" \
+    $(cat "$work"/g*/pid) || lost g
 }
 
 bench_move() {
@@ -24,5 +35,14 @@ bench_move() {
   start_group g1
   start_group g2
   "$lunode" cluster add-group g1 --yes --node "$(address_of g1-1)" >/dev/null || lost g1
-  "$lunode" run bench/move.lua "$(address_of g1-1)" "$(cat "$work/g1-1/redirect")" "$megabytes" || lost g
+  run_phase fill g1-1
+  run_phase idle g2-1
+  give_ports g2-4
+  start_member g2 g2-4 --join "$(cat "$work/g2-1/peer")"
+  run_phase snapshot g2-4
+  [ "$only" != idle ] || return 0
+  "$lunode" cluster remove g2-4 --node "$(address_of g2-1)" >/dev/null || lost g2
+  stop "$(pid_of g2-4)"
+  rm "$work/g2-4/pid"
+  run_phase busy g2-1
 }

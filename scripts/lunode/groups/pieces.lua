@@ -16,40 +16,35 @@ M.BYTES = 64 << 10 -- of a piece, about: what clients write waits behind it. Whe
 M.MOST_TIMES = 16 -- … so many times as much
 M.LARGEST = 4 << 20 -- of a value, and so of a piece, too
 
-local function add_row(list, what, key, value)
-  list[#list + 1] = OP:pack(what, key, sub(value, 1, M.LARGEST))
-  for at = M.LARGEST + 1, #value, M.LARGEST do
-    list[#list + 1] = OP:pack("m", key, sub(value, at, at + M.LARGEST - 1))
-  end
-end
+local HEAD = ">c1s4I4" -- of OP, without the value: packing a value would copy it once more
 
 ---The next piece of what is to be sent.
----@param list string[]  parts that were made and did not fit into the last piece; those that are left stay in it
+---@param rest string[]  the parts of a large value that did not fit into the last piece; those that are left stay in it
 ---@param next_change fun(): string?, string?, string?  "p" or "n", key, value; "d", key; "r", from, to; nil: no more
 ---@param most integer  bytes, about
 ---@return string piece  "": there is nothing
-function M.make(list, next_change, most)
-  local bytes, count = 0, 0
-  while true do
-    while list[count + 1] and bytes < most do
-      count = count + 1
-      bytes = bytes + #list[count]
+function M.make(rest, next_change, most)
+  local list, count, bytes = {}, 0, 0
+  while bytes < most do
+    local head, value = "", rest[1] and table.remove(rest, 1)
+    if not value then
+      local what, key
+      what, key, value = next_change()
+      if not what then
+        break
+      end
+      value = value or ""
+      if #value > M.LARGEST and what ~= "r" then
+        for at = M.LARGEST + 1, #value, M.LARGEST do
+          rest[#rest + 1] = OP:pack("m", key, sub(value, at, at + M.LARGEST - 1))
+        end
+        value = sub(value, 1, M.LARGEST)
+      end
+      head = HEAD:pack(what, key, #value)
     end
-    if bytes >= most then
-      break
-    end
-    local what, key, value = next_change()
-    if not what then
-      break
-    elseif what == "p" or what == "n" then
-      add_row(list, what, key, value)
-    else
-      list[#list + 1] = OP:pack(what, key, value or "")
-    end
+    list[count + 1], list[count + 2], count, bytes = head, value, count + 2, bytes + #head + #value
   end
-  local piece = table.concat(list, "", 1, count)
-  table.move(list, count + 1, #list + count, 1)
-  return piece
+  return table.concat(list)
 end
 
 return M

@@ -11,7 +11,8 @@ local M = {}
 
 local FIRST_PART = 64 -- slots that are copied together; from then on, as many as have about so many bytes:
 local PART_BYTES, MOST_SLOTS = 16 << 20, 1024
-local AHEAD = 2 -- pieces on their way into the log: what clients write waits behind them
+local IDLE_FACTOR = 4 -- without clients, parts are so many times as large: a handover drains the pipeline
+local AHEAD = 2 -- pieces on their way into the log: what clients write waits behind them. Twice as many without clients
 local AGAIN = 1 -- seconds after a failure
 local WAY, MOST_REST = 3, 0.1 -- a move rests for so many times as long as a piece was late; seconds
 local SLOWER = 1.01 -- with each piece it may be that all takes longer now
@@ -60,7 +61,7 @@ function methods:find_part()
           end
           return {
             move = move.id, from = move.from, first = first, last = last, bytes = 0, backlog = math.maxinteger,
-            stalls = 0, hurries = false,
+            stalls = 0, hurries = false, is_idle = false,
           }
         end
       end
@@ -161,7 +162,7 @@ end
 --
 -- Nobody serves the slots while the last backlog is copied, so they leave only when the copy has caught up.
 local function pull(self, part, number)
-  local moves, on_way, n = self.moves, task.semaphore(AHEAD), 0
+  local moves, on_way, n = self.moves, task.semaphore(2 * AHEAD), 0
   local what, have_left, is_whole = "NEXT", false, true
   local own = idle.new(self.groups)
   repeat
@@ -180,10 +181,15 @@ local function pull(self, part, number)
     local piece, left, this = reply[1], reply[2], n
     part.bytes = part.bytes + #piece
     spend(self, #piece, began)
-    on_way:acquire()
+    local permits = part.is_idle and 1 or 2
+    for _ = 1, permits do
+      on_way:acquire()
+    end
     moves:log("rows", { number, n, piece }, function()
       is_whole = is_whole and transitions.copy(self.groups:store()).n >= this
-      on_way:release()
+      for _ = 1, permits do
+        on_way:release()
+      end
     end)
     have_left = have_left or what == "LEAVE"
     note_backlog(part, left)
@@ -198,7 +204,8 @@ local function pull(self, part, number)
     elseif part.hurries then -- the next part waits for the bytes that exceed the rate
       enlarge(self)
     elseif not have_left then -- else nobody serves them: quickly now
-      if own:look() and reply[4] == 1 then
+      part.is_idle = own:look() and reply[4] == 1
+      if part.is_idle then
         enlarge(self)
       elseif left == math.maxinteger and self.bytes == pieces.BYTES then -- then it is a whole one of the usual size
         give_way(self, loop.now() - began)
@@ -212,9 +219,10 @@ local function pull(self, part, number)
 end
 
 -- Each part costs both groups some entries, whatever is in it.
-local function next_size(slots, bytes)
-  local fit = slots * PART_BYTES // math.max(bytes, 1)
-  return math.max(1, math.min(fit, 2 * slots, MOST_SLOTS))
+local function next_size(slots, part)
+  local factor = part.is_idle and IDLE_FACTOR or 1
+  local fit = slots * factor * PART_BYTES // math.max(part.bytes, 1)
+  return math.max(1, math.min(fit, 2 * factor * slots, factor * MOST_SLOTS))
 end
 
 -- A number that no other copy has. To count on is not enough: a new leader may not have applied the last copy that the
@@ -262,7 +270,7 @@ function methods:bring(part)
     moves:log_and_wait("refuse", { number })
     return nil, err
   end
-  self.slots = next_size(self.slots, part.bytes)
+  self.slots = next_size(self.slots, part)
   moves:log_and_wait("take", { number, n })
   return transitions.taken(groups:store(), number) ~= nil or nil, "the copy could not be taken"
 end

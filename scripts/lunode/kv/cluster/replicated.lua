@@ -169,7 +169,9 @@ local function close_proposal(self)
   local proposal = self.filling
   if proposal then
     self.filling = nil
-    proposal.payload, proposal.chunks, proposal.arrived = table.concat(proposal.chunks), nil, self.reads.arrived
+    local chunks = proposal.chunks -- a single one may be megabytes, which table.concat would copy twice
+    proposal.payload = #chunks == 1 and chunks[1] or table.concat(chunks)
+    proposal.chunks, proposal.arrived = nil, self.reads.arrived
     self.proposals:add(proposal)
   end
 end
