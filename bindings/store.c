@@ -626,7 +626,7 @@ static int store_mark_use(lua_State *L) {
     struct ln_store *store = check_store(L)->store;
     lua_Integer mark = luaL_checkinteger(L, 2);
     luaL_argcheck(L, mark >= 0 && mark <= UINT32_MAX, 2, "a number of 32 bits expected");
-    return push_result(L, ln_store_mark_use(store, (uint32_t)mark), NULL);
+    return push_result(L, ln_store_mark_use(store, (uint32_t)mark, lua_toboolean(L, 3)), NULL);
 }
 
 static int store_last_use(lua_State *L) {

@@ -21,6 +21,7 @@ local NOTES = {
   ["client|reply"] = "QUIT closes also where it gets no reply; subscriptions of a transaction are not confirmed then",
   ["client|list"] = "sizes of buffers that a node has none of are 0",
   ["cluster|myshardid"] = "the same on all members of a cluster or group",
+  ["client|no-touch"] = "applies to reads, but not to those that a node forwards to another shard",
   ["client|no-evict"] = "kept out of `maxmemory-clients`",
   ["config|get"] = "every parameter of Redis 7.0",
   ["config|set"] = "every parameter; those that mean nothing here (child processes, replicas, …) are checked, kept and "
@@ -58,7 +59,9 @@ local NOTES = {
   exec = "EXECABORT if the user has lost the permission for a queued command, where Redis refuses that command alone",
   move = "of a large collection as COPY; not in a cluster",
   ["object|encoding"] = "what Redis chooses for such a value when it is set as a whole",
-  ["object|idletime"] = "always 0",
+  ["object|idletime"] = "since the last write, or the last read on the member that answers (also by TTL, TYPE or "
+    .. "EXISTS), at most since its start. It can be too low for a key that shares its mark with a busier row: one of "
+    .. "65,536 marks until the first call, then of two million. In a script that may write, it is 0",
   ["object|refcount"] = "as in Redis for new values; nothing is shared here",
   pfcount = "the estimate is kept with the value by a node that runs alone, and does not sync each write",
   pfdebug = "for tests of Redis's own",

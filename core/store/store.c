@@ -363,22 +363,30 @@ bool ln_store_look(const struct ln_store *s, uint64_t hash, const void *key, siz
 
 static void use(struct ln_store *s, uint64_t hash) {
     if (s->uses)
-        s->uses[hash % LN_STORE_USES] = s->use_mark;
+        s->uses[hash & s->use_mask] = s->use_mark;
 }
 
-int ln_store_mark_use(struct ln_store *s, uint32_t mark) {
+int ln_store_mark_use(struct ln_store *s, uint32_t mark, bool small) {
+    size_t places = small ? LN_STORE_FEW_USES : LN_STORE_USES;
     s->use_mark = mark;
     if (mark == 0) {
         free(s->uses);
         s->uses = NULL;
-    } else if (!s->uses) {
-        s->uses = calloc(LN_STORE_USES, sizeof *s->uses);
+    } else if (!s->uses || s->use_mask < places - 1) {
+        uint32_t *uses = calloc(places, sizeof *uses);
+        if (!uses)
+            return -ENOMEM;
+        for (size_t i = 0; s->uses && i < places; i++)
+            uses[i] = s->uses[i & s->use_mask];
+        free(s->uses);
+        s->uses = uses;
+        s->use_mask = places - 1;
     }
-    return mark == 0 || s->uses ? LN_OK : -ENOMEM;
+    return LN_OK;
 }
 
 uint32_t ln_store_last_use(const struct ln_store *s, const void *key, size_t klen) {
-    return s->uses ? s->uses[ln_store_hash(s, key, klen) % LN_STORE_USES] : 0;
+    return s->uses ? s->uses[ln_store_hash(s, key, klen) & s->use_mask] : 0;
 }
 
 int ln_store_get(struct ln_store *s, const void *key, size_t klen, struct ln_detail *detail,

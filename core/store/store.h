@@ -306,8 +306,9 @@ uint64_t ln_store_digest(struct ln_store *s);
 
 /* From now on each row that is read or written remembers `mark`, until there is another one; 0: no
  * more, and all is forgotten. It is a table of 8 MB, in which several rows may share a place: they
- * seem to be used when one of them is. LN_OK, -ENOMEM. */
-int ln_store_mark_use(struct ln_store *s, uint32_t mark);
+ * seem to be used when one of them is. With `small`, a new table has 256 KB; it grows, with
+ * its marks, at the first call without. LN_OK, -ENOMEM. */
+int ln_store_mark_use(struct ln_store *s, uint32_t mark, bool small);
 
 /* 0: not since marks began. */
 uint32_t ln_store_last_use(const struct ln_store *s, const void *key, size_t klen);

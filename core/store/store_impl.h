@@ -20,6 +20,7 @@ enum {
     LN_STORE_BLOCKS = 8,     /* part of the cache that the engine has for its blocks */
     LN_STORE_RANGES = 4096,  /* deleted ranges at which an overlay is flushed, whatever its size */
     LN_STORE_USES = 1 << 21, /* places of the table that says when rows were last used */
+    LN_STORE_FEW_USES = 1 << 16,
 };
 
 /* An overlay, and who needs it: the store, and snapshots.
@@ -151,7 +152,8 @@ struct ln_store {
     struct ln_scan *scans; /* all that are open on the store itself */
     struct ln_snapshot *snapshots;
     struct ln_tracker *trackers;
-    uint32_t *uses; /* NULL, or a mark for each place */
+    uint32_t *uses;  /* NULL, or a mark for each place */
+    size_t use_mask; /* its places, less one */
     uint32_t use_mark;
     bool digesting;
     uint64_t digest, digest_at_mark;

@@ -59,7 +59,7 @@ local function contract(world, engine)
     local s = new()
     s:put("before", "1")
     assert.equal(0, s:last_use("before"))
-    assert.is_true(s:mark_use(1))
+    assert.is_true(s:mark_use(1, true)) -- the next call makes the table grow
     assert.equal(0, s:last_use("before"))
     s:put("written", "1")
     s:get "before"

@@ -23,6 +23,8 @@ local function fill(backwards)
   client:call(table.unpack(backwards and hash or list))
   client:call(table.unpack(zset))
   client:call(table.unpack(backwards and list or hash))
+  client:call("HPEXPIREAT", "hash", backwards and 4102444800000 or 4102444800002, "FIELDS", 2, "f1", "f2")
+  client:call("HPEXPIREAT", "hash", 4102444800001, "FIELDS", 3, "f1", "f2", "f3")
   assert.equal(0, node:stop())
   return dir
 end
@@ -54,7 +56,7 @@ describe("the canonical rows of a kv store", function()
         counts[key], list[#list + 1] = counts[key] + 1, key == "list" and row[2] or nil
       end
     end
-    assert.same({ list = 500, zset = 1000, hash = 500 }, counts)
+    assert.same({ list = 500, zset = 1000, hash = 500 + 2 * 3 }, counts)
     for i = 1, 500 do
       assert.equal(element(i), list[i])
     end

@@ -2,6 +2,7 @@
 local check_rows = require "lunode.cli.check_rows"
 local fake_node = require "spec.kv.fake_node"
 local prng = require "spec.support.prng"
+local readable = require "lunode.cli.readable"
 local resp = require "lunode.resp"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
@@ -208,6 +209,21 @@ describe("hash fields with deadlines", function()
       reclaim(node)
       assert.same({ {}, {} }, { rows(node) })
     end
+  end)
+
+  it("are shown by lunode dump, and lunode check reports a missing row", function()
+    local node, client = start()
+    fill(client, "h", 1, 5)
+    node:reopen()
+    local shown = {}
+    for row, value in node.db.store:scan("", "\x40") do
+      if readable.is_deadline(row) then
+        shown[#shown + 1] = readable.row(row, value):match ": (.*)"
+        node.db.store:delete(row)
+        assert.equal(#shown % 2, #check_rows.check(node.db.store, tostring, function() end).damages)
+      end
+    end
+    assert.same({ '"f1" 2023-11-14T22:13:20.005Z', '"f1" 2023-11-14T22:13:20.005Z' }, shown)
   end)
 
   it("notify subscribers, tracking clients and watchers", function()

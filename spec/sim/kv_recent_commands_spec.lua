@@ -48,6 +48,31 @@ describe("the commands of Redis 7.2 and 7.4", function()
     cluster:agree()
   end)
 
+  sim_it("report idle times, which OBJECT and a client with NO-TOUCH leave unchanged", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    local member, large = follower(cluster), { "SADD", "large" }
+    for i = 1, 200 do
+      large[2 + i] = i
+    end
+    local function is_idle()
+      local replies = ask(member, { "OBJECT", "IDLETIME", "text" }, { "OBJECT", "IDLETIME", "large" })
+      return { replies[1] >= 4 and replies[1] <= 8, replies[2] >= 4 and replies[2] <= 8 }
+    end
+    ask(member, { "SET", "text", "v" }, large)
+    assert.same({ false, false }, is_idle())
+    world:run(5)
+    ask(member, { "OBJECT", "ENCODING", "large" }, { "CLIENT", "NO-TOUCH", "ON" }, { "GET", "text" },
+      { "SISMEMBER", "large", 1 })
+    world:run(1.5)
+    assert.same({ true, true }, is_idle())
+    assert.same({ 0 }, ask(member, { "EVAL", "return redis.call('OBJECT', 'IDLETIME', 'text')", 0 }))
+    ask(member, { "SISMEMBER", "large", 1 })
+    assert.same({ true, false }, is_idle())
+    ask(member, { "CLIENT", "NO-TOUCH", "ON" }, { "TOUCH", "text" })
+    world:run(1.5)
+    assert.same({ false, false }, is_idle())
+  end)
+
   sim_it("work on each shard", { seeds = 1 }, function(world)
     local groups, ids = groups_kit.groups(world, { g1 = 1, g2 = 1 }), {}
     groups_kit.wait(world, groups)

@@ -13,6 +13,7 @@ local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local dispatch = require "lunode.kv.path.dispatch"
 local gate = require "lunode.kv.node.gate"
+local key_use = require "lunode.kv.node.key_use"
 local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -328,6 +329,8 @@ local function start_timers(node)
     stats_module.tick(node)
     if node.eviction then
       node.eviction:tick()
+    else
+      key_use.tick(node.db)
     end
     local due = node.db:find_due(node.ctx.now or node:read_clock())
     node.executor:select(due or 0)

@@ -2,6 +2,7 @@
 -- Redis chooses for such a value when it is new.
 local command = require "lunode.kv.command"
 local help = require "lunode.kv.commands.help"
+local key_use = require "lunode.kv.node.key_use"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local parameters = require "lunode.kv.node.parameters"
@@ -85,8 +86,10 @@ local function about_key(name, options)
     arity = 3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO", group = "generic", since = options.since,
     complexity = "O(1)", summary = options.summary, tips = { "nondeterministic_output" },
     run = function(ctx, key)
-      local _, value = ctx.db:find(key)
-      return value and options.run(ctx, value, key)
+      local idle = name == "IDLETIME" and not ctx.db.writing and key_use.idle_seconds(ctx.db, key)
+      local _ <close> = key_use.preserve(ctx.db, { key })
+      local value = select(2, ctx.db:find(key))
+      return value and (idle or options.run(ctx, value, key))
     end,
   })
 end
@@ -112,7 +115,7 @@ about_key("FREQ", {
 
 about_key("IDLETIME", {
   since = "2.2.3", summary = "Get the time since a Redis object was last accessed",
-  run = function()
+  run = function() -- in a logged command: members have different idle times
     return 0
   end,
 })

@@ -5,6 +5,7 @@
 --
 -- Keys lie on the disk, so the limit is one of their rows, which kv.node.key_bytes estimates.
 local key_bytes = require "lunode.kv.node.key_bytes"
+local key_use = require "lunode.kv.node.key_use"
 local keys = require "lunode.kv.keys"
 local logger = require "lunode.logger"
 local log_commands = require "lunode.kv.path.log_commands"
@@ -18,7 +19,6 @@ local MAX_NAMES = 1 << 20 -- bytes of their rows
 local VISITS = 4 -- keys that are visited for a candidate, where only some may go
 local SLACK = 0.02 -- of the limit: so much more is evicted than necessary, because each look costs
 local ROUNDS = 4 -- looks in a turn
-local MARKS = 10 -- a second, by which it is told when keys were used
 local LATE = 5 -- seconds after which the log is asked once more
 local PAUSE = 1 -- seconds where nothing may go
 local NEVER = 0xFFFFFFFF -- the idle time of a key that was not used since marks began
@@ -44,7 +44,6 @@ function M.update(node)
   local which, by = (settings["maxmemory-policy"] or "noeviction"):match "^(%a+)%-(%a+)$"
   if limit == 0 or not which then
     node.eviction, node.db.resized = nil, false
-    node.db.store:mark_use(0)
     return
   end
   node.eviction = setmetatable({
@@ -160,12 +159,9 @@ end
 ---To be called several times a second: values may grow while keys stay as many.
 function methods:tick()
   local db = self.node.db
-  for _, own in ipairs(db.list) do
-    own.collections:mark_used(own.kind)
-  end
+  key_use.mark_collections(db)
   self.bytes:tick() -- before the next mark, because it reads the rows that were written under this one
-  self.mark = math.floor(loop.now() * MARKS) + 1
-  db.store:mark_use(self.mark)
+  self.mark = key_use.advance(db, true)
 end
 
 -- Keys that were chosen.

@@ -15,6 +15,8 @@
 -- closed; the node lives.
 local acl = require "lunode.kv.acl"
 local errors = require "lunode.kv.errors"
+local getkeys = require "lunode.kv.path.getkeys"
+local key_use = require "lunode.kv.node.key_use"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local recordings = require "lunode.kv.custom.recording"
@@ -264,6 +266,15 @@ local function act_as(self, user)
   end })
 end
 
+-- For CLIENT NO-TOUCH.
+local function preserve_use(db, entry, args)
+  local names = {}
+  for i, key in ipairs(not entry.write and entry.name ~= "touch" and getkeys.find(entry, args) or {}) do
+    names[i] = args[key.at]
+  end
+  return key_use.preserve(db, names)
+end
+
 ---Runs a command for the session of ctx, or for nobody. Raises what it raises.
 ---@param entry lunode.kv.entry
 ---@param args string[]
@@ -274,6 +285,7 @@ function methods:perform(entry, args)
   if session and session.tracking then
     self.node.tracking:saw(session, entry, args)
   end
+  local _ <close> = session and session.no_touch and preserve_use(self.db, entry, args)
   local _ <close> = args.user and act_as(self, args.user)
   local value = self:run(entry, entry.run, args)
   if not entry.write then

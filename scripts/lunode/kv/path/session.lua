@@ -126,7 +126,7 @@ function methods:update()
   local node = self.node
   local gets_names = node.monitors.count > 0 or node.router.is_sharded -- they need all arguments as strings
   self.is_plain = not (gets_names or self.multi or self:is_listener() or self.silence or node.paused or node.lasting
-    or self.tracking or not self.authenticated or self.user or self.ticket)
+    or self.no_touch or self.tracking or not self.authenticated or self.user or self.ticket)
   self.special = self.is_busy or not self.is_plain
   if gets_names ~= self.gets_names then
     self.gets_names = gets_names
