@@ -169,6 +169,13 @@ describe("expired hash fields", function()
     end
   end)
 
+  sim_it("are reclaimed at more than one batch for each expiry interval", { seeds = 1 }, function(world)
+    local cluster, ask = start(world, { overlay = 1 << 24 })
+    ask("n1", { "HSET", "h", "stays", "v" }, fill("h", 5000, 1000))
+    world:run(1.7)
+    assert.equal(2, count_rows(cluster:is_up "n1"))
+  end)
+
   sim_it("abort a transaction that watches their key, before they are reclaimed", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     for _, name in ipairs(cluster.names) do

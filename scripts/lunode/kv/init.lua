@@ -85,6 +85,8 @@ local M = {}
 M.command = custom.command
 
 local EXPIRE_INTERVAL = 0.1
+-- A member's deletions are never done at once, so a leader that is this many milliseconds behind looks more often.
+local EXPIRE_LAG, EXPIRE_CATCH_UP = 300, 0.005
 local EXPIRE_RETRY = 60
 local CLOSE_GRACE = 5 -- seconds that clients have to take their last replies
 
@@ -336,7 +338,8 @@ local function start_timers(node)
     node.executor:select(due or 0)
     local done = due and node.writes:internal("expire")
     node.executor:select(0)
-    timer:again(done and 0 or EXPIRE_INTERVAL)
+    local lags = due and node.cluster and node.writes:leads() and node.db:find_due(node.db.now - EXPIRE_LAG)
+    timer:again(done and 0 or lags and EXPIRE_CATCH_UP or EXPIRE_INTERVAL)
   end)
   once.start(node)
 end
