@@ -42,6 +42,8 @@ local function kinds(name)
       HSET $:expires:hash f v
       PEXPIREAT $:expires:hash 4102444800002
       HSET $:expires:fields a 1 b 2 c 3
+      HEXPIRE $:expires:fields 1000000 FIELDS 1 a
+      HPEXPIRE $:expires:fields 1000000000 FIELDS 1 b
       HPEXPIREAT $:expires:fields 4102444800006 FIELDS 2 a b
       HEXPIREAT $:expires:fields 4102444801 GT FIELDS 1 a
       HPERSIST $:expires:fields FIELDS 1 b

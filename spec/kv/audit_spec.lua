@@ -27,6 +27,12 @@ local WRITTEN = {
   { "OBJECT", "IDLETIME", "audit:set" }, { "OBJECT", "REFCOUNT", "audit:set" }, { "OBJECT", "FREQ", "audit:set" },
   { "PING" }, { "ECHO", "a" }, { "SELECT", "1" }, { "ONCE", "id", "INCR", "audit:count" },
 }
+for _, name in ipairs { "HEXPIREAT", "HPEXPIREAT", "HPEXPIRE", "HEXPIRE" } do
+  WRITTEN[#WRITTEN + 1] = { name, "audit:hash", "4102444800" .. (name:find "^HP" and "000" or ""), "FIELDS", "1", "a" }
+end
+for _, name in ipairs { "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME", "HPERSIST" } do
+  WRITTEN[#WRITTEN + 1] = { name, "audit:hash", "FIELDS", "1", "a" }
+end
 
 local function all_entries()
   local list = {}

@@ -7,6 +7,11 @@ M.VERSION = "7.4.0"
 ---Added fields of CLIENT LIST and XINFO.
 M.FIELDS = { watch = true, ["lib-name"] = true, ["lib-ver"] = true, inactive = true, ["active-time"] = true }
 
+M.HASH_COMMANDS = {
+  hexpire = true, hexpireat = true, hexpiretime = true, hpersist = true, hpexpire = true, hpexpireat = true,
+  hpexpiretime = true, hpttl = true, httl = true,
+}
+
 ---Added options, as redis-cli shows them in a command's usage.
 M.OPTIONS = {
   ["client|kill"] = "|[MAXAGE maxage]", hscan = " [NOVALUES]", set = "|IFEQ comparison-value",

@@ -294,7 +294,13 @@ local rules = {
   end,
 
   -- Redis answers in the order of its hash table here, too.
-  ["COMMAND LIST"] = same_groups(1),
+  ["COMMAND LIST"] = function(a, b)
+    local theirs, ours = resp.decode(a), {}
+    for _, name in ipairs((resp.decode(b))) do
+      ours[#ours + 1] = (contains(theirs, name) or not beyond.HASH_COMMANDS[name]) and name or nil
+    end
+    return M.same_set(theirs, ours)
+  end,
 
   -- A line of MONITOR: it tells the time and the client, and we show the names of short commands in lower case.
   ["(MESSAGE)"] = function(a, b)

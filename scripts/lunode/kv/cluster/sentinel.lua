@@ -38,11 +38,11 @@ local function view_of(ctx)
   local view = { master = nil, is_up = true, replicas = {}, sentinels = {}, term = 0, quorum = 1 }
   local driver = node.cluster
   if not driver then
-    local host, port = node.host, node.port
+    view.master = { id = "", node_id = node.run_id, voter = true, host = node.host, port = node.port, up = true }
     if session and session.conn then -- the node may listen on all addresses, and on several ports
-      host, port = session.conn:sock()
+      local host, port = session.conn:sock()
+      view.master.host, view.master.port = host or node.host, math.tointeger(port) or node.port
     end
-    view.master = { id = "", node_id = node.run_id, voter = true, host = host, port = port, up = true }
     return view
   end
   local core, leader = driver.core, members.last_leader(node)
