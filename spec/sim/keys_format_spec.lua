@@ -2,6 +2,7 @@
 
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local keys = require "lunode.kv.keys"
+local kit = require "spec.sim.kv_kit"
 local moves_kit = require "spec.sim.moves_kit"
 
 -- Members whose id matches the pattern support entries up to format 3, until they are upgraded.
@@ -48,6 +49,8 @@ describe("keys format 4", function()
     local old = moving.groups.g2
     moving:move(16380, 16383, "g2", "g1")
     moving:wait()
+    local key, long = moves_kit.key(0), ("\0"):rep(keys.MAX_INLINE_STRING) .. "end"
+    assert.same({ #long }, kit.ask_at(world, moving.places[1], { "SETRANGE", key, keys.MAX_INLINE_STRING, "end" }))
     moving:move(0, 3, "g1", "g2")
     assert.is_false(moving:run(3))
     assert.matches("group g2 cannot read keys of format 4 yet", old:is_up("g2-1").groups.moves.trouble)
@@ -55,5 +58,6 @@ describe("keys format 4", function()
     upgrade(world, old, "g2-1")
     moving:wait()
     moving:agree()
+    assert.is_true(long == kit.ask_at(world, old.places[1], { "GET", key })[1])
   end)
 end)
