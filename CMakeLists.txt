@@ -395,6 +395,7 @@ set(BINDING_SOURCES
 # Lua 5.1 with what uses it, as one object: the names that both versions of Lua have are its own.
 add_library(lunode_script OBJECT
             bindings/script/function.c
+            bindings/script/kept.c
             bindings/script/msgpack.c
             bindings/script/pattern.c
             bindings/script/pool.c
@@ -421,7 +422,8 @@ foreach(name IN ITEMS CJSON BITOP STATIC)
 endforeach()
 add_custom_command(
   OUTPUT ${SCRIPT_OBJECT} ${SCRIPT_COPIES}
-  COMMAND ${CMAKE_LINKER} -r --wrap=luaS_newlstr -o ${SCRIPT_OBJECT} $<TARGET_OBJECTS:lunode_script> ${SCRIPT_ARCHIVES}
+  COMMAND ${CMAKE_LINKER} -r --wrap=luaS_newlstr --wrap=luaH_set --wrap=luaH_setnum -o ${SCRIPT_OBJECT}
+          $<TARGET_OBJECTS:lunode_script> ${SCRIPT_ARCHIVES}
   COMMAND ${CMAKE_OBJCOPY} ${SCRIPT_SYMBOLS} ${SCRIPT_OBJECT}
   DEPENDS lunode_script $<TARGET_OBJECTS:lunode_script>
   COMMAND_EXPAND_LISTS VERBATIM)

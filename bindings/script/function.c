@@ -172,17 +172,25 @@ static void lead_globals(lua_State *L, int place) {
     lua_pop(L, 2);
 }
 
-void ln_script_run_library(lua_State *L) {
+void ln_script_evaluate_library(lua_State *L) {
     struct ln_script *s = ln_script_of(L);
-    const struct ln_script_run *run = s->run;
     lua_newtable(L);
     lua_pushvalue(L, -1);
     lua_rawseti(L, LUA_REGISTRYINDEX, LN_SCRIPT_FUNCTIONS);
     lead_globals(L, LN_SCRIPT_REGISTER);
     s->registers = true;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, run->script);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, s->run->script);
     lua_call(L, 0, 0);
     s->registers = false;
+}
+
+void ln_script_run_library(lua_State *L) {
+    const struct ln_script *s = ln_script_of(L);
+    const struct ln_script_run *run = s->run;
+    if (s->is_7_4 && run->function[0] != '\0')
+        ln_script_push_functions(L);
+    else
+        ln_script_evaluate_library(L); /* release 0.1.0 charges its steps at each call */
     lead_globals(L, LN_SCRIPT_GLOBALS);
     if (run->function[0] == '\0')
         return;

@@ -114,6 +114,7 @@ static int base_rawset(lua_State *L) {
 static int base_setmetatable(lua_State *L) {
     luaL_checktype(L, 1, LUA_TTABLE);
     check_own(L, 1);
+    ln_script_note_write(L, lua_topointer(L, 1));
     if (lua_istable(L, 2)) {
         lua_pushliteral(L, "__mode");
         lua_rawget(L, 2);

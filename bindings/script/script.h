@@ -88,8 +88,8 @@ void ln_script_free(struct ln_script *s);
 
 /* Compiles a script, or a library of functions: its number, from 1 on; or 0, and why.
  *
- * A library runs with each call of a function of its, which it registers then: so its variables
- * begin with the values that its text gives them, whatever calls before have done. */
+ * At each call of a function, the library's variables have the values that its text gives them,
+ * whatever calls before have done: see kept.c. */
 int ln_script_load(struct ln_script *s, const char *text, size_t len, bool library,
                    char error[LN_SCRIPT_TEXT]);
 void ln_script_unload(struct ln_script *s, int script);

@@ -61,6 +61,11 @@ void ln_script_exhaust(lua_State *L, enum ln_script_end end) {
     lua_sethook(L, on_count, LUA_MASKCOUNT, 1);
 }
 
+void ln_script_restart_count(lua_State *L) {
+    if (ln_script_of(L)->end == LN_SCRIPT_DONE)
+        lua_sethook(L, on_count, LUA_MASKCOUNT, COUNT);
+}
+
 void ln_script_spend(lua_State *L, size_t steps) {
     struct ln_script *s = ln_script_of(L);
     if (!s->run)
@@ -286,11 +291,12 @@ static void begin(struct ln_script *s, struct ln_script_run *run) {
         s->random[i] = (unsigned short)(seed >> 16 * i);
     s->run = run;
     s->collects = false;
-    lua_sethook(s->L, on_count, LUA_MASKCOUNT, COUNT);
+    ln_script_restart_count(s->L);
 }
 
 static void finish(struct ln_script *s) {
     lua_State *L = s->L;
+    ln_script_reset_kept(L);
     s->run = NULL;
     s->used = true;
     lua_sethook(L, NULL, 0, 0);
@@ -337,6 +343,8 @@ static int open_state(lua_State *L) {
         lua_pushcfunction(L, functions[i].function);
         lua_rawseti(L, LUA_REGISTRYINDEX, functions[i].at);
     }
+    lua_newtable(L);
+    lua_rawseti(L, LUA_REGISTRYINDEX, LN_SCRIPT_KEPT);
     ln_script_open(L);
     return 0;
 }

@@ -26,9 +26,10 @@ struct ln_script {
     bool registers;         /* a library runs, and none of its functions yet */
     int protocol;           /* of its commands' replies: redis.setresp */
     unsigned short random[3];
-    struct ln_script_run *run; /* NULL: none */
-    struct ln_slices *slices;  /* NULL: it does not pause */
-    int next;                  /* script */
+    struct ln_script_run *run;   /* NULL: none */
+    struct ln_slices *slices;    /* NULL: it does not pause */
+    struct ln_script_kept *kept; /* of the library whose function runs; NULL: none */
+    int next;                    /* script */
 };
 
 /* Places in the registry. */
@@ -42,6 +43,7 @@ enum {
     LN_SCRIPT_LIBRARY, /* the globals of libraries: an empty table, that leads to the real ones … */
     LN_SCRIPT_REGISTER,  /* … or, while a library runs, to these */
     LN_SCRIPT_FUNCTIONS, /* that it has registered */
+    LN_SCRIPT_KEPT,      /* library → its record (kept.c) */
     LN_SCRIPT_FIRST,     /* script */
 };
 
@@ -64,6 +66,21 @@ void ln_script_open(lua_State *L);
 
 /* Runs a library, and the function of it that the run wants. Leaves its result on the stack. */
 void ln_script_run_library(lua_State *L);
+
+/* Runs a library, and pushes the table of its functions. */
+void ln_script_evaluate_library(lua_State *L);
+
+/* Pushes the same table, which may have been kept from an earlier call. Leaves more below it. */
+void ln_script_push_functions(lua_State *L);
+
+/* Reports a change of a table, whose address lua_topointer gives. */
+void ln_script_note_write(lua_State *L, const void *table);
+
+/* At the end of a run: sets the upvalues of kept functions back. Never raises. */
+void ln_script_reset_kept(lua_State *L);
+
+/* Counts instructions as if the run had just begun. */
+void ln_script_restart_count(lua_State *L);
 
 /* Puts redis.register_function into the table on the stack. */
 void ln_script_open_register(lua_State *L);

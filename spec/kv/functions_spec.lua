@@ -55,6 +55,69 @@ describe("a function", function()
     end
   end)
 
+  for what, change in pairs {
+    ["an upvalue"] = "n = n + 1",
+    ["an upvalue, in a nested function"] = "pcall(function() n = nil end)",
+    ["an upvalue, in a helper that a table holds"] = "helpers.bump()",
+    ["an upvalue, and then raises"] = "n = {} error('no')",
+    ["an upvalue, in a coroutine"] = "coroutine.wrap(function() n = 5 coroutine.yield() end)()",
+    ["a field"] = "t.inner.x = 2",
+    ["a field, by rawset"] = "rawset(t.inner, 'x', 2)",
+    ["a list, by the table library"] = "table.insert(t, 1, 'new')",
+    ["a list, by sorting it"] = "table.sort(t)",
+    ["a metatable"] = "setmetatable(t, { __index = function() return 1 end })",
+    ["a table, by raising it"] = "error(t)",
+    ["an iterator"] = "letters()",
+  } do
+    it("leaves no trace in its library when it changes " .. what, function()
+      assert.equal("state", client("FUNCTION", "LOAD", ([[#!lua name=state
+        local n, t, helpers, letters = 0, { "b", "a", inner = { x = 1 } }, {}, ("abc"):gmatch "."
+        function helpers.bump() n = n + 1 end
+        redis.register_function("change", function() %s end)
+        redis.register_function("show", function()
+          return { tostring(n), t[1], t.inner.x, tostring(t.line), letters() }
+        end)
+      ]]):format(change)))
+      for _ = 1, 3 do
+        client("FCALL", "change", "0")
+        assert.same({ "0", "b", 1, "nil", "a" }, client("FCALL", "show", "0"))
+        assert.same({ "0", "b", 1, "nil", "a" }, client("FCALL", "show", "0"))
+      end
+    end)
+  end
+
+  it("does not evaluate its library at each call, unless it writes to one of its tables", function()
+    client("FUNCTION", "LOAD", [[#!lua name=kept
+      for i = 1, 300 do redis.register_function("f" .. i, function() return i end) end
+      local calls, limits = 0, { most = 10 }
+      redis.register_function("reads", function() calls = calls + 1 return limits.most + calls end)
+      redis.register_function("writes", function() limits.most = limits.most + 1 return limits.most end)
+    ]])
+    local function count(name)
+      local state, evaluations = node.scripts.cache.state, 0
+      for _ = 1, 10 do
+        local before = state:memory()
+        assert.equal(11, client("FCALL", name, "0"))
+        evaluations = evaluations + (math.abs(state:memory() - before) > 10000 and 1 or 0) -- 300 closures
+      end
+      return evaluations
+    end
+    assert.same({ 1, 9, 1, 10, 0 }, { count "reads", count "writes", count "reads", count "writes", count "reads" })
+  end)
+
+  it("has the same steps whether or not its library was kept", function()
+    local runner = require "lunode.kv.commands.script_runner"
+    client("FUNCTION", "LOAD", [[#!lua name=steps
+      for _ = 1, 4321 do end
+      redis.register_function("spin", function() for _ = 1, 900 do end end)
+    ]])
+    local cache = runner.of(node.ctx).cache
+    local one = cache:find_function "spin"
+    for _ = 1, 2 do
+      assert.equal(500, select(3, cache.state:run({ "spin", "0" }, one.id, "spin", 2, 0, 2, 0, 500, false, "spin")))
+    end
+  end)
+
   it("is another one when its library is replaced, and none when it is deleted", function()
     client("FUNCTION", "LOAD", COUNTER)
     client("FCALL", "add", "1", "n")

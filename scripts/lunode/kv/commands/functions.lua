@@ -1,7 +1,7 @@
 -- FCALL FCALL_RO FUNCTION. How they run is in script_runner.lua, what is known of them in function_rows.lua.
 --
--- A library runs with each call of a function of its, so that its variables begin with the values that the text gives
--- them: what calls before have made of them is on no other member, and in no replay.
+-- At each call of a function, the library's variables have the values that its text gives them: what calls before have
+-- made of them is on no other member, and in no replay.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local function_dump = require "lunode.kv.commands.function_dump"

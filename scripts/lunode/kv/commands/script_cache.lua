@@ -178,15 +178,17 @@ function methods:find_function(name)
   if not library then
     return one or self.is_7_4 and find_in_other_case(self, name) or nil
   end
-  local read_only = false
-  for _, its in ipairs(library.functions) do
-    if its.name == name then
-      read_only = its.flags[1] == "no-writes" -- it comes first
+  local compiled, is_sure = self:compile_library(library.text, name, false), not is_unsure(self)
+  for _, its in ipairs(library.functions) do -- all of them, because reading the library costs as much for each
+    local read_only = its.flags[1] == "no-writes" -- it comes first
+    local found = {
+      id = compiled.id, sha = compiled.sha, text = compiled.text, name = its.name, call = its.name,
+      read_only = read_only, declares = true,
+    }
+    one = its.name == name and found or one
+    if is_sure then
+      self.functions[its.name], self.function_ids[its.name] = found, not read_only and found.id or nil
     end
-  end
-  one = self:compile_library(library.text, name, read_only)
-  if not is_unsure(self) then
-    self.functions[name], self.function_ids[name] = one, not read_only and one.id or nil
   end
   return one
 end
