@@ -5,6 +5,7 @@ local cleanup = require "lunode.test.cleanup"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local tmp = require "lunode.test.tmp"
+local topologies = require "spec.support.topologies"
 local wait = require "lunode.test.wait"
 
 local IDS = { "n1", "n2", "n3" }
@@ -95,5 +96,24 @@ describe("where the disks of all members are full, a cluster", function()
     for _, node in ipairs(nodes) do
       node:stop()
     end
+  end)
+end)
+
+describe("a group whose disk fills up during transactions over several groups", function()
+  it("keeps no slot locked, and takes part in reads and deletions", function()
+    local disk = small_disk "100m"
+    local client = topologies.start("cross-slot", { [2] = disk .. "/data" }):client()
+    local first, second, large, reply = "{b}", "{c}", ("x"):rep(400000), nil -- in g1 and g2
+    assert.equal("OK", client:call("MSET", first, "1", second, "2").ok)
+    os.execute(("cat /dev/zero >%s 2>/dev/null"):format(tmp.quote(disk .. "/filler")))
+    for i = 1, 300 do
+      reply = client:call("MSET", first, "1", second .. i, large)
+      if reply.err and reply.err:find "^MISCONF" then
+        break
+      end
+    end
+    assert.matches("^MISCONF", reply.err)
+    assert.same({ "1", "2" }, client:call("MGET", first, second))
+    assert.equal(2, client:call("DEL", first, second))
   end)
 end)

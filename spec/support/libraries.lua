@@ -25,6 +25,13 @@ local kinds = {
     return { "/usr/bin/python3", path }
   end,
 
+  rb = function(path, gem)
+    if process.run { "sh", "-c", "/usr/bin/ruby -e 'gem ARGV[0]' \"$0\"", gem } ~= 0 then
+      return nil, ("ruby-%s is not installed"):format(gem)
+    end
+    return { "/usr/bin/ruby", path }
+  end,
+
   js = function(path, more)
     local env = { NODE_PATH = "build/clients/node_modules" }
     local all = "require('ioredis'); require('redis')" .. (more and ("; require('%s')"):format(more) or "")

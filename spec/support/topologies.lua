@@ -120,9 +120,10 @@ local function await_service(self)
 end
 
 ---@param topology "standalone"|"cluster"|"sharded"|"cross-slot"
-function M.start(topology)
+---@param dirs? table<integer, string>  the data directories of some nodes
+function M.start(topology, dirs)
   local self = setmetatable({ topology = topology, nodes = nil, roles = {} }, metatable)
-  self.nodes = starters[topology](self, {})
+  self.nodes = starters[topology](self, dirs or {})
   await_service(self)
   return self
 end
