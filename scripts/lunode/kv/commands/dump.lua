@@ -62,7 +62,7 @@ command.command("DUMP", {
     local _, value = db:find(key)
     if value == nil then
       return nil
-    elseif db.format_4 or not (db.writing or ctx.node.cluster) then -- a standalone node switches with its next write
+    elseif ctx:will_be_7_4() then -- otherwise RESTORE would refuse the payload
       return outputs.payload(function(output)
         rdb_values.write(output, db, key, value)
       end, MOST, TOO_LARGE)

@@ -144,6 +144,12 @@ function methods:is_7_4()
   return self.db.format_4 or not self.db.writing
 end
 
+---Whether the next write will run with keys format 4. A standalone node switches with its first one.
+---@return boolean
+function methods:will_be_7_4()
+  return self.db.format_4 or not (self.db.writing or self.node.writes.is_replicated)
+end
+
 ---Raises unless `is_7_4`.
 ---@param old_error lunode.resp.raw  that of release 0.1.0; a script can act on it, so only a client gets a better one
 function methods:require_7_4(old_error)
