@@ -8,6 +8,7 @@ local interruptible = require "lunode.cli.interruptible"
 local live = require "lunode.cli.import.live"
 local loop = require "lunode.loop"
 local options = require "lunode.cli.options"
+local precheck = require "lunode.cli.import.precheck"
 local source = require "lunode.cli.import.source"
 local targets = require "lunode.cli.import.target"
 local task = require "lunode.task"
@@ -20,8 +21,13 @@ local SOURCE_OPTIONS = {
   { name = "source-user", value = "NAME", help = "user on the Redis server (default: the default user)",
     accepts = "a user name", parse = options.nonempty },
   { name = "source-tls", value = "", help = "connect to the Redis server with TLS", accepts = "yes or no",
-    parse = options.yes_no,
-    flag = true },
+    parse = options.yes_no, flag = true },
+  { name = "source-cacert", value = "FILE", help = "use TLS, and trust these authorities (default: the system's)",
+    accepts = "a file name", parse = options.nonempty },
+  { name = "source-cert", value = "FILE", help = "use TLS, and present this client certificate",
+    accepts = "a file name", parse = options.nonempty },
+  { name = "source-key", value = "FILE", help = "its private key (default: in the certificate's file)",
+    accepts = "a file name", parse = options.nonempty },
 }
 
 M.help = ([[
@@ -29,6 +35,7 @@ usage: lunode import HOST:PORT|FILE [OPTION…]
 
 Copies the keys, expiry times and functions of a Redis server, a Redis Cluster (give any of its nodes) or a dump file
 (dump.rdb) into a node. From a server, it then follows the changes until Ctrl-C, and resumes after a lost connection.
+The source may be Redis up to 8.8 or Valkey up to 9. Module types are not supported.
 
 To move an application: wait for the message that the node has all changes, stop the application, and press Ctrl-C.
 The import applies the remaining changes. If it exits with 0, start the application with the node's address.
@@ -70,7 +77,32 @@ local PROGRESS_INTERVAL = 10 -- seconds
 
 -- ---------------------------------------------------------------- the work
 
+local function read_dumps(job, sink)
+  if job.is_file then
+    return source.read_file(job.from, sink)
+  end
+  for _, address in ipairs((source.primaries(job.from, job.as))) do
+    source.read_server(address, job.as, sink):close()
+  end
+end
+
+-- A pipe cannot be read twice. A server's dump costs it a fork, so it is checked only if it may have unsupported types.
+local function check_source(job)
+  if job.is_file and files.first_special { job.from } then
+    return
+  elseif not job.is_file then
+    if not source.has_modules(job.from, job.as) then
+      return
+    end
+    print "the source has modules; checking a first dump for their data types"
+  end
+  precheck.run(function(sink)
+    read_dumps(job, sink)
+  end)
+end
+
 local function copy(job, target)
+  check_source(job)
   local keys, began, reported = 0, loop.now(), loop.now()
   local function on_key()
     keys = keys + 1
@@ -83,16 +115,7 @@ local function copy(job, target)
     print(("%s in %.1f s"):format(files.count(keys, "key"), loop.now() - began))
   end
   if job.is_file then
-    local writer = writers.new(target)
-    source.read_file(job.from, {
-      key = function(...)
-        writer:key(...)
-        on_key()
-      end,
-      library = function(code)
-        writer:library(code)
-      end,
-    })
+    source.read_file(job.from, writers.new(target):sink(on_key))
     target:finish()
     return on_copied()
   end
@@ -117,20 +140,16 @@ local function verify(job, target)
       verifier:library(code)
     end,
   }
-  if job.is_file then
-    source.read_file(job.from, sink)
-  else
-    for _, address in ipairs((source.primaries(job.from, job.as))) do
-      source.read_server(address, job.as, sink):close()
-    end
-  end
+  read_dumps(job, sink)
   target:flush()
   if not (job.settings.add and target.had_keys) then
     verifier:find_extra_keys()
   end
   if verifier.differences > 0 then
-    error(("verification found %s:\n  %s"):format(files.count(verifier.differences, "difference"),
-      table.concat(verifier.examples, "\n  ")), 0)
+    for _, example in ipairs(verifier.examples) do
+      files.complain(example)
+    end
+    error("verification found " .. files.count(verifier.differences, "difference"), 0)
   end
   print(("verified %s: values and expiry times are equal"):format(files.count(verifier.keys, "key")))
 end
@@ -191,6 +210,11 @@ end
 
 -- ---------------------------------------------------------------- the verb
 
+local function source_tls(settings)
+  local files_given = { ca = settings.source_cacert, cert = settings.source_cert, key = settings.source_key }
+  return next(files_given) and files_given or settings.source_tls
+end
+
 -- The settings, and where from.
 local function read(words)
   local first = words[2] and words[2]:sub(1, 1) ~= "-"
@@ -212,10 +236,12 @@ function M.main(words)
   if not settings or #words < 2 then
     return files.complain((message or "a source address or file is required") .. " (see `lunode help import`)",
       files.EXIT_USAGE)
+  elseif settings.source_key and not settings.source_cert then
+    return files.complain("--source-key needs --source-cert", files.EXIT_USAGE)
   end
   local job = {
     from = from, is_file = files.exists(from), settings = settings, stop = task.event(),
-    as = { user = settings.source_user, password = os.getenv "LUNODE_SOURCE_PASSWORD", tls = settings.source_tls },
+    as = { user = settings.source_user, password = os.getenv "LUNODE_SOURCE_PASSWORD", tls = source_tls(settings) },
     is_following = false, is_complete = false, failure = nil,
   }
   return interruptible.run(function(on_interrupt)

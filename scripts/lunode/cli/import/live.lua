@@ -18,7 +18,8 @@ local QUIET_TIMEOUT = 5
 local RESTORE_TIMEOUT = 10
 
 local IGNORED = { PING = true, REPLCONF = true }
-local NOT_THE_APPLICATION = { DEL = true, UNLINK = true, PUBLISH = true } -- expiry and Sentinel cause these, too
+-- Expiry and Sentinel cause these, too.
+local NOT_THE_APPLICATION = { DEL = true, UNLINK = true, HDEL = true, PUBLISH = true }
 
 ---@class lunode.import.shard
 ---@field address string
@@ -77,15 +78,7 @@ end
 ---@param shard lunode.import.shard
 function methods:replicate(shard)
   local writer, options = self.writer, self.options
-  local replica = source.read_server(shard.address, options.as, {
-    key = function(...)
-      writer:key(...)
-      options.on_key()
-    end,
-    library = function(code)
-      writer:library(code)
-    end,
-  })
+  local replica = source.read_server(shard.address, options.as, writer:sink(options.on_key))
   shard.replica = replica
   options.target:flush()
   if shard == self.shards[#self.shards] then

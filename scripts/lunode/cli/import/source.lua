@@ -16,6 +16,7 @@ local DUMP_ATTEMPTS = 10 -- FLUSHALL, for example, makes a server discard the du
 ---@class lunode.import.sink
 ---@field key fun(database: integer, key: string, expiry: integer?, value: lunode.redis.value)
 ---@field library fun(code: string)
+---@field module? fun(name: string)  called for a module's data that belongs to no key
 
 ---Reads a dump file.
 ---@param path string
@@ -28,7 +29,7 @@ function M.read_file(path, sink)
   local rest, err = rdb.read(function()
     task.yield() -- so that signals are handled
     return file:read(1 << 18)
-  end, sink.key, sink.library)
+  end, sink.key, sink.library, sink.module)
   if not rest then
     error(err, 0)
   elseif rest ~= "" or file:read(1) then
@@ -49,7 +50,7 @@ function M.read_server(address, as, sink)
     if not link then
       error(why, 0)
     end
-    local ok, err, is_absent = link:read_dump(sink.key, sink.library)
+    local ok, err, is_absent = link:read_dump(sink.key, sink.library, sink.module)
     if ok then
       return link
     end
@@ -83,6 +84,14 @@ end
 ---@return string?
 function M.run_id(address, as)
   return ask(address, as, "INFO", "server"):match "run_id:(%x+)"
+end
+
+---Returns whether a server has a module that may define data types. Valkey's script engine is a module, too.
+---@param address string
+---@param as lunode.redis.source
+---@return boolean
+function M.has_modules(address, as)
+  return ask(address, as, "INFO", "modules"):gsub("module:name=lua,", ""):find "module:name=" ~= nil
 end
 
 ---Returns the position of a server's replication stream, which covers every write that the server has acknowledged.

@@ -104,6 +104,55 @@ for name, rule in pairs {
   end
 end
 
+---Compares a hash whose fields expire. A field may be missing if its time has come.
+---@param expect lunode.import.expect
+---@param key string
+---@param value lunode.redis.value
+---@param is_due fun(time: integer?): boolean
+local function expect_expiring_hash(expect, key, value, is_due)
+  local items, times = assert(value.items), assert(value.expiries)
+  expect("size", { "HLEN", key }, function(size)
+    local lasting = #items // 2
+    for _, time in pairs(times) do
+      lasting = lasting - (is_due(time) and 1 or 0)
+    end
+    return size >= lasting and size <= #items // 2
+  end)
+  each_chunk(items, 2, function(first, last)
+    local fields, values, expiries = {}, {}, {}
+    for i = first, last, 2 do
+      local time = times[items[i]]
+      fields[#fields + 1] = items[i]
+      values[#fields] = function(reply)
+        return reply == items[i + 1] or type(reply) ~= "string" and is_due(time)
+      end
+      expiries[#fields] = function(reply)
+        return reply == (time or -1) or reply == -2 and is_due(time)
+      end
+    end
+    expect("value", { "HMGET", key, table.unpack(fields) }, values)
+    expect("field expiry times", { "HPEXPIRETIME", key, "FIELDS", #fields, table.unpack(fields) }, expiries)
+  end)
+end
+
+---Returns when a key is gone: at its own expiry time, or when its last field has expired.
+---@param expiry integer?
+---@param value lunode.redis.value
+---@return integer?
+local function end_of(expiry, value)
+  local items, times, latest = value.items, value.expiries, 0
+  if not (items and times) then
+    return expiry
+  end
+  for i = 1, #items, 2 do
+    if not times[items[i]] then
+      return expiry
+    end
+    latest = math.max(latest, times[items[i]])
+  end
+  return math.min(latest, expiry or latest)
+end
+
 -- Redis does not replicate delivery counts, read counters and idle consumers exactly, so they are not compared.
 ---@param expect lunode.import.expect
 ---@param key string
@@ -180,6 +229,13 @@ function methods:key(database, key, expiry, value)
   local target, differs = self.target, false
   self.seen[database] = self.seen[database] or {}
   self.seen[database][key], self.keys = true, self.keys + 1
+  if value.type == "unsupported" then
+    return self:report(("%s has the unsupported type %s"):format(describe(database, key), value.text))
+  end
+  local gone_at = end_of(expiry, value)
+  local function is_due(time)
+    return time ~= nil and time <= target:now() + CLOCK_ERROR
+  end
   local function expect(what, command, expected)
     target:add(database, command, function(reply)
       local err = targets.error_of(reply)
@@ -189,8 +245,7 @@ function methods:key(database, key, expiry, value)
       differs = true
       local is_missing = reply == "none" and what == "type"
       local is_wrong_expiry = what == "expiry time" and reply ~= -2
-      local has_expired = expiry and expiry <= target:now() + CLOCK_ERROR
-      if is_wrong_expiry or not has_expired then
+      if is_wrong_expiry or not is_due(gone_at) then
         self:report(("%s %s"):format(describe(database, key), is_missing and "is missing on the node"
           or err and "cannot be read: " .. err or "differs in its " .. what))
       end
@@ -199,6 +254,9 @@ function methods:key(database, key, expiry, value)
   end
   expect("type", { "TYPE", key }, value.type)
   expect("expiry time", { "PEXPIRETIME", key }, expiry or -1)
+  if value.expiries then
+    return expect_expiring_hash(expect, key, value, is_due)
+  end
   TYPES[value.type](expect, key, value)
 end
 

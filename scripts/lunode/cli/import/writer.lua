@@ -1,5 +1,6 @@
 -- Turns the keys of a dump and the commands of a replication stream into commands for the node.
 
+local files = require "lunode.cli.files"
 local rdb = require "lunode.redis.rdb"
 local rebuild = require "lunode.redis.rebuild"
 local targets = require "lunode.cli.import.target"
@@ -10,8 +11,33 @@ local M = {}
 ---@field target lunode.import.target
 ---@field expiries lunode.import.expiries?  nil for a file, in which no key is renewed
 ---@field is_shard boolean  whether the source is one of several primaries of a Redis Cluster
+---@field private warned table<string, boolean>
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.import.writer" }
+
+---Reports once that something is left out.
+---@private
+---@param text string
+function methods:warn(text)
+  if not self.warned[text] then
+    self.warned[text] = true
+    files.complain("warning: " .. text)
+  end
+end
+
+function methods:warn_of_producers()
+  self:warn "the node does not support XADD IDMP; the entries are imported, but not the ids that detect retries"
+end
+
+---Queues the expiry time of a hash's field.
+---@param database integer
+---@param key string
+---@param field string
+---@param time integer
+function methods:expire_field(database, key, field, time)
+  time = self.expiries and self.expiries:set_field(database, key, field, time) or math.max(time, 1)
+  self.target:add(database, { "HPEXPIREAT", key, time, "FIELDS", 1, field })
+end
 
 ---Writes a key of a dump.
 ---@param database integer
@@ -21,6 +47,11 @@ local metatable = { __index = methods, __name = "lunode.import.writer" }
 ---@param replace? boolean  whether the key may exist even on a node that was empty
 function methods:key(database, key, expiry, value, replace)
   local target = self.target
+  if value.type == "unsupported" then
+    error(("key %q has an unsupported type (%s); delete such keys in the source"):format(key, value.text), 0)
+  elseif value.has_producers then
+    self:warn_of_producers()
+  end
   if replace or target.had_keys then
     target:add(database, { "DEL", key })
   end
@@ -33,12 +64,34 @@ function methods:key(database, key, expiry, value, replace)
     target:add(database, command)
     target:throttle()
   end
+  for field, time in pairs(value.expiries or {}) do -- in any order
+    self:expire_field(database, key, field, time)
+    target:throttle()
+  end
 end
 
 ---Writes a function library.
 ---@param code string
 function methods:library(code)
   self.target:add(0, { "FUNCTION", "LOAD", "REPLACE", code })
+end
+
+---Returns a sink that writes a dump.
+---@param on_key fun()  called after each key
+---@return lunode.import.sink
+function methods:sink(on_key)
+  return {
+    key = function(...)
+      self:key(...)
+      on_key()
+    end,
+    library = function(code)
+      self:library(code)
+    end,
+    module = function(name)
+      self:warn(("the module data %s is not imported; it belongs to no key, like a search index"):format(name))
+    end,
+  }
 end
 
 -- ---------------------------------------------------------------- replicated commands
@@ -54,23 +107,39 @@ local function absolute(writer, unit, amount)
   return math.tointeger(amount) * UNITS[unit] + (unit:find "AT" and 0 or writer.target:now())
 end
 
--- Each rule tracks the expiry times, and returns the command to queue, or nil if it has queued it. The source
--- replicates only commands that took effect, so their conditions (NX, GT, …) need not be evaluated again.
----@type table<string, function>
+---A rule tracks the expiry times, and returns the command to queue, or nil if it has queued it. The source replicates
+---only commands that took effect, so their conditions (NX, GT, IFEQ, …) need not be evaluated again.
+---@alias lunode.import.rule fun(writer: lunode.import.writer, database: integer, command: string[]): any
+
+---@type table<string, lunode.import.rule>
 local RULES = {}
+for _, rules in ipairs { require "lunode.cli.import.hash_rules", (require "lunode.cli.import.stream_rules") } do
+  for name, rule in pairs(rules) do
+    RULES[name] = rule
+  end
+end
 
 function RULES.SET(writer, database, command)
-  local key, time = command[2], nil
-  for i = 4, #command do
+  local key, time, i = command[2], nil, 4
+  while command[i] do
     local option = command[i]:upper()
     if option == "KEEPTTL" then
-      return command
+      return { "SET", key, command[3], option }
     elseif UNITS[option] then
       time = absolute(writer, option, command[i + 1])
     end
+    i = i + (option:find "^IF" and 2 or 1)
   end
   time = writer.expiries:set(database, key, time)
   return { "SET", key, command[3], time and "PXAT", time }
+end
+
+function RULES.MSETEX(writer, database, command)
+  local last = 2 + 2 * assert(math.tointeger(command[2]))
+  for i = 3, last, 2 do
+    local set = table.move(command, last + 1, #command, 4, { "SET", command[i], command[i + 1] })
+    writer.target:add(database, RULES.SET(writer, database, set))
+  end
 end
 
 for name, unit in pairs { SETEX = "EX", PSETEX = "PX" } do
@@ -87,11 +156,16 @@ end
 
 function RULES.DEL(writer, database, command)
   for i = 2, #command do
-    writer.expiries:set(database, command[i], nil)
+    writer.expiries:forget(database, command[i])
   end
   return command
 end
-RULES.UNLINK, RULES.PERSIST = RULES.DEL, RULES.DEL
+RULES.UNLINK = RULES.DEL
+
+function RULES.PERSIST(writer, database, command)
+  writer.expiries:set(database, command[2], nil)
+  return command
+end
 
 function RULES.RENAME(writer, database, command)
   writer.expiries:transfer(database, command[2], database, command[3], false)
@@ -113,27 +187,7 @@ function RULES.COPY(writer, database, command)
   return command
 end
 
--- Redis replicates approximate trimming as exact trimming but leaves LIMIT in, which it accepts only from a primary.
-function RULES.XADD(_, _, command)
-  local i = 3
-  while command[i] do
-    local option = command[i]:upper()
-    if option == "LIMIT" then
-      table.remove(command, i)
-      table.remove(command, i)
-    elseif option == "MAXLEN" or option == "MINID" then
-      i = i + (command[i + 1]:find "^[=~]$" and 3 or 2)
-    elseif option == "NOMKSTREAM" then
-      i = i + 1
-    else
-      break
-    end
-  end
-  return command
-end
-RULES.XTRIM = RULES.XADD
-
--- The node's DUMP format is not Redis's.
+-- The value is rebuilt with commands, so that its expiry times are tracked and its size is not limited.
 function RULES.RESTORE(writer, database, command)
   local unit = "PX"
   for i = 5, #command do
@@ -201,7 +255,7 @@ end
 ---@param is_shard? boolean
 ---@return lunode.import.writer
 function M.new(target, expiries, is_shard)
-  return setmetatable({ target = target, expiries = expiries, is_shard = is_shard or false }, metatable)
+  return setmetatable({ target = target, expiries = expiries, is_shard = is_shard or false, warned = {} }, metatable)
 end
 
 return M
