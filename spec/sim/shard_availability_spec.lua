@@ -181,6 +181,20 @@ describe("a subscriber of a shard channel", function()
       end)
   end
 
+  sim_it("is disconnected if its member skips messages by installing a snapshot", { seeds = 1 }, function(world)
+    local moving = kit.start(world, { g1 = 3 }, { log_keep = 1000, segment = 4096 })
+    local leader = moving.groups.g1:leader()
+    local late = leader == "g1-1" and "g1-2" or "g1-1"
+    local messages = subscribe(world, late, "SSUBSCRIBE", KEY)
+    world:fault { kind = "pause", nodes = { late }, duration = 5 }
+    for _ = 1, 10 do
+      ask(world, leader, { "SET", KEY, ("v"):rep(4000) }, { "SPUBLISH", KEY, "message" })
+      moving:run(0.5)
+    end
+    moving:run(2)
+    assert.is_true(messages.is_closed)
+  end)
+
   sim_it("is refused while the channel's group is down", { seeds = 1 }, function(world)
     kit.start(world, { g1 = 1, g2 = 1 })
     world:pause "g1-1"

@@ -54,17 +54,20 @@ local function text_of(name, args)
   return (name == "eval" or name == "eval_ro") and args[at] or nil
 end
 
----The scripts of a request that some group may lack, by SHA1 and as a list.
+---The scripts of a request that some group may lack.
 ---@private
 ---@param request lunode.kv.request
 ---@return {sha: string, text: string}[]
 function methods:unshared(request)
-  local list, cache = {}, runners.of(self.router.node.ctx).cache
+  local list = {}
   key_slots.each(request.entry, request.args, function(entry, args)
     local text = text_of(entry.name, args)
-    local sha = text and script.sha1(text) --[[@as string]]
+    if not text then
+      return
+    end
+    local sha, cache = script.sha1(text), runners.of(self.router.node.ctx).cache
     -- This group's own cache shows whether the script was flushed or evicted since.
-    if text and not (self.shared[sha] and cache:find(sha)) and pcall(cache.compile, cache, sha, text) then
+    if not (self.shared[sha] and cache:find(sha)) and pcall(cache.compile, cache, sha, text) then
       list[#list + 1] = { sha = sha, text = text }
     end
   end)

@@ -265,7 +265,8 @@ function methods:advance(cursor)
     return self:take(cursor, groups.name, self.history:replay(channel, cursor))
   elseif not cursor.group and self:is_local(channel) then
     return self:replace(channel, nil)
-  elseif cursor.number and cursor.number ~= (group and group.number) then
+  elseif cursor.number and cursor.number ~= (group and group.number) -- the group was replaced or removed
+    or cursor.move and not group and cursor.move < (groups.map.next_move or 0) then
     return self:take(cursor, cursor.group, { "lost" })
   end
   local address = group and name ~= groups.name and not groups:is_new() and groups:address_of(name --[[@as string]])
@@ -289,7 +290,8 @@ end
 function methods:review()
   local wanted = {}
   for channel in pairs(self.node.channels.shards) do -- in any order
-    wanted[channel] = self:subscribers(channel, is_plain)[1] and true
+    wanted[channel] = (self.cursors[channel] or not self:is_local(channel)) and self:subscribers(channel, is_plain)[1]
+      and true or nil
   end
   for _, call in ipairs(self.waiting) do
     for _, channel in ipairs(call.args) do
@@ -441,7 +443,10 @@ function methods:refresh()
     self:push(session, { "position", index })
   end
   self.history:expire()
-  self.refresh_at, self.changes = loop.now() + REFRESH, nil
+  self.refresh_at = loop.now() + REFRESH
+  if next(self.cursors) or next(self.sources) then
+    self.changes = nil
+  end
 end
 
 ---To be called several times in an election timeout.
