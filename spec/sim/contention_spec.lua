@@ -60,11 +60,12 @@ describe("a read of several groups", function()
     local moving = start(world)
     local client = session.open(world, moving.places[1])
     client:call({ "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous" }, { "AUTH", "app", "pw" })
+    local script = { "EVAL_RO", "return redis.call('get', KEYS[1])", "1", KEYS[3] }
+    client:call(script) -- its first use stores it in all groups
     local entries = count_entries(moving)
     assert.equal(3, client:call { "EXISTS", table.unpack(KEYS) })
     assert.same({ "0" }, client:call({ "MULTI" }, { "GET", KEYS[2] }, { "EXEC" }))
-    assert.same({ 1, "0" }, client:call({ "MULTI" }, { "STRLEN", KEYS[1] },
-      { "EVAL_RO", "return redis.call('get', KEYS[1])", "1", KEYS[3] }, { "EXEC" }))
+    assert.same({ 1, "0" }, client:call({ "MULTI" }, { "STRLEN", KEYS[1] }, script, { "EXEC" }))
     assert.is_true(contend(moving, 100, 0, 0.1).slowest < 0.2)
     assert.equal(entries, count_entries(moving))
   end)

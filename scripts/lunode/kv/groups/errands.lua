@@ -3,10 +3,12 @@
 local loop = require "lunode.loop"
 local log_commands = require "lunode.kv.path.log_commands"
 local orders = require "lunode.kv.path.order"
+local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
 
 local M = {}
 
+local MINUS = ("-"):byte()
 local BRIEFLY = 0.2 -- seconds: enough to find a group's leader
 
 local function ignore() end
@@ -31,6 +33,35 @@ end
 ---@param protocol? 2|3  of the reply
 function M.send(router, group, name, args, fn, protocol)
   send(router, group, log_commands.find_own(name), args, fn, protocol or 2, router.node.writes.patience)
+end
+
+---As `send`, for a command that only reads. That can be repeated, so the first try goes straight to the log or the
+---link, which costs much less than the router.
+---@param router lunode.kv.shard_router
+---@param group string
+---@param name string
+---@param argument string
+---@param fn fun(bytes: string)
+---@param protocol 2|3
+function M.read(router, group, name, argument, fn, protocol)
+  local node, entry = router.node, log_commands.find_own(name)
+  local deadline, address = loop.now() + node.writes.patience, router.groups:address_of(group)
+  local function on_done(bytes)
+    if bytes:byte() ~= MINUS or router.closed then
+      return fn(bytes)
+    end
+    send(router, group, entry, { argument }, fn, protocol, deadline - loop.now())
+  end
+  if group == router.groups.name then
+    local session = sessions.without_connection(node, { protocol = protocol })
+    node.writes:submit { session = session, entry = entry, args = { argument }, protocol = protocol, on_done = on_done }
+  elseif address and not router.groups:is_new() then
+    router.pool:shared(address, protocol):send {
+      entry = entry, request = resp.command(entry.log_name, argument), on_done = on_done,
+    }
+  else
+    M.send(router, group, name, { argument }, fn, protocol)
+  end
 end
 
 ---Sends any command to a group that may be gone for good: nobody waits for it.

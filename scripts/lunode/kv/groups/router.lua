@@ -481,7 +481,7 @@ end
 ---@param link lunode.kv.link
 function methods:was_answered(call, message, link)
   if not call.session then
-    return -- nobody waits for it
+    return call.on_done and call.on_done(message) -- no client waits for it
   end
   local bytes, refusal, rest = wire.decode_reply(message)
   call.order:land(1)
@@ -504,7 +504,7 @@ end
 function methods:was_lost(call, was_sent, address)
   self.groups:is_gone(address)
   if not call.session then
-    return
+    return call.on_done and call.on_done(resp.encode(errors.DOWN))
   end
   call.order:land(1)
   if was_sent and call.entry.write then
