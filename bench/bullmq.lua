@@ -15,7 +15,10 @@ usage: bench/run bullmq [options]
 local options = { ["--jobs"] = 100000, ["--keep"] = 1000 }
 for i = 1, #arg, 2 do
   local value = options[arg[i]] and math.tointeger(tonumber(arg[i + 1] or ""))
-  if not value or value < 0 or arg[i] == "--jobs" and (value == 0 or value % 1000 ~= 0) then
+  if arg[i] == "--help" then
+    io.write(USAGE)
+    return
+  elseif not value or value < 0 or arg[i] == "--jobs" and (value == 0 or value % 1000 ~= 0) then
     io.stderr:write(USAGE)
     os.exit(2)
   end

@@ -11,7 +11,7 @@ usage: bench/run scaling [options]
 
   --sizes N,...       elements of a key, at least 10 (default 10,10000,1000000)
   --states NAME,...   of fresh, churned and restarted (default: all)
-  --types NAME,...    of %s (default: all)
+  --types NAME,...    of %s
   --commands NAME,... such as zrank,xinfo (default: all)
   --budget SECONDS    CPU time of the servers for one command at one size and state (default 0.02)
   --rows N            rows of the table, the worst first (default 60)
@@ -40,7 +40,10 @@ local options = {
 }
 for i = 1, #arg, 2 do
   local name = arg[i]:match "^%-%-(.*)"
-  if not options[name] or not arg[i + 1] then
+  if name == "help" then
+    io.write(USAGE:format(table.concat(TYPES, ", ")))
+    return
+  elseif not options[name] or not arg[i + 1] then
     refuse(options[name] and arg[i] .. " takes a value" or ("no option '%s'"):format(arg[i]))
   end
   options[name] = arg[i + 1]

@@ -65,7 +65,7 @@ end
 ---@param is_busy? boolean  it is under load, so an error of a scheduler tick is accepted
 ---@return number seconds
 function methods:cpu(is_busy)
-  while not is_busy and read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread only at its next tick
+  while not is_busy and read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread late
     task.sleep(0.0002)
   end
   if tonumber(read(self, "status"):match "Threads:%s*(%d+)") ~= #self.threads then
