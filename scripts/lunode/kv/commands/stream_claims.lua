@@ -176,7 +176,7 @@ command.command("XAUTOCLAIM", {
     local how, from, most = read_search(ctx, args)
     local c, group = open(db, args[1], args[2])
     local attempts, following = most * ATTEMPTS, ids.ZERO
-    for id in groups.walk(db, c, group, from, ids.LAST) do
+    for id in groups.walk(db, c, group, from, ids.LAST, nil, most + 1) do
       if attempts == 0 or #list + #gone == most then
         following = id
         break

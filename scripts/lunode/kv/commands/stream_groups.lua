@@ -207,7 +207,7 @@ local function summary(db, c, group)
   if count == 0 then
     return { 0, null, null, resp.null_array }
   end
-  local first = groups.walk(db, c, group, ids.ZERO, ids.LAST)()
+  local first = groups.walk(db, c, group, ids.ZERO, ids.LAST, nil, 1)()
   return { count, ids.text(first), ids.text(groups.last_pending(db, c, group)), list }
 end
 
@@ -234,7 +234,7 @@ local function list_pending(ctx, c, group, range)
   if range.consumer and not groups.consumer(db, c, group, range.consumer) or range.count <= 0 then
     return list
   end
-  for id, consumer, time, count in groups.walk(db, c, group, range.from, range.to, range.consumer) do
+  for id, consumer, time, count in groups.walk(db, c, group, range.from, range.to, range.consumer, range.count) do
     local idle = ctx.now - time
     if range.idle == 0 or idle >= range.idle then
       list[#list + 1] = { ids.text(id), consumer, math.max(idle, 0), count }

@@ -25,6 +25,7 @@ local GROUP_FORMAT, CONSUMER_FORMAT, PENDING_FORMAT = ">c16i8", ">i8i8", ">i8i8"
 local PENDING_HEAD = 16 -- bytes before the consumer's name
 
 local FEW_ROWS = 1000 -- are deleted one by one; more of them, as a range
+local BATCH = 64 -- pending entries that are read at a time
 local MOST_KEPT = 1000 -- groups of a stream, and consumers of a group
 
 M.UNKNOWN = -1 -- how many entries a group has read
@@ -152,8 +153,9 @@ end
 ---@return lunode.kv.stream_group[]
 function M.list(db, c)
   local start, list = c.prefix .. GROUP, {}
-  for row, value in db.store:scan(start, c.prefix .. "h") do
-    list[#list + 1] = new(sub(row, #start + 1), unpack(GROUP_FORMAT, value))
+  local rows = db.store:collect(start, c.prefix .. "h", "both", nil, #start)
+  for i = 1, #rows, 2 do
+    list[#list + 1] = new(rows[i], unpack(GROUP_FORMAT, rows[i + 1]))
   end
   return list
 end
@@ -244,9 +246,10 @@ end
 ---@return lunode.kv.stream_consumer[]
 function M.consumers(db, c, group)
   local start, list = c.prefix .. CONSUMER .. group.key, {}
-  for row, value in db.store:scan(start, keys.past(start)) do
-    local seen, pending = unpack(CONSUMER_FORMAT, value)
-    list[#list + 1] = new_consumer(c, group, sub(row, #start + 1), seen, pending)
+  local rows = db.store:collect(start, keys.past(start), "both", nil, #start)
+  for i = 1, #rows, 2 do
+    local seen, pending = unpack(CONSUMER_FORMAT, rows[i + 1])
+    list[#list + 1] = new_consumer(c, group, rows[i], seen, pending)
   end
   return list
 end
@@ -364,27 +367,32 @@ function M.release(db, c, group, list)
   return released
 end
 
----Walks over what is pending, in the order of the ids: `for id, consumer, time, count in …`.
+---Walks over what is pending, in the order of the ids: `for id, consumer, time, count in …`. Entries are
+---read in batches, so the loop may change only those that it has met.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
 ---@param group lunode.kv.stream_group
 ---@param from string
 ---@param to string
 ---@param name? string  of the consumer whose entries are wanted (default: all)
+---@param expected? integer  how many entries the caller is likely to take
 ---@return fun(): string?, string?, integer?, integer?
-function M.walk(db, c, group, from, to, name)
+function M.walk(db, c, group, from, to, name, expected)
   local start = name and c.prefix .. OWNED .. group.key .. pack(">s4", name) or pending_row(c, group, "")
-  local step = db.store:scan(start .. from, start .. to .. "\0")
+  local past, batch = start .. to .. "\0", math.min(expected or BATCH, BATCH)
+  local rows, at = db.store:collect(start .. from, past, "both", batch, #start), -1
   return function()
-    local row, value = step()
-    if not row then
-      return nil
+    at = at + 2
+    if at > 2 * batch then
+      rows, at, batch = db.store:collect(start .. rows[at - 2] .. "\0", past, "both", BATCH, #start), 1, BATCH
     end
-    local id = sub(row, -ids.BYTES)
-    if name then
+    local id = rows[at]
+    if not id then
+      return nil
+    elseif name then
       return id, M.pending(db, c, group, id)
     end
-    return id, read_pending(value)
+    return id, read_pending(rows[at + 1])
   end
 end
 
