@@ -1081,7 +1081,7 @@ function handle:copy(from, to) end
 ---What comes of several sets, which are rows `prefix hash:u32be member`. Raises where a row cannot be read or written.
 ---@param how "union"|"intersection"|"difference"  the last one: what the first set has, and no other
 ---@param sets any[]  a flat list: a prefix, and how many rows there are, about. The first one of an intersection or a difference is walked over, so it
----  had better be the smallest
+---  had better be the smallest. A small set or sorted set (lunode.packed) is given as its row's value, and false
 ---@param into? string|false  a prefix that has no rows: there the result is put, each row without a value; false: it is only counted
 ---@param limit? integer  of members (default: none)
 ---@return any result  how many; without `into`, a reply, as a view (see `reply`), in the order of the hashes
@@ -1267,6 +1267,13 @@ function packed:forget() end
 ---@return integer? left
 ---@return any value      as of `get`
 function packed:pop(now, key, last, view) end
+
+---All names in their order, each followed by its value or score if `values` is true.
+---@param now integer
+---@param key any
+---@param values? boolean
+---@return any[]|false? entries  false: there is no such key; nothing: it is no small collection of this type
+function packed:entries(now, key, values) end
 
 ---All of a row's value as `handle:pack` gives rows: names, and where they have some, values.
 ---@param value string
@@ -1660,6 +1667,11 @@ function scored:collect(from, to, skip, limit, offset, reverse) end
 ---@param first? integer  where they begin (default 1)
 ---@return boolean ok  false: there is none, it is damaged, or a member is there twice. Then who knows what was added
 function scored:unpack(content, first) end
+
+---The members in their present order, as `unpack` takes them; or without their scores.
+---@param scores? boolean
+---@return string content
+function scored:pack(scores) end
 
 ---@return integer
 function scored:count() end

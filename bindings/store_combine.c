@@ -3,10 +3,13 @@
 #include "store_combine.h"
 
 #include "common.h"
+#include "packed.h"
 #include "resp_value.h"
 #include "scored.h"
 
+#include <stdlib.h>
 #include <string.h>
+#include <xxhash.h>
 
 int ln_check_bulk(lua_State *L, int status, const struct ln_detail *detail) {
     if (status == LN_OK)
@@ -41,21 +44,61 @@ enum ln_merge_how ln_check_how(lua_State *L, int index) {
     return (enum ln_merge_how)luaL_checkoption(L, index, NULL, hows);
 }
 
+static int compare_rows(const void *a, const void *b) {
+    const struct ln_overlay_row *x = a, *y = b;
+    return ln_key_compare(x->key, x->klen, y->key, y->klen);
+}
+
+/* Gives an input the rows that a large collection would have for these members, in a userdata that
+ * is pushed. Their values are borrowed from `value`. */
+static void read_packed(lua_State *L, struct ln_merge_input *in, const char *value, size_t len) {
+    enum { TYPE = 0x0F, HAS_EXPIRY = 0x10 };
+    size_t head = len > 0 && (value[0] & HAS_EXPIRY) ? 1 + sizeof(uint64_t) : 1;
+    enum ln_packed_type type = len > head ? (enum ln_packed_type)(value[0] & TYPE) : LN_PACKED_LIST;
+    if ((type != LN_PACKED_SET && type != LN_PACKED_ZSET) ||
+        !ln_packed_check(value + head, len - head, type))
+        luaL_error(L, "the store has a damaged collection");
+    size_t count = ln_packed_count(value + head, len - head);
+    struct ln_overlay_row *rows =
+        lua_newuserdatauv(L, count * (sizeof *rows + LN_HASH_BYTES) + len, 0);
+    char *name = (char *)(rows + count);
+    struct ln_packed_reader r = ln_packed_read(value + head, len - head);
+    struct ln_packed_entry e;
+    for (in->count = 0; in->count < count && ln_packed_next_entry(&r, type, &e); in->count++) {
+        uint32_t hash = XXH32(e.name.data, e.name.len, 0);
+        for (unsigned i = 0; i < LN_HASH_BYTES; i++)
+            name[i] = (char)(hash >> (24 - 8 * i));
+        memcpy(name + LN_HASH_BYTES, e.name.data, e.name.len);
+        rows[in->count] = (struct ln_overlay_row){
+            name, LN_HASH_BYTES + e.name.len, e.value.len ? e.value.data : "", e.value.len, false};
+        name += LN_HASH_BYTES + e.name.len;
+    }
+    qsort(rows, in->count, sizeof *rows, compare_rows);
+    in->rows = rows;
+}
+
 struct ln_merge_input *ln_check_sets(lua_State *L, int index, lua_Integer width, size_t *count) {
     luaL_checktype(L, index, LUA_TTABLE);
     *count = (size_t)(luaL_len(L, index) / width);
-    struct ln_merge_input *inputs = lua_newuserdatauv(L, (*count + 1) * sizeof *inputs, 0);
+    struct ln_merge_input *inputs = lua_newuserdatauv(L, (*count + 1) * sizeof *inputs, 1);
     memset(inputs, 0, (*count + 1) * sizeof *inputs);
+    lua_createtable(L, 0, 0); /* keeps the rows of small sets */
     for (size_t i = 0; i < *count; i++) {
         lua_Integer at = (lua_Integer)i * width;
         lua_rawgeti(L, index, at + 1);
         lua_rawgeti(L, index, at + 2);
         luaL_argcheck(L, lua_type(L, -2) == LUA_TSTRING, index, "strings as prefixes expected");
-        inputs[i].prefix = check_prefix(L, lua_absindex(L, -2), &inputs[i].len);
-        lua_Integer rows = luaL_checkinteger(L, -1);
-        inputs[i].count = rows > 0 ? (uint64_t)rows : 0;
+        if (lua_isboolean(L, -1)) {
+            read_packed(L, &inputs[i], lua_tostring(L, -2), lua_rawlen(L, -2));
+            lua_rawseti(L, -4, (lua_Integer)i + 1);
+        } else {
+            inputs[i].prefix = check_prefix(L, lua_absindex(L, -2), &inputs[i].len);
+            lua_Integer rows = luaL_checkinteger(L, -1);
+            inputs[i].count = rows > 0 ? (uint64_t)rows : 0;
+        }
         lua_pop(L, 2);
     }
+    lua_setiuservalue(L, -2, 1);
     return inputs;
 }
 

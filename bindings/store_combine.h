@@ -12,7 +12,8 @@ int ln_store_copy_prefix(lua_State *L, struct ln_store *store);
 int ln_store_combine(lua_State *L, struct ln_store *store);
 
 /* The sets in the list at `index`, {prefix, count, …}, `width` values each, as inputs in a userdata
- * that is pushed; the list keeps their prefixes. */
+ * that is pushed; the list keeps their prefixes. Without a count, the prefix is the value of a
+ * small set or sorted set. */
 struct ln_merge_input *ln_check_sets(lua_State *L, int index, lua_Integer width, size_t *count);
 
 enum ln_merge_how ln_check_how(lua_State *L, int index);

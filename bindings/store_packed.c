@@ -176,6 +176,31 @@ static int packed_count(lua_State *L) {
     return 1;
 }
 
+static int packed_entries(lua_State *L) {
+    struct row row;
+    struct ln_packed_entry e;
+    size_t len;
+    bool values = lua_toboolean(L, 4);
+    enum found found = look(L, &row);
+    if (found != HERE)
+        return push_not_here(L, found);
+    const char *packed = packed_of(&row, &len);
+    struct ln_packed_reader r = ln_packed_read(packed, len);
+    lua_Integer count = 0;
+    lua_createtable(L, (int)ln_packed_count(packed, len) * (values ? 2 : 1), 0);
+    while (ln_packed_next_entry(&r, row.box->type, &e)) {
+        push_bytes(L, &e.name, false);
+        lua_rawseti(L, -2, ++count);
+        if (!values)
+            continue;
+        push_value(L, &row, &e, false);
+        lua_rawseti(L, -2, ++count);
+    }
+    bool is_whole = count == (lua_Integer)ln_packed_count(packed, len) * (values ? 2 : 1);
+    ln_value_release(&row.box->value);
+    return is_whole ? 1 : luaL_error(L, "the store has a damaged collection");
+}
+
 /* ---- replies */
 
 enum what { KEYS, VALUES, BOTH, SCORES };
@@ -706,14 +731,23 @@ int ln_store_packed_new(lua_State *L, struct ln_store *const *store,
 }
 
 static const luaL_Reg packed_methods[] = {
-    {"get", packed_get},       {"count", packed_count},
-    {"reply", packed_reply},   {"at", packed_at},
-    {"ranks", packed_ranks},   {"put", packed_put},
-    {"push", packed_push},     {"remove", packed_remove},
-    {"pop", packed_pop},       {"unpack", packed_unpack},
-    {"pack", packed_pack},     {"pick", packed_pick},
-    {"find", packed_find},     {"splice", packed_splice},
-    {"forget", packed_forget}, {NULL, NULL},
+    {"get", packed_get},
+    {"count", packed_count},
+    {"reply", packed_reply},
+    {"at", packed_at},
+    {"ranks", packed_ranks},
+    {"put", packed_put},
+    {"push", packed_push},
+    {"remove", packed_remove},
+    {"pop", packed_pop},
+    {"unpack", packed_unpack},
+    {"pack", packed_pack},
+    {"pick", packed_pick},
+    {"find", packed_find},
+    {"splice", packed_splice},
+    {"forget", packed_forget},
+    {"entries", packed_entries},
+    {NULL, NULL},
 };
 
 void ln_store_packed_type(lua_State *L) {

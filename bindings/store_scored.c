@@ -117,6 +117,28 @@ static int scored_unpack(lua_State *L) {
     return 1;
 }
 
+static int scored_pack(lua_State *L) {
+    struct ln_scored *s = &check_box(L)->members;
+    bool scores = lua_toboolean(L, 2);
+    char head[LN_PIECE_HEAD], score[LN_SCORE_BYTES];
+    luaL_Buffer b;
+    luaL_buffinit(L, &b);
+    for (size_t i = 0; i < s->count; i++) {
+        const struct ln_scored_entry *e = &s->entries[i];
+        ln_piece_head(head, e->len - LN_HASH_BYTES);
+        luaL_addlstring(&b, head, sizeof head);
+        luaL_addlstring(&b, ln_scored_name(s, e) + LN_HASH_BYTES, e->len - LN_HASH_BYTES);
+        if (!scores)
+            continue;
+        ln_piece_head(head, sizeof score);
+        ln_score_encode(e->score, score);
+        luaL_addlstring(&b, head, sizeof head);
+        luaL_addlstring(&b, score, sizeof score);
+    }
+    luaL_pushresult(&b);
+    return 1;
+}
+
 static int scored_count(lua_State *L) {
     lua_pushinteger(L, (lua_Integer)check_box(L)->members.count);
     return 1;
@@ -181,10 +203,9 @@ int ln_store_scored_new(lua_State *L, struct ln_store *const *store) {
 }
 
 static const luaL_Reg scored_methods[] = {
-    {"combine", scored_combine}, {"collect", scored_collect},
-    {"unpack", scored_unpack},   {"count", scored_count},
-    {"reply", scored_reply},     {"put", scored_put},
-    {"close", scored_close},     {NULL, NULL},
+    {"combine", scored_combine}, {"collect", scored_collect}, {"unpack", scored_unpack},
+    {"count", scored_count},     {"reply", scored_reply},     {"put", scored_put},
+    {"close", scored_close},     {"pack", scored_pack},       {NULL, NULL},
 };
 
 void ln_store_scored_type(lua_State *L) {

@@ -141,7 +141,8 @@ void ln_merge_init(struct ln_merge *m, struct ln_store *store, enum ln_merge_how
                    struct ln_merge_input *inputs, size_t count) {
     *m = (struct ln_merge){.store = store, .how = how, .inputs = inputs, .count = count};
     for (size_t i = 1; i < count && how != LN_MERGE_UNION; i++)
-        inputs[i].asked = inputs[0].count <= FEW || inputs[i].count / MUCH_LARGER > inputs[0].count;
+        inputs[i].asked = !inputs[i].rows && (inputs[0].count <= FEW ||
+                                              inputs[i].count / MUCH_LARGER > inputs[0].count);
 }
 
 void ln_merge_free(struct ln_merge *m) {
@@ -165,7 +166,6 @@ static int set_bytes(struct ln_buffer *b, const char *data, size_t len) {
 
 static int open_input(struct ln_merge *m, struct ln_merge_input *in) {
     size_t past_len = in->len;
-    in->started = true;
     in->past = past_of(in->prefix, &past_len);
     return in->past
                ? ln_store_scan(m->store, in->prefix, in->len, in->past, past_len, false, &in->scan)
@@ -177,12 +177,22 @@ static void set_value(struct ln_merge_input *in, const char *value, size_t len) 
     memcpy(in->value, value, in->value_len);
 }
 
+static int next_row(struct ln_merge *m, struct ln_merge_input *in, struct ln_detail *detail,
+                    struct ln_overlay_row *row) {
+    int rc = in->started || in->rows ? LN_OK : open_input(m, in);
+    in->started = true;
+    if (!in->rows)
+        return rc == LN_OK ? ln_scan_next(in->scan, detail, row) : rc;
+    if (in->passed == in->count)
+        return LN_EOF;
+    *row = in->rows[in->passed++];
+    return LN_OK;
+}
+
 /* To its next row. LN_OK also at the end. */
 static int step(struct ln_merge *m, struct ln_merge_input *in, struct ln_detail *detail) {
     struct ln_overlay_row row;
-    int rc = in->started ? LN_OK : open_input(m, in);
-    if (rc == LN_OK)
-        rc = ln_scan_next(in->scan, detail, &row);
+    int rc = next_row(m, in, detail, &row);
     in->ended = rc != LN_OK;
     if (rc != LN_OK)
         return rc == LN_EOF ? LN_OK : rc;

@@ -54,6 +54,9 @@ struct ln_merge_input {
     const char *prefix;
     size_t len;
     uint64_t count; /* rows, about */
+    /* NULL; or the set is not in the store: these are its `count` rows in order, without a prefix
+     */
+    const struct ln_overlay_row *rows;
 
     bool has;                   /* after next: it has the row; of a difference, the first one */
     char value[LN_MERGE_VALUE]; /* … with this value, cut off */
@@ -61,6 +64,7 @@ struct ln_merge_input {
 
     struct ln_scan *scan; /* private, and so is the rest */
     char *past;
+    size_t passed; /* of `rows` */
     struct ln_buffer name;
     bool started, ended, asked;
 };

@@ -4,7 +4,7 @@ local fake_node = require "spec.kv.fake_node"
 
 local SIZE, BATCH, CALLS = 8000, 500, 40
 
-describe("a large key that has been churned and restarted", function()
+describe("the rows that a command visits", function()
   local node, client
 
   before_each(function()
@@ -57,7 +57,7 @@ describe("a large key that has been churned and restarted", function()
     assert(visited <= most * CALLS, ("%s visits %.1f rows, more than %d"):format(text, visited / CALLS, most))
   end
 
-  it("finds the ranks and the ends of a sorted set", function()
+  it("are few for the ranks and the ends of a churned sorted set", function()
     for_each("ZADD z", "# m#", 1, 2 * SIZE)
     restart()
     for_each("ZREM z", "m#", 1, SIZE)
@@ -74,7 +74,7 @@ describe("a large key that has been churned and restarted", function()
     assert_visits(16, "ZPOPMIN z")
   end)
 
-  it("finds the first entries of a stream, and its first pending ones", function()
+  it("are few for the first entries of a churned stream, and its first pending ones", function()
     call "XGROUP CREATE s g 0 MKSTREAM"
     for i = 1, SIZE + 1000 do
       call(("XADD s %d-0 f v"):format(i))
@@ -91,7 +91,7 @@ describe("a large key that has been churned and restarted", function()
     end
   end)
 
-  it("picks random members of a set, a hash and a sorted set", function()
+  it("are few for a random member of a churned set, hash or sorted set", function()
     for_each("SADD s", "m#", 1, SIZE)
     for_each("HSET h", "m# v", 1, SIZE)
     for_each("ZADD z", "# m#", 1, SIZE)
@@ -104,5 +104,38 @@ describe("a large key that has been churned and restarted", function()
       end
       assert_visits(4, pair[2])
     end
+  end)
+
+  describe("of small collections", function()
+    local WRITES = {
+      "SINTERSTORE d s s", "SUNIONSTORE d s s", "ZUNIONSTORE d 2 z s", "ZDIFFSTORE d 2 z t", "LMPOP 1 l LEFT COUNT 1",
+    }
+
+    before_each(function()
+      for _, text in ipairs { "SADD s a b 1", "SADD t b", "HSET h f v g w", "ZADD z 1 a 2 b" } do
+        call(text)
+      end
+      for_each("RPUSH l", "e#", 1, 100)
+      node:finish_turn()
+    end)
+
+    it("are none", function()
+      for _, text in ipairs {
+        "SSCAN s 0", "HSCAN h 0", "ZSCAN z 0", "SRANDMEMBER s 2", "HRANDFIELD h -3 WITHVALUES", "ZRANDMEMBER z 2",
+        "SINTER s t", "ZINTER 2 z s", "SORT_RO s ALPHA", "DUMP h", table.unpack(WRITES),
+      } do
+        assert_visits(0, text)
+      end
+    end)
+
+    it("are those that members of keys format 3 write, while there are such members", function()
+      node.db.format_4, node.db.use_format_4 = false, function() end
+      for _, text in ipairs(WRITES) do
+        local version = node.db.version
+        call(text)
+        node:finish_turn()
+        assert(node.db.version > version, text .. " has given no collection rows")
+      end
+    end)
   end)
 end)

@@ -367,6 +367,10 @@ command.command("HRANDFIELD", {
     if name then
       return name
     end
+    local few = count and members.random_small(ctx, key, HASH, wanted, option ~= nil)
+    if few then
+      return option and ctx:protocol() == 3 and pairs_of(few) or few
+    end
     local c = ctx.db.collections:read(key, HASH)
     local has_expired, what = c and deadlines.count_expired(ctx.db, c) > 0, option and "both" or "keys"
     if not count and has_expired then

@@ -5,6 +5,7 @@ local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local lists = require "lunode.kv.commands.lists"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
 local small = require "lunode.kv.commands.small"
 
@@ -286,12 +287,28 @@ local function lpos_options(args)
   return rank, count, most
 end
 
+-- As list.find, in the elements of a small list.
+local function find_in(all, element, enough, from_end, most)
+  local found = {}
+  for n = 1, math.min(#all, most or #all) do
+    local at = from_end and #all - n or n - 1
+    if all[at + 1] == element and (enough == 0 or #found < enough) then
+      found[#found + 1] = at
+    end
+  end
+  return found
+end
+
 -- Up to `limit` positions of the element (0: all), from its rank-th one on.
-local function find(ctx, c, element, rank, limit, most)
+local function find(db, key, element, rank, limit, most)
   local passed = math.abs(math.max(rank, -math.maxinteger)) - 1
   local enough = limit > 0 and limit < math.maxinteger - passed and passed + limit or 0
-  local found = list.find(ctx.db, c, element, enough, rank < 0, most > 0 and most or nil)
-  return table.move(found, passed + 1, #found, 1, {})
+  local all = packed.entries(db, key, LIST)
+  local c = not all and db.collections:read(key, LIST)
+  most = most > 0 and most or nil
+  local found = all and find_in(all, element, enough, rank < 0, most)
+    or c and list.find(db, c, element, enough, rank < 0, most) or {}
+  return passed > 0 and table.move(found, passed + 1, #found, 1, {}) or found
 end
 
 command.command("LPOS", {
@@ -303,9 +320,8 @@ command.command("LPOS", {
   summary = "Return the index of matching elements on a list",
   run = function(ctx, args)
     local rank, count, most = lpos_options(args)
-    local c = ctx.db.collections:read(args[1], LIST)
     local limit = count == nil and 1 or count == 0 and -1 or count
-    local positions = c and find(ctx, c, args[2], rank, limit, most) or {}
+    local positions = find(ctx.db, args[1], args[2], rank, limit, most)
     if count then
       return positions
     end

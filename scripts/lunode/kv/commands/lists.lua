@@ -115,14 +115,36 @@ for name, about in pairs {
   })
 end
 
----Takes several elements off an end of a list, and tells of it.
+-- nil: it is no small list, or it expires and all of its elements are wanted.
+local function pop_small(ctx, key, at_left, count)
+  local db = ctx.db
+  local all = db.format_4 and db.lists:entries(db.now, key)
+  count = all and math.min(count, #all)
+  local left = all and db.lists:splice(db.now, key, at_left and 0 or #all - count, count)
+  if not left then
+    return nil
+  end
+  small.took(ctx, "l", POPPED[at_left], key, left)
+  local elements = {}
+  for i = 1, count do
+    elements[i] = all[at_left and i or #all + 1 - i]
+  end
+  return elements
+end
+
+---Takes several elements off an end of a list, and tells of it. Raises WRONGTYPE.
 ---@param ctx lunode.kv.ctx
----@param c lunode.kv.collection
+---@param key string
 ---@param at_left boolean
 ---@param count integer
 ---@param replied? boolean  they are for a reply alone
----@return any  a list; or if they are for a reply, perhaps a view
-function M.pop(ctx, c, at_left, count, replied)
+---@return any  a list; or if they are for a reply, perhaps a view; nil: there is no such list
+function M.pop(ctx, key, at_left, count, replied)
+  local few = count > 0 and pop_small(ctx, key, at_left, count)
+  local c = not few and ctx.db.collections:open(key, LIST)
+  if not c or count == 0 then
+    return few or c and {}
+  end
   local elements = list.pop(ctx.db, c, at_left, count, replied and not ctx.keeps)
   M.removed(ctx, c, POPPED[at_left])
   return elements
@@ -164,12 +186,7 @@ for name, about in pairs {
       if not count then
         return M.pop_one(ctx, key, at_left)
       end
-      local most = M.at_least(count, 0, NOT_POSITIVE)
-      local c = ctx.db.collections:open(key, LIST)
-      if c == nil then
-        return null_array
-      end
-      return most > 0 and M.pop(ctx, c, at_left, most, true) or {}
+      return M.pop(ctx, key, at_left, M.at_least(count, 0, NOT_POSITIVE), true) or null_array
     end,
     views = function(ctx, key)
       local db = ctx.db
@@ -303,9 +320,9 @@ end
 ---@return table?
 function M.pop_first(ctx, names, at_left, count, replied)
   for _, key in ipairs(names) do
-    local c = ctx.db.collections:open(key, LIST)
-    if c then
-      return { key, M.pop(ctx, c, at_left, count, replied) }
+    local elements = M.pop(ctx, key, at_left, count, replied)
+    if elements then
+      return { key, elements }
     end
   end
 end

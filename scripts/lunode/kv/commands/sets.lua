@@ -4,6 +4,7 @@ local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.data.members"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local remembered = require "lunode.kv.data.member_cache"
 local resp = require "lunode.resp"
 local small = require "lunode.kv.commands.small"
@@ -237,6 +238,10 @@ command.command("SRANDMEMBER", {
     if member then
       return member
     end
+    local few = count and members.random_small(ctx, key, SET, wanted, false)
+    if few then
+      return few
+    end
     local c = ctx.db.collections:read(key, SET)
     if not count then
       return c and (members.pick(ctx, c.prefix, c.count, "keys", c))
@@ -304,12 +309,12 @@ command.command("SPOP", {
 
 -- ---- several sets
 
--- Those at args[first … last] as the store walks over them: {prefix, count, …}; nil: the result is empty. Raises
--- WRONGTYPE.
+-- Those at args[first … last] as the store walks over them: {prefix, count, …}; nil: the result is empty. And
+-- how many members it has at most. Raises WRONGTYPE.
 local function open_all(db, how, args, first, last)
   local sets, all = {}, true
   for i = first, last do
-    local set = db.collections:read(args[i], SET)
+    local set = packed.input(db, args[i], SET)
     sets[#sets + 1] = set
     if i == first and how == "difference" then
       all = set ~= nil
@@ -322,22 +327,47 @@ local function open_all(db, how, args, first, last)
       return a.count < b.count
     end)
   end
-  local list = {}
+  local list, most = {}, 0
   for i, set in ipairs(sets) do
-    list[2 * i - 1], list[2 * i] = set.prefix, set.count
+    list[2 * i - 1], list[2 * i] = set.rows, set.known
+    most = most + ((i == 1 or how == "union") and set.count or 0)
   end
-  return all and list or nil
+  return all and list or nil, most
+end
+
+-- Stores a result that fits into one row, and returns its count; nil: it does not, and nothing is written.
+local function store_small(db, key, how, sets)
+  local weighted = {}
+  for i = 1, #sets // 2 do
+    weighted[3 * i - 2], weighted[3 * i - 1], weighted[3 * i] = sets[2 * i - 1], sets[2 * i], 1
+  end
+  local result <close> = db.store:scored()
+  result:combine(how, weighted)
+  local count = result:count()
+  local value = count > 0 and packed.value(db, SET, result:pack())
+  if value then
+    db:make_way(key)
+    packed.put(db, key, value)
+  end
+  return (value or count == 0) and count or nil
+end
+
+local function store_large(db, key, how, sets)
+  local c = db.collections:make(key, SET)
+  c.count = db.store:combine(how, sets, c.prefix)
+  if c.count > 0 then
+    db:make_way(key)
+    db.collections:changed(c)
+  end
+  return c.count
 end
 
 -- In place of what `key` held, which may be one of the sets.
-local function store(ctx, key, how, sets, event)
+local function store(ctx, key, how, event, sets, most)
   local db = ctx.db
-  local c = sets and db.collections:make(key, SET)
-  local count = c and db.store:combine(how, sets, c.prefix) or 0
+  local is_small = db.format_4 and most <= keys.MOST_PACKED
+  local count = sets and (is_small and store_small(db, key, how, sets) or store_large(db, key, how, sets)) or 0
   if count > 0 then
-    db:make_way(key)
-    c.count = count
-    db.collections:changed(c)
     ctx:notify("s", event, key)
   elseif db:delete(key) then
     ctx:notify("g", "del", key)
@@ -369,7 +399,7 @@ for name, entry in pairs {
     group = "set", since = "1.0.0", complexity = complexity,
     summary = summary .. " and store the resulting set in a key",
     run = function(ctx, args)
-      return store(ctx, args[1], how, open_all(ctx.db, how, args, 2, #args), event)
+      return store(ctx, args[1], how, event, open_all(ctx.db, how, args, 2, #args))
     end,
   })
 end

@@ -4,9 +4,9 @@ local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
 local score_of = require("lunode.score").parse
-local zset = require "lunode.kv.data.zset"
 local zsets = require "lunode.kv.commands.zsets"
 
 local NOT_WEIGHT = resp.error("ERR weight value is not a float")
@@ -17,7 +17,7 @@ local AGGREGATES = { SUM = "sum", MIN = "min", MAX = "max" }
 -- ---- the sets
 
 ---@class lunode.kv.zset_input
----@field c lunode.kv.collection?  nil: there is no such key
+---@field set lunode.kv.merge_input?  nil: there is no such key
 ---@field count integer
 ---@field weight number
 ---@field place integer             among the inputs
@@ -28,8 +28,8 @@ local function open(db, key, place)
   if type ~= nil and type ~= keys.SET and type ~= keys.ZSET then
     error(errors.WRONGTYPE, 0)
   end
-  local c = type and db.collections:read(key, type)
-  return { c = c, count = c and c.count or 0, weight = 1.0, place = place }
+  local set = type and packed.input(db, key, type)
+  return { set = set, count = set and set.count or 0, weight = 1.0, place = place }
 end
 
 -- ---- operations
@@ -44,9 +44,9 @@ local function combine(db, how, inputs, aggregate)
   end
   local sets = {}
   for i, input in ipairs(inputs) do
-    local c = input.c
-    if c then
-      table.move({ c.type == keys.SET and c.prefix or zset.members(c), c.count, input.weight }, 1, 3, #sets + 1, sets)
+    local set, n = input.set, #sets
+    if set then
+      sets[n + 1], sets[n + 2], sets[n + 3] = set.rows, set.known, input.weight
     elseif how == "intersection" or how == "difference" and i == 1 then
       return result
     end
@@ -162,11 +162,11 @@ command.command("ZINTERCARD", {
       return a.count < b.count
     end)
     for _, input in ipairs(inputs) do
-      local c = input.c
-      if not c then
+      local set, n = input.set, #sets
+      if not set then
         return 0
       end
-      table.move({ c.type == keys.SET and c.prefix or zset.members(c), c.count }, 1, 2, #sets + 1, sets)
+      sets[n + 1], sets[n + 2] = set.rows, set.known
     end
     return ctx.db.store:combine("intersection", sets, false, limit > 0 and limit or nil)
   end,

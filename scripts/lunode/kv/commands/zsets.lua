@@ -5,6 +5,7 @@ local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.data.members"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local small = require "lunode.kv.commands.small"
@@ -382,7 +383,8 @@ command.command("ZREVRANK", {
 })
 
 -- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.
-local function score_text(number)
+local function score_text(stored)
+  local number = type(stored) == "string" and score.decode(stored) or stored
   local n = math.tointeger(number)
   if n and n >= -(math.maxinteger // 2) and n <= math.maxinteger // 2 then
     return ("%d"):format(n)
@@ -397,9 +399,7 @@ command.command("ZSCAN", {
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate sorted sets elements and associated scores",
   run = function(ctx, args)
-    return members.scan(ctx, args, ZSET, "m", function(bytes)
-      return score_text(score.decode(bytes))
-    end)
+    return members.scan(ctx, args, ZSET, "m", score_text)
   end,
 })
 
@@ -413,9 +413,14 @@ function M.store(ctx, key, scored, event)
   local db, count = ctx.db, scored:count()
   if count > 0 then
     db:make_way(key)
-    local c = db.collections:create(key, ZSET)
-    zset.fill(c, scored)
-    db.collections:changed(c)
+    local value = packed.zset_value(db, scored)
+    if value then
+      packed.put(db, key, value)
+    else
+      local c = db.collections:create(key, ZSET)
+      zset.fill(c, scored)
+      db.collections:changed(c)
+    end
     ctx:notify("z", event, key)
   elseif db:delete(key) then
     ctx:notify("g", "del", key)
@@ -457,6 +462,10 @@ command.command("ZRANDMEMBER", {
     local member = not count and members.pick_small(ctx, key, ZSET)
     if member then
       return member
+    end
+    local few = count and members.random_small(ctx, key, ZSET, wanted, option ~= nil)
+    if few then
+      return option and M.reply(ctx, few) or few
     end
     local c = ctx.db.collections:read(key, ZSET)
     if not count then

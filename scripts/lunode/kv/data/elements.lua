@@ -3,12 +3,14 @@
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local members = require "lunode.kv.data.members"
+local packed = require "lunode.kv.data.packed"
 local stream_dump = require "lunode.kv.data.stream_dump"
 local zset = require "lunode.kv.data.zset"
 
 local M = {}
 
 local HASH_BYTES = 4
+local MAX_SMALL_CONTENT = 2 * keys.MOST_PACKED_BYTES -- more than that of any small collection
 
 ---What `more` is of a collection that gets what a small one has.
 ---@param db lunode.kv.db
@@ -24,6 +26,10 @@ end
 ---@param type integer
 ---@return string[]
 function M.plain(db, key, type)
+  local entries = packed.entries(db, key, type)
+  if entries then
+    return entries
+  end
   local c = db.collections:read(key, type)
   if type == keys.LIST then
     return list.range(db, c, 0, c.count - 1)
@@ -89,6 +95,17 @@ function M.fill(db, c, content, first)
   return c.count
 end
 
+-- nil: it is too large for one row, or not valid.
+local function small_value(db, type, content, first)
+  if type == keys.STREAM or #content > MAX_SMALL_CONTENT then
+    return nil
+  elseif type ~= keys.ZSET then
+    return packed.value(db, type, content, first)
+  end
+  local scored <close> = db.store:scored() -- which checks the scores
+  return scored:unpack(content, first) and packed.zset_value(db, scored) or nil
+end
+
 ---Puts a value into a key, in place of what it holds.
 ---@param db lunode.kv.db
 ---@param key string
@@ -98,6 +115,12 @@ end
 ---@return boolean ok  false: that is no such value: damaged, empty, with a member that is there twice, or with a score
 ---  that is none; what was written is to be undone
 function M.unpack(db, key, type, content, first)
+  local value = small_value(db, type, content, first)
+  if value then
+    db:delete(key)
+    packed.put(db, key, value)
+    return true
+  end
   local length = #content >= first + 3 and string.unpack(">I4", content, first) or 0 -- the first element's
   local c = type == keys.LIST and list.replace(db, key, length) or db.collections:replace(key, type)
   local count = M.fill(db, c, content, first)

@@ -5,6 +5,7 @@ local deadlines = require "lunode.kv.data.field_deadlines"
 local glob = require "lunode.glob"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local remembered = require "lunode.kv.data.member_cache"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
@@ -108,15 +109,30 @@ local function page(db, prefix, hash, count, width, what)
   end
 end
 
+local function matching(entries, value, pattern)
+  local list = {}
+  for i = 1, #entries, value and 2 or 1 do
+    if not pattern or glob.match(pattern, entries[i]) then
+      list[#list + 1] = entries[i]
+      list[#list + 1] = value and value(entries[i + 1])
+    end
+  end
+  return list
+end
+
 ---The reply of HSCAN, SSCAN or ZSCAN.
 ---@param ctx lunode.kv.ctx
 ---@param args string[]  key, cursor, options
 ---@param type integer
 ---@param part string    what follows the collection's prefix
----@param value? fun(stored: string): string  what the reply has beside a name (default: nothing)
+---@param value? fun(stored: any): string  what the reply has beside a name (default: nothing)
 ---@return table
 function M.scan(ctx, args, type, part, value)
   local cursor, db = cursors.parse(args[2]), ctx.db
+  local entries = packed.entries(db, args[1], type, value ~= nil)
+  if entries then
+    return { "0", matching(entries, value, select(2, cursors.options(args, 3))) }
+  end
   local c = db.collections:read(args[1], type)
   if c == nil then
     return { "0", {} }
@@ -256,6 +272,19 @@ local function swap(list, i, j, width)
   end
 end
 
+-- Cuts a list down to different members at random.
+local function sample_from(ctx, list, wanted, width)
+  local count = #list // width
+  wanted = math.min(wanted, count)
+  for i = 1, wanted do -- Fisher and Yates; the rest of the order does not matter
+    swap(list, i, ctx:random(i, count), width)
+  end
+  for i = #list, wanted * width + 1, -1 do
+    list[i] = nil
+  end
+  return list
+end
+
 -- All members.
 local function all(db, prefix, count, what, set)
   local rest = set and count <= FEW and remembered.of(db, set)
@@ -273,15 +302,7 @@ end
 function M.sample(ctx, prefix, count, wanted, what, set)
   local width = what == "both" and 2 or 1
   if wanted >= count or wanted * (ctx.db.writing and LOGGED_PICK or PICK) > count or count <= NEIGHBOURS then
-    local list = all(ctx.db, prefix, count, what, set)
-    wanted = math.min(wanted, count)
-    for i = 1, wanted do -- Fisher and Yates; the rest of the order does not matter
-      swap(list, i, ctx:random(i, count), width)
-    end
-    for i = #list, wanted * width + 1, -1 do
-      list[i] = nil
-    end
-    return list
+    return sample_from(ctx, all(ctx.db, prefix, count, what, set), wanted, width)
   end
   local list, seen, met = {}, {}, 0
   local rest = set and wanted >= MANY_PICKS and remembered.briefly(ctx.db, set)
@@ -358,6 +379,21 @@ function M.random(ctx, prefix, count, wanted, what, set)
     return M.draw(ctx, prefix, count, -wanted, what, set)
   end
   return M.sample(ctx, prefix, count, wanted, what, set)
+end
+
+---As `random`, of a small collection. Scores are numbers.
+---@param ctx lunode.kv.ctx
+---@param key string
+---@param type integer
+---@param wanted integer
+---@param values boolean
+---@return any[]? list  nil: the caller has to open the key
+function M.random_small(ctx, key, type, wanted, values)
+  local entries, width = packed.entries(ctx.db, key, type, values), values and 2 or 1
+  if entries and wanted < 0 then
+    return M.draw_from(ctx, entries, -wanted, width)
+  end
+  return entries and sample_from(ctx, entries, wanted, width)
 end
 
 ---A count whose double must not overflow either: with values, Redis has it so.

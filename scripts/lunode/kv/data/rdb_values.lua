@@ -6,6 +6,7 @@ local ids = require "lunode.kv.data.stream_id"
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local outputs = require "lunode.redis.rdb.output"
+local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local stream = require "lunode.kv.data.stream"
@@ -78,6 +79,11 @@ function M.write(output, db, key, value)
   local type = keys.type(value)
   if type == keys.STRING then
     return output:string(db:text(value))
+  end
+  local entries = keys.is_packed(value) and packed.entries(db, key, type, type == keys.HASH or type == keys.ZSET)
+  if entries then
+    output:collection(keys.TYPE_NAMES[type], keys.count(value))
+    return output:items(entries)
   end
   local c = assert(db.collections:read(key, type))
   if type == keys.STREAM then
