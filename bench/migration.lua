@@ -107,7 +107,7 @@ local ok, err = pcall(task.run, function()
   tmp.write(dir .. "/bench.lua", SCRIPT:format(CHANGES[KIND]))
   process.start { BIN, "reload", dir .. "/n1" }
   measure("during", function()
-    assert(not nodes[1]:stderr():find "does not take over", "the migration has failed")
+    assert(not nodes[1]:stderr():find "was rejected", "the migration has failed")
     return type(client:call("get", { "00000000" })) == "table" and metric "lunode_service_migration_active" == 0
   end)
   measure("after", for_seconds)

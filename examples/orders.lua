@@ -18,7 +18,7 @@ end
 
 return service.define {
   name = "orders",
-  spread = true,
+  sharded = true,
   keys = { place = 1, pay = 1, expire = 1, charged = 1, get = 1 },
   write = {
     place = function(ctx, name, amount, seconds)

@@ -116,7 +116,7 @@ describe("metrics", function()
 
   it("say what is wrong with their use", function()
     local counter = metrics.counter "some_things"
-    misuse("a counter only grows", function() counter:add(-1) end)
+    misuse("a counter can only increase", function() counter:add(-1) end)
     misuse("set is for a gauge", function() counter:set(1) end)
     misuse("some_things_total is a counter already", function() metrics.gauge "some_things_total" end)
     misuse("letters, digits and _", function() metrics.counter "some things" end)

@@ -24,7 +24,7 @@ describe("a process of a spec", function()
     local p = process.start { "sleep", "1000" }
     local ok, err = pcall(p.wait, p, 0.02)
     assert.is_false(ok)
-    assert.is_truthy(tostring(err):find("waited 0.02 s in vain for the end of process"), err)
+    assert.is_truthy(tostring(err):find("timed out after 0.02 s waiting for the end of process"), err)
   end)
 end)
 

@@ -113,7 +113,7 @@ end
 
 local function await(self, work, ...)
   if self.closed then
-    return errors.definite("ENOTCONN", "the client of etcd is closed")
+    return errors.definite("ENOTCONN", "the etcd client is closed")
   end
   local worker = self:start(work, ...)
   local stop <close> = setmetatable({}, { -- luacheck: ignore 211
@@ -123,7 +123,7 @@ local function await(self, work, ...)
   })
   local results = table.pack(worker:join())
   if worker:status() == "cancelled" then
-    return errors.indefinite("ECANCELED", "the client of etcd was closed")
+    return errors.indefinite("ECANCELED", "the etcd client was closed")
   end
   return table.unpack(results, 1, results.n)
 end
@@ -139,7 +139,7 @@ function methods:call(what, fn, work, ...)
   if fn == nil and task.current() then
     return await(self, work, ...)
   elseif type(fn) ~= "function" then
-    error(("%s: outside of tasks, a function is needed that takes the result, got %s"):format(what, tostring(fn)), 2)
+    error(("%s: outside a task, a callback function is required, got %s"):format(what, tostring(fn)), 2)
   end
   task.spawn(function(...)
     fn(await(self, work, ...))
@@ -170,7 +170,7 @@ end
 ---@return lunode.rpc.error? err, lunode.etcd.row[]? rows, integer? revision
 function methods:list(prefix, fn)
   if type(prefix) ~= "string" then
-    error(("client:list: a prefix is a string, got %s"):format(tostring(prefix)), 2)
+    error(("client:list: the prefix must be a string, got %s"):format(tostring(prefix)), 2)
   end
   return self:call("client:list", fn, ask, "/v3/kv/range", wire.prefix(prefix), true, function(answer)
     return wire.rows(answer), wire.revision(answer)
@@ -226,7 +226,7 @@ function methods:lease(ttl, given)
   local on_lost = options.check(given, { on_lost = { "callback" } }, "client:lease").on_lost
   check_open(self, "client:lease")
   if math.type(ttl) ~= "integer" or ttl < 1 then
-    error(("client:lease: it lasts a whole number of seconds, from 1, got %s"):format(tostring(ttl)), 2)
+    error(("client:lease: the TTL must be a whole number of seconds, at least 1, got %s"):format(tostring(ttl)), 2)
   end
   return leases.new(self, ttl, on_lost)
 end
@@ -243,9 +243,9 @@ function methods:watch(prefix, given)
   local checked = options.check(given, WATCH_OPTIONS, "client:watch")
   check_open(self, "client:watch")
   if type(prefix) ~= "string" then
-    error(("client:watch: a prefix is a string, got %s"):format(tostring(prefix)), 2)
+    error(("client:watch: the prefix must be a string, got %s"):format(tostring(prefix)), 2)
   elseif not checked.on_reset or not checked.on_events then
-    error("client:watch: both on_reset and on_events are needed: what is there, and what changes", 2)
+    error("client:watch: both on_reset (current contents) and on_events (changes) are required", 2)
   end
   return watches.new(self, prefix, checked)
 end

@@ -21,7 +21,7 @@ local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
 local function check_path(path, what)
   if type(path) ~= "string" or path == "" or path:find "%z" then
-    error(("%s: the path of a file is needed, got %s"):format(what, tostring(path)), 3)
+    error(("%s: expected a file path, got %s"):format(what, tostring(path)), 3)
   end
 end
 
@@ -63,9 +63,9 @@ function M.write(path, text, given)
   local checked = options.check(given, WRITE_OPTIONS, "file.write")
   local mode = checked.mode and checked.mode:find "^[0-7]+$" and tonumber(checked.mode, 8)
   if type(text) ~= "string" then
-    error(("file.write: a string is needed, got a %s"):format(type(text)), 2)
+    error(("file.write: expected a string, got a %s"):format(type(text)), 2)
   elseif checked.mode and (not mode or mode > 511) then
-    error(('file.write: a mode is octal digits, as in "0600", got %s'):format(checked.mode), 2)
+    error(('file.write: the mode must be octal digits, such as "0600", got %s'):format(checked.mode), 2)
   end
   return await(checked.callback, function(callback)
     file_io.write(path, text, mode, callback)

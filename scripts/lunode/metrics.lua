@@ -45,7 +45,7 @@ local function label_text(labels)
   local parts = {}
   for _, name in ipairs(suggest.names(labels)) do
     if type(name) ~= "string" or not name:find "^[%a_][%w_]*$" then
-      error(("a label's name is letters, digits and _, got %s"):format(tostring(name)), 3)
+      error(("a label name must consist of letters, digits and _, got %s"):format(tostring(name)), 3)
     elseif name == "__name__" then
       error("the label __name__ is reserved by Prometheus", 3)
     end
@@ -64,7 +64,7 @@ local function valid_name(name)
 end
 
 local function check_value(name, value)
-  return tonumber(value) or error(("%s: a number is needed, got a %s"):format(name, type(value)), 0)
+  return tonumber(value) or error(("%s: expected a number, got a %s"):format(name, type(value)), 0)
 end
 
 local function number_text(value)
@@ -157,7 +157,7 @@ local metatable = { __index = methods, __name = "lunode.metrics.metric" }
 
 local function define(name, kind, help, what)
   if type(name) ~= "string" or not name:find "^[%a_][%w_]*$" then
-    error(("%s: a name is letters, digits and _, got %s"):format(what, tostring(name)), 3)
+    error(("%s: a name must consist of letters, digits and _, got %s"):format(what, tostring(name)), 3)
   end
   help = help and tostring(help):gsub("\n", " ") or name:gsub("_", " ")
   local known = metrics[name]
@@ -218,7 +218,7 @@ function M.histogram(name, help, bounds)
   bounds = bounds or BUCKETS
   for i, bound in ipairs(bounds) do
     if type(bound) ~= "number" or bound ~= bound or i > 1 and bound <= bounds[i - 1] then
-      error("metrics.histogram: bounds are numbers, each above the one before", 2)
+      error("metrics.histogram: bounds must be numbers in ascending order", 2)
     end
   end
   local histogram = define(name, "histogram", help, "metrics.histogram")
@@ -240,7 +240,7 @@ function methods:add(n, labels)
   check(self, "counter", "add")
   n = n or 1
   if type(n) ~= "number" or n ~= n or n < 0 then
-    error(("%s: a counter only grows, got %s"):format(self.name, tostring(n)), 2)
+    error(("%s: a counter can only increase, got %s"):format(self.name, tostring(n)), 2)
   end
   local key = series_of(self, labels)
   self.series[key] = (self.series[key] or 0) + n
@@ -252,7 +252,7 @@ end
 function methods:set(value, labels)
   check(self, "gauge", "set")
   if type(value) ~= "number" then
-    error(("%s: a number is needed, got a %s"):format(self.name, type(value)), 2)
+    error(("%s: expected a number, got a %s"):format(self.name, type(value)), 2)
   end
   self.series[series_of(self, labels)] = value
 end
@@ -263,7 +263,7 @@ end
 function methods:observe(value, labels)
   check(self, "histogram", "observe")
   if type(value) ~= "number" or value ~= value then
-    error(("%s: a number is needed, got %s"):format(self.name, tostring(value)), 2)
+    error(("%s: expected a number, got %s"):format(self.name, tostring(value)), 2)
   elseif labels and labels.le ~= nil then
     error(("%s: the label le is reserved for the buckets of a histogram"):format(self.name), 2)
   end

@@ -136,7 +136,7 @@ end
 ---@return string? err, lunode.code? code  "ENOENT": there is none of that name, "EACCES", …
 function M.start(command)
   if type(command) ~= "table" or type(command[1]) ~= "string" then
-    error('process: a command is needed, as in { "ls", "-l" }', 2)
+    error('process: expected a command, such as { "ls", "-l" }', 2)
   end
   local words, given, env = table.move(command, 1, #command, 1, {}), {}, {}
   for name, value in pairs(command) do -- into another table: the order does not show
@@ -206,9 +206,9 @@ end
 function methods:wait()
   self.ended:wait()
   if self.timed_out then
-    return nil, "it took too long, and was ended", "ETIMEDOUT"
+    return nil, "it timed out and was killed", "ETIMEDOUT"
   elseif self.signal then
-    return nil, "it was ended by SIG" .. self.signal, "EINTR"
+    return nil, "it was terminated by SIG" .. self.signal, "EINTR"
   end
   return self.code
 end

@@ -136,7 +136,7 @@ end
 
 local function subscribe(self, kind, channel, handler, what)
   if type(channel) ~= "string" or type(handler) ~= "function" then
-    error(('%s: a channel and a function are needed, as in r:subscribe("news", print)'):format(what), 3)
+    error(('%s: expected a channel and a function, as in r:subscribe("news", print)'):format(what), 3)
   end
   self.handlers[kind .. " " .. channel] = handler
   local command = { SUBSCRIBE[kind], channel }

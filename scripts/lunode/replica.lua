@@ -94,8 +94,9 @@ local function align(self)
   if handle:last() < applied then
     return handle:truncate_prefix(applied, TERM)
   elseif handle:first() > applied + 1 then
-    return nil, ("the log in %s begins with entry %d, but the store holds entries up to %d only: the files are not of "
-      .. "one node; restore a backup, or ask `lunode check %s`"):format(self.dir, handle:first(), applied, self.dir),
+    return nil, ("the log in %s starts at entry %d, but the store contains entries only up to %d: the files belong to "
+      .. "different nodes; restore a backup, "
+      .. "or run `lunode check %s`"):format(self.dir, handle:first(), applied, self.dir),
       "ECORRUPT"
   end
   return true
@@ -225,7 +226,7 @@ end
 ---@return string? err, lunode.code? code  "EAGAIN": on_room tells when; "ENOSPC", …: when the disk has room again
 function methods:room(bytes)
   if self.in_flight_bytes > IN_FLIGHT then
-    return nil, "too much waits for the disk", "EAGAIN"
+    return nil, "too much data is waiting to be written to disk", "EAGAIN"
   elseif loop.now() > self.sync_due and self.sync == "everysec" then
     self.too_slow = true
     return nil, "the disk has been syncing for seconds", "EAGAIN"

@@ -29,10 +29,14 @@ local M = {}
 ---@field frees? string[]   operations among `write` that free space: they are taken, too, while a disk is full
 ---@field keys? table<string, integer|integer[]>  which arguments of an operation are keys, as in `{ enqueue = 1 }`:
 ---  what users may do is asked of these, too
----@field spread? boolean  its rows are kept by key, so that many groups of members can share them (--topology): an
----  operation sees the rows of its own key alone
+---@field sharded? boolean  stores the rows by shard key, so that they can be distributed over several Raft groups
+---  (--topology). An operation sees only the rows of its own key
+---@field spread? boolean  older name of `sharded`, and the only one that release 0.1.0 accepts
 ---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
----@field figures? fun(ctx: lunode.service.context): table<string, number>  its own, beside those of its members
+---@field metrics? fun(ctx: lunode.service.context): table<string, number>  returns custom metrics, which are exported
+---  with the member's own
+---@field figures? fun(ctx: lunode.service.context): table<string, number>  older name of `metrics`, and the only one
+---  that release 0.1.0 accepts
 ---@field panels? string[]  operations among `read` whose results are tables on the page of `--http`: they are called
 ---  without arguments, and return a list of records, or names with values
 ---@field check? fun(ctx: lunode.service.context): string[]?  what is wrong with its rows, for `lunode check`
@@ -59,23 +63,31 @@ local M = {}
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
-  "check", "effects", "figures", "frees", "keys", "migrate", "migrate_row", "name", "panels", "read", "serve", "spread",
-  "timers", "version", "watch", "write",
+  "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "read",
+  "serve", "sharded", "spread", "timers", "version", "watch", "write",
 }
+local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
 -- Each of these returns what is wrong, or nothing.
 
 local function fault_of_head(given)
   local name, version = given.name, given.version or 1
   if type(name) ~= "string" or not name:find "^%a[%w_-]*$" or #name > 64 then
-    return ("name must be letters, digits, _ and -, at most 64, got %s"):format(tostring(name))
+    return ("name must consist of at most 64 letters, digits, _ and -, got %s"):format(tostring(name))
   elseif math.type(version) ~= "integer" or version < 1 or version > 255 then
     return ("version must be an integer from 1 to 255, got %s"):format(tostring(version))
   end
-  if given.spread ~= nil and type(given.spread) ~= "boolean" then
-    return ("spread must be true or false, got a %s"):format(type(given.spread))
+  for _, names in ipairs(OLDER_NAMES) do
+    if given[names[1]] ~= nil and given[names[2]] ~= nil then
+      return ("%s is the older name of %s; give only one of them"):format(names[2], names[1])
+    end
   end
-  for _, what in ipairs { "migrate", "migrate_row", "figures", "check", "serve" } do
+  for _, what in ipairs { "sharded", "spread" } do
+    if given[what] ~= nil and type(given[what]) ~= "boolean" then
+      return ("%s must be true or false, got a %s"):format(what, type(given[what]))
+    end
+  end
+  for _, what in ipairs { "migrate", "migrate_row", "metrics", "figures", "check", "serve" } do
     if given[what] ~= nil and type(given[what]) ~= "function" then
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
@@ -90,11 +102,11 @@ end
 local function fault_of_operations(operations, kind)
   for _, name in ipairs(suggest.names(operations)) do
     if type(name) ~= "string" or not name:find "^%a[%w_]*$" then
-      return ("%s: an operation's name is letters, digits and _, got %s"):format(kind, tostring(name))
+      return ("%s: an operation name must consist of letters, digits and _, got %s"):format(kind, tostring(name))
     elseif type(operations[name]) ~= "function" then
       return ("%s.%s must be a function, got a %s"):format(kind, name, type(operations[name]))
     elseif client.METHODS[name] and kind ~= "effects" then
-      return ("%s.%s: clients have a method of that name; choose another one"):format(kind, name)
+      return ("%s.%s: this name is reserved for a client method; choose another one"):format(kind, name)
     end
   end
 end
@@ -103,10 +115,10 @@ local function fault_of_timers(timers, write)
   for _, name in ipairs(suggest.names(timers)) do
     local seconds = timers[name]
     if not write[name] then
-      return ("timers.%s: there is no such operation among `write`%s"):format(tostring(name),
+      return ("timers.%s: there is no such operation in `write`%s"):format(tostring(name),
         suggest.hint(tostring(name), suggest.names(write)))
     elseif type(seconds) ~= "number" or not (seconds >= 0.01 and seconds < math.huge) then
-      return ("timers.%s must be seconds, from 0.01, got %s"):format(name, tostring(seconds))
+      return ("timers.%s must be at least 0.01 seconds, got %s"):format(name, tostring(seconds))
     end
   end
 end
@@ -114,7 +126,7 @@ end
 local function fault_of_frees(frees, write)
   for _, name in ipairs(frees) do
     if not write[name] then
-      return ("frees: there is no operation %s among `write`"):format(tostring(name))
+      return ("frees: there is no operation %s in `write`"):format(tostring(name))
     end
   end
 end
@@ -122,7 +134,7 @@ end
 local function fault_of_panels(panels, read)
   for _, name in ipairs(panels) do
     if not read[name] then
-      return ("panels: there is no operation %s among `read`"):format(tostring(name))
+      return ("panels: there is no operation %s in `read`"):format(tostring(name))
     end
   end
 end
@@ -134,7 +146,7 @@ local function fault_of_watch(prefixes, write, read)
     end
   end
   if prefixes[1] and (write.watch or read.watch) then
-    return "a service with `watch` cannot have an operation of that name: clients have such a method"
+    return "a service with `watch` cannot have an operation of that name: it is reserved for a client method"
   end
 end
 
@@ -148,7 +160,7 @@ local function keys_of(keys, write, read)
     end
     for _, at in ipairs(list) do
       if math.type(at) ~= "integer" or at < 1 then
-        return nil, ("keys.%s must be the number of an argument, from 1, or a list of them"):format(name)
+        return nil, ("keys.%s must be an argument position, starting at 1, or a list of positions"):format(name)
       end
     end
     lists[name] = list
@@ -169,7 +181,7 @@ local function union(write, read)
   local names = suggest.names(write)
   for _, name in ipairs(suggest.names(read)) do
     if write[name] then
-      return nil, name .. " is among `write` and among `read`"
+      return nil, name .. " is defined in both `write` and `read`"
     end
     names[#names + 1] = name
   end
@@ -200,12 +212,12 @@ function M.define(definition)
   end
   return setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
-    migrate = definition.migrate, figures = definition.figures, check = definition.check,
+    migrate = definition.migrate, figures = definition.metrics or definition.figures, check = definition.check,
     effects = definition.effects or {},
     migrate_row = definition.migrate_row, serve = definition.serve,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
-    keys = keys, spread = definition.spread == true, operations = operations,
+    keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,
   }, metatable)
 end
 
@@ -222,7 +234,7 @@ end
 ---@return string? err, lunode.code? code
 function M.start(file, options)
   if type(file) ~= "string" then
-    error("service.start: the name of a script is needed, which returns a service", 2)
+    error("service.start: expected the path of a script that returns a service", 2)
   end
   return member.start(require("lunode.service.code").reader(file), options)
 end

@@ -81,7 +81,7 @@ end
 ---@return any ...
 function M.with_deadline(at, fn, ...)
   if at ~= nil and (type(at) ~= "number" or at ~= at) then
-    error(("task.with_deadline: a time is needed, as loop.now() counts, got %s"):format(tostring(at)), 2)
+    error(("task.with_deadline: expected a time on the clock of loop.now(), got %s"):format(tostring(at)), 2)
   end
   check_function(fn, "task.with_deadline")
   local task = scheduler.runner "task.with_deadline"
@@ -183,7 +183,7 @@ function methods:traceback()
 end
 
 function scheduler.metatable:__close()
-  self:cancel "its block has ended"
+  self:cancel "its <close> variable went out of scope"
 end
 
 function scheduler.metatable:__tostring()
@@ -216,7 +216,7 @@ end
 
 local function check_objects(objects, what)
   if type(objects) ~= "table" or #objects == 0 then
-    error(what .. ": a list of tasks or events is needed, not empty", 3)
+    error(what .. ": expected a non-empty list of tasks or events", 3)
   end
   for i = 1, #objects do
     local meta = getmetatable(objects[i])
@@ -326,7 +326,7 @@ function M.run(main, ...)
   check_function(main, "task.run")
   local current = scheduler.current()
   if current and not current.hosted then
-    error("task.run inside of a task: call the function, or task.spawn it", 2)
+    error("task.run inside a task: call the function directly, or use task.spawn", 2)
   end
   local task = scheduler.spawn(main, ...)
   list.append(task, {
@@ -339,7 +339,7 @@ function M.run(main, ...)
     local where = task:traceback()
     list.take(task)
     task:cancel()
-    error(ok and "task.run: the loop has ended before the task, which waits here:\n" .. where or err, 2)
+    error(ok and "task.run: the loop ended before the task did; the task is waiting here:\n" .. where or err, 2)
   end
   return outcome(task)
 end

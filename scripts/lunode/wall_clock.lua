@@ -29,7 +29,7 @@ end
 
 local function check_time(time, what)
   if type(time) ~= "number" or time ~= time then
-    error(("%s: a time is needed, as loop.time() gives it, got %s"):format(what, tostring(time)), 3)
+    error(("%s: expected a time on the clock of loop.time(), got %s"):format(what, tostring(time)), 3)
   end
 end
 

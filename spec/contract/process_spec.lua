@@ -44,14 +44,14 @@ describe("a program", function()
   end)
 
   in_both("is ended when its time is over", function(door)
-    assert.same({ nil, "sleep: it took too long, and was ended", "ETIMEDOUT" },
+    assert.same({ nil, "sleep: it timed out and was killed", "ETIMEDOUT" },
       { door.run { "sleep", "60", timeout = 0.05 } })
   end)
 
   in_both("is ended by who has started it", function(door)
     local running = door.start { "sleep", "60" }
     running:kill()
-    assert.same({ nil, "it was ended by SIGTERM", "EINTR" }, { running:wait() })
+    assert.same({ nil, "it was terminated by SIGTERM", "EINTR" }, { running:wait() })
   end)
 
   in_both("is ended with its block, and a later wait returns", function(door)
@@ -59,7 +59,7 @@ describe("a program", function()
     do
       local held <close> = running -- luacheck: ignore 211
     end
-    assert.same({ nil, "it was ended by SIGKILL", "EINTR" }, { running:wait() })
+    assert.same({ nil, "it was terminated by SIGKILL", "EINTR" }, { running:wait() })
   end)
 
   in_both("is refused if the system would receive other strings than were given", function(door)
@@ -85,7 +85,7 @@ describe("a program", function()
     local pid = (running:read() or ""):match "%d+"
     local _, err = require("lunode.task").with_timeout(30, running.wait, running)
     process.run { "sh", "-c", "kill " .. (pid or "") }
-    assert.equal("it took too long, and was ended", err)
+    assert.equal("it timed out and was killed", err)
   end)
 
   it("is found in the PATH that it is given, relative to its directory", function()

@@ -214,9 +214,9 @@ describe("an HTTP server", function()
       ["GET /fail"] = function() fall() end,
       ["GET /header"] = function() return "", 200, { ["X-A"] = "1\r\nX-B: 2" } end,
     }
-    assert.equal("this request has failed\nhere", curl(address .. "/fail", address))
+    assert.equal("the request failed\nhere", curl(address .. "/fail", address))
     assert.is_truthy(told:find "a slip" and told:find "in upvalue 'fall'")
-    assert.equal("this request has failed\n", curl(address .. "/header"))
+    assert.equal("the request failed\n", curl(address .. "/header"))
     assert.is_truthy(told:find "the header X%-A has a line break in it")
   end)
 
@@ -252,7 +252,7 @@ describe("an HTTP server", function()
 
   it("says what is wrong with its routes and options", function()
     misuse("did you mean max_body?", function() http.listen("127.0.0.1:0", {}, { max_bodi = 1 }) end)
-    misuse('as in "GET /jobs/:id"', function() http.listen("127.0.0.1:0", { ["/"] = print }) end)
-    misuse("must lead to a function", function() http.listen("127.0.0.1:0", { ["GET /"] = "x" }) end)
+    misuse('such as "GET /jobs/:id"', function() http.listen("127.0.0.1:0", { ["/"] = print }) end)
+    misuse("must be a function", function() http.listen("127.0.0.1:0", { ["GET /"] = "x" }) end)
   end)
 end)

@@ -67,7 +67,7 @@ describe("a WebSocket", function()
     assert.same({ "\255", "binary" }, { socket:receive() })
     assert.same({ '{"a":1}', "text" }, { socket:receive() })
     misuse("must be UTF-8", function() socket:send "\255" end)
-    misuse("a code is 1000", function() socket:close(1005) end)
+    misuse("the code must be 1000", function() socket:close(1005) end)
     socket:close(4000, "done")
     assert.same({}, { socket:receive() })
     assert.same({ "v2", 4000, "done", nil, "the peer closed the WebSocket with code 4000: done", "ECONNRESET" },

@@ -184,7 +184,7 @@ describe("--requirepass", function()
     local file = tmp.write(tmp.dir() .. "/users.acl", "user default on >other ~* &* +@all\n")
     local code, _, err = lunode.run { "kv", "--data", tmp.dir(), "--aclfile", file, "--requirepass", "pw" }
     assert.equal(1, code)
-    assert.matches("another password than requirepass", err)
+    assert.matches("a password that differs from requirepass", err)
   end)
 end)
 

@@ -374,8 +374,8 @@ describe("a data directory that cannot be used is left as it is:", function()
       assert(other:truncate_prefix(other:last() + 100, 0))
       other:append(1, "an entry of another node", 0)
     end
-    refused(dir, "begins with entry %d+, but the store holds entries up to %d+ only: the files are not of one node;"
-      .. " restore a backup")
+    refused(dir, "starts at entry %d+, but the store contains entries only up to %d+: "
+      .. "the files belong to different nodes; restore a backup")
     assert(sh("rm -r %s/log && mv %s/mine %s/log", dir, dir .. "/..", dir))
     assert_whole()
   end)

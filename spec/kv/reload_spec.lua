@@ -108,7 +108,7 @@ describe("a node with --aclfile", function()
     local node = lunode.kv { "--aclfile", file, "--requirepass-file", tmp.write(password, "one"), patient = false }
     redis.wait_ready(node.host, node.port, node.process, "one")
     tmp.write(password, "two")
-    assert.matches("another password than requirepass.*not applied: requirepass", reload(node))
+    assert.matches("a password that differs from requirepass.*not applied: requirepass", reload(node))
     assert.same({ ok = "OK" }, node:client():call("AUTH", "one"))
     tmp.write(file, "user default on >two +@all\n")
     assert.not_matches("not applied", reload(node))

@@ -56,7 +56,7 @@ describe("attach", function()
     for _ = 1, 2 do
       local status, out, err = attach(node, "-e", '("a b"):gsub("%w", function(key) command("INCR", key) end)')
       assert.same({ 1, "" }, { status, out })
-      assert.matches("^prompt:1: a task cannot wait inside of a function that C has called", err)
+      assert.matches("^prompt:1: a task cannot wait inside a function called from C", err)
     end
     assert.equal('0, "2", 1\n', evaluate(node, 'command("EXISTS", "a"), ("1"):gsub("1", function(n) return n + 1 end)'))
     assert.equal(0, node:stop())
@@ -111,14 +111,14 @@ describe("attach", function()
       return err
     end
     tmp.write(dir .. "/file.sock", "text")
-    assert.matches("file.sock is not a console's socket", said(dir .. "/file.sock"))
+    assert.matches("file.sock is not a console socket", said(dir .. "/file.sock"))
     assert.matches("there is no console at .*/nowhere/console.sock", said(dir .. "/nowhere"))
     assert.matches("limited to 107 bytes", said(dir .. "/" .. ("d"):rep(120)))
     local redis = process.start { "redis-server", "--port", "0", "--unixsocket", dir .. "/redis.sock", "--dir", dir }
     wait.till(function()
       return process.run { "test", "-S", dir .. "/redis.sock" } == 0
     end)
-    assert.matches("nobody answers at .*redis.sock: .* or that is not a console", said(dir .. "/redis.sock"))
+    assert.matches("no response from .*redis.sock: .* or the socket is not a console", said(dir .. "/redis.sock"))
     redis:kill "TERM"
     assert.equal(2, (lunode.run { "attach", "a", "b" }))
     assert.equal(2, (lunode.run { "attach", "--timeout", "0" }))
@@ -143,7 +143,7 @@ describe("attach", function()
         "attach", dir .. "/new.sock", "-e", "1", wrapper = { "setpriv", "--reuid=65534", "--clear-groups" },
       }
       assert.equal(1, status)
-      assert.matches("no permission for .*new.sock", err)
+      assert.matches("permission denied for .*new.sock", err)
     end
   end)
 
@@ -172,10 +172,10 @@ describe("attach", function()
   it("does not let a habit of the fingers end the node, or have it wait for its own input", function()
     local node = lunode.kv()
     for code, message in pairs {
-      ["os.exit()"] = "^os.exit would be the node's own, not yours: Ctrl%-D leaves",
-      ["io.read()"] = "^io.read would be the node's own",
-      ["io.stdin:read()"] = "^io.stdin would be the node's own",
-      ["io.lines()"] = "io.lines without a file would be the node's own",
+      ["os.exit()"] = "^os.exit would affect the node, not your session: Ctrl%-D detaches",
+      ["io.read()"] = "^io.read would affect the node",
+      ["io.stdin:read()"] = "^io.stdin would affect the node",
+      ["io.lines()"] = "io.lines without a file would affect the node",
     } do
       local status, _, err = attach(node, "-e", code)
       assert.equal(1, status)

@@ -99,7 +99,7 @@ describe("the history", function()
     local history, entries, warnings = open(dir .. "/no/such/h")
     assert.same({}, entries)
     assert.equal(1, #warnings)
-    assert.matches("what you type is not kept: .*: ", warnings[1])
+    assert.matches("cannot save the history: .*: ", warnings[1])
     history:add "x"
     history:close()
     history, entries, warnings = open "/dev/null"
@@ -124,6 +124,6 @@ describe("the history", function()
       "sh", "-c", 'trap "" XFSZ; ulimit -f 8; exec "$@"', "sh", lunode.bin, "run", script, dir .. "/h",
     }
     assert.equal(0, code)
-    assert.matches("^what you type is not kept any more: .*\nalive\n$", out)
+    assert.matches("^the history is no longer saved: .*\nalive\n$", out)
   end)
 end)

@@ -107,7 +107,7 @@ describe("a Redis server at the prompt", function()
       "redis 'x'")
     assert.matches("got nil$", select(2, pcall(s.eval, "redis()")))
     refused("cannot connect to 127.0.0.1:1: Connection refused", s, "redis '127.0.0.1:1'")
-    refused("redis: unknown option 'nope'; there are name, timeout, user, password, tls", s,
+    refused("redis: unknown option 'nope'; expected one of name, timeout, user, password, tls", s,
       "redis('h:1', { nope = 1 })")
     refused("redis: option 'timeout' must be a positive number", s, "redis('h:1', { timeout = 0 })")
     local server = assert(tcp_server.listen("127.0.0.1", 0, {
@@ -122,7 +122,7 @@ describe("a Redis server at the prompt", function()
     end)
     assert.is_false((pcall(s.eval, ("redis('127.0.0.1:%d', { timeout = 0.5 })"):format(select(2, server:sock())))))
     local _, err = pcall(s.eval, ("redis('127.0.0.1:%d', { timeout = 0.1 })"):format(select(2, silent:sock())))
-    assert.matches("^cannot connect to 127.0.0.1:%d+: it takes too long$", err)
+    assert.matches("^cannot connect to 127.0.0.1:%d+: timed out$", err)
   end)
 
   it("that does not answer costs a call its time, and those behind it none of their replies", function()
@@ -145,7 +145,7 @@ describe("a Redis server at the prompt", function()
     assert.equal("1, 2", s.eval "r:a(), r:b()")
     held[1]:set { high = 1 }
     held[1]:pause()
-    assert.matches("no reply within 0.1 s; it may still be carried out$", select(2, pcall(s.eval, "r:c()")))
+    assert.matches("no reply within 0.1 s; it may still be executed$", select(2, pcall(s.eval, "r:c()")))
     held[1]:resume()
     assert.equal("4", s.eval "r:d()")
     assert.equal("5", s.eval "r:close() or 5")
@@ -226,10 +226,10 @@ describe("a raw connection at the prompt", function()
     assert.equal("true", s.eval "t:send 'one\\r\\ntwo'")
     assert.equal('"one", "two"', s.eval "t:line(), t:read(3)")
     assert.equal('nil, "timed out", "ETIMEDOUT"', s.eval "t:read(1, 0.01)")
-    refused("send: a string is needed, got a number", s, "t:send(5)")
+    refused("send: expected a string, got a number", s, "t:send(5)")
     conns[1]:close()
     assert.equal("nil", s.eval "t:read()")
-    assert.matches("ended by the other side", s.eval "tostring(t)")
+    assert.matches("closed by the peer", s.eval "tostring(t)")
     s.eval "t:connect(); t:send 'again\\n'"
     assert.equal('"again"', s.eval "t:line()")
     s.eval "t:close()"
@@ -274,7 +274,7 @@ describe("several peers", function()
     s.eval "peers()"
     printed = s.printed():sub(before + 1)
     assert.matches("\nr      redis  127.0.0.1:%d+  %a+ +%-\n", printed)
-    refused("broadcast: a function is needed, as in broadcast(function(p) return p:ping() end)", s, "broadcast()")
+    refused("broadcast: expected a function, as in broadcast(function(p) return p:ping() end)", s, "broadcast()")
     s.eval "r:close()"
     before = #s.printed()
     s.eval "peers()"

@@ -66,10 +66,10 @@ describe("lunode repl", function()
     assert.is_true(#err > 0 and #err < 1000, err)
     code, out, err = typed(("x"):rep(8 << 20) .. "\n1 + 1\n")
     assert.same({ 1, "2\n" }, { code, out })
-    assert.equal("a line is longer than 1048576 bytes; it is left out\n", err)
+    assert.equal("a line longer than 1048576 bytes was ignored\n", err)
     code, out, err = typed("x = [[" .. ("\n"):rep(1001)) -- a piece of code without end
     assert.same({ 1, "" }, { code, out })
-    assert.matches("^no end after 1000 lines, or 65536 bytes; ", err)
+    assert.matches("^the input is still incomplete after 1000 lines or 65536 bytes; ", err)
   end)
 
   it("ends when nobody reads what it prints, and lets go of what it has started", function()

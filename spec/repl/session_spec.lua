@@ -51,7 +51,7 @@ describe("a session", function()
     same({ "ok", "" }, session:eval "x = 5; watch('x * 2', 0.01, 2)")
     assert.equal("10\n", printed[4])
     assert.matches("unexpected symbol", session:eval("watch('* 2')").text)
-    assert.matches("seconds must be a number from 0.01", session:eval("watch('2', 0)").text)
+    assert.matches("seconds must be at least 0.01", session:eval("watch('2', 0)").text)
   end)
 
   it("draws what it watches anew on a terminal, over what was there", function()

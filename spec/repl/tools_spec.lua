@@ -141,11 +141,17 @@ describe("the console of a service", function()
   end)
 
   it("repairs the rows of one key in a sharded service", function()
-    local data = start "spread = true, keys = { add = 1, get = 1 },"
+    local data = start "sharded = true, keys = { add = 1, get = 1 },"
     local fix = 'function(ctx) ctx.store:put("a", 7) end'
     has("this operation has no key", attach(data, ("repair(%s)"):format(fix)))
     has('"a" "a"  1       7\ncommitted: 1 row', attach(data, ('repair(%s, { key = "a", commit = true })'):format(fix)))
     assert.equal("7\n", (attach(data, 'shop:get "a"')))
+  end)
+
+  it("shows metrics under both names, and exports those of the service", function()
+    local data, http = start 'metrics = function(ctx) return { apples = ctx.store:get "a" } end,'
+    assert.equal("true\n", (attach(data, "metrics().applied > 0 and figures().applied > 0")))
+    assert.matches("apples[^\n]* 1\n", assert(require("lunode.http").get("http://" .. http .. "/metrics")).body)
   end)
 
   it("does not keep the process alive after SIGTERM with a timer that it left", function()

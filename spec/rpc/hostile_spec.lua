@@ -210,7 +210,7 @@ describe("a server", function()
       raw.send(array { 0, id, "echo", array { text } })
     end
     wait.till(function() return why end, 60, "the end of the connection")
-    assert.matches("has sent requests, and taken none of %d+ bytes of responses for 0.2 s", why)
+    assert.matches("sent requests but has not read any of %d+ bytes of responses for 0.2 s", why)
   end)
 
   it("keeps answering a client whose handlers wait for it: it refuses what is too much", function()
@@ -252,7 +252,7 @@ describe("a peer", function()
       local address = kit.raw_server(function(conn) conn:write(nonsense) end)
       local _, err = kit.peer(address, { backoff = 5 }):call("add", { 1, 2 })
       assert.is_false(err.definite)
-      assert.matches("broke the protocol", err.message)
+      assert.matches("violated the protocol", err.message)
     end
   end)
 

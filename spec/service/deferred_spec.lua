@@ -139,18 +139,18 @@ describe("a scheduled call", function()
     local cases = {
       { "the delay must be from 0", "after", -1, "note", { "k" } },
       { "the delay must be from 0", "after", 0 / 0, "note", { "k" } },
-      { "no operation nite among `write`.*note", "after", 1, "nite", { "k" } },
+      { "no operation nite in `write`.*note", "after", 1, "nite", { "k" } },
       { "must be a list", "after", 1, "note", { key = "k" } },
       { "must be a list", "after", 1, "note", "k" },
-      { "more than 1048576 bytes", "after", 1, "note", { "k", ("x"):rep(1 << 20) } },
+      { "larger than 1048576 bytes", "after", 1, "note", { "k", ("x"):rep(1 << 20) } },
       { "has the key other, which is not this operation's", "after", 1, "note", { "other" } },
       { "needs its key", "after", 1, "note" },
-      { "no function slo among `effects`", "effect", "slo" },
-      { "no operation log among `write`", "effect", "slow", { "k" }, { done = "log" } },
+      { "no function slo in `effects`", "effect", "slo" },
+      { "no operation log in `write`", "effect", "slow", { "k" }, { done = "log" } },
       { "attempts must be", "effect", "slow", {}, { attempts = 0 } },
       { "timeout must be", "effect", "slow", {}, { timeout = "1" } },
       { "retries", "effect", "slow", {}, { retries = 1 } },
-      { "the id that ctx:after", "cancel", 1 },
+      { "an id that ctx:after", "cancel", 1 },
     }
     local seen = clients(world, (service.simulate(world, SCRIPT, 1)))(function(c)
       local messages = { read = c:peek "k" }
@@ -159,7 +159,7 @@ describe("a scheduled call", function()
       end
       return messages
     end)
-    assert.matches("only an operation among `write`", seen.read)
+    assert.matches("only a `write` operation", seen.read)
     for i, case in ipairs(cases) do
       assert.matches(case[1], seen[i])
     end
@@ -189,7 +189,7 @@ describe("a scheduled call", function()
       end)
       assert.is_true(was_cancelled)
       assert.same({ 3, "added", "kept" }, { #log, log[1], log[3] })
-      assert.same({ 1, "ENOMETHOD: there is no operation repair any more" }, { #failed, failed[1].error })
+      assert.same({ 1, "ENOMETHOD: the operation repair no longer exists" }, { #failed, failed[1].error })
     end)
 end)
 

@@ -50,7 +50,7 @@ describe("two groups of a service", function()
     local code, out = lunode.run { "check", copy }
     assert.same({ 0, "no damage" }, { code, out:match "no damage" })
     local _, _, err = lunode.run { "run", SCRIPT, "--data", copy, "--listen", "127.0.0.1:0" }
-    assert.matches("start it with the --topology and the --group that it had", err, 1, true)
+    assert.matches("start the member with its previous --topology and --group", err, 1, true)
   end)
 
   it("know each other by their secret, over TLS, and have the same users", function()

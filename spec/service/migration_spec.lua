@@ -227,7 +227,8 @@ describe("the rows of migrate", function()
       for i = 1, 200 do ctx.store:put("k" .. i, ("x"):rep(1 << 16)) end end,]])
     world:get("n1"):signal "HUP"
     world:run(2)
-    assert.matches("nothing has changed: it was ended, as it needed more than 10485760 bytes", world:trace(), 1, true)
+    assert.matches("nothing has changed: it was aborted because it needed more than 10485760 bytes", world:trace(), 1,
+      true)
   end)
 end)
 

@@ -156,7 +156,7 @@ describe("an error of a service", function()
         assert.equal(1, cluster:call(name, "get", operation))
       end
       local replies = cluster:redis(name, { "extension", "b" }, { "get", "b" })
-      assert.matches("^-ERESULT it was done", replies[1])
+      assert.matches("^-ERESULT the operation succeeded", replies[1])
       assert.equal(1, replies[2])
     end)
 end)
@@ -180,7 +180,7 @@ local function lost_reply_and_redirects(world)
     retry:reply()
   end
   local _, err = cluster:wait(call)
-  assert.matches("the groups do not agree", err.message)
+  assert.matches("the groups disagree", err.message)
   assert.is_false(err.definite)
 end
 

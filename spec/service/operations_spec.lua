@@ -39,7 +39,7 @@ describe("a service", function()
   it("refuses a map in place of the list of arguments, instead of dropping it", function()
     assert.error_matches(function()
       counter:call("echo", { key = "a" })
-    end, "client:call: arguments are a list")
+    end, "client:call: arguments must be a list")
   end)
 
   it("takes and gives whatever MessagePack carries", function()
@@ -90,7 +90,7 @@ describe("a service", function()
     end, 30, "the row ends")
     assert.same({ { "b", 1 }, { "c", 2 } }, { table.unpack(counter:list "", 1, 2) })
     local _, err = counter:keep("a", 1, -1)
-    assert.truthy(err.message:find("the seconds are a number above 0, got -1", 1, true))
+    assert.truthy(err.message:find("must be a positive number of seconds, got -1", 1, true))
   end)
 
   it("gives its operations clocks and random numbers, ordered pairs, and no new globals", function()
@@ -108,7 +108,7 @@ describe("a service", function()
 
   it("lets nothing write but what is to write", function()
     local _, err = counter:smuggle()
-    assert.truthy(err.message:find("an operation among `read` cannot write", 1, true))
+    assert.truthy(err.message:find("a `read` operation or the prompt cannot write", 1, true))
     assert.is_nil(counter:read "x")
   end)
 
@@ -199,19 +199,23 @@ describe("service.define", function()
   it("says what is wrong with a definition", function()
     for text, definition in pairs {
       ["unknown option 'writes'; did you mean write?"] = { name = "x", writes = {} },
-      ["name must be letters, digits, _ and -, at most 64, got nil"] = {},
+      ["name must consist of at most 64 letters, digits, _ and -, got nil"] = {},
+      ["spread is the older name of sharded; give only one of them"] = { name = "x", sharded = true, spread = false },
+      ["sharded must be true or false, got a number"] = { name = "x", sharded = 1 },
       ["version must be an integer from 1 to 255, got 0"] = { name = "x", version = 0 },
       ["write.a must be a function, got a number"] = { name = "x", write = { a = 1 } },
-      ["write: an operation's name is letters, digits and _, got a.b"] = { name = "x", write = { ["a.b"] = noop } },
-      ["a is among `write` and among `read`"] = { name = "x", write = { a = noop }, read = { a = noop } },
-      ["read.close: clients have a method of that name; choose another one"] = { name = "x", read = { close = noop } },
-      ["timers.tik: there is no such operation among `write`; did you mean tick?"] = {
+      ["write: an operation name must consist of letters, digits and _, got a.b"] = { name = "x",
+        write = { ["a.b"] = noop } },
+      ["a is defined in both `write` and `read`"] = { name = "x", write = { a = noop }, read = { a = noop } },
+      ["read.close: this name is reserved for a client method; choose another one"] = { name = "x",
+        read = { close = noop } },
+      ["timers.tik: there is no such operation in `write`; did you mean tick?"] = {
         name = "x", write = { tick = noop }, timers = { tik = 1 },
       },
-      ["timers.tick must be seconds, from 0.01, got 0"] = {
+      ["timers.tick must be at least 0.01 seconds, got 0"] = {
         name = "x", write = { tick = noop }, timers = { tick = 0 },
       },
-      ["frees: there is no operation b among `write`"] = { name = "x", write = { a = noop }, frees = { "b" } },
+      ["frees: there is no operation b in `write`"] = { name = "x", write = { a = noop }, frees = { "b" } },
       ["migrate must be a function, got a number"] = { name = "x", migrate = 1 },
       ["write must be a table, got a string"] = { name = "x", write = "a" },
     } do

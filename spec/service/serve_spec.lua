@@ -159,7 +159,7 @@ describe("lunode run", function()
     save [[serve = function(node) assert(node:call "fill") error "a mistake" end,
       write = { fill = function(ctx) for i = 1, 9 do ctx.store:put("k" .. i, i) end return true end }]]
     local node = start(dir, "--http", page)
-    wait.till(function() return node:stderr():find "serve has failed[^\n]*a mistake\n +stack traceback:\n" end, 30)
+    wait.till(function() return node:stderr():find "serve failed[^\n]*a mistake\n +stack traceback:\n" end, 30)
     await_metrics("serve_up 0", "migration_active 0")
     save [[version = 2, serve = function() end, migrate_row = function(_, value) assert(value ~= 7) end]]
     assert.equal(0, (lunode.run { "reload", dir .. "/data" }))

@@ -80,7 +80,7 @@ describe("a service that is spread", function()
         assert(world:run_until(done, 60))
       end
       add "early"
-      assert.matches("no group has any keys yet: `lunode cluster add-group g1`", errs[1].message, 1, true)
+      assert.matches("no group has any slots yet: `lunode cluster add-group g1`", errs[1].message, 1, true)
       groups:order("add-group", "g1")
       groups:order("move", tostring(slot.of "1"), "g2")
       assert(world:run_until(function() return groups:are_settled() end, 60))

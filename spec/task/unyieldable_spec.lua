@@ -8,7 +8,7 @@ local misuse = require "spec.support.misuse"
 local task = require "lunode.task"
 local wait = require "lunode.test.wait"
 
-local REFUSED = "cannot wait inside of a function that C has called"
+local REFUSED = "cannot wait inside a function called from C"
 
 -- Ways into a function that C has called.
 local ways = {

@@ -64,7 +64,7 @@ describe("the body of a test", function()
         end)
         it("passes", function() task.sleep(0.01) end)
       ]],
-      "spec/x_spec.lua:3: not ended within 0.5 s; it waits here:",
+      "spec/x_spec.lua:3: did not finish within 0.5 s; it waits here:",
       "0 passed, 2 failed\n",
       { "--timeout", "0.5", "--filter", "waits" }
     )
@@ -73,7 +73,7 @@ describe("the body of a test", function()
   it("fails at once where nothing is active that could end its wait", function()
     fails(
       'it("a", function()\nrequire("lunode.task").event():wait()\nend)',
-      "spec/x_spec.lua:2: nothing is active any more that could end this wait:",
+      "spec/x_spec.lua:2: deadlock: nothing is active that could end this wait:",
       "0 passed, 1 failed\n"
     )
   end)
@@ -94,7 +94,7 @@ describe("the body of a test", function()
         end)
         it("passes", function() end)
       ]],
-      "spec/x_spec.lua:10: not ended within 0.2 s; it is here:",
+      "spec/x_spec.lua:10: did not finish within 0.2 s; it is here:",
       "1 passed, 2 failed\n",
       { "--timeout", "0.2" }
     )
@@ -114,7 +114,7 @@ describe("the body of a test", function()
   it("is killed where it neither waits nor turns the loop, and the other files run", function()
     fails(
       { a = 'it("spins", function() while true do end end)', b = 'it("b", function() end)' },
-      'did not end within 0.1 s, nor when it was told to: it was killed, in it of "spins"',
+      'did not finish within 0.1 s and ignored the request to stop: it was killed, in it of "spins"',
       "1 passed, 1 failed\n",
       { "--timeout", "0.1" }
     )

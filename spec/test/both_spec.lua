@@ -135,7 +135,7 @@ describe_both("a world", function(world)
       world:till(function() end, 0.02, "Godot")
     end)
     assert.is_false(ok)
-    assert.is_truthy(err:find("in vain for Godot", 1, true), err)
+    assert.is_truthy(err:find("waiting for Godot", 1, true), err)
   end)
 end)
 

@@ -45,9 +45,9 @@ describe("a golden text", function()
   it("has a plain file name", function()
     local golden = require "lunode.test.golden"
     for _, name in ipairs { "../x", "a/b", "", ".", "a\0b" } do
-      assert.is_truthy(select(2, pcall(golden, name, "")):find("a file name is needed", 1, true), name)
+      assert.is_truthy(select(2, pcall(golden, name, "")):find("expected a file name", 1, true), name)
     end
-    assert.is_truthy(select(2, pcall(golden, "x", 3)):find("a string is needed", 1, true))
+    assert.is_truthy(select(2, pcall(golden, "x", 3)):find("must be a string", 1, true))
   end)
 end)
 

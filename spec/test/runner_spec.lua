@@ -107,7 +107,7 @@ describe("a run of specs", function()
         it("b", function() pcall(expect(nil, 0)) end)
         it("c", function() expect(function() end)() end)
       ]],
-      "x_spec.lua:1 was to be called 1 times, and was called 0 times",
+      "x_spec.lua:1 was expected to be called 1 times, but was called 0 times",
       "1 passed, 2 failed\n"
     )
   end)

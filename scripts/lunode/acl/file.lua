@@ -81,7 +81,8 @@ function M.configured(file, vocabulary, password)
   local words, err = M.load(file, vocabulary, password)
   for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
     if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
-      return nil, ("%s gives the user default another password than requirepass; remove one of them"):format(file.path)
+      return nil,
+        ("%s gives the default user a password that differs from requirepass; remove one of them"):format(file.path)
     end
   end
   return words, err

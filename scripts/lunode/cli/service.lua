@@ -214,7 +214,11 @@ end
 
 local function console(member)
   local name = member:definition().name
+  local function metrics()
+    return figures.of_member(member)
+  end
   return {
+    metrics = metrics,
     operations = function()
       return require("lunode.cli.service_tools").operations(member.usage)
     end,
@@ -241,9 +245,7 @@ local function console(member)
       local operations = operations_of(member, access.CONSOLE)
       return operations["service.failures"](operations, ...)
     end,
-    figures = function()
-      return figures.of_member(member)
-    end,
+    figures = metrics, -- the older name
     status = function()
       return member.driver:status()
     end,

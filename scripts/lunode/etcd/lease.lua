@@ -33,7 +33,7 @@ local function renew(self, seconds)
   local ttl = wire.integer(answer.TTL)
   self.ends = sent + ttl
   if ttl <= 0 then
-    return nil, errors.definite("ENOENT", "the lease has ended in etcd")
+    return nil, errors.definite("ENOENT", "the lease has expired or was revoked in etcd")
   end
   return ttl
 end
@@ -74,7 +74,8 @@ local function keep(_, self, ttl)
     if left > 0 then
       left, err = renew(self, left)
     else
-      left, err = nil, errors.definite("ETIMEDOUT", "the lease was not renewed in its time: this process stood still")
+      left, err = nil,
+      errors.definite("ETIMEDOUT", "the lease was not renewed in time: this process was paused or stalled")
     end
   end
   self.ends = 0
@@ -115,7 +116,7 @@ function methods:on_granted(fn)
   if fn == nil and task.current() then
     return self.client:call("lease:on_granted", nil, await_grant, self)
   elseif type(fn) ~= "function" then
-    error(("lease:on_granted: outside of tasks, a function is needed, got %s"):format(tostring(fn)), 2)
+    error(("lease:on_granted: outside a task, a callback function is required, got %s"):format(tostring(fn)), 2)
   end
   task.spawn(function()
     if not self:on_granted() then

@@ -124,7 +124,8 @@ local function read(self, url, path, response)
     return nil, err, final
   end
   local make = response.status == 404 and errors.definite or errors.indefinite
-  return nil, make("EPROTO", ("%s%s answers with %d and no JSON of etcd's: is it a client URL of etcd 3.4 or later?")
+  return nil, make("EPROTO",
+    ("%s%s responded with %d and a body that is not etcd's JSON; check that it is a client URL of etcd 3.4 or later")
     :format(url, path, response.status)), false
 end
 
@@ -230,7 +231,7 @@ function methods:ask(path, body, repeats, seconds)
     end
     left = ends - loop.clock() - LAST_ATTEMPT
     if left <= 0 then
-      return nil, make(err.code, ("no member of etcd has answered in time; the last one: %s"):format(err.message))
+      return nil, make(err.code, ("no etcd member responded in time; last error: %s"):format(err.message))
     end
     choose_next(self, at)
     if attempts % #self.urls == 0 then -- all have been asked
@@ -245,7 +246,7 @@ local function read_message(self, text, on_message)
   message = type(message) == "table" and message or {}
   local result = message.result
   if type(result) ~= "table" then
-    return false, read_error(self, message) or errors.indefinite("EPROTO", "etcd has sent what is no message")
+    return false, read_error(self, message) or errors.indefinite("EPROTO", "etcd sent a malformed message")
   end
   local reason = result.canceled and tostring(result.cancel_reason or ""):gsub("^rpc error: .- desc = ", "")
   if reason and reason ~= "" and not reason:find "compacted" then -- etcd refuses a watch in this way

@@ -19,7 +19,7 @@ end
 function M.check_key(key, what, level)
   if type(key) ~= "string" or key == "" then
     local got = key == "" and '""' or tostring(key)
-    error(("%s: a key is a string of a byte at least, got %s"):format(what, got), level + 1)
+    error(("%s: a key must be a non-empty string, got %s"):format(what, got), level + 1)
   end
   return key
 end
@@ -82,7 +82,7 @@ end
 function M.lease(lease, what, level)
   local id = type(lease) == "table" and lease.id or lease
   if math.type(id) ~= "integer" then
-    error(("%s: a lease is what client:lease gave, or its id, got %s"):format(what, tostring(lease)), level + 1)
+    error(("%s: a lease must be a result of client:lease, or its id, got %s"):format(what, tostring(lease)), level + 1)
   end
   return ("%d"):format(id)
 end
@@ -96,7 +96,7 @@ end
 function M.put(key, value, lease, what, level)
   M.check_key(key, what, level + 1)
   if type(value) ~= "string" then
-    error(("%s: the value of %s must be a string, got a %s; lunode.json makes one of a table"):format(what, key,
+    error(("%s: the value of %s must be a string, got a %s; encode a table with lunode.json"):format(what, key,
       type(value)), level + 1)
   end
   return {

@@ -44,7 +44,7 @@ local REPEATABLE = { GET = true, HEAD = true, PUT = true, DELETE = true, OPTIONS
 ---@param what string  the function's name, for the error
 ---@return lunode.http.url
 function M.parse_url(url, what)
-  return urls.parse(url) or error(('%s: a URL is "http[s]://HOST[:PORT][/PATH]", got %s'):format(what, url), 3)
+  return urls.parse(url) or error(('%s: a URL must be "http[s]://HOST[:PORT][/PATH]", got %s'):format(what, url), 3)
 end
 
 local function add_query(target, query)
@@ -258,7 +258,7 @@ local function fetch(self, method, target, given)
   local ok
   ok, err, code = responses.read_body(response)
   if not ok then
-    return nil, ("the answer from %s was cut short: %s"):format(self.address, err), code
+    return nil, ("the response from %s was cut short: %s"):format(self.address, err), code
   end
   return response
 end
@@ -280,9 +280,9 @@ end
 ---@return boolean? unsent  true: nothing was sent, so the server has not heard of it
 function methods:request(method, target, given)
   if type(method) ~= "string" or not method:find "^%u+$" then
-    error(('client:request: a method is a word as "GET", got %s'):format(tostring(method)), 2)
+    error(('client:request: the method must be a token such as "GET", got %s'):format(tostring(method)), 2)
   elseif type(target) ~= "string" or not target:find "^/[^%c ]*$" then
-    error(("client:request: a path begins with / and has no space in it, got %s"):format(tostring(target)), 2)
+    error(("client:request: the path must start with / and contain no spaces, got %s"):format(tostring(target)), 2)
   end
   given = options.check(given, REQUEST_OPTIONS, "client:request")
   local seconds, callback = given.timeout or self.options.timeout, given.callback

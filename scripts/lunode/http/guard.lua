@@ -10,7 +10,7 @@ local scheduler = require "lunode.task.scheduler"
 local M = {}
 
 local FOREVER = math.huge
-local LEFT = scheduler.interrupt_error("the client has left", "ECANCELED")
+local LEFT = scheduler.interrupt_error("the client disconnected", "ECANCELED")
 
 ---@class lunode.http.guard
 ---@field parent false

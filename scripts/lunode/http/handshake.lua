@@ -229,7 +229,7 @@ end
 function M.connect(text, given)
   local url = type(text) == "string" and urls.parse((text:gsub("^[wW][sS]([sS]?://)", "http%1")))
   if not url then
-    error(('http.websocket: a URL is "ws[s]://HOST[:PORT][/PATH]", got %s'):format(tostring(text)), 2)
+    error(('http.websocket: a URL must be "ws[s]://HOST[:PORT][/PATH]", got %s'):format(tostring(text)), 2)
   end
   local checked = check_options(given, CLIENT_OPTIONS, "http.websocket")
   local socket, err, code, status = task.with_timeout(checked.timeout, dial, url, checked)

@@ -207,7 +207,8 @@ function methods:body()
   end
   self.content = self.content or task.with_timeout(self.body_timeout, read_all, self)
   if not self.content then
-    self.err, self.code = ("the body takes longer than %g s (body_timeout)"):format(self.body_timeout), "ETIMEDOUT"
+    self.err, self.code = ("the request body did not arrive within %g s (body_timeout)"):format(self.body_timeout),
+    "ETIMEDOUT"
     refuse(408, self.err)
   end
   return self.content
@@ -240,7 +241,7 @@ function methods:json()
   local body = methods.body(self)
   local value, err = json.decode(body, #body > LARGE_JSON and { max_bytes = #body } or nil)
   if value == nil then
-    refuse(400, "the body is no JSON: " .. err)
+    refuse(400, "the body is not valid JSON: " .. err)
   end
   return value
 end
@@ -253,7 +254,7 @@ end
 ---@return any body, integer? status, table? headers  for the handler to return
 function methods:websocket(fn, options)
   if type(fn) ~= "function" then
-    error(("request:websocket: a function is needed, got a %s"):format(type(fn)), 2)
+    error(("request:websocket: expected a function, got a %s"):format(type(fn)), 2)
   end
   local is_plain_get = self.method == "GET" and not self.old and self.left == 0
   return handshake.accept(self, is_plain_get, self.cors or nil, fn, options)
@@ -355,7 +356,7 @@ local NO_HEADERS = {}
 ---@param headers? table<string, string|string[]>
 function methods:respond(body, status, headers)
   if status and (math.type(status) ~= "integer" or not STATUS_LINES[status]) then
-    error(("a status is an integer from 200 to 599, got %s (a handler returns body, status, headers)"):format(
+    error(("a status must be an integer from 200 to 599, got %s (a handler returns body, status, headers)"):format(
       type(status) == "string" and ("%q"):format(status) or tostring(status)), 0)
   end
   status = status or (body == nil and 204 or 200)

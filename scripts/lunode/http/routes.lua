@@ -36,9 +36,10 @@ function M.new(given, what)
   for _, route in ipairs(suggest.names(given)) do
     local method, path = tostring(route):match "^(%u+) (/%S*)$"
     if not method then
-      error(('%s: a route is a method and a path, as in "GET /jobs/:id", got %s'):format(what, tostring(route)), 3)
+      error(('%s: a route must be a method and a path, such as "GET /jobs/:id", got %s'):format(what, tostring(route)),
+        3)
     elseif type(given[route]) ~= "function" then
-      error(("%s: %s must lead to a function, got a %s"):format(what, route, type(given[route])), 3)
+      error(("%s: the handler of %s must be a function, got a %s"):format(what, route, type(given[route])), 3)
     end
     local has_names = path:find "/[:*]"
     local entries, key = has_names and by_path or self.exact, has_names and path or urls.normalize_path(path)

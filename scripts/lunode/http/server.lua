@@ -66,13 +66,13 @@ local function fault_of(head)
   elseif host and host:find "[%s,]" then
     return 400, "the header Host does not name one host"
   elseif head.method == "CONNECT" then
-    return 501, "this is no proxy"
+    return 501, "this server is not a proxy"
   elseif coding and (head.minor == 0 or not (" " .. coding:lower()):find "[ ,]chunked$") then -- RFC 9112, section 6.1
     return 400, "Transfer-Encoding needs HTTP/1.1 and must end with chunked"
   elseif coding and coding:lower() ~= "chunked" then
     return 501, "the only supported Transfer-Encoding is chunked"
   elseif expected and expected:lower() ~= "100-continue" then
-    return 417, "nothing but 100-continue can be expected"
+    return 417, "the only supported Expect value is 100-continue"
   end
 end
 
@@ -98,11 +98,11 @@ local function await_head(self, reader, what, head, code)
     end
     return nil, status, why
   elseif what == nil and code == "ETIMEDOUT" then
-    return nil, 408, ("the head takes longer than %g s (head_timeout)"):format(given.head_timeout)
+    return nil, 408, ("the request head did not arrive within %g s (head_timeout)"):format(given.head_timeout)
   elseif code == "EMSGSIZE" then
     return nil, 431, ("the head is longer than %d bytes (max_head)"):format(given.max_head)
   elseif code == "EPROTO" then
-    return nil, 400, "this is no HTTP/1.1: " .. head
+    return nil, 400, "invalid HTTP/1.1 request: " .. head
   end
 end
 
@@ -115,7 +115,7 @@ local function ask(self, request, is_whole)
   end
   local handler, params = self.routes:find(request.method, request.path)
   if not handler and params then
-    return ("%s is not for this path, but %s\n"):format(request.method, params), 405, { Allow = params }
+    return ("%s is not allowed for this path; use %s\n"):format(request.method, params), 405, { Allow = params }
   elseif not handler then
     return ("there is nothing at %s\n"):format(logger.escape(request.path)), 404
   elseif not is_whole and request.left < math.huge and request.left > request.max_body then
@@ -126,9 +126,9 @@ local function ask(self, request, is_whole)
   end
   local done, body, status, headers = request.guard:call(self.options.handler_timeout, handler, request)
   if not done and (request.reader.stream.ended or request.reader.stream.gone) then
-    return "whoever closes a side of the connection does not wait for the answer: it was given up\n", 400
+    return "the request was cancelled because the client closed its side of the connection\n", 400
   elseif not done then
-    return ("the answer takes longer than %g s (handler_timeout)\n"):format(self.options.handler_timeout), 503
+    return ("the handler did not respond within %g s (handler_timeout)\n"):format(self.options.handler_timeout), 503
   end
   return body, status, headers
 end
@@ -179,7 +179,7 @@ local function recover(self, request, err)
     return false
   end
   request.keep = request.keep and not refused
-  return respond_error(request, refused and err.text or "this request has failed", refused and err.status or 500)
+  return respond_error(request, refused and err.text or "the request failed", refused and err.status or 500)
     and request.keep and not self.closing and request:pass_over()
 end
 
@@ -307,7 +307,7 @@ end
 function M.listen(address, routes, given)
   local host, port = options.address(address, "http.listen")
   if type(routes) ~= "table" then
-    error(("http.listen: a table of routes is needed, got a %s"):format(type(routes)), 2)
+    error(("http.listen: expected a table of routes, got a %s"):format(type(routes)), 2)
   end
   local self = setmetatable({
     options = options.check(given, OPTIONS, "http.listen"), routes = routing.new(routes, "http.listen"), listener = nil,

@@ -266,11 +266,11 @@ end
 ---@return string? err, lunode.code? code  "EMSGSIZE": longer than `max_queue`, and it stays open; else it has closed
 function methods:send(message, kind)
   if kind ~= nil and kind ~= "text" and kind ~= "binary" then
-    error(('websocket:send: the kind is "text" or "binary", got %s'):format(tostring(kind)), 2)
+    error(('websocket:send: the kind must be "text" or "binary", got %s'):format(tostring(kind)), 2)
   elseif type(message) == "table" then
     message = json.encode(message)
   elseif type(message) ~= "string" then
-    error(("websocket:send: a message is a string or a table (for JSON), got a %s"):format(type(message)), 2)
+    error(("websocket:send: a message must be a string or a table (for JSON), got a %s"):format(type(message)), 2)
   elseif kind ~= "binary" and not utf8.len(message) then
     error('websocket:send: a text message must be UTF-8; send other bytes with the kind "binary"', 2)
   end
@@ -304,9 +304,10 @@ end
 function methods:close(code, reason)
   code, reason = code or NORMAL, reason or ""
   if not frames.is_close_code(code) then
-    error(("websocket:close: a code is 1000 to 1003, 1007 to 1014, or 3000 to 4999, got %s"):format(tostring(code)), 2)
+    error(("websocket:close: the code must be 1000 to 1003, 1007 to 1014, or 3000 to 4999, "
+      .. "got %s"):format(tostring(code)), 2)
   elseif type(reason) ~= "string" or #reason > frames.MAX_CONTROL - 2 or not utf8.len(reason) then
-    error("websocket:close: a reason is at most 123 bytes of UTF-8", 2)
+    error("websocket:close: the reason must be at most 123 bytes of UTF-8", 2)
   end
   if not self.close_code and send_frame(self, frames.CLOSE, (">I2"):pack(code) .. reason) then
     finish(self, code, reason)

@@ -118,7 +118,7 @@ M.TOKEN = "^[%w!#$%%&'*+.^_`|~-]+$" -- RFC 9110, section 5.6.2
 
 local function check_field(name, value)
   if type(name) ~= "string" or not name:find(M.TOKEN) then
-    error(("a header's name is made of letters, digits and -, got %s"):format(tostring(name)), 0)
+    error(("a header name must consist of letters, digits and -, got %s"):format(tostring(name)), 0)
   elseif type(value) ~= "string" and type(value) ~= "number" then
     error(("the header %s must be a string, got a %s"):format(name, type(value)), 0)
   elseif type(value) == "string" and value:find "[\0-\8\10-\31\127]" then -- RFC 9110, section 5.5
@@ -181,7 +181,7 @@ function M.encode_body(body, what)
   elseif kind == "string" then
     return body, "text/plain; charset=utf-8"
   elseif body ~= nil then
-    error(("%s: a body is a string, a table (for JSON) or a function that writes, got a %s"):format(what, kind), 0)
+    error(("%s: a body must be a string, a table (for JSON) or a function that writes, got a %s"):format(what, kind), 0)
   end
 end
 
@@ -231,7 +231,7 @@ function M.send_stream(send, produce, length, chunked)
   local closing <close> = setmetatable({}, { __close = function() open = false end }) -- luacheck: ignore 211
   produce(function(piece)
     if type(piece) ~= "string" then
-      error(("a piece of a body is a string, got a %s"):format(type(piece)), 2)
+      error(("a body chunk must be a string, got a %s"):format(type(piece)), 2)
     elseif not open then -- the connection may carry the next message by now
       error("the body has ended: write must be called before the function that received it returns", 2)
     end

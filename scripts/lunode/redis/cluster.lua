@@ -224,7 +224,7 @@ function methods:ask_node(address, requests, results, again, deadline)
   if not unsent or not link.closed or self.closed or watch then
     return nil, err, code
   elseif loop.clock() >= deadline then
-    return nil, ("%s: no connection: %s"):format(address, link.trouble or "it takes too long"), link.code or "ETIMEDOUT"
+    return nil, ("%s: no connection: %s"):format(address, link.trouble or "timed out"), link.code or "ETIMEDOUT"
   end
   task.sleep(RETRY_DELAY)
   for _, request in ipairs(requests) do

@@ -256,7 +256,7 @@ local function lose(self, why, code)
   self.status, self.trouble, self.code, self.dropped, self.greeting = "waiting", why, code, nil, nil
   self.refused = dropped and dropped.is_refusal and why or nil
   self.session:lose()
-  fail_pending(self, ("the connection to %s was lost: %s; whether it was carried out is not known"):format(
+  fail_pending(self, ("the connection to %s was lost: %s; the command may or may not have been executed"):format(
     self.address, why), code or "ECONNRESET")
   local settled = self.settled
   self.settled = task.event()
@@ -320,7 +320,7 @@ local function await_turn(self, give_up)
       if not settled and self.refused then
         return nil, self.refused, self.code
       elseif settled == nil then
-        return nil, ("%s: no connection: %s"):format(self.address, self.trouble or "it takes too long"),
+        return nil, ("%s: no connection: %s"):format(self.address, self.trouble or "timed out"),
           self.code or "ETIMEDOUT"
       end
     end
@@ -422,7 +422,7 @@ function methods:ask(commands, seconds)
   local result
   result, err, code = answered:wait(block > 0 and seconds + block or math.max(0, give_up - loop.clock()))
   if code == "ETIMEDOUT" and err == "timed out" then
-    err = ("%s: no reply within %g s; it may still be carried out"):format(self.address, seconds + block)
+    err = ("%s: no reply within %g s; it may still be executed"):format(self.address, seconds + block)
   end
   self.latency = result and loop.time() - started or self.latency
   return result, err, code

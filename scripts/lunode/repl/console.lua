@@ -49,15 +49,15 @@ end
 
 local function refused(name, instead)
   return function()
-    error(("%s would be the node's own, not yours: %s"):format(name, instead), 0)
+    error(("%s would affect the node, not your session: %s"):format(name, instead), 0)
   end
 end
 
 -- os.exit and reads of the standard input would concern the node, not the client that types them. People type them out
 -- of habit, so they are refused: they would end the node, or block it.
 local function guarded_libraries()
-  local no_input = "what you have to say, say in the code"
-  local own_os = { exit = refused("os.exit", "Ctrl-D leaves; loop.stop() ends the node in good order") }
+  local no_input = "pass input as part of the code"
+  local own_os = { exit = refused("os.exit", "Ctrl-D detaches; loop.stop() shuts the node down gracefully") }
   local own_io = { read = refused("io.read", no_input) }
   own_io.stdin = setmetatable({}, { __index = refused("io.stdin", no_input) })
   function own_io.lines(name, ...)
@@ -94,7 +94,7 @@ end
 -- As much of the code as the log should have.
 local function for_log(code)
   if require("lunode.repl.secrets").is_likely(code) then
-    return "(not shown: there may be a password in it)"
+    return "(not shown because it may contain a password)"
   end
   return #code > MAX_LOGGED and code:sub(1, MAX_LOGGED) .. (" … (%d bytes)"):format(#code) or code
 end
@@ -196,7 +196,7 @@ end
 ---@return string? err, lunode.code? code
 function M.listen(path, objects, options)
   if type(path) ~= "string" or path == "" then
-    error(("console.listen: the path of a socket is needed, got %s"):format(tostring(path)), 2)
+    error(("console.listen: expected a socket path, got %s"):format(tostring(path)), 2)
   end
   suggest.check("repl.listen", options or {}, { "frequent", "methods", "name", "prepare", "seconds", "turn" }, 2)
   path = path:gsub("^unix:", "")

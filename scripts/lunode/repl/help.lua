@@ -24,7 +24,7 @@ local COMMANDS = {
   { "as", "as(user)", "makes calls with the permissions of a user" },
   { "acl", 'acl("LIST")', "runs an ACL subcommand" },
   { "status", "status()", "this member's Raft state" },
-  { "figures", "figures()", "this member's metrics" },
+  { "metrics", "metrics()", "this member's metrics" },
   { "failures", "failures()", "the scheduled calls and effects that have failed" },
   { "operations", "operations()", "calls, failures and execution time of each operation on this member" },
   { "slowlog", "slowlog(seconds?)", "the latest slow calls on this member; sets the threshold" },

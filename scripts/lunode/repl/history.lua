@@ -110,7 +110,7 @@ function M.open(path, warn, instead)
     file, err = edit.private_file(path)
   end
   if not file then
-    warn(("what you type is not kept: %s: %s"):format(path, err))
+    warn(("cannot save the history: %s: %s"):format(path, err))
     return self, {}
   end
   self.file = file
@@ -131,7 +131,7 @@ function methods:add(entry)
     ok, err = self.file:flush()
   end
   if not ok then
-    self.warn(("what you type is not kept any more: %s: %s"):format(self.path, err))
+    self.warn(("the history is no longer saved: %s: %s"):format(self.path, err))
     self:close()
   end
 end

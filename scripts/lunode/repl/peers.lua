@@ -25,11 +25,12 @@ local OPTIONS = { name = "string", timeout = "number", password = "string", user
 
 local function check_options(options, what)
   if options ~= nil and type(options) ~= "table" then
-    error(("%s: options are a table, as in { timeout = 10 }, got a %s"):format(what, type(options)), 0)
+    error(("%s: options must be a table, such as { timeout = 10 }, got a %s"):format(what, type(options)), 0)
   end
   for name, value in pairs(options or {}) do
     if not OPTIONS[name] then
-      error(("%s: unknown option '%s'; there are name, timeout, user, password, tls"):format(what, tostring(name)), 0)
+      error(("%s: unknown option '%s'; expected one of name, timeout, user, password, tls"):format(what,
+        tostring(name)), 0)
     elseif name == "tls" and value == true then
       goto continue
     elseif type(value) ~= OPTIONS[name] or value ~= value or name == "timeout" and value <= 0 then
@@ -139,7 +140,7 @@ end
 local function print_peers(self)
   local entries = open_ones(self)
   if #entries == 0 then
-    return self.print 'no peers; redis "HOST:PORT", peer "HOST:PORT" and tcp "HOST:PORT" make some\n'
+    return self.print 'no peers; connect with redis "HOST:PORT", peer "HOST:PORT" or tcp "HOST:PORT"\n'
   end
   local outcomes = for_each(entries, PING_SECONDS, function(entry)
     return entry.link.ping()
@@ -161,7 +162,7 @@ local answers_metatable = { __name = "answers", __printed = true }
 -- What one call has come to: its first value; or nil and why there is none.
 local function answer_of(outcome)
   if not outcome then
-    return nil, ("no end within %d s"):format(BROADCAST_SECONDS)
+    return nil, ("did not finish within %d s"):format(BROADCAST_SECONDS)
   elseif not outcome[1] then
     return nil, type(outcome[2]) == "string" and outcome[2]:match "^[^\n]*" or inspect.inspect(outcome[2])
   end
@@ -170,7 +171,7 @@ end
 
 local function broadcast(self, fn)
   if type(fn) ~= "function" then
-    error("broadcast: a function is needed, as in broadcast(function(p) return p:ping() end)", 0)
+    error("broadcast: expected a function, as in broadcast(function(p) return p:ping() end)", 0)
   end
   local entries = open_ones(self)
   local outcomes = for_each(entries, BROADCAST_SECONDS, function(entry)

@@ -35,7 +35,8 @@ local MAX_LINE = 1 << 20 -- bytes, without a terminal
 
 -- Of one piece of code: it is looked at anew with each line.
 local MAX_LINES, MAX_UNFINISHED = 1000, 64 * 1024
-local TOO_MUCH = ("no end after %d lines, or %d bytes; put longer code into a file, for dofile or -f"):format(
+local TOO_MUCH = ("the input is still incomplete after %d lines or %d bytes; put longer code into a file, "
+  .. "and use dofile or -f"):format(
   MAX_LINES, MAX_UNFINISHED)
 
 local COMPLETION_SECONDS = 2
@@ -220,7 +221,7 @@ local function read_code(self)
     if kind == "end" then
       return self.unfinished ~= "" and not self.screen and self.unfinished or nil
     elseif kind == "long" then
-      show(self, { status = "error", text = ("a line is longer than %d bytes; it is left out"):format(MAX_LINE) })
+      show(self, { status = "error", text = ("a line longer than %d bytes was ignored"):format(MAX_LINE) })
       self.failed = true
     elseif kind == "cancelled" then
       self.unfinished = ""

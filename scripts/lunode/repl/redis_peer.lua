@@ -44,7 +44,7 @@ local own = {}
 ---@param name string
 function own.call(link, name, ...)
   if type(name) ~= "string" or name == "" then
-    error("call: the name of a command is needed, as in r:call(\"GET\", \"key\")", 0)
+    error("call: expected a command name, as in r:call(\"GET\", \"key\")", 0)
   end
   return call(link, name, ...)
 end
@@ -94,7 +94,7 @@ function M.new(where, options, tell)
   local connected = connection.settled:wait(connection.timeout)
   if not connected or connection.refused then
     local why = connection.refused
-      or ("cannot connect to %s: %s"):format(where.address, connection.trouble or "it takes too long")
+      or ("cannot connect to %s: %s"):format(where.address, connection.trouble or "timed out")
     link.close()
     error(why, 0)
   end

@@ -23,24 +23,24 @@ local function explain(path, err)
   local file = io.open(path, "rb")
   if file then
     file:close()
-    return ("%s is not a console's socket"):format(path)
+    return ("%s is not a console socket"):format(path)
   elseif err.code == "ENOENT" then
     return ("there is no console at %s; check that the node is running without --no-console"):format(path)
   elseif err.code == "ECONNREFUSED" then
     return ("nothing is listening at %s: the node that created the socket has exited"):format(path)
   elseif err.code == "EACCES" then
-    return ("no permission for %s: a console is for the user who runs the node, and for root"):format(path)
+    return ("permission denied for %s: only the node's user and root can use its console"):format(path)
   elseif err.code == "ETIMEDOUT" then
-    return ("nobody answers at %s: the node is stopped or busy, or that is not a console"):format(path)
+    return ("no response from %s: the node is stopped or busy, or the socket is not a console"):format(path)
   elseif err.code == "ENOMETHOD" or err.code == "EHANDLER" or err.code == "EPROTO" or err.code == "ECONNRESET" then
-    return ("what listens at %s is not a console"):format(path)
+    return ("the socket %s is not a lunode console"):format(path)
   end
   return ("cannot attach to %s: %s"):format(path, err.message)
 end
 
 local function check_hello(path, hello)
   if type(hello) ~= "table" or math.type(hello.version) ~= "integer" then
-    return ("what listens at %s is not a console"):format(path)
+    return ("the socket %s is not a lunode console"):format(path)
   elseif hello.version ~= console.VERSION then
     return ("the node at %s (lunode %s) speaks version %d of the console's protocol, and this lunode version %d; "
       .. "attach with the lunode of that node"):format(path, inspect.escape(tostring(hello.lunode)), hello.version,
@@ -95,7 +95,8 @@ function methods:eval(code, format)
   end
   local result, err = self.peer:call("eval", { code, wanted }, { timeout = self.seconds + GRACE })
   if err then
-    local text = self.gone and "the node has gone; whether this was carried out is not known" or tostring(err)
+    local text = self.gone and "lost the connection to the node; the code may or may not have been executed"
+      or tostring(err)
     return { status = err.code == "ETIMEDOUT" and "timeout" or "error", text = inspect.escape(text) }
   end
   result = type(result) == "table" and result or {}

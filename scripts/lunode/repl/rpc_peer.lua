@@ -12,7 +12,7 @@ local own = {}
 -- Arguments as they are: holes too.
 function own.call(link, name, ...)
   if type(name) ~= "string" or name == "" then
-    error('call: the name of a method is needed, as in n:call("ping")', 0)
+    error('call: expected a method name, as in n:call("ping")', 0)
   end
   local started = loop.time()
   local result, err = link.peer:call(name, table.pack(...))

@@ -231,9 +231,9 @@ local function watch(self, what, seconds, times)
     chunk, err = compile(what, self.env)
   end
   if type(chunk) ~= "function" then
-    error("watch: " .. (err or 'an expression is needed, as in watch("#sessions()", 1), or a function'), 3)
+    error("watch: " .. (err or 'expected a function or an expression, as in watch("#sessions()", 1)'), 3)
   elseif seconds ~= nil and (type(seconds) ~= "number" or not (seconds >= 0.01)) then -- luacheck: ignore 581
-    error(("watch: seconds must be a number from 0.01, got %s"):format(tostring(seconds)), 3)
+    error(("watch: seconds must be at least 0.01, got %s"):format(tostring(seconds)), 3)
   end
   local before, rows = nil, 0
   for i = 1, times or math.maxinteger do

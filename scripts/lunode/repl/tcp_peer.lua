@@ -14,7 +14,7 @@ local own = {}
 
 local function within(link, seconds, fn, ...)
   if seconds ~= nil and (type(seconds) ~= "number" or seconds ~= seconds or seconds < 0) then
-    error("seconds must be a number and not negative", 0)
+    error("seconds must be a non-negative number", 0)
   end
   return task.with_timeout(seconds or link.timeout, fn, link.stream, ...)
 end
@@ -22,7 +22,7 @@ end
 ---Sends bytes.
 function own.send(link, data)
   if type(data) ~= "string" then
-    error(("send: a string is needed, got a %s"):format(type(data)), 0)
+    error(("send: expected a string, got a %s"):format(type(data)), 0)
   end
   return within(link, nil, link.stream.write, data)
 end
@@ -67,7 +67,7 @@ end
 ---Connects anew.
 function own.connect(link)
   if link.closed then
-    error("connect: it is closed; make another one", 0)
+    error("connect: the connection is closed; open a new one", 0)
   end
   link.stream:abort()
   open(link)
@@ -89,7 +89,7 @@ function M.new(where, options, tell)
       return "closed"
     end
     local stream = link.stream
-    return stream.ended and "ended by the other side" or stream:is_open() and "connected" or "lost"
+    return stream.ended and "closed by the peer" or stream:is_open() and "connected" or "lost"
   end
   function link.ping()
     return link.latency -- nothing can be asked: it is what connecting took

@@ -70,10 +70,10 @@ end
 ---Raises at the caller's caller.
 function M.check_method(name, args, what)
   if type(name) ~= "string" or name == "" then
-    error(("%s: the name of a method is needed, got %s"):format(what, tostring(name)), 3)
+    error(("%s: expected a method name, got %s"):format(what, tostring(name)), 3)
   elseif args ~= nil and (type(args) ~= "table" or #args == 0 and next(args) ~= nil and not args.n) then
     local kind = type(args) == "table" and "map" or type(args)
-    error(("%s: arguments are a list, as in {1, 2}, got a %s"):format(what, kind), 3)
+    error(("%s: arguments must be a list, such as {1, 2}, got a %s"):format(what, kind), 3)
   end
 end
 

@@ -21,7 +21,7 @@ local MAX_ID = 0xffffffff
 
 local function bad(self, what)
   self.gate.stats.bad = self.gate.stats.bad + 1
-  self.why = "the peer broke the protocol: " .. what
+  self.why = "the peer violated the protocol: " .. what
   self.conn:abort()
 end
 
@@ -86,7 +86,7 @@ end
 requests["$/open"] = function(self, id, params)
   local name, window, args = params[1], params[2], params[3]
   if type(name) ~= "string" or math_type(window) ~= "integer" or window < 0 or not is_params(args) then
-    return bad(self, "a stream opened wrongly")
+    return bad(self, "an invalid request to open a stream")
   elseif self.incoming[id] then
     return self:refuse(id, "EINVAL", "the msgid is in use")
   end
@@ -127,7 +127,7 @@ for name, map in pairs { up = "incoming", down = "outgoing" } do
   notifications["$/" .. name] = function(self, id, chunk)
     local stream = self[map][id]
     if stream and not stream:on_chunk(chunk) then
-      bad(self, "more was sent through a stream than was permitted")
+      bad(self, "a stream exceeded its flow control window")
     end
   end
   notifications["$/" .. name .. "_end"] = function(self, id)
@@ -148,7 +148,7 @@ end
 
 local function on_notification(self, name, params)
   if type(name) ~= "string" or not is_params(params) then
-    return bad(self, "a notification without a method, or whose params are no array")
+    return bad(self, "a notification without a method, or whose params are not an array")
   end
   local own = notifications[name]
   if own then
@@ -185,7 +185,7 @@ end
 function M.on_bad_message(conn, err)
   local self = by_conn[conn]
   self.gate.stats.bad = self.gate.stats.bad + 1
-  self.why = "the peer broke the protocol: " .. err
+  self.why = "the peer violated the protocol: " .. err
 end
 
 function M.on_writable(conn)

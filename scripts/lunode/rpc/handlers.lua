@@ -54,7 +54,7 @@ end
 -- ---------------------------------------------------------------- streams
 
 local function stream_of(ctx, what)
-  return ctx.stream or error(what .. ": the caller has not opened a stream; it would call peer:open", 3)
+  return ctx.stream or error(what .. ": the caller did not open a stream; use peer:open to call this method", 3)
 end
 
 ---Sends a chunk to the caller, and waits until it may. Raises where the stream has ended.
@@ -376,7 +376,7 @@ local function enqueue(conn, item)
   local crowded = queue.count + 1 >= options.queue or bytes - queue.start >= options.queue_bytes
   if crowded and conn.crowded and not conn.paused then
     if item.id then
-      conn:refuse(item.id, "EBUSY", "too many requests wait")
+      conn:refuse(item.id, "EBUSY", "too many requests are queued")
     end
     return
   end
@@ -427,7 +427,7 @@ function M.admit(conn, id, name, params, stream)
       nested.note_request(conn, id)
     end
   elseif stream then
-    return conn:refuse(id, "EINVAL", name .. " takes no stream")
+    return conn:refuse(id, "EINVAL", name .. " does not accept a stream")
   end
   if not conn.queue.first and conn.gate.active < conn.gate.limit and has_room(conn) then
     if stream then
@@ -462,7 +462,7 @@ end
 ---The handler's time is over.
 ---@param ctx lunode.rpc.context
 function M.expire(ctx)
-  interrupt(ctx, "the handler did not end in time", "ETIMEDOUT")
+  interrupt(ctx, "the handler timed out", "ETIMEDOUT")
 end
 
 ---The caller does not wait any more.
@@ -471,7 +471,7 @@ end
 function M.cancel(conn, id)
   local ctx = conn.running.entries[id]
   if ctx then
-    return cancel_one(ctx, "the caller has cancelled")
+    return cancel_one(ctx, "the caller cancelled the call")
   elseif conn.parked and conn.parked[id] then
     return conn.parked[id]:cancel()
   end

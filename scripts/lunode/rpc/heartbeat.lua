@@ -21,7 +21,7 @@ local function check_life(self)
   elseif self.pinged and held_up then
     self.pinged = now -- a sign that has come while this process computed, or was stopped, has not been read yet
   elseif self.pinged and now - self.pinged >= set.heartbeat_timeout then
-    self.why = ("no sign of life from %s for %.3g s"):format(self.address, now - self.heard)
+    self.why = ("no heartbeat from %s for %.3g s"):format(self.address, now - self.heard)
     self.code = "ETIMEDOUT"
     self.conn:abort()
   elseif not self.pinged and now - self.heard >= set.heartbeat then

@@ -18,7 +18,7 @@ function M.address(text, what)
   end
   local port = math.tointeger(tonumber(digits))
   if not host or not port or port > 65535 then
-    error(('%s: an address is "HOST:PORT", "[IPV6]:PORT" or "unix:/path", got %s'):format(what, tostring(text)), 3)
+    error(('%s: an address must be "HOST:PORT", "[IPV6]:PORT" or "unix:/path", got %s'):format(what, tostring(text)), 3)
   end
   return host, port
 end

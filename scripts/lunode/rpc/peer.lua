@@ -233,7 +233,7 @@ local function refusal(self)
   if self.current == "closed" then
     return errors.definite("ENOTCONN", "the peer is closed")
   elseif self.held.bytes >= self.options.max_queued then
-    return errors.definite("EBUSY", "too many bytes wait to be sent")
+    return errors.definite("EBUSY", "too many bytes are queued for sending")
   elseif self.held.count >= self.options.max_in_flight then
     return errors.definite("EBUSY", "too many calls are in flight")
   end
@@ -330,7 +330,7 @@ function methods:open(name, args, opts)
   if not self.connection then
     local code = self.current == "closed" and "ENOTCONN" or "EHOSTDOWN"
     return nil, errors.definite(code, self.current == "closed" and "the peer is closed"
-      or ("no connection to %s: %s"):format(self.address, self.trouble or "it takes too long"))
+      or ("no connection to %s: %s"):format(self.address, self.trouble or "timed out"))
   end
   return streams.open(self.connection, name, args, opts, "peer:open")
 end
@@ -367,7 +367,7 @@ function methods:close()
   local connection = self.connection
   if connection then
     self.connection = false
-    connection.why = "it was closed here"
+    connection.why = "it was closed locally"
     connection:lost(nil, "ECANCELED")
     connection:close()
   elseif self.conn then

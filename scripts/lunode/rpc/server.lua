@@ -106,7 +106,7 @@ end
 function M.new(address, table_of_methods, opts)
   local host, port = options.address(address, "rpc.serve")
   if type(table_of_methods) ~= "table" then
-    error(("rpc.serve: a table of methods is needed, got a %s"):format(type(table_of_methods)), 2)
+    error(("rpc.serve: expected a table of methods, got a %s"):format(type(table_of_methods)), 2)
   end
   local self = new(table_of_methods, options.check(opts, OPTIONS, "rpc.serve"))
   local listener, err, code = tcp_server.listen(host, port, callbacks_of(self))

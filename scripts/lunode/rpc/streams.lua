@@ -113,7 +113,7 @@ local function wait(self, who, leave)
 end
 
 local function timed_out(self)
-  local message = ("the other side of the stream has not moved for %.3g s"):format(self.timeout)
+  local message = ("the other side of the stream has made no progress for %.3g s"):format(self.timeout)
   return nil, errors.indefinite("ETIMEDOUT", message)
 end
 
@@ -134,7 +134,7 @@ end
 ---   "EBUSY": another task is sending
 function methods:send(chunk)
   if type(chunk) ~= "string" then
-    error(("stream:send: a chunk is a string, got a %s"):format(type(chunk)), 2)
+    error(("stream:send: a chunk must be a string, got a %s"):format(type(chunk)), 2)
   end
   local task = scheduler.waiter "stream:send"
   if self.sender then
@@ -144,7 +144,7 @@ function methods:send(chunk)
   while not cannot_send(self) and (self.credit < cost or connection.full) do
     if self.limit > 0 and cost > self.limit then
       local most = self.limit - OVERHEAD
-      local message = ("a chunk of %d bytes; the other side takes %d at once"):format(#chunk, most)
+      local message = ("the chunk is %d bytes, but the other side accepts at most %d"):format(#chunk, most)
       return nil, errors.definite("EMSGSIZE", message)
     elseif self.credit >= cost then
       list.append(connection.writers, task)
@@ -360,7 +360,7 @@ end
 
 function metatable:__close()
   if self.caller then
-    self:cancel "its block has ended"
+    self:cancel "its <close> variable went out of scope"
   end
 end
 
@@ -375,7 +375,7 @@ local function check_options(opts, defaults, what)
   suggest.check(what, opts, { "timeout", "window" }, 3)
   local window, timeout = opts.window or defaults.window, opts.timeout or defaults.timeout
   if math.type(window) ~= "integer" or window < 1024 then
-    error(("%s: window must be an integer from 1024: bytes; got %s"):format(what, tostring(window)), 3)
+    error(("%s: window must be an integer of at least 1024 bytes, got %s"):format(what, tostring(window)), 3)
   elseif type(timeout) ~= "number" or not (timeout > 0 and timeout < math.huge) then
     error(("%s: timeout must be a positive, finite number of seconds, got %s"):format(what, tostring(timeout)), 3)
   end
@@ -403,7 +403,7 @@ function M.open(connection, name, args, opts, what)
     end
   end
   if not connection.lunode and not connection.closed then
-    return nil, errors.definite("ENOTSUP", "streams need a peer that is lunode, too")
+    return nil, errors.definite("ENOTSUP", "streams require a lunode peer")
   end
   local stream = M.new(connection, 0, true, window, timeout)
   local call = calls.new("$/open", { name, window, calls.params(args) }, math.huge)

@@ -19,7 +19,7 @@ function M.watch(self)
     elseif stats.bytes_written ~= sent then
       sent = stats.bytes_written
     else
-      self.why = ("%s has sent requests, and taken none of %d bytes of responses for %g s"):format(self.address,
+      self.why = ("%s sent requests but has not read any of %d bytes of responses for %g s"):format(self.address,
         stats.queued, seconds)
       self.conn:abort()
     end

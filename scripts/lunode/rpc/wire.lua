@@ -78,7 +78,7 @@ local function written(self, room, err, code)
 end
 
 local function too_large(self, size)
-  return ("it has %d bytes, and the other side takes messages of at most %d (its max_message)"):format(size,
+  return ("it is %d bytes, but the other side accepts messages of at most %d (its max_message)"):format(size,
     self.max_sent)
 end
 
@@ -210,7 +210,8 @@ function methods:submit(call, can_wait)
   if self.closed then
     return errors.definite("ENOTCONN", "the connection is closed")
   elseif self.full or self.in_flight >= self.options.max_in_flight then
-    return errors.definite("EBUSY", self.full and "too many bytes wait to be sent" or "too many calls are in flight")
+    return errors.definite("EBUSY",
+      self.full and "too many bytes are queued for sending" or "too many calls are in flight")
   end
   if not self.lunode then
     nested.note_call(self, call.name)
@@ -285,7 +286,7 @@ function methods:submit_notification(name, params, can_wait)
   if self.closed then
     return nil, errors.definite("ENOTCONN", "the connection is closed")
   elseif self.full then
-    return nil, errors.definite("EBUSY", "too many bytes wait to be sent")
+    return nil, errors.definite("EBUSY", "too many bytes are queued for sending")
   end
   if not self.lunode then
     nested.note_call(self, name)

@@ -69,7 +69,7 @@ function M.user_of(member, caller)
     caller.known = user
     return user
   elseif not caller.password and not (user and user.enabled and user.nopass) then
-    return nil, errors.definite("ENOAUTH", "this service wants a password")
+    return nil, errors.definite("ENOAUTH", "this service requires a password")
   elseif not (user and user.enabled and check.is_right(user, caller.password or "")) then
     note(member, caller, "auth", "AUTH", name)
     return nil, errors.definite("EAUTH", "the user or the password is wrong")

@@ -53,7 +53,7 @@ end
 -- The arguments of `done`: the effect's own, then its result.
 local function with_result(record, result)
   if not msgpack.encode_within(deferred.MAX_BYTES, { result }) then
-    error(("it has more than %d bytes"):format(deferred.MAX_BYTES), 0)
+    error(("it is larger than %d bytes"):format(deferred.MAX_BYTES), 0)
   end
   local args = deferred.arguments(record)
   args.n = args.n + 1
@@ -64,7 +64,7 @@ end
 -- Calls the effect, and notes its outcome in the job.
 local function perform(job, record, fn)
   if not fn then
-    job.error, job.is_final = ("ENOMETHOD: there is no effect %s any more"):format(record.name), true
+    job.error, job.is_final = ("ENOMETHOD: the effect %s no longer exists"):format(record.name), true
     return
   end
   local args = deferred.arguments(record)
@@ -128,7 +128,7 @@ local function attempt(self, mark, record, fn)
   perform(job, record, fn)
   if job.error then
     self.count.failed = self.count.failed + 1
-    logger.warn("attempt %d of the effect %s (%s) has failed: %s", (record.tries or 0) + 1, record.name, record.id,
+    logger.warn("attempt %d of the effect %s (%s) failed: %s", (record.tries or 0) + 1, record.name, record.id,
       job.error)
   end
   repeat
@@ -161,7 +161,7 @@ function methods:cancel()
   local tasks = self.tasks
   self.tasks, self.running = {}, 0
   for _, mark in ipairs(sorted.keys(tasks)) do
-    tasks[mark]:cancel "this member does not lead any more"
+    tasks[mark]:cancel "this member is no longer the leader"
   end
 end
 

@@ -17,7 +17,7 @@ local MAX_PACKED = (16 << 20) - 4096 -- bytes of arguments: they have to fit int
 local TRANSIENT = {
   EAGAIN = true, ELOST = true, ENOLEADER = true, ENOTLEADER = true, EREFUSED = true, EUNKNOWN = true,
 }
-local NO_LEADER = errors.definite("ENOLEADER", "there is no leader now: too few of the members reach each other")
+local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority of the members is not reachable")
 
 ---A call of an operation. It ends with a result, an error or a refusal.
 ---@class lunode.service.call: lunode.service.job
@@ -103,8 +103,8 @@ local function pack(call)
     call.packed = packed
     return true
   end
-  call.refusal = ok and errors.definite("EMSGSIZE", ("the arguments have more than %d bytes"):format(MAX_PACKED))
-    or errors.definite("EINVAL", ("%s: the arguments cannot be sent on: %s"):format(call.name, packed))
+  call.refusal = ok and errors.definite("EMSGSIZE", ("the arguments are larger than %d bytes"):format(MAX_PACKED))
+    or errors.definite("EINVAL", ("%s: the arguments cannot be forwarded: %s"):format(call.name, packed))
 end
 
 ---@param call lunode.service.call

@@ -200,7 +200,7 @@ function M.snapshot(member, prefix, first)
   if machine.is_migrating then -- migrate_row needs the limits of an operation
     local _, err = executors.observe(machine, member.limits, add_rows)
     if err then
-      return nil, errors.definite("EHANDLER", ("migrate_row has failed for the row %q: %s"):format(
+      return nil, errors.definite("EHANDLER", ("migrate_row failed for the row %q: %s"):format(
         current:sub(1, 200), err.message))
     end
   else

@@ -137,7 +137,7 @@ end
 function M.connect(addresses, options)
   suggest.check("service.connect", options or {}, { "password", "timeout", "tls", "user" }, 2)
   if type(addresses) ~= "table" or #addresses == 0 then
-    error('service.connect: a list of addresses is needed, as in { "10.0.0.1:7000", "10.0.0.2:7000" }', 2)
+    error('service.connect: expected a list of addresses, such as { "10.0.0.1:7000", "10.0.0.2:7000" }', 2)
   end
   options = options or {}
   local self = new_client({ user = options.user, password = options.password }, options.tls, options.timeout)
@@ -259,7 +259,7 @@ function methods:call(name, args, options)
   end
   options = options or {}
   if options.key ~= nil and (type(options.key) ~= "string" or options.key == "") then
-    error("client:call: key must be a string that is not empty", 2)
+    error("client:call: key must be a non-empty string", 2)
   end
   local outcome, err = M.request(self, name, args or {}, {
     timeout = options.timeout or self[OWN].timeout, stale = options.stale or false, key = options.key,
@@ -333,7 +333,7 @@ function M.request(client, name, args, options)
         if moves > 1 then
           if loop.now() + PAUSE >= ends then
             return nil, (uncertain and errors.indefinite or errors.definite)("ENOLEADER",
-              "the groups do not agree on who has that key")
+              "the groups disagree about which of them owns the key")
           end
           task.sleep(PAUSE)
         end

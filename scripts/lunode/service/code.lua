@@ -63,7 +63,8 @@ local last -- what was loaded last: the log often brings what the file had, and 
 local function evaluate(file, text, scripts, find, opened)
   local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find, opened)
   if passed then
-    return nil, ("%s does not end: it was ended as it ran, before it returned a service"):format(file)
+    return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
+      .. "check it for an infinite loop"):format(file)
   elseif not ok then
     local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
     result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
@@ -74,7 +75,7 @@ local function evaluate(file, text, scripts, find, opened)
   end
   local packed = msgpack.encode { file, text, msgpack.array(scripts) }
   if #packed > MOST then
-    return nil, ("%s and what it requires have %d bytes, of %d at most"):format(file, #packed, MOST)
+    return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
   end
   last = { file = file, packed = packed, id = hash.of(0, packed), definition = result, resources = opened }
   return last

@@ -68,7 +68,7 @@ end
 function methods:random(low, high)
   check(self, "ctx:random")
   if math.type(low) ~= "integer" or math.type(high) ~= "integer" or high < low then
-    error(("ctx:random: two integers are needed, the lower one first, got %s and %s"):format(low, high), 2)
+    error(("ctx:random: expected two integers, the lower one first, got %s and %s"):format(low, high), 2)
   end
   return loop.random(low, high)
 end
@@ -87,7 +87,7 @@ end
 
 local function check_writable(what)
   if not op.is_writable then
-    error(what .. ": only an operation among `write` can do this", 3)
+    error(what .. ": only a `write` operation can do this", 3)
   end
 end
 
@@ -128,7 +128,7 @@ function methods:cancel(id)
   check(self, "ctx:cancel")
   check_writable "ctx:cancel"
   if type(id) ~= "string" then
-    error(("ctx:cancel: the id that ctx:after or ctx:effect returned is needed, got %s"):format(type(id)), 2)
+    error(("ctx:cancel: expected an id that ctx:after or ctx:effect returned, got %s"):format(type(id)), 2)
   end
   return deferred.cancel(op, id)
 end
@@ -158,7 +158,7 @@ end
 function methods:keys()
   check(self, "ctx:keys")
   if not op.machine.is_spread then
-    error("ctx:keys: a service has keys where its definition says `spread = true`", 2)
+    error("ctx:keys: this requires `sharded = true` in the service definition", 2)
   end
   local from, past = "\0", "\x40"
   return function()
@@ -179,7 +179,7 @@ end
 function methods:at(key)
   check(self, "ctx:at")
   if not op.is_resharding then
-    error("ctx:at is for `migrate`, where the service was not spread before", 2)
+    error("ctx:at is only for the `migrate` that makes a service sharded", 2)
   end
   local text, err = keyed.key({ 1 }, "ctx:at", { key })
   if not text then

@@ -110,7 +110,7 @@ end
 function M.get(view, row)
   local value, err = view:get(row)
   if err then
-    error("the store has failed: " .. err, 0)
+    error("the store failed: " .. err, 0)
   end
   return value and M.decode(row, value) or nil
 end
@@ -193,7 +193,8 @@ local function pack(args)
   end
   local packed = msgpack.encode_within(M.MAX_BYTES, msgpack.array(table.move(args, 1, count, 1, { n = count })))
   if not packed then
-    return nil, ("the arguments have more than %d bytes; store the data in a row, and pass its key"):format(M.MAX_BYTES)
+    return nil,
+      ("the arguments are larger than %d bytes; store the data in a row, and pass its key"):format(M.MAX_BYTES)
   end
   return packed
 end
@@ -202,7 +203,7 @@ end
 local function key_of(op, name, args)
   local definition = op.definition or op.machine.code.definition
   if not definition.write[name] then
-    return nil, ("there is no operation %s among `write`%s"):format(name,
+    return nil, ("there is no operation %s in `write`%s"):format(name,
       suggest.hint(tostring(name), suggest.names(definition.write)))
   elseif not op.machine.is_spread then
     return nil
@@ -252,10 +253,10 @@ function M.effect(op, id, name, args, options)
   local effect = { done = options.done, attempts = options.attempts or ATTEMPTS, timeout = options.timeout or TIMEOUT }
   local packed, fault = pack(args)
   if not effects[name] then
-    return ("there is no function %s among `effects`%s"):format(name,
+    return ("there is no function %s in `effects`%s"):format(name,
       suggest.hint(tostring(name), suggest.names(effects)))
   elseif math.type(effect.attempts) ~= "integer" or effect.attempts < 1 then
-    return ("attempts must be an integer from 1, got %s"):format(effect.attempts)
+    return ("attempts must be a positive integer, got %s"):format(effect.attempts)
   elseif type(effect.timeout) ~= "number" or not (effect.timeout > 0 and effect.timeout <= MAX_DELAY) then
     return ("timeout must be above 0 and at most %d seconds, got %s"):format(MAX_DELAY, effect.timeout)
   elseif not packed then

@@ -20,8 +20,8 @@ local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between membe
 local MAX_TEXT = 4096 -- bytes of an error's message
 local ENVELOPE = 2 -- arrays around a result in a reply
 local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
-local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait or call other nodes. Use ctx:after to "
-  .. "continue later, and ctx:effect for I/O"
+local CANNOT_WAIT = "inside a service operation: operations cannot wait or call other nodes. Use ctx:after to continue "
+  .. "later, and ctx:effect for I/O"
 
 ---Limits of one operation. They apply on the member that runs it; `migrate` has higher ones.
 ---@class lunode.service.limits
@@ -31,9 +31,9 @@ local CANNOT_WAIT = "inside of an operation of a service: operations cannot wait
 M.DEFAULTS = { instructions = 50000000, memory = 512 << 20, seconds = 10 }
 
 local EXCEEDED = {
-  instructions = "it was ended after %d instructions (--operation-instructions)",
-  bytes = "it was ended, as it needed more than %d bytes of memory (--operation-memory)",
-  seconds = "it was ended after %g seconds of processor time (--operation-seconds)",
+  instructions = "it was aborted after %d instructions (--operation-instructions)",
+  bytes = "it was aborted because it needed more than %d bytes of memory (--operation-memory)",
+  seconds = "it was aborted after %g seconds of CPU time (--operation-seconds)",
 }
 
 ---@class lunode.service.executor
@@ -138,7 +138,7 @@ local function encode_result(result)
   if not ok then
     return nil, nil, errors.definite("EHANDLER", "the result cannot be sent: " .. bytes)
   elseif not bytes then
-    return nil, nil, errors.definite("EMSGSIZE", ("the result has more than %d bytes"):format(MAX_RESULT))
+    return nil, nil, errors.definite("EMSGSIZE", ("the result is larger than %d bytes"):format(MAX_RESULT))
   end
   return nil, bytes:sub(ENVELOPE + 1)
 end
@@ -156,7 +156,7 @@ function methods:run(handler, args, is_quiet)
   local ok, result, message, code = self.runner:call(handler, begin(), unpack(args, 1, args.n))
   op.ctx, op.store, self.args = false, false, false
   if op.failure then
-    error("the store has failed: " .. op.failure, 0)
+    error("the store failed: " .. op.failure, 0)
   elseif not ok and code then
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
   elseif not ok then

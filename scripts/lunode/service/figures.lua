@@ -31,7 +31,7 @@ function M.of_service(member)
   end
   local given, err = executors.observe(member.machine, member.limits, fn)
   if type(given) ~= "table" then
-    logger.warn("the figures of the service cannot be told: %s", err and err.message or "it gives no table")
+    logger.warn("cannot collect service metrics: %s", err and err.message or "the callback did not return a table")
     return own
   end
   for _, name in ipairs(suggest.names(given)) do

@@ -69,7 +69,8 @@ function M.replay(rows, log)
     end
     for _, entry in ipairs(entries) do
       if entry.term > 0 then
-        return nil, "beside the backup there is the log of a member: restore it into an empty directory", "EINVAL"
+        return nil, "the directory contains a member's log as well as a backup; "
+          .. "restore the backup into an empty directory", "EINVAL"
       elseif #entry.payload > effects.HEAD:packsize() then
         local _, seed, _, at = string.unpack(effects.HEAD, entry.payload)
         machine:apply { index = entry.index, seed = seed, bytes = entry.payload, at = at }

@@ -79,7 +79,7 @@ function methods:send(list, leader)
   end
   send_items(term, items, function(message)
     if not driver:tell(leader, message) then
-      local err = errors.definite("ENOLEADER", ("%s leads, and cannot be reached from here"):format(leader))
+      local err = errors.definite("ENOLEADER", ("the leader %s is unreachable from this member"):format(leader))
       for i = 3, #message do
         settle(self, message[i][1], err)
       end

@@ -87,7 +87,7 @@ local function change(self, args)
   local outcome, err = self.member:change_users(args)
   err = outcome and outcome.err or err
   if err then
-    logger.warn("the users are not yet as the configuration has them: %s", err.message)
+    logger.warn("the configured users have not been applied yet: %s", err.message)
     task.sleep(AGAIN_REFUSED)
   end
   return not err
@@ -101,7 +101,7 @@ local function open(self)
     if member.machine.code_id and (is_current or loop.now() >= alone_at and self:may_use_own_users()) then
       local args = wanted_change(self)
       if args and not self.words then
-        logger.warn "the user default had another password than requirepass, or none; it gets that of requirepass"
+        logger.warn "the default user's password differed from requirepass; setting it to requirepass"
       end
       if not args or change(self, args) then
         break

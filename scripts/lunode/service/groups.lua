@@ -23,7 +23,7 @@ local M = {}
 local TIME = ">i8"
 local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large value may be in it
 local PAUSE = 0.01 -- seconds between two looks at who has a slot that is just changing hands
-local NO_SLOTS = "no group has any keys yet: `lunode cluster add-group %s` gives it all of them"
+local NO_SLOTS = "no group has any slots yet: `lunode cluster add-group %s` assigns all of them to it"
 local NO_USERS = "group %s is new, and has not reached the others yet"
 local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
 local MIGRATING = 512 -- added, too, while some rows are of the version before
@@ -255,7 +255,7 @@ function methods:answer(version, what, group, ...)
   local own, done = version_of(self), task.event()
   if not self:leads() then
     local leader = self:own_leader()
-    error({ code = "ENOTLEADER", message = "another member leads", definite = true,
+    error({ code = "ENOTLEADER", message = "another member is the leader", definite = true,
       leader = leader and self.member.upgrades:client_of(leader) }, 0)
   elseif CHECKED[what] and (version | own) & MIGRATING ~= 0 then
     error(errors.definite("EVERSION", ("slots move between %s and %s once both have finished migrating their rows")
@@ -264,8 +264,9 @@ function methods:answer(version, what, group, ...)
     error(errors.definite("EVERSION", ("slots move between %s and %s once all members of both are upgraded"):format(
       group, self.name)), 0)
   elseif CHECKED[what] and version ~= own then
-    error(errors.definite("EVERSION", ("group %s has version %s of %s, and group %s version %d: slots move once all "
-      .. "have the same"):format(group, version % WITH_WRITE_SETS, self.member:definition().name, self.name,
+    error(errors.definite("EVERSION", ("group %s runs version %s of %s, and group %s runs version %d: slots move once "
+      .. "all groups run the same "
+      .. "version"):format(group, version % WITH_WRITE_SETS, self.member:definition().name, self.name,
       own % WITH_WRITE_SETS)), 0)
   end
   self.moves:answer(what, group, { ... }, function(err, value)
@@ -360,7 +361,8 @@ function methods:run(key, name, args, request, way, is_uncertain)
     if group and group ~= self.name and self.ownership:state(slot) ~= "arriving" then
       local target = target_of(self, group)
       if request.follows and is_uncertain then -- a redirect would tell the client that nothing has happened
-        return nil, errors.indefinite("EUNKNOWN", "the key has moved: it may have been done before")
+        return nil, errors.indefinite("EUNKNOWN",
+          "the key has moved to another group, and the call may already have been executed")
       elseif request.follows then
         target.slot = slot
         return { index = self.member.machine.time, moved = target }
@@ -375,7 +377,7 @@ function methods:run(key, name, args, request, way, is_uncertain)
       ends = loop.now() + self.member.patience
     elseif loop.now() >= ends then
       return nil, (is_uncertain and errors.indefinite or errors.definite)("ENOLEADER",
-        ("no group serves slot %d now, in which %s is"):format(slot, key))
+        ("no group currently serves slot %d, which contains %s"):format(slot, key))
     end
     task.sleep(PAUSE)
   end
@@ -431,7 +433,7 @@ function methods:run_elsewhere(name, args)
     local outcome, err = one[2]:join()
     err = err or outcome.err
     failure = failure or err and errors.indefinite(err.code,
-      ("group %s has not done it, others have: %s; send it again"):format(one[1], err.message))
+      ("group %s did not execute it, but other groups did: %s; retry the call"):format(one[1], err.message))
   end
   return failure
 end

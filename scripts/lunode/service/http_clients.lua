@@ -69,7 +69,7 @@ local function invoke(member, name, args, request)
   local ok, text = pcall(json.encode, outcome.value)
   if not ok then
     return refuse((writes(member, name, args) and errors.indefinite or errors.definite)("ERESULT",
-      "it was done, and its result has no form in JSON: " .. text), 500)
+      "the operation succeeded, but its result cannot be encoded as JSON: " .. text), 500)
   end
   return text, 200, { ["Content-Type"] = "application/json" }
 end
@@ -84,7 +84,7 @@ local function routes_of(member, allowed)
     if refusal then
       return refuse(refusal, 503)
     elseif writes(member, name, args) then
-      return refuse(errors.definite("EINVAL", name .. " writes: it takes POST"), 405)
+      return refuse(errors.definite("EINVAL", name .. " is a write operation; use POST"), 405)
     end
     return invoke(member, name, args, {
       stale = request.query.stale ~= nil, caller = caller_of(request),
@@ -110,12 +110,14 @@ local function routes_of(member, allowed)
     ["POST /:operation"] = function(request)
       local origin = request.headers.origin
       if origin and not (allowed and allowed:allows(origin)) then -- browsers send it without asking first
-        return refuse(errors.definite("EINVAL", "pages of other sites may not call operations (--http-origins)"), 403)
+        return refuse(errors.definite("EINVAL",
+          "cross-origin requests are not allowed from this origin (--http-origins)"), 403)
       end
       local body = request:body()
       local args, err = json.decode(body == "" and "[]" or body)
       if type(args) ~= "table" or #args == 0 and next(args) ~= nil then
-        return refuse(errors.definite("EINVAL", ('the body has to be a list of arguments, as ["mail", 1]%s'):format(
+        return refuse(errors.definite("EINVAL",
+          ('the body must be a JSON array of arguments, such as ["mail", 1]%s'):format(
           err and ": " .. err or "")), 400)
       end
       local name, key = request.params.operation, request.headers["idempotency-key"]

@@ -42,13 +42,14 @@ function M.key(positions, name, args)
     if args[at] == nil then
       return nil, errors.definite("EINVAL", ("%s needs its key: argument %d"):format(name, at))
     elseif not key or #key > MAX_KEY then
-      return nil, errors.definite("EINVAL", ("argument %d of %s is a key: a text of at most %d bytes, or a number")
+      return nil,
+        errors.definite("EINVAL", ("argument %d of %s is a key, and must be a string of at most %d bytes or a number")
         :format(at, name, MAX_KEY))
     end
     key = tag_of(key)
     if found and found ~= key then
-      return nil, errors.definite("EINVAL", ("%s has keys that may be at different groups, %s and %s: give them "
-        .. "the same {tag}"):format(name, found, key))
+      return nil, errors.definite("EINVAL", ("%s has keys that may belong to different groups, %s and %s: "
+        .. "give them the same {tag}"):format(name, found, key))
     end
     found = key
   end
@@ -89,7 +90,7 @@ function M.served(machine, name, args)
   end
   local key, err = M.key_of_call(machine.code.definition.keys, name, args)
   if key and not machine:has(key) then
-    return nil, errors.definite(M.MOVED, ("%s is at another group"):format(key))
+    return nil, errors.definite(M.MOVED, ("%s belongs to another group"):format(key))
   end
   return key, err
 end

@@ -32,7 +32,8 @@ local write_set = require "lunode.service.write_set"
 
 local M = {}
 
-M.IN_GROUPS = "these are the data of one of many groups: start it with the --topology and the --group that it had"
+M.IN_GROUPS = "this data belongs to a group of a sharded deployment; start the member with its previous --topology and "
+  .. "--group"
 local TIME, STATE, PART = write_set.TIME, ">i8i8BB", ">c1I4"
 local ALONE = 0xFFFFF -- no group has that number
 local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks

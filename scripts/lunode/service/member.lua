@@ -44,7 +44,7 @@ local M = {}
 local GRACE = 5 -- seconds that what is under way has at the end
 local LOOK = 0.5 -- seconds between two looks at what the members have in their files
 local WATCH = 0.3 -- seconds between two looks at the script's file
-local NOT_SPREAD = "%s does not say how it is shared among groups: its definition needs `spread = true` and `keys`"
+local NOT_SPREAD = "%s does not define how it is sharded: its definition needs `sharded = true` and `keys`"
 local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of one connection, and of all
 
 ---@class lunode.service.options
@@ -117,7 +117,7 @@ end
 function methods:without_code()
   local failure = self.machine.code_failure
   return failure and errors.definite("ECODE", "the service's code cannot be loaded on this member: " .. failure)
-    or errors.definite("ENOLEADER", "the members have not found together yet")
+    or errors.definite("ENOLEADER", "the members have not formed a cluster yet")
 end
 
 ---What a client asks with, beside the operation and its arguments.
@@ -220,10 +220,16 @@ function methods:wake()
   self.pump:wake()
 end
 
----How it is, and what it has done since it started: for people, and for what watches it.
+---Returns the member's state and its counters since it started.
+---@return table<string, string|number>
+function methods:metrics()
+  return figures.of_member(self)
+end
+
+---Older name of `metrics`.
 ---@return table<string, string|number>
 function methods:figures()
-  return figures.of_member(self)
+  return self:metrics()
 end
 
 -- ---------------------------------------------------------------- opening
@@ -247,7 +253,7 @@ local function role_changed(self, role, term, leader)
   end
   self.upgrades:look() -- before anything else is proposed
   if leader then
-    lose_attempts(self, "another member leads now", function(to, sent_in)
+    lose_attempts(self, "another member has become the leader", function(to, sent_in)
       return to ~= leader or sent_in ~= term
     end)
   end
@@ -551,7 +557,7 @@ function methods:stop()
   end
   task.spawn(function()
     if self.active > 0 and self.ending:wait(GRACE) == nil and self.active > 0 then
-      logger.warn("%s: %d calls have not ended in %d s", self:definition().name, self.active, GRACE)
+      logger.warn("%s: %d calls did not finish within %d s", self:definition().name, self.active, GRACE)
     end
     self.admin:hand_over(function()
       self:close()
@@ -572,9 +578,9 @@ function methods:close()
   self.serving:stop()
   self.migrator:close()
   self.gate:close()
-  local err = errors.definite("ECLOSING", "this member has ended: ask another one")
+  local err = errors.definite("ECLOSING", "this member has stopped; try another one")
   self.writer:close(err)
-  lose_attempts(self, "this member has ended", function()
+  lose_attempts(self, "this member has stopped", function()
     return true
   end)
   self.forwarding:flush()

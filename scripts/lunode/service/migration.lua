@@ -22,7 +22,7 @@ local SHARDED = ">I2c1s2" -- as in keyed.lua
 
 local function get(view, row)
   local value, err = view:get(row)
-  return value or err and error("the store has failed: " .. err, 0) or nil
+  return value or err and error("the store failed: " .. err, 0) or nil
 end
 
 ---The value of row "m".

@@ -70,7 +70,7 @@ function methods:call(name, args, options)
   suggest.check("node:call", options, { "key", "stale" }, 2)
   calls.check_method(name, args, "node:call")
   if options.key ~= nil and (type(options.key) ~= "string" or options.key == "") then
-    error("node:call: key must be a string that is not empty", 2)
+    error("node:call: key must be a non-empty string", 2)
   end
   -- The handler gets a copy, as it does on another member.
   local list = {}

@@ -31,7 +31,7 @@ local function admit(member, call)
 end
 
 local function removed(name)
-  return errors.definite("ENOMETHOD", ("there is no operation %s any more"):format(name))
+  return errors.definite("ENOMETHOD", ("the operation %s no longer exists"):format(name))
 end
 
 local function builtin(writer, name)

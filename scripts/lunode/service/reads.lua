@@ -9,7 +9,7 @@ local operations = require "lunode.service.operations"
 
 local M = {}
 
-local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader: ask another one")
+local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; try another one")
 
 ---@class lunode.service.reads
 ---@field member lunode.service.member

@@ -75,7 +75,7 @@ local CODES = { EAUTH = "WRONGPASS", ENOAUTH = "NOAUTH", EPERM = "NOPERM" }
 local function error_reply(err)
   local known = err.definite and "" or " (it may have been done)"
   if err.code == "EHANDLER" and err.message:find "attempt to .*string" then
-    known = " (arguments come as texts here: tonumber makes a number of one)"
+    known = " (the Redis protocol passes arguments as strings; convert them with tonumber)"
   end
   return resp.error(("%s %s%s"):format(CODES[err.code] or err.code, err.message, known))
 end
@@ -200,7 +200,7 @@ local function send_outcome(state, call)
   if err then
     local reply = error_reply(err)
     if call.name == transaction.NAME and err.definite then
-      reply = resp.error(("EXECABORT nothing of the transaction was done: %s %s"):format(err.code, err.message))
+      reply = resp.error(("EXECABORT no operation of the transaction took effect: %s %s"):format(err.code, err.message))
     end
     return resp.reply(state.conn, reply)
   elseif not call.bytes and type(call.value) ~= "table" then
@@ -210,7 +210,7 @@ local function send_outcome(state, call)
     return resp.encode(reply_of(executors.value_of(call.value, call.bytes)), state.protocol)
   end)
   resp.reply(state.conn, ok and resp.raw(reply)
-    or resp.error("ERESULT it was done, and its result has no form in this protocol: " .. reply))
+    or resp.error("ERESULT the operation succeeded, but its result cannot be encoded in this protocol: " .. reply))
 end
 
 local take
@@ -293,7 +293,7 @@ end
 
 function framing.ONCE(state, key, name, ...)
   if not name or key == "" then
-    return resp.error "ERR ONCE takes a key that is not empty, an operation and its arguments"
+    return resp.error "ERR ONCE takes a non-empty key, an operation and its arguments"
   end
   name = operation_of(state.server, name, name:upper())
   submit(state, name, table.pack(...), state.server.member:with_key(state.request, name, key))
@@ -314,8 +314,8 @@ local function enqueue(state, command, name, ...)
   queued.bytes = queued.bytes + #table.concat(step) + 8 * #step
   if not (definition.write[name] or definition.read[name]) or queued.bytes > MAX_QUEUED then
     queued.is_refused = true
-    return resp.error(queued.bytes > MAX_QUEUED and ("ERR a transaction has at most %d bytes"):format(MAX_QUEUED)
-      or ("ERR only operations of %s can be part of a transaction, and %s is none"):format(definition.name, name))
+    return resp.error(queued.bytes > MAX_QUEUED and ("ERR a transaction is limited to %d bytes"):format(MAX_QUEUED)
+      or ("ERR only operations of %s can be part of a transaction, and %s is not one"):format(definition.name, name))
   end
   queued[#queued + 1] = step
   return QUEUED

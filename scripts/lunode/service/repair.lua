@@ -114,7 +114,7 @@ function M.run(member, fn, options)
     return nil, err
   elseif not core or core.role ~= "leader" then
     return nil, errors.definite("ENOTLEADER", ("it runs on the leader; attach to %s"):format(
-      core and core.leader or "the leader once there is one"))
+      core and core.leader or "the leader once one is elected"))
   elseif not member.machine.code then
     return nil, member:without_code()
   elseif not member.machine.has_write_sets and member.driver:format() < write_set.FORMAT then

@@ -100,8 +100,8 @@ function M.find(rows, call, key)
   if result ~= nil then
     return recall(call, result)
   elseif not request.key and request.since < floor_of(rows) then
-    call.err = errors.indefinite(M.LATE, ("the retry came after more than %d minutes, when the outcome of the first "
-      .. "attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
+    call.err = errors.indefinite(M.LATE, ("the retry came after more than %d minutes, "
+      .. "so the outcome of the first attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
     return nil
   end
   return { id = prefix .. scoped, fingerprint = fingerprint }

@@ -29,7 +29,7 @@ local function take_over(rows, options)
     ok, err, code = followed.replay(rows, log)
   end
   if not err then
-    logger.info("%s founds %s from the backup in %s", options.id, options.cluster, options.dir)
+    logger.info("%s bootstraps %s from the backup in %s", options.id, options.cluster, options.dir)
     local restored = options.groups and require "lunode.groups.restored"
     local marks = restored and restored.marks(rows)
     ok, err, code = adopt.run {
@@ -71,8 +71,8 @@ function M.adopt(options)
     elseif adopt.founds_alone(options.id, options.founders) then
       ok, err, code = take_over(rows, options)
     else
-      ok, err, code = nil, ("%s is a backup: a service is founded from it by one member alone (--cluster-init with %s "
-        .. "alone), and the others --join with empty directories"):format(options.dir, options.id), "EINVAL"
+      ok, err, code = nil, ("%s is a backup: bootstrap the cluster from it with a single member (--cluster-init with "
+        .. "only %s), and add the others with --join and empty directories"):format(options.dir, options.id), "EINVAL"
     end
   end
   rows:close()

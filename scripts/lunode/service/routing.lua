@@ -17,7 +17,7 @@ local users = require "lunode.service.users"
 local M = {}
 
 local MAX_ARGUMENTS = 500000 -- Lua's stack takes a million values
-local CLOSING = errors.definite("ECLOSING", "this member is ending: ask another one")
+local CLOSING = errors.definite("ECLOSING", "this member is stopping; try another one")
 
 ---The outcome of a call, for code that waits in a task.
 ---@class lunode.service.outcome
@@ -140,7 +140,7 @@ local function in_task(member, call, fn, ...)
     local ok, outcome, err = xpcall(fn, debug.traceback, ...)
     if not ok then
       loop.report(outcome)
-      outcome, err = nil, errors.indefinite("EHANDLER", "an internal error has ended the call; the log has it")
+      outcome, err = nil, errors.indefinite("EHANDLER", "the call failed with an internal error; see the member's log")
     end
     call.refusal, call.is_routed = err, true
     if outcome then
@@ -176,7 +176,7 @@ end
 local function route(member, call)
   local name, args, request = call.name, call.args, call.request
   local refusal = (member.ending or member.closed) and CLOSING or args.n > MAX_ARGUMENTS and errors.definite("EINVAL",
-    ("a call has at most %d arguments; pass a list as one argument"):format(MAX_ARGUMENTS))
+    ("a call can have at most %d arguments; pass a list as one argument"):format(MAX_ARGUMENTS))
     or access.refusal(member, request.caller, not (name == users.CHANGE and acl.is_for_anybody(args)) and name or nil,
       args)
   if refusal then

@@ -60,19 +60,20 @@ local function prefix_of(self, key, what)
   elseif self ~= op.store and not (op.ctx and rawget(self, "ctx") == op.ctx) then
     error(what .. ": " .. M.FINISHED, 3)
   elseif type(key) ~= "string" then
-    error(("%s: a key is a string, got %s"):format(what, type(key)), 3)
+    error(("%s: a key must be a string, got %s"):format(what, type(key)), 3)
   end
   return self == op.store and op.prefix or self ~= op.store and keyed.prefix(rawget(self, "key"))
-    or error(what .. ": this operation has no key, and so no rows: `for key in ctx:keys() do` shows it each key's", 3)
+    or error(what .. ": this operation has no key, so it has no rows; use `for key in ctx:keys() do` to access the "
+      .. "rows of each key", 3)
 end
 
 local function refuse_write(what)
-  error(what .. ": an operation among `read` cannot write, nor can the prompt; one among `write` does", 3)
+  error(what .. ": a `read` operation or the prompt cannot write; use a `write` operation", 3)
 end
 
 local function fail(err)
   op.failure = err
-  error("the store has failed: " .. err, 0)
+  error("the store failed: " .. err, 0)
 end
 
 -- The value, unless it has expired, and the seconds until it does.
@@ -152,7 +153,7 @@ function methods:put(key, value, seconds)
     error("store:put: a row must be smaller than 1 GiB", 2)
   elseif seconds ~= nil then
     if type(seconds) ~= "number" or not (seconds > 0 and seconds < math.huge) then
-      error(("store:put: the seconds are a number above 0, got %s"):format(tostring(seconds)), 2)
+      error(("store:put: the expiry time must be a positive number of seconds, got %s"):format(tostring(seconds)), 2)
     end
     local expiry = op.now + seconds
     bytes = HEAD:pack(EXPIRES, expiry) .. bytes
@@ -189,7 +190,7 @@ local function walk(prefix, from, to, options)
   if options then
     suggest.check("store:scan", options, { "limit", "reverse" }, 2)
     if options.limit ~= nil and not (type(options.limit) == "number" and left >= 0 and math.tointeger(left)) then
-      error(("store:scan: the limit must be an integer from 0, got %s"):format(tostring(options.limit)), 2)
+      error(("store:scan: the limit must be a non-negative integer, got %s"):format(tostring(options.limit)), 2)
     end
   end
   local step, first, ctx = op.rows:scan(from, to, options and options.reverse and REVERSE or nil), #prefix + 1, op.ctx

@@ -34,9 +34,9 @@ local M = {}
 local complete = handlers.complete
 
 local KEEP_BIN = { bin = true, max_values = 1 << 26 }
-local NO_KEY = errors.definite("EINVAL", "service.once takes a key that is not empty, an operation and its arguments")
+local NO_KEY = errors.definite("EINVAL", "service.once takes a non-empty key, an operation and its arguments")
 local NO_CALL = errors.definite("EINVAL", "it takes a name, arguments, id, since, stale: see scripts/lunode/service/")
-local NO_NODE = errors.definite("ENOAUTH", "nodes of other groups make themselves known first")
+local NO_NODE = errors.definite("ENOAUTH", "nodes of other groups must identify themselves first")
 
 local function unpack_args(args)
   args.n = #args
@@ -78,7 +78,8 @@ local function look_after(member, from, verb, id, address)
       done:resolve(report, refusal)
     end)
   elseif CHANGES[verb] and not is_local(from) then
-    error(errors.definite("EACCES", "members are changed from the machine of one of them alone: give its --node"), 0)
+    error(errors.definite("EACCES",
+      "membership can be changed only from a member's machine; run the command there with that member's --node"), 0)
   elseif CHANGES[verb] and type(id) == "string" then
     member.admin:change({ kind = verb:lower(), id = id, address = address }, function(refusal)
       done:resolve(not refusal and "OK" or nil, refusal)
@@ -97,9 +98,11 @@ end
 -- What `lunode cluster` asks about groups, as it asks a key-value node with GROUPS.
 local function look_after_groups(member, from, ...)
   if (...) == "CHANGE" and not is_local(from) then
-    error(errors.definite("EACCES", "slots are moved from the machine of one of the members: give its --node"), 0)
+    error(errors.definite("EACCES",
+      "slots can be moved only from a member's machine; run the command there with that member's --node"), 0)
   elseif (...) == "EXPORT" and not is_local(from) then
-    error(errors.definite("EACCES", "a backup is made on the machine of one of the members: give its --node"), 0)
+    error(errors.definite("EACCES",
+      "a backup can be made only on a member's machine; run the command there with that member's --node"), 0)
   end
   local groups, words = groups_of(member), { ... }
   local what, text, err = table.remove(words, 1), nil, nil

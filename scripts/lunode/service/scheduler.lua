@@ -74,7 +74,7 @@ function methods:call(job, record)
   local handler = writer.machine.code.definition.write[record.name]
   job.calls = job.calls + 1
   if not handler then
-    return self:fail(job, record, ("ENOMETHOD: there is no operation %s any more"):format(record.name))
+    return self:fail(job, record, ("ENOMETHOD: the operation %s no longer exists"):format(record.name))
   end
   local _, _, err = writer:execute(handler, deferred.arguments(record), record.key, true)
   if err then

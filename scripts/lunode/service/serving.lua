@@ -50,10 +50,11 @@ local function run(self, set, serve)
   if ok or task.is_interrupt(err) and self.set ~= set then
     return
   elseif self.set ~= set then
-    return logger.traceback("serve has failed while it was stopped: " .. tostring(err))
+    return logger.traceback("serve failed while it was being stopped: " .. tostring(err))
   end
   self.backoff = loop.now() - started > MAX_BACKOFF and MIN_BACKOFF or self.backoff
-  logger.traceback(("serve has failed; what it opened is closed, and it runs again in %d s: %s"):format(self.backoff,
+  logger.traceback(("serve failed; its listeners and connections were closed, "
+    .. "and it runs again in %d s: %s"):format(self.backoff,
     tostring(err)))
   self.failures, self.starts_at = self.failures + 1, loop.now() + self.backoff
   self.backoff = math.min(2 * self.backoff, MAX_BACKOFF)

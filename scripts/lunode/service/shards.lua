@@ -28,7 +28,7 @@ end
 function M.connect(clusters, options)
   local names, list = suggest.names(type(clusters) == "table" and clusters or {}), {}
   if type(names[1]) ~= "string" then
-    error('service.shards: clusters are needed by their names, as in { a = { "10.0.0.1:7000" }, b = { … } }', 2)
+    error('service.shards: expected a table of clusters by name, such as { a = { "10.0.0.1:7000" }, b = { … } }', 2)
   end
   for _, name in ipairs(names) do
     list[name] = clients.connect(clusters[name], options)
@@ -42,7 +42,7 @@ end
 ---@return string name
 function methods:of(key)
   if key == nil or type(key) == "table" then
-    error("service.shards: an operation's first argument chooses the cluster, so it is a text or a number", 3)
+    error("service.shards: an operation's first argument selects the cluster, so it must be a string or a number", 3)
   end
   local best, most
   for _, name in ipairs(self.names) do

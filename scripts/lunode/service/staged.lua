@@ -51,8 +51,8 @@ function methods:put(key, value)
   local before = own:get(key)
   local free = self.free - #tagged + (before and #before or -#key - ROW_OVERHEAD)
   if free < 0 then
-    error({ code = "ELIMIT", message = ("it was ended, as it needed more than %d bytes of memory (--operation-memory); "
-      .. "migrate_row has no such limit"):format(self.max_bytes) })
+    error({ code = "ELIMIT", message = ("it was aborted because it needed more than %d bytes of memory "
+      .. "(--operation-memory); migrate_row has no such limit"):format(self.max_bytes) })
   end
   self.free = free
   own:put(key, tagged)

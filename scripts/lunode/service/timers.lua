@@ -35,7 +35,7 @@ local function run(job, writer)
   end
   local _, _, err = writer:execute(handler, { n = 0 }, nil)
   if err then
-    logger.error("the timer %s has failed: %s", name, err.message)
+    logger.error("the timer %s failed: %s", name, err.message)
   end
   writer.pending:put("t" .. name, tostring(job.number))
   local effects = writer:effects(true)

@@ -152,7 +152,8 @@ function methods:read()
   local code, err = self.read_code()
   local name = self.own.definition.name
   if code and code.definition.name ~= name then
-    code, err = nil, ("%s is another service now, %s; this is a member of %s"):format(code.file, code.definition.name,
+    code, err = nil,
+    ("%s now defines another service, %s; this is a member of %s"):format(code.file, code.definition.name,
       name)
   elseif code and code.id ~= self.own.id then
     self.own = code
@@ -201,8 +202,9 @@ function methods:reload(seconds)
   end
   local differing = compare(self)
   return nil, errors.indefinite("ETIMEDOUT", #differing > 0
-    and ("%s: another %s is there; it is taken once all have the same"):format(table.concat(differing, ", "), code.file)
-    or "too few of the members reach each other; it is taken once they do")
+    and ("%s: a different %s is on disk; the reload takes effect once all members have the "
+      .. "same code"):format(table.concat(differing, ", "), code.file)
+    or "a majority of the members is not reachable; the reload takes effect once it is")
 end
 
 ---The members that this one is not connected to.
@@ -223,7 +225,7 @@ function methods:was_switched(id, version, refusal)
   local what = ("%s version %d (%016x)"):format(self.own.definition.name, version, id)
   if refusal then
     self.refused[id] = refusal
-    logger.error("%s does not take over, and nothing has changed: %s", what, refusal)
+    logger.error("%s was rejected, and nothing has changed: %s", what, refusal)
   elseif self.machine.code_failure then
     logger.error("%s cannot be loaded on this member, which refuses calls: %s", what, self.machine.code_failure)
   else

@@ -6,9 +6,9 @@ local rows = require "lunode.service.rows"
 
 local M = {}
 
-M.WAS_WHOLE = "`spread = true` is new, and what was stored so far has no keys yet: "
-local WAS_WHOLE = M.WAS_WHOLE .. "raise `version`, and have `migrate` put each row where it belongs, with ctx:at(key)"
-local WAS_SPREAD = "it does not say `spread = true` any more, and what was stored so far is kept by key"
+M.WAS_WHOLE = "`sharded = true` is new, and the stored rows have no shard keys yet: "
+local WAS_WHOLE = M.WAS_WHOLE .. "raise `version`, and make `migrate` move each row to its key with ctx:at(key)"
+local WAS_SPREAD = "`sharded = true` was removed, but the stored rows are sharded by key"
 
 local function has_rows(view)
   return view:scan("\0", "\x40")() ~= nil or view:scan(rows.PREFIX, "e")() ~= nil or deferred.has_unsharded(view)
@@ -28,7 +28,7 @@ function M.plan(machine, view, definition)
   if is_other and has_rows(view) and not (definition.spread and migrate) then
     return definition.spread and WAS_WHOLE or WAS_SPREAD
   elseif to < from then
-    return ("the rows are of version %d, and it has version %d; to go back to what it does, give it version %d")
+    return ("the rows have version %d, but the code has version %d; to roll back to this code, give it version %d")
       :format(from, to, from)
   end
   local refusal = migration.refusal(machine, definition)

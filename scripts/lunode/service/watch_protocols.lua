@@ -104,7 +104,8 @@ local function event_of(batch)
   end
   local ok, text = pcall(json.encode, changes.decode(batch, write_set.LARGE))
   if not ok then
-    return nil, errors.definite("ERESULT", "a row has no form in JSON, so it can only be watched over RPC: " .. text)
+    return nil,
+      errors.definite("ERESULT", "a row cannot be encoded as JSON, so it can only be watched over RPC: " .. text)
   end
   return ("id: %s\ndata: %s\n\n"):format(batch.cursor, text)
 end

@@ -24,7 +24,7 @@ local TICK = 1
 local TOPIC_BYTES, TOTAL_BYTES = 256 << 10, 32 << 20 -- of recent batches
 local BATCH_OVERHEAD = 256
 local MAX_CURSORS = 10000
-local CLOSING = errors.definite("ECLOSING", "this member is stopping: ask another one")
+local CLOSING = errors.definite("ECLOSING", "this member is stopping; try another one")
 local NO_LEADER = errors.definite("ENOLEADER", "this member has no leader, so it may be missing changes")
 
 ---A request for the next batch. It may be used again after its reply.
@@ -287,7 +287,7 @@ local function admit(member, watcher)
   elseif not machine.code then
     return nil, member:without_code()
   elseif type(prefix) ~= "string" or #prefix > prefixes.MAX_LENGTH then
-    return nil, errors.definite("EINVAL", ("a prefix is a string of at most %d bytes"):format(prefixes.MAX_LENGTH))
+    return nil, errors.definite("EINVAL", ("a prefix must be a string of at most %d bytes"):format(prefixes.MAX_LENGTH))
   elseif machine.is_spread ~= (watcher.key ~= nil) then
     return nil, errors.definite("EINVAL", machine.is_spread and "a watch of a sharded service needs the option `key`"
       or "the option `key` is for sharded services")
@@ -401,7 +401,8 @@ local function resolve_and_answer(self, watcher)
   local ok, batch, err, topic, index = xpcall(resolve, debug.traceback, self, watcher)
   if not ok then
     loop.report(tostring(batch))
-    return answer(self, watcher, nil, errors.definite("EHANDLER", "an internal error has ended the watch; see the log"))
+    return answer(self, watcher, nil,
+      errors.definite("EHANDLER", "the watch failed with an internal error; see the member's log"))
   elseif topic then
     return follow(self, topic, watcher, index)
   end

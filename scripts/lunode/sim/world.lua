@@ -201,11 +201,11 @@ end
 ---@return lunode.sim.node
 function methods:node(name, source, args, options)
   if type(name) ~= "string" or not name:find("^[%w_][%w_.-]*$") then
-    error(("world:node: a name of letters, digits, _, . and - is needed, got %s"):format(tostring(name)), 2)
+    error(("world:node: expected a name of letters, digits, _, . and -, got %s"):format(tostring(name)), 2)
   elseif self.by_name[name] then
-    error(("world:node: there is a node %s already"):format(name), 2)
+    error(("world:node: the node %s already exists"):format(name), 2)
   elseif source ~= nil and type(source) ~= "string" and type(source) ~= "function" then
-    error(("world:node: a script's path or a function is needed, got a %s"):format(type(source)), 2)
+    error(("world:node: expected a script path or a function, got a %s"):format(type(source)), 2)
   end
   fields.check("world:node", options or {}, NODE_OPTIONS, 2)
   local words = {}

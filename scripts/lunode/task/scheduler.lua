@@ -287,8 +287,8 @@ end
 
 -- Lua cannot suspend a function of C's that has called back.
 local function raise_unyieldable()
-  error(position() .. "a task cannot wait inside of a function that C has called: one given to string.gsub or "
-    .. "table.sort, a __tostring, the handler of an xpcall, a module that require loads; wait before or after it", 0)
+  error(position() .. "a task cannot wait inside a function called from C (a callback of string.gsub or table.sort, "
+    .. "a __tostring, an xpcall handler, or a module that require is loading); wait before or after it", 0)
 end
 
 local forbidden = nil
@@ -307,7 +307,7 @@ local function check_runner(what)
     error(what .. " outside of a task: call it inside of task.spawn(function() … end)", 4)
   end
   if running() ~= task.thread then
-    error(what .. " inside of a coroutine that the task has made itself: only the task as a whole can wait", 4)
+    error(what .. " inside a coroutine that the task created: only the task itself can wait", 4)
   end
   return task
 end
@@ -551,7 +551,7 @@ end
 ---Raises at the caller's caller unless seconds is a number that is not negative.
 function M.check_seconds(seconds, what)
   if type(seconds) ~= "number" or seconds ~= seconds or seconds < 0 then
-    error(("%s: seconds must be a number and not negative, got %s"):format(what, tostring(seconds)), 3)
+    error(("%s: seconds must be a non-negative number, got %s"):format(what, tostring(seconds)), 3)
   end
 end
 
@@ -559,7 +559,7 @@ function M.check_function(fn, what)
   if type(fn) ~= "function" then
     local meta = getmetatable(fn)
     if type(meta) ~= "table" or not meta.__call then
-      error(("%s: a function is needed, got a %s"):format(what, type(fn)), 3)
+      error(("%s: expected a function, got a %s"):format(what, type(fn)), 3)
     end
   end
 end

@@ -157,7 +157,7 @@ end
 
 function M.check_read_limit(limit, level)
   if limit ~= nil and (math.type(limit) ~= "integer" or limit < 1) then
-    error("option 'read_limit' must be an integer from 1: bytes", level + 1)
+    error("option 'read_limit' must be a positive number of bytes, as an integer", level + 1)
   end
 end
 
@@ -166,7 +166,7 @@ local call, check_read_limit = M.call, M.check_read_limit
 -- ---------------------------------------------------------------- reading
 
 local function busy()
-  return nil, "busy: another task is at it", "EBUSY"
+  return nil, "busy: another task is using the stream", "EBUSY"
 end
 
 local function leave_reader(task)
@@ -246,7 +246,7 @@ end
 
 local function check_count(count, least, what)
   if math.type(count) ~= "integer" or count < least then
-    error(("%s: a number of bytes from %d is needed, got %s"):format(what, least, tostring(count)), 3)
+    error(("%s: expected a number of bytes, at least %d, got %s"):format(what, least, tostring(count)), 3)
   end
 end
 
@@ -334,7 +334,7 @@ end
 ---@return string? err, lunode.code? code  "EMSGSIZE": longer; "EOF": ended before; in both what came can still be read
 function methods:read_until(separator, max)
   if type(separator) ~= "string" or separator == "" then
-    error("stream:read_until: a separator is needed, a string that is not empty", 2)
+    error("stream:read_until: the separator must be a non-empty string", 2)
   end
   if max then
     check_count(max, 0, "stream:read_until")
@@ -514,7 +514,7 @@ end
 ---@param options table
 function methods:set(options)
   if type(options) ~= "table" then
-    error(("stream:set: a table is needed, got a %s"):format(type(options)), 2)
+    error(("stream:set: expected a table, got a %s"):format(type(options)), 2)
   end
   local rest = {}
   for key, value in pairs(options) do -- into another table: the order does not show

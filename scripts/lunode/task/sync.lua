@@ -96,7 +96,7 @@ local semaphore_metatable = { __index = semaphore_methods, __name = "lunode.task
 ---@return lunode.task.semaphore
 function M.semaphore(permits)
   if math.type(permits) ~= "integer" or permits < 1 then
-    error(("task.semaphore: the number of permits must be an integer from 1, got %s"):format(tostring(permits)), 2)
+    error(("task.semaphore: the number of permits must be a positive integer, got %s"):format(tostring(permits)), 2)
   end
   return setmetatable({ free = permits, size = permits, first = false, last = false }, semaphore_metatable)
 end
@@ -170,7 +170,7 @@ local CLOSED = setmetatable({}, { __name = "closed" })
 function M.channel(capacity)
   capacity = capacity or 0
   if math.type(capacity) ~= "integer" or capacity < 0 then
-    error(("task.channel: capacity must be an integer and not negative, got %s"):format(tostring(capacity)), 2)
+    error(("task.channel: capacity must be a non-negative integer, got %s"):format(tostring(capacity)), 2)
   end
   return setmetatable({
     capacity = capacity,

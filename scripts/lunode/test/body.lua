@@ -16,7 +16,7 @@ local M = {}
 -- Conditions outside of the loop are looked at in time even if nothing happens in it.
 local LONGEST_TURN = 0.5
 
-M.LATE = "not ended within %g s" -- M.timeout
+M.LATE = "did not finish within %g s" -- M.timeout
 M.timeout = 30 -- seconds, of lunode.test.patience
 M.file = nil -- of the specs, as they were loaded: errors point there
 
@@ -133,7 +133,7 @@ local function turn(state)
   local alive = loop.step(math.min(left, LONGEST_TURN))
   if not alive and task.state == "waiting" and not hears_signals() then
     local where, stack = M.place(task.thread), M.traceback(task.thread)
-    interrupt(task, ("%s: nothing is active any more that could end this wait:\n%s"):format(where, stack))
+    interrupt(task, ("%s: deadlock: nothing is active that could end this wait:\n%s"):format(where, stack))
   end
 end
 

@@ -69,7 +69,7 @@ local function proxy(simulated)
       if key == "simulated" then
         return simulated
       elseif not holder.current then
-        error(("world.%s: the world is there while a test runs, not while the file loads"):format(tostring(key)), 2)
+        error(("world.%s: the world exists only while a test runs, not while the file loads"):format(tostring(key)), 2)
       end
       local value = field(holder.current, key)
       if type(value) == "function" and not MODULES[key] then
@@ -106,9 +106,9 @@ end
 ---@param block fun(world: lunode.test.world)
 function M.describe(name, block)
   if type(name) ~= "string" then
-    error(("describe_both: a name is needed, got a %s"):format(type(name)), 3)
+    error(("describe_both: expected a name, got a %s"):format(type(name)), 3)
   elseif type(block) ~= "function" then
-    error(("describe_both: a function of the world is needed, got a %s"):format(type(block)), 3)
+    error(("describe_both: expected a function that takes the world, got a %s"):format(type(block)), 3)
   end
   describe(name .. " (real)", block, "real", false)
   describe(name .. " (simulated)", block, "simulated", true)

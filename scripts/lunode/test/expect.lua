@@ -20,7 +20,7 @@ local function expect(fn, n)
   local where = info.short_src .. ":" .. info.currentline
 
   local function complain()
-    error(("the callback at %s was to be called %d times, and was called %d times"):format(where, n, count), 0)
+    error(("the callback at %s was expected to be called %d times, but was called %d times"):format(where, n, count), 0)
   end
 
   cleanup.add(function()

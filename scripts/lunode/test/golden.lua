@@ -12,7 +12,7 @@ local tmp = require "lunode.test.tmp"
 
 local function path_of(name)
   if type(name) ~= "string" or not name:find("^[%w_][%w_.-]*$") then
-    error(("golden: a file name is needed, of letters, digits and ._-, got %s"):format(tostring(name)), 3)
+    error(("golden: expected a file name of letters, digits and ._-, got %s"):format(tostring(name)), 3)
   end
   local dir = (body.file or ""):match("^(.*)/[^/]*$") or "."
   return dir .. "/testdata/" .. name, dir .. "/testdata"
@@ -28,7 +28,7 @@ end
 return function(name, text)
   local path, dir = path_of(name)
   if type(text) ~= "string" then
-    error(("golden: a string is needed as text, got a %s"):format(type(text)), 2)
+    error(("golden: the text must be a string, got a %s"):format(type(text)), 2)
   end
   local kept = tmp.read(path)
   if kept == text or text_file.read(path) == text then -- an editor, or git, has changed the ends of its lines
@@ -40,6 +40,6 @@ return function(name, text)
     error(("golden: there is no %s; `lunode test --rewrite` writes it"):format(path), 2)
   else
     local changes = diff.lines(kept, text, "kept", "now")
-    error(("%s has another text; `lunode test --rewrite` keeps the new one\n%s"):format(path, changes), 2)
+    error(("%s differs; `lunode test --rewrite` updates it\n%s"):format(path, changes), 2)
   end
 end

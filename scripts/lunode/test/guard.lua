@@ -25,7 +25,7 @@ end
 local function add_left(who)
   local left = handles.left()
   if left then
-    local remedy = "close it, or give lunode.test.cleanup.add a function that does"
+    local remedy = "close it, or register a function that does with lunode.test.cleanup.add"
     errors[#errors + 1] = ("%s left this active (%s):\n%s"):format(who, remedy, left)
   end
 end

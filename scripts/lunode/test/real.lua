@@ -91,11 +91,11 @@ end
 
 function methods:node(name, source, args)
   if type(name) ~= "string" or not name:find "^[%w_][%w_.-]*$" then
-    error(("world:node: a name of letters, digits, _, . and - is needed, got %s"):format(tostring(name)), 3)
+    error(("world:node: expected a name of letters, digits, _, . and -, got %s"):format(tostring(name)), 3)
   elseif self.by_name[name] then
-    error(("world:node: there is a node %s already"):format(name), 3)
+    error(("world:node: the node %s already exists"):format(name), 3)
   elseif type(source) ~= "string" and type(source) ~= "function" then
-    error(("world:node: a script's path or a function is needed, got a %s"):format(type(source)), 3)
+    error(("world:node: expected a script path or a function, got a %s"):format(type(source)), 3)
   end
   local node = add(self, name, source, args or {})
   if type(source) == "function" then

@@ -190,9 +190,9 @@ end
 
 local function ending(code, killed, timeout)
   if killed then
-    return ("did not end within %g s, nor when it was told to: it was killed"):format(timeout)
+    return ("did not finish within %g s and ignored the request to stop: it was killed"):format(timeout)
   elseif code > 128 then
-    return ("was ended by signal %d"):format(code - 128)
+    return ("was terminated by signal %d"):format(code - 128)
   end
   return ("ended with exit code %d, by os.exit or because it crashed"):format(code)
 end

@@ -179,7 +179,8 @@ local function judge(self, failure, name)
   local again = attempt(self, failure.seed, failure.keep)
   if not is_same(failure, again) then
     require("busted").fail(
-      ("%s\nseed %d: %s when it was run again: the test depends on something outside of its world"):format(
+      ("%s\nseed %d: %s when it was run again: the test is not deterministic, "
+        .. "because it depends on something outside its world"):format(
         failure.text,
         failure.seed,
         again.failed and "something else happened" or "the test passed"
@@ -242,15 +243,15 @@ end
 
 local function check(name, options, fn)
   if type(name) ~= "string" then
-    error(("sim_it: a name is needed, got a %s"):format(type(name)), 4)
+    error(("sim_it: expected a name, got a %s"):format(type(name)), 4)
   elseif type(fn) ~= "function" then
-    error(("sim_it: a function of the world is needed, got a %s"):format(type(fn)), 4)
+    error(("sim_it: expected a function that takes the world, got a %s"):format(type(fn)), 4)
   elseif type(options) ~= "table" then
-    error(("sim_it: options are a table, got a %s"):format(type(options)), 4)
+    error(("sim_it: options must be a table, got a %s"):format(type(options)), 4)
   end
   for key in pairs(options) do
     if key ~= "seeds" and key ~= "full" and key ~= "world" then
-      error(("sim_it: unknown option '%s'; there are seeds, full and world"):format(tostring(key)), 4)
+      error(("sim_it: unknown option '%s'; expected one of seeds, full and world"):format(tostring(key)), 4)
     end
   end
   for _, key in ipairs { "seeds", "full" } do

@@ -59,7 +59,7 @@ end
 function methods:till(predicate, seconds, what)
   local value = self.sim:run_until(predicate, seconds or 10)
   if not value then
-    error(("waited %g virtual s in vain for %s"):format(seconds or 10, what or "the condition"), 3)
+    error(("timed out after %g virtual s waiting for %s"):format(seconds or 10, what or "the condition"), 3)
   end
   return value
 end
@@ -74,7 +74,7 @@ function methods:await(fn, ...)
   if not self.sim:run_until(function()
     return results
   end, 3600) then
-    error("not ended within an hour of virtual time; it waits here:\n" .. tostring(handle:traceback()), 3)
+    error("did not finish within an hour of virtual time; it is waiting here:\n" .. tostring(handle:traceback()), 3)
   elseif not results[1] then
     error(results[2], 0)
   end

@@ -52,7 +52,7 @@ function M.till(predicate, seconds, what)
       return value
     end
   until patience.now() > deadline
-  error(("waited %g s in vain for %s"):format(seconds, what or "the condition"), 2)
+  error(("timed out after %g s waiting for %s"):format(seconds, what or "the condition"), 2)
 end
 
 ---Lets the loop turn `n` times, without sleeping (default 1).
