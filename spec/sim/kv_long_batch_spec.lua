@@ -25,6 +25,11 @@ local function prepare(state)
     run = function(ctx, args)
       return slow(ctx, args[1])
     end })
+  command.command("SLOWREAD", { arity = 2, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 },
+    run = function(ctx, args)
+      slow(ctx, args[1]) -- adds nothing, because the command only reads
+      return ctx.db:get(args[1])
+    end })
   command.command("BRIEF", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = slow, views = slow })
 end
 
@@ -56,6 +61,22 @@ describe("a long batch", function()
       assert_most(cluster, limit)
     end)
   end
+
+  sim_it("of reads runs over several turns, before the write that follows it", { seeds = 2 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3, { prepare = prepare })
+    cluster:leader()
+    local commands, replies = repeated "SLOWREAD", {}
+    for i = 1, COUNT do
+      replies[i] = "old"
+    end
+    for i, place in ipairs(cluster.places) do
+      kit.ask_at(world, place, { "SET", "n", "old" })
+      assert.same(replies, kit.ask_at(world, place, table.unpack(commands)), i)
+    end
+    assert_most(cluster, 4)
+    commands[COUNT + 1], replies[COUNT + 1] = { "GETSET", "n", "new" }, "old"
+    assert.same(replies, kit.ask_at(world, cluster.places[1], table.unpack(commands)))
+  end)
 
   sim_it("in a transaction stays invisible until it has ended", { seeds = 2, full = 20 }, function(world)
     local cluster, seen = cluster_kit.cluster(world, 3, { prepare = prepare }), {}

@@ -77,9 +77,15 @@ local function rests(self)
   return self.is_resting
 end
 
+---Whether this turn has taken so long that heartbeats are due.
+---@return boolean
+function methods:is_late()
+  return loop.clock() - loop.now() >= math.max(self.driver.options.heartbeat, MIN_SLICE)
+end
+
 -- Rests until the next turn if this one has taken too long. Returns whether it rests.
 local function rests_if_late(self)
-  if not self.is_resting and loop.clock() - loop.now() >= math.max(self.driver.options.heartbeat, MIN_SLICE) then
+  if not self.is_resting and self:is_late() then
     self.is_resting = true
     loop.defer(function()
       self.is_resting = false

@@ -81,6 +81,24 @@ function methods:fail(upto)
   end
 end
 
+-- Runs those that a read index covers, over several turns if they are slow, so that heartbeats continue.
+local function run_confirmed(self, upto, ok)
+  if not ok or self.node.lasting then -- the store then has writes that must not be seen yet
+    self.asked = math.min(self.asked, self.next - 1)
+    return
+  end
+  local applier = self.node.writes.applier
+  repeat
+    self:run(math.min(self.next, upto))
+  until self.next > upto or applier:is_late()
+  self.node.dispatcher.end_turn()
+  if self.next <= upto then
+    loop.defer(function()
+      run_confirmed(self, upto, not self.driver.closed)
+    end)
+  end
+end
+
 ---Asks for a read index, for all that have come.
 ---@param again? boolean  also where the last one could not be had: to be said now and then
 function methods:ask(again)
@@ -93,12 +111,7 @@ function methods:ask(again)
   self.asked, self.questions = upto, self.questions + 1
   self.driver:read(function(ok)
     self.fails, self.questions = not ok, self.questions - 1
-    if ok and not self.node.lasting then -- else the store has writes that must not be seen yet
-      self:run(upto)
-      self.node.dispatcher.end_turn()
-    else
-      self.asked = math.min(self.asked, self.next - 1)
-    end
+    run_confirmed(self, upto, ok)
   end)
 end
 

@@ -17,6 +17,7 @@ local LAST_HASH = 0xFFFFFFFF
 
 ---@class lunode.kv.key_bytes
 ---@field private node lunode.kv.node
+---@field private db lunode.kv.db
 ---@field private threshold integer  bytes above which a key is large
 ---@field private mean number  bytes of a key; a large one counts as 0
 ---@field private square number  the mean of their squares
@@ -34,7 +35,8 @@ local metatable = { __index = methods, __name = "lunode.kv.key_bytes" }
 ---@return lunode.kv.key_bytes
 function M.new(node, limit)
   local self = setmetatable({
-    node = node, threshold = math.max(keys.MAX_INLINE_STRING, limit // MAX_LARGE), mean = 0, square = 0, seen = 0,
+    node = node, db = node.db, threshold = math.max(keys.MAX_INLINE_STRING, limit // MAX_LARGE),
+    mean = 0, square = 0, seen = 0,
     large = nil, large_bytes = nil, unswept = nil, cursor = nil, has_swept = nil,
   }, metatable)
   self:restart()
@@ -44,7 +46,7 @@ end
 ---@private
 function methods:restart()
   self.large, self.large_bytes, self.unswept, self.cursor, self.has_swept = {}, 0, {}, { 0, 0, 0 }, false
-  self.node.db.resized = {}
+  self.db.resized = {}
 end
 
 ---@private
@@ -61,7 +63,7 @@ end
 ---@param value string
 ---@return integer bytes
 function methods:measure(row, value)
-  local db, bytes = self.node.db, #row + #value
+  local db, bytes = self.db, #row + #value
   if keys.is_collection(value) then
     bytes = memory.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS)
   end
@@ -73,7 +75,7 @@ end
 
 ---Measures the keys that db.resized lists.
 function methods:update()
-  local db = self.node.db
+  local db = self.db
   local resized = db.resized
   if not resized or resized.all then
     return self:restart()
@@ -92,7 +94,7 @@ end
 ---@private
 ---@return integer
 function methods:count_keys()
-  local db, total = self.node.db, 0
+  local db, total = self.db, 0
   for number = 0, #db.list > 1 and keys.DATABASES - 1 or 0 do
     total = total + db:counts(number)
   end
@@ -103,7 +105,7 @@ end
 ---returns true. They count as a sample.
 ---@param visit fun(row: string, value: string, bytes: integer): boolean
 function methods:sample(visit)
-  local db, total, number = self.node.db, self:count_keys(), 0
+  local db, total, number = self.db, self:count_keys(), 0
   local at = total > 0 and loop.random(1, total) - db:counts(0) or 0
   while at > 0 do
     number = number + 1
@@ -145,7 +147,7 @@ end
 -- Continues the sweep. At its end, large keys that it has not met are gone.
 ---@private
 function methods:sweep()
-  local db, left = self.node.db, self.has_swept and SWEEP or FIRST_SWEEP
+  local db, left = self.db, self.has_swept and SWEEP or FIRST_SWEEP
   local number, at, hash = table.unpack(self.cursor)
   while number < (#db.list > 1 and keys.DATABASES or 1) do
     if db:counts(number) > 0 then
