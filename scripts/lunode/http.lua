@@ -16,23 +16,23 @@ local wire = require "lunode.http.wire"
 local M = {}
 
 ---@class lunode.http.server_options
----@field max_head? integer         bytes of a request's head (default 16 KiB)
----@field max_body? integer         bytes of a request's body (default 8 MiB)
----@field max_connections? integer  WebSockets included; more of them wait (default 1000)
+---@field max_head? integer  maximum bytes of a request's head (default 16 KiB)
+---@field max_body? integer  maximum bytes of a request's body (default 8 MiB)
+---@field max_connections? integer  including WebSockets; further connections wait (default 1000)
 ---@field head_timeout? number      seconds from a head's first byte to its last (default 10)
----@field body_timeout? number      seconds that `request:body()` waits, and a streaming response for each piece of
----  the request (default 60)
----@field handler_timeout? number   seconds until a handler returns (default 60)
+---@field body_timeout? number  seconds that `request:body()` waits, or that a streaming response waits for each chunk
+---  of the request (default 60)
+---@field handler_timeout? number  seconds within which a handler must return (default 60)
 ---@field idle_timeout? number      seconds that a connection waits for its next request (default 60)
----@field write_timeout? number     seconds in which a client takes nothing of what it is sent (default 60)
+---@field write_timeout? number  seconds for which a client may accept none of its response (default 60)
 ---@field tls? lunode.tls_options    serve https (default: http)
 ---@field cors? lunode.http.cors_options  the other origins whose pages may use the server (default: none)
 
 ---@alias lunode.http.handler fun(request: lunode.http.request): (string|table|function|nil), integer?, table?
 
----Serves. A route is a method and a path, as "GET /jobs/:id" or "GET /files/*path": `request.params` has what stands
----there. Of the routes with the request's method, the most specific one is chosen.
----The handler of GET answers HEAD, too.
+---Starts an HTTP server. A route is a method and a path, such as "GET /jobs/:id" or "GET /files/*path";
+---`request.params` contains the matched parameters. The most specific route with the request's method is chosen. A GET
+---handler also answers HEAD.
 ---@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"; port 0 lets the kernel choose
 ---@param routes table<string, lunode.http.handler>
 ---@param options? lunode.http.server_options
@@ -43,33 +43,34 @@ function M.listen(address, routes, options)
 end
 
 ---@class lunode.http.client_options
----@field timeout? number           seconds for a request and its answer (default 30)
+---@field timeout? number  seconds for a request and its response (default 30)
 ---@field connect_timeout? number   seconds (default 5)
 ---@field idle_timeout? number      seconds that a connection is kept without a request (default 30)
----@field max_connections? integer  at the same time; further requests wait (default 8)
----@field max_head? integer         bytes of an answer's head (default 64 KiB)
+---@field max_connections? integer  maximum concurrent connections; further requests wait (default 8)
+---@field max_head? integer  maximum bytes of a response's head (default 64 KiB)
 ---@field max_body? integer         bytes of a response's body, after decompression (default 64 MiB; with `stream`, no
 ---  limit)
----@field keepalive? { idle: integer, interval: integer, count: integer }  how a machine that is gone is noticed: as
----  lunode.tcp_client's (default: by the timeout)
----@field tls? lunode.tls_options    of https, where the authorities that the system trusts are not the right ones
+---@field keepalive? { idle: integer, interval: integer, count: integer }  TCP keepalive, as for lunode.tcp_client
+---  (default: only the timeout detects a dead server)
+---@field tls? lunode.tls_options  TLS options for https, such as CA certificates other than the system's
 
 ---The fields of a query or a form. A list repeats the field.
 ---@alias lunode.http.fields table<string, string|number|boolean|(string|number|boolean)[]>
 
 ---@class lunode.http.request_options
----@field body? string|table|fun(write: fun(piece: string))  a table is sent as JSON; a function, piece by piece
+---@field body? string|table|fun(write: fun(piece: string))  a table is sent as JSON; a function writes the body in
+---  chunks
 ---@field form? lunode.http.fields   sent URL-encoded, instead of `body`
 ---@field query? lunode.http.fields  appended to the URL
 ---@field headers? table<string, string|string[]>  with Accept-Encoding or Range, the body is not decompressed
 ---@field max_body? integer  bytes (default: the client's)
 ---@field timeout? number   seconds; with `stream`, for the head and again for each piece (default: the client's)
 ---@field stream? boolean   leave the body to `response:read()` (default false)
----@field callback? fun(response: lunode.http.response?, err: string?, code: lunode.code?)  then the call returns at
----  once, and may be made outside of tasks
+---@field callback? fun(response: lunode.http.response?, err: string?, code: lunode.code?)  receives the outcome; the
+---  call then returns immediately and can be made outside a task
 
----A client of one server. It keeps connections for the next requests, so close it when there are none.
----@param url string  "http://HOST:PORT", "https://…"; what stands behind that does not count; or "unix:/path"
+---Creates a client for one server. It keeps connections open for reuse, so close it when it is no longer needed.
+---@param url string  "http://HOST:PORT" or "https://…" (a path is ignored), or "unix:/path"
 ---@param options? lunode.http.client_options
 ---@return lunode.http.client
 function M.client(url, options)
@@ -110,12 +111,12 @@ local function request_once(method, url, given, tls)
   return asked:request(method, url.target, given)
 end
 
----Asks once, over a connection of its own. Redirections are followed only where `redirects` says how many; one to
----another server does not take the headers with it. `timeout` covers all of them together.
+---Sends one request on a new connection. Redirects are followed only up to the number in `redirects`, and a redirect to
+---another server drops the headers. `timeout` covers all redirects.
 ---@param method string
 ---@param url string
 ---@param options? lunode.http.request_options|{ redirects: integer?, tls: lunode.tls_options? }
----@return lunode.http.response? response  of whatever status
+---@return lunode.http.response? response  the response, whatever its status
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EMSGSIZE", "EPROTO", …
 function M.request(method, url, options)
   local given = {}
@@ -163,7 +164,7 @@ end
 ---@param options? lunode.http.websocket_client_options
 ---@return lunode.http.websocket? socket
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EPROTO", …
----@return integer? status  of a response that refused it
+---@return integer? status  the HTTP status if the server refused the upgrade
 function M.websocket(url, options)
   return handshake.connect(url, options)
 end
@@ -197,7 +198,7 @@ function M.decode_query(text)
   return urls.decode_query(text)
 end
 
----A time as headers have it.
+---Formats a time for an HTTP header.
 ---@param time number  seconds since the Unix epoch
 ---@return string  "Sun, 06 Nov 1994 08:49:37 GMT"
 function M.date(time)

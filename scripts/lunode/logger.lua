@@ -14,10 +14,10 @@ local MOST_RECENT = 100 -- messages that are kept
 local MOST_BYTES = 1000 -- of each
 local RANK = { debug = 1, info = 2, warn = 3, error = 4 }
 
----The least level that is told: "debug", "info", "warn" or "error".
+---The minimum level that is logged: "debug", "info", "warn" or "error".
 M.level = "info"
 
----Takes each message that is told. Without a command line around us, nowhere.
+---Receives each logged message. Outside the `lunode` command, the default discards them.
 ---@type fun(level: string, text: string)
 M.sink = function() end
 
@@ -27,7 +27,7 @@ end
 
 local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 
----Text without control characters: escaped as in Lua strings. UTF-8 stays as it is.
+---Escapes control characters as in Lua strings. UTF-8 is unchanged.
 ---@param text string
 ---@return string
 function M.escape(text)
@@ -57,7 +57,7 @@ local function tell(level, text)
   M.sink(level, text)
 end
 
----The messages that were told last, the newest first.
+---Returns the most recent messages, newest first.
 ---@return { time: number, level: string, text: string }[]
 function M.recent()
   local list = {}
@@ -77,36 +77,36 @@ local function log(level, format, ...)
   end
 end
 
----Tells what helps to find a mistake.
----@param format string  as string.format takes it
+---Logs a message for debugging.
+---@param format string  a format for string.format
 ---@param ... any
 function M.debug(format, ...)
   log("debug", format, ...)
 end
 
----Tells what a node does.
----@param format string  as string.format takes it
+---Logs a message about normal operation.
+---@param format string  a format for string.format
 ---@param ... any
 function M.info(format, ...)
   log("info", format, ...)
 end
 
----Tells what somebody should look at.
----@param format string  as string.format takes it
+---Logs a condition that needs attention.
+---@param format string  a format for string.format
 ---@param ... any
 function M.warn(format, ...)
   log("warn", format, ...)
 end
 
----Tells what has gone wrong.
----@param format string  as string.format takes it
+---Logs a failure.
+---@param format string  a format for string.format
 ---@param ... any
 function M.error(format, ...)
   log("error", format, ...)
 end
 
----Logs a traceback as an error: the one message of many lines. Those after the first are indented, so that none
----of them can pass for a message of its own.
+---Logs a traceback as an error. It is the only multi-line message; lines after the first are indented, so that they
+---cannot be mistaken for separate messages.
 ---@param text string
 function M.traceback(text)
   local lines = {}

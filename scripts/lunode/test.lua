@@ -27,9 +27,8 @@ local M = {
   turns = wait.turns,
 }
 
----Counts the calls of a callback: the test fails at its end unless there were as many as there should be, and at
----once when there are more. Garbage is collected after each call, so that an object which only a callback kept alive
----shows.
+---Wraps a callback to count its calls. The test fails immediately if there are too many, and at its end if there are
+---too few. Garbage is collected after each call, which exposes objects that only a callback kept alive.
 ---@param fn? fun(...): ...
 ---@param n? integer  calls (default 1; 0: never)
 ---@return fun(...): ...
@@ -37,24 +36,24 @@ function M.expect(fn, n)
   return require "lunode.test.expect"(fn, n)
 end
 
----Compares a text with the one that is kept in testdata/ beside the spec. `lunode test --rewrite` keeps the new one:
----read what that changes before you commit it.
+---Compares a string with a golden file in testdata/ next to the spec. `lunode test --rewrite` updates the file; review
+---the change before you commit it.
 ---@param name string  of the file
 ---@param text string
 function M.golden(name, text)
   return require "lunode.test.golden"(name, text)
 end
 
----The block is run twice: with the modules of the real world, and with those of a simulated one.
+---Runs the block twice: with the real I/O modules, and with the simulated ones.
 ---@param name string
 ---@param block fun(world: lunode.test.world)
 function M.describe_both(name, block)
   return require("lunode.test.both").describe(name, block)
 end
 
----A test whose body runs under many seeds, each with a simulated world of its own. Of a failure, the faults that a
----swarm has drawn are dropped while it still fails; it tells the seed, the faults that are left, the end of the
----transcript, and the command that shows it again.
+---Defines a test that runs with many seeds, each in its own deterministic simulation. After a failure, the swarm's
+---faults are reduced to those needed to reproduce it. The report shows the seed, those faults, the end of the
+---transcript, and the command that replays it.
 ---@param name string
 ---@param options? lunode.test.sim_options
 ---@param fn fun(world: table)

@@ -8,7 +8,7 @@ local M = {}
 ---@class lunode.http.cors_options
 ---@field origins string[]|"*"  origins as browsers send them, such as "https://app.example.com"; "*" allows all
 ---@field credentials? boolean  pages may send cookies and HTTP authentication; not with "*" (default false)
----@field expose? string[]  response headers that pages may read, beside the basic ones
+---@field expose? string[]  response headers that pages may read in addition to the safelisted ones
 
 local OPTIONS = { origins = { "anything", nil }, credentials = { "boolean", false }, expose = { "table", {} } }
 local WHAT = "http.listen: cors"

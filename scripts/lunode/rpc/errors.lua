@@ -13,8 +13,9 @@ local M = {}
 ---@class lunode.rpc.error
 ---@field code string       "ECONNREFUSED", "ETIMEDOUT", …; "ENOMETHOD", "EHANDLER" or the handler's own
 ---@field message string
----@field definite boolean  true: it did not happen, or the handler itself said no; false: it may have happened
----@field data any          the error value of the response, where there was one
+---@field definite boolean  true if the call was not executed or the handler rejected it; false if the outcome is
+---  unknown
+---@field data any  the error value of the response, if there was one
 local metatable = { __name = "lunode.rpc.error" }
 
 function metatable:__tostring()

@@ -25,7 +25,7 @@ function M.new(world, name)
   }, metatable)
 end
 
----What a member is given.
+---Returns the options for a member of the group.
 ---@param group string
 ---@return table
 function methods:options_of(group)
@@ -48,7 +48,7 @@ local function operate(endpoints, name, words, result)
   end)
 end
 
----Has slots moved, as `lunode cluster` does: `groups:order("move", "0-99", "g2")`. Returns when that is begun.
+---Starts a slot migration, as `lunode cluster` does: `groups:order("move", "0-99", "g2")`. Returns once it has started.
 ---@param ... string
 function methods:order(...)
   local result = {}
@@ -59,14 +59,14 @@ function methods:order(...)
   end, PATIENCE), result.err)
 end
 
----The map that etcd has.
+---Returns the shard map stored in etcd.
 ---@return lunode.groups.map?
 function methods:map()
   local text = self.etcd.store:get(self.key)
   return text and maps.decode(text) or nil
 end
 
----Whether no slots are moving.
+---Returns true if no slots are migrating.
 ---@return boolean
 function methods:are_settled()
   local map = self:map()

@@ -9,7 +9,7 @@ M.IDLE = 15 -- seconds after which a request gets an empty batch with a newer cu
 
 ---Committed changes under a prefix, in order. The writes of one call are never split between batches.
 ---@class lunode.service.changes
----@field cursor string  pass it as `after` to continue behind this batch, on any member
+---@field cursor string  pass it as `after` to resume after this batch, on any member
 ---@field snapshot boolean  `changes` are all rows under the prefix
 ---@field changes { key: string, value: any }[]  a change without a value is a deletion or an expiry
 
@@ -19,7 +19,7 @@ M.IDLE = 15 -- seconds after which a request gets an empty batch with a newer cu
 
 ---The result of `client:watch(prefix, options)`. `for batch in watch do` raises the errors that `next` returns.
 ---@class lunode.service.watch
----@field cursor string?  of the last batch that was returned
+---@field cursor string?  the cursor of the last batch that was returned
 ---@field private poll lunode.service.poll
 ---@field private prefix string
 ---@field private options table  of service.watch; `after` is the cursor of the last batch that has arrived

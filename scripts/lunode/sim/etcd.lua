@@ -261,19 +261,19 @@ end
 
 -- ---------------------------------------------------------------- for tests
 
----What a key has, as a majority knows it.
+---Returns a key's committed value.
 ---@param key string
 ---@return string? value
 function methods:get(key)
   return self.store:get(key)
 end
 
----Forgets all events up to now: who follows and was away has to read anew.
+---Compacts all events up to now, so that a disconnected watcher has to list the keys again.
 function methods:compact()
   self.store:compact(self.store.revision)
 end
 
----All that it had is gone, as where operators begin it anew.
+---Deletes all data, as if an operator had recreated the etcd cluster.
 function methods:forget()
   self.store, self.term = stores.new(), 2
   for number = 1, #self.nodes do
@@ -282,12 +282,12 @@ function methods:forget()
   self.late, self.marks = {}, {}
 end
 
----The leader is lost, though it lives: for a second or so nothing is answered.
+---Forces a leader election; no requests are answered for about a second.
 function methods:change_leader()
   self.leader = nil
 end
 
----Ends a lease before its time, as `etcdctl lease revoke` does.
+---Revokes a lease, as `etcdctl lease revoke` does.
 ---@param lease lunode.etcd.lease|integer
 function methods:end_lease(lease)
   write(self, "/v3/lease/revoke", { ID = ("%d"):format(type(lease) == "table" and lease.id or lease) })

@@ -6,7 +6,7 @@ local M = {}
 
 ---@class lunode.sim.fault
 ---@field kind string
----@field nodes lunode.sim.node[]  of a fault of the network: their hosts
+---@field nodes lunode.sim.node[]  the affected nodes; for a network fault, their hosts
 ---@field text string
 ---@field active boolean
 ---@field private world lunode.sim.world

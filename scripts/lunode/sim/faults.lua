@@ -50,19 +50,19 @@ end
 
 -- ---------------------------------------------------------------- one node, at once
 
----The process ends at once; its host goes on: it closes the sockets, and keeps the files.
+---Kills the process. Its host keeps running, closes the sockets and keeps the files.
 ---@param which lunode.sim.node|string
 function methods:kill(which)
   self:get(which):stop("kill", nil, "SIGKILL")
 end
 
----The host loses power: nothing is sent any more, and what was not synced may be lost.
+---Cuts the host's power: nothing more is sent, and unsynced data may be lost.
 ---@param which lunode.sim.node|string
 function methods:crash(which)
   self:get(which):stop "crash"
 end
 
----Starts the process of a node anew, with the files that have survived. One that is up is killed before.
+---Restarts a node's process with the files that survived. A running process is killed first.
 ---@param which lunode.sim.node|string
 function methods:restart(which)
   local node = self:get(which)
@@ -73,7 +73,7 @@ function methods:restart(which)
   end
 end
 
----Stops a process as SIGSTOP does, until `resume`: its sockets stay, its host takes what arrives.
+---Suspends a process until `resume`, as SIGSTOP does. Its sockets stay open, and its host buffers incoming data.
 ---@param which lunode.sim.node|string
 function methods:pause(which)
   self:get(which):pause()
@@ -84,7 +84,7 @@ function methods:resume(which)
   self:get(which):resume()
 end
 
----Sets a node's wall clock forward, or back. The monotonic clock does not change.
+---Moves a node's wall clock forward or back. The monotonic clock does not change.
 ---@param which lunode.sim.node|string
 ---@param seconds number
 function methods:jump_clock(which, seconds)
@@ -93,9 +93,9 @@ function methods:jump_clock(which, seconds)
   node:note("clock", ("jumps %+g s"):format(seconds))
 end
 
----Lets a node's wall clock go faster or slower from now on.
+---Makes a node's wall clock run faster or slower from now on.
 ---@param which lunode.sim.node|string
----@param drift number  seconds that it gains in a second
+---@param drift number  seconds gained per second
 function methods:drift_clock(which, drift)
   local node = self:get(which)
   node:set_clock(0, drift)
@@ -203,14 +203,14 @@ end
 local OPTIONS = fields.set "kind nodes duration text id seconds drift"
 local DEFAULTS = { clock_jump = { seconds = 60 }, clock_drift = { drift = 0.1 }, disk_latency = { seconds = 0.05 } }
 
----Whether a fault of this kind can happen here.
+---Returns whether this world supports the kind of fault.
 ---@param kind string
 ---@return boolean
 function methods:has_fault(kind)
   return kinds[kind] ~= nil or self.net ~= nil and self.net.faults ~= nil and self.net.faults[kind] ~= nil
 end
 
----A fault that lasts. Kinds: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds; at once),
+---Injects a fault. Kinds: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds; instantaneous),
 ---"clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc", "disk_torn", and
 ---those of lunode.sim.net.
 ---@param options {kind: string, nodes: (lunode.sim.node|string)[]?, duration: number?, text: string?, id: integer?}
@@ -251,7 +251,7 @@ function methods:partition(options)
   return self.net:partition(options)
 end
 
----Ends all faults that last: links carry again, nodes that faults have ended start, disks work.
+---Ends all active faults: restores links, restarts the nodes that faults stopped, and repairs disks.
 function methods:heal()
   for _, fault in ipairs { table.unpack(self.faults) } do
     fault:stop()
@@ -259,7 +259,7 @@ function methods:heal()
   self.net:heal()
 end
 
----A random schedule of faults, from the seed; it is also in `world.schedule`.
+---Injects a random schedule of faults, derived from the seed. The schedule is also in `world.schedule`.
 ---@param options? lunode.sim.swarm_options
 ---@return lunode.sim.planned[]
 function methods:swarm(options)

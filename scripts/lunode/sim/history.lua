@@ -36,7 +36,7 @@ local CONFIGURATIONS = 500000 -- that are remembered, for each key
 ---@field result any
 ---@field called_at number    seconds
 ---@field returned_at number?
----@field call integer        place among all events
+---@field call integer  position among all events
 ---@field ret integer?
 
 ---@class lunode.sim.history
@@ -50,8 +50,8 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.history" }
 
 ---@class lunode.sim.history.new_options
----@field world? lunode.sim.world  its clock is the clock, and its trace shows the operations
----@field now? fun(): number       a clock, in seconds; without any, events are numbered
+---@field world? lunode.sim.world  provides the clock, and shows the operations in its trace
+---@field now? fun(): number  a clock in seconds; without a clock, events are numbered
 
 ---@param options? lunode.sim.history.new_options
 ---@return lunode.sim.history
@@ -100,10 +100,10 @@ local function note(self, op, kind, show)
   end
 end
 
----An operation begins. Events are to be recorded in the order in which they happen.
----@param process string|integer  who calls; it does one operation at a time
----@param name string             what the model calls it
----@param key any                 what it is done to; nil where there is one thing only
+---Records the start of an operation. Events must be recorded in the order in which they happen.
+---@param process string|integer  the caller, which runs one operation at a time
+---@param name string  the operation's name in the model
+---@param key any  the key that it acts on; nil if there is only one object
 ---@param ... any                 arguments
 ---@return lunode.sim.history.operation op
 function methods:invoke(process, name, key, ...)
@@ -146,34 +146,34 @@ local function complete(self, op, status, result)
   note(self, op, status, diagram.label)
 end
 
----It was done, and this is what the caller was told.
+---Records that the operation succeeded, with the result that the caller received.
 ---@param op lunode.sim.history.operation
 ---@param result any
 function methods:ok(op, result)
   complete(self, op, "ok", result)
 end
 
----It was certainly not done, and never will be.
+---Records that the operation definitely did not take effect and never will.
 ---@param op lunode.sim.history.operation
 function methods:fail(op)
   complete(self, op, "failed", nil)
 end
 
----It may have been done, may still be, or never: a timeout, a lost connection. Operations that nothing completes count
----as such.
+---Records an unknown outcome, such as after a timeout or a lost connection: the operation may take effect at any time
+---or never. Operations that are never completed count as unknown.
 ---@param op lunode.sim.history.operation
 function methods:unknown(op)
   complete(self, op, "unknown", nil)
 end
 
----Records what a function does: `ok` with what it returns; where it returns nil and an error, `fail` if its `definite`
----is true (as lunode.rpc has it), `unknown` else; `unknown`, too, where it raises.
+---Runs a function and records its outcome: `ok` with its result; `fail` if it returns nil and an error whose `definite`
+---is true (as in lunode.rpc); `unknown` for other errors, including raised ones.
 ---@param process string|integer
 ---@param name string
 ---@param key any
 ---@param args any[]
 ---@param fn fun(): any, any
----@return any result, any err  of the function
+---@return any result, any err  the function's results
 function methods:attempt(process, name, key, args, fn)
   local op = self:invoke(process, name, key, table.unpack(args, 1, args.n or #args))
   local fine, result, err = xpcall(fn, debug.traceback)
@@ -194,16 +194,18 @@ end
 
 ---@class lunode.sim.history.options
 ---@field initial? any          the value before all operations (register: nil, counter: 0, set and list: {})
----@field steps? integer        of the model, for each key, before the check gives up (default 2,000,000)
----@field configurations? integer  that it remembers (default 500,000: some hundred bytes each)
+---@field steps? integer  maximum model steps per key before the check gives up (default 2,000,000)
+---@field configurations? integer  maximum cached configurations, of a few hundred bytes each (default 500,000)
 
 ---@class lunode.sim.history.model
----@field init any              the state before all operations, or a function that makes it
----@field step fun(state: any, op: table): boolean, any  is `op` (name, args, result, known) legal here? And the next
----  state. Where op.known is false the result is not known: any is legal. It never changes `state`
----@field hash? fun(state: any): any  the same number, string or boolean for equal states; needless where they are such
+---@field init any  the initial state, or a function that returns it
+---@field step fun(state: any, op: table): boolean, any  returns whether `op` (name, args, result, known) is legal in
+---  `state`, and the next state. If op.known is false, any result is legal. It must not modify `state`
+---@field hash? fun(state: any): any  returns the same number, string or boolean for equal states; not needed if the
+---  states are such values
 ---@field show? fun(state: any): string
----@field pure? fun(op: table): boolean  does it, with this result, change no state whatever? Makes the check fast
+---@field pure? fun(op: table): boolean  returns whether the operation, with this result, never changes the state;
+---  speeds up the check
 
 ---@class lunode.sim.history.verdict
 ---@field key any
@@ -276,11 +278,12 @@ local function check(self, model, options)
   return not code or nil, worst and worst:gsub("\n$", "") or verdicts, code
 end
 
----Is the history linearizable, key by key?
+---Checks whether the history is linearizable, key by key.
 ---@param model "register"|"set"|"counter"|"list"|lunode.sim.history.model
 ---@param options? lunode.sim.history.options
----@return true? ok        nil where some key is not, or where that could not be decided
----@return string|lunode.sim.history.verdict[] why  an explanation for people; where all is well, a list, a key each
+---@return true? ok  nil if a key is not linearizable, or if the check gave up
+---@return string|lunode.sim.history.verdict[] why  a readable explanation, or on success a list with one verdict per
+---  key
 ---@return "EVIOLATED"|"EUNDECIDED"? code
 function methods:check(model, options)
   suggest.check("history:check", options or {}, { "configurations", "initial", "steps" }, 2)

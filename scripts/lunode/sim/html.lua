@@ -151,7 +151,7 @@ local PAGE = [[
 
 ---The page.
 ---@param world lunode.sim.world
----@param options? {title?: string, note?: string}  `note`: why anybody should look, such as the failure
+---@param options? {title?: string, note?: string}  `note` is a text to show with the trace, such as the failure
 ---@return string html
 function M.page(world, options)
   options = options or {}

@@ -174,7 +174,7 @@ end
 
 -- ---------------------------------------------------------------- names
 
----Gives a name its addresses: connects to it try them all. Nodes' names have theirs already.
+---Sets the addresses that a name resolves to. Node names already resolve.
 ---@param name string
 ---@param addresses string[]  numeric, in the order to try them; empty: the name is not found
 function methods:name(name, addresses)

@@ -18,14 +18,14 @@ local ENDED = setmetatable({}, { __name = "lunode.sim.ended", __tostring = funct
 
 ---@class lunode.sim.node
 ---@field name string
----@field number integer   from 1, in the order of making
+---@field number integer  from 1, in order of creation
 ---@field address string   127.1.0.1, 127.1.0.2, …
 ---@field world lunode.sim.world
 ---@field state "up"|"paused"|"crashed"|"ended"
----@field boot integer     how often it was started
+---@field boot integer  number of starts
 ---@field loop lunode.sim.loop  of this life
 ---@field env table        the globals of this life
----@field exit_code integer?  once it has ended by itself
+---@field exit_code integer?  set once the node has exited
 ---@field options lunode.sim.node_options
 ---@field waiting false|"run"|"step"|"end"  what its main chunk does: "end" when it has returned
 local methods = {}
@@ -33,15 +33,16 @@ local metatable = { __index = methods, __name = "lunode.sim.node" }
 
 ---@class lunode.sim.node_options
 ---@field globals? table  further globals of the node's code
----@field env? table<string, string>    its environment: what os.getenv gives
----@field files? table<string, string>  path → text: what lunode.file finds there
----@field programs? table<string, fun(words: string[], input: string): string?, integer?, string?, number?>  what
----  lunode.process runs, by name: a function that gives the output, the exit code, what goes to the standard error, and
----  how many seconds it takes
----@field pure? string[]  modules written in C that it may have, as they reach nothing outside: { "lpeg" }
----@field errors? "raise"|"record"  what an error does that no loop.on_error takes (default: the world's)
----@field clock? number   seconds that its wall clock is ahead (default 0)
----@field drift? number   seconds that its wall clock gains in a second (default 0)
+---@field env? table<string, string>  environment variables for os.getenv
+---@field files? table<string, string>  file contents by path, for lunode.file
+---@field programs? table<string, fun(words: string[], input: string): string?, integer?, string?, number?>  programs
+---  for lunode.process, by name: each is a function that returns the output, the exit code, the standard error and the
+---  duration in seconds
+---@field pure? string[]  C modules that the node may load because they do no I/O, such as { "lpeg" }
+---@field errors? "raise"|"record"  what happens to an error that no loop.on_error handles (default: the world's
+---  setting)
+---@field clock? number  offset of its wall clock in seconds (default 0)
+---@field drift? number  seconds that its wall clock gains per second (default 0)
 
 ---@param world lunode.sim.world
 ---@param name string
@@ -289,7 +290,7 @@ function methods:resume()
   end
 end
 
----A signal, as kill(1) sends it; see loop.signal.
+---Sends a signal, as kill(1) does; see loop.signal.
 ---@param name string  "TERM", …; "KILL" ends the process, "STOP" and "CONT" pause and resume it
 function methods:signal(name)
   if name == "KILL" then
@@ -335,7 +336,7 @@ local function place_of(handle)
   end
 end
 
----What the process has active: "2 timers (n1.lua:7, n1.lua:9), 1 connection".
+---Describes the process's active handles: "2 timers (n1.lua:7, n1.lua:9), 1 connection".
 ---@return string?  nil: nothing
 function methods:active()
   if self.state ~= "up" and self.state ~= "paused" then
@@ -365,7 +366,7 @@ end
 
 -- ---------------------------------------------------------------- output
 
----What it has printed, in all of its lives: the last ten thousand lines.
+---Returns the last 10,000 lines that the node printed, across restarts.
 ---@param kind? "print"|"stderr"  (default "print")
 ---@return string
 function methods:output(kind)

@@ -33,7 +33,7 @@ function methods:float()
   return (bits(self) >> 11) * 2.0 ^ -53
 end
 
----A uniformly distributed integer: any two bounds will do, also all of the integers.
+---Returns a uniformly distributed integer. The bounds may span the whole integer range.
 ---@param low integer
 ---@param high integer
 ---@return integer  in [low, high]
@@ -58,7 +58,7 @@ function methods:chance(probability)
   return self:float() < probability
 end
 
----A number between two others; closer to `low` where `skew` is above 1.
+---Returns a number between two bounds, biased towards `low` if `skew` is above 1.
 ---@param low number
 ---@param high number
 ---@param skew? number  (default 1: uniform)
@@ -74,7 +74,7 @@ function methods:pick(list)
   return list[self:integer(1, #list)]
 end
 
----Puts a list in an order of chance.
+---Shuffles a list in place.
 ---@generic T
 ---@param list T[]
 ---@return T[] list  the same

@@ -281,16 +281,16 @@ end
 
 ---@class lunode.sim.swarm_options
 ---@field duration? number   virtual seconds from now on (default 30)
----@field quiet? number      of these, so many at the end are without faults (default a quarter)
----@field intensity? number  faults in ten seconds (default 2)
+---@field quiet? number  seconds without faults at the end of the duration (default: a quarter of it)
+---@field intensity? number  faults per ten seconds (default 2)
 ---@field kinds? string[]    only these (default: all; "udp" faults are added once a node binds a UDP socket)
----@field nodes? (lunode.sim.node|string)[]  only these are hit (default: all that there are now)
+---@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes)
 
 ---@class lunode.sim.planned
 ---@field id integer
 ---@field at number         virtual time
 ---@field kind string
----@field duration? number  nil: over as soon as it begins
+---@field duration? number  nil for an instantaneous fault
 ---@field text string
 
 ---Draws a schedule of faults, and lets those happen that the world's option `keep` allows.

@@ -14,9 +14,9 @@ local M = {}
 ---@class lunode.sim.record
 ---@field t number      virtual time
 ---@field kind string   "boot", "print", "send", "deliver", "connect", "close", "fault", …
----@field node? string  whose event it is; nil: the world's
----@field text? string  what a reader wants to know
----@field id? integer   of a message: "send" and "deliver" have the same
+---@field node? string  the node of the event; nil for an event of the world
+---@field text? string  a description
+---@field id? integer  message id, shared by the "send" and "deliver" records
 ---@field from? string
 ---@field to? string
 ---@field conn? integer

@@ -52,7 +52,8 @@ end
 ---Connects, and waits for the outcome.
 ---@param host string
 ---@param port integer
----@param options? table  as lunode.tcp_client's, without callbacks; read_limit: bytes (default 64 KiB)
+---@param options? table  the options of lunode.tcp_client, without callbacks, and `read_limit` in bytes (default 64
+---  KiB)
 ---@return lunode.task.stream? stream
 ---@return string? err, lunode.code? code
 function M.connect(host, port, options)
@@ -79,11 +80,12 @@ local function serve(handler, stream)
   handler(stream)
 end
 
----Listens. `handler(stream)` runs as a task for each connection; at its end the stream closes, and where it raised, at
----once. Its error goes to loop.on_error.
+---Listens, and runs `handler(stream)` as a task for each connection. The stream is closed when the handler returns. If
+---the handler raises an error, the stream is aborted and the error goes to loop.on_error.
 ---@param host string
 ---@param port integer  0 lets the kernel choose
----@param options table?  as lunode.tcp_server's, without callbacks; read_limit: bytes (default 64 KiB)
+---@param options table?  the options of lunode.tcp_server, without callbacks, and `read_limit` in bytes (default 64
+---  KiB)
 ---@param handler fun(stream: lunode.task.stream)
 ---@return lunode.server? server
 ---@return string? err, lunode.code? code

@@ -12,8 +12,8 @@ local M = {}
 local file_jobs, test_jobs = {}, {}
 local in_test = false
 
----Calls `fn()` when the test ends; what is added in `setup`, or while the file loads, when the file ends. Last added,
----first called.
+---Calls `fn()` when the test ends, or when the file ends if it was added in `setup` or while the file loads. Functions
+---run in reverse order.
 ---@param fn fun()
 function M.add(fn)
   local jobs = in_test and test_jobs or file_jobs

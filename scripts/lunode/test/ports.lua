@@ -38,7 +38,7 @@ end
 local low, high = range()
 local given = {}
 
----A port that nobody listened on a moment ago, and that was not given before.
+---Returns a port that is currently free and was not returned before.
 ---@return integer
 function M.free()
   for _ = 1, 100 do

@@ -42,7 +42,7 @@ local function remove(dirs)
   os.execute(("rm -rf -- %s 2>/dev/null || { chmod -R u+rwX -- %s; rm -rf -- %s; }"):format(all, all, all))
 end
 
----Makes a temporary directory, which goes away when the test ends.
+---Creates a temporary directory that is deleted when the test ends.
 ---@return string path
 function M.dir()
   local in_test = cleanup.is_in_test()
