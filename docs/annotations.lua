@@ -159,7 +159,7 @@ function tags.alias(block, rest)
 end
 
 function tags.field(block, rest)
-  if rest:find("^private ") then
+  if rest:find("^private ") or rest:find("^%[") then -- an index signature has no name to list
     block.open = { text = "" } -- and what continues it
     return
   end
