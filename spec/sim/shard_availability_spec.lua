@@ -135,7 +135,7 @@ describe("when another group's leader freezes", function()
         moving:wait_for_state("g1", 5, "leaving")
         world:pause(leader)
         moving:wait(9)
-        assert.same({ "v" }, ask(world, frozen == "g1" and "g2-1" or "g1-1", { "GET", KEY }))
+        assert.same({ "v" }, ask(world, leader == "g2-1" and "g2-2" or "g2-1", { "GET", KEY }))
       end)
   end
 end)

@@ -218,8 +218,8 @@ end
 ---@param source lunode.kv.shard_source
 ---@param message any  a push or a reply
 function methods:on_link_message(source, message)
-  local kind, cursor = message[1], source.cursors[message[2]]
-  cursor = cursor and cursor.is_live and cursor or nil
+  local kind, asked = message[1], source.cursors[message[2]]
+  local cursor = asked and asked.is_live and asked or nil
   if kind == "position" then
     for _, one in pairs(source.cursors) do -- in any order
       if one.is_live then
