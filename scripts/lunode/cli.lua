@@ -7,8 +7,8 @@ local M = {}
 
 -- In the order of help. Loaded when needed: `version` and `help` need no loop.
 local VERBS = {
-  "run", "new", "reload", "repl", "attach", "kv", "cluster", "trace", "import", "backup", "restore", "check", "dump",
-  "test", "version", "help",
+  "run", "new", "reload", "repl", "attach", "kv", "cluster", "trace", "import", "export", "backup", "restore", "check",
+  "dump", "test", "version", "help",
 }
 
 local function verb_module(name)
@@ -25,6 +25,7 @@ local SUMMARY = {
   cluster = "manage a cluster or a sharded deployment",
   trace = "trace a command through a cluster",
   import = "import the keys of a Redis server or dump file",
+  export = "export the keys to a dump file that Redis loads",
   backup = "back up a running or stopped node",
   restore = "restore a backup into a new data directory",
   check = "check a data directory for corruption",
@@ -83,7 +84,9 @@ function verbs.kv(words)
   return verb_module("kv").main(words)
 end
 
-for _, verb in ipairs { "new", "reload", "cluster", "trace", "import", "backup", "restore", "check", "dump" } do
+for _, verb in ipairs {
+  "new", "reload", "cluster", "trace", "import", "export", "backup", "restore", "check", "dump",
+} do
   verbs[verb] = function(words)
     return verb_module(verb).main(words)
   end

@@ -15,6 +15,10 @@ local function payload(body, version)
   return body .. ("<i8"):pack(bytes.crc64(0, body))
 end
 
+local function listpack(count, content)
+  return bytes.write_strings { ("<I4I2"):pack(#content + 7, count) .. content .. "\xFF" }
+end
+
 local function released_payload(body)
   return body .. (">i8"):pack(hash.of(0x4C554E4F, body))
 end
@@ -61,11 +65,40 @@ describe("DUMP and RESTORE", function()
     end)
   end
 
+  it("keep the expiry times of hash fields", function()
+    local times = { "HPEXPIRETIME", "copy", "FIELDS", "3", "a", "b", "c" }
+    for _, dump in ipairs { -- of `HSET h a 1 b 2`, `HPEXPIREAT h 4000000000000 FIELDS 1 a` in Redis 7.4 and Valkey 9
+      "\x18\0@\x94R\xA3\3\0\0\2\0\1b\xC0\2\1\1a\xC0\1\x0C\0;xD\x9F8\xA0\x83-",
+      "\x16\2\1a\xC0\1\0@\x94R\xA3\3\0\0\1b\xC0\2" .. ("\xFF"):rep(8) .. "P\0\xD7\xC8\xEF\xADKc+\xCE",
+    } do
+      assert.equal("OK", client("RESTORE", "copy", "0", dump, "REPLACE"))
+      assert.same({ 4000000000000, -1, -2 }, client(table.unpack(times)))
+    end
+    client("HSET", "copy", "c", "3")
+    client("HPEXPIRE", "copy", "100", "FIELDS", "1", "c")
+    local dump, before = client("DUMP", "copy"), client(table.unpack(times))
+    assert.equal("OK", client("RESTORE", "copy", "5000", dump, "REPLACE"))
+    assert.same({ before, 5000 }, { client(table.unpack(times)), client("PTTL", "copy") })
+
+    node:advance(101)
+    assert.equal("OK", client("RESTORE", "later", "0", dump))
+    assert.equal(2, client("HLEN", "later"))
+    client("HPERSIST", "copy", "FIELDS", "1", "a")
+    local theirs = dataset.server(redis.server():client())
+    assert.same({ ok = "OK" }, theirs("RESTORE", "copy", 0, client("DUMP", "copy")))
+    assert.same({ "hash", { a = "1", b = "2" } }, dataset.value(theirs, "copy"))
+
+    client("HPEXPIRE", "later", "100", "FIELDS", "2", "a", "b")
+    dump = client("DUMP", "later")
+    node:advance(101)
+    assert.equal("OK", client("RESTORE", "copy", "5000", dump, "REPLACE"))
+    assert.equal(0, client("EXISTS", "copy"))
+  end)
+
   it("read both forms of the listpack elements that Redis 8.8 encodes differently", function()
-    local list = { "a", ("x"):rep(16378), "b" }
-    assert.are_not.equal(bytes.write_listpack(list, true), bytes.write_listpack(list, false))
-    for _, is_short in ipairs { true, false } do
-      local body = "\x12\1\2" .. bytes.write_strings { bytes.write_listpack(list, is_short) }
+    local list = { ("x"):rep(16378), "b" }
+    for _, trailer in ipairs { "\x7F\xFF", "\0\xFF\xFF" } do
+      local body = "\x12\1\2" .. listpack(2, ("<Bs4"):pack(0xF0, list[1]) .. trailer .. "\x81b\2")
       assert.equal("OK", client("RESTORE", "list", "0", payload(body), "REPLACE"))
       assert.same(list, client("LRANGE", "list", "0", "-1"))
     end
@@ -76,7 +109,7 @@ describe("DUMP and RESTORE", function()
     for _, body in ipairs {
       "", "\0", "\0\5abc", "\0\1ab", "\1\0", "\2\2\1a\1a", "\4\2\1a\1x\1a\1y", "\5\1\1a" .. ("<d"):pack(0 / 0),
       "\1\x81" .. ("\xFF"):rep(8), "\1\x80\x7F\xFF\xFF\xFF\1a", "\0\xC3\2\9\xE0\0", "\0\xC3\2\2\0a", "\0\xC4",
-      "\x10" .. bytes.write_strings { bytes.write_listpack { "odd" } }, "\x0B\x08\3\0\0\0\0\0\0\0", "\x0A\1x",
+      "\x10" .. listpack(1, "\x83odd\4"), "\x0B\x08\3\0\0\0\0\0\0\0", "\x0A\1x",
     } do
       assert.equal(BAD_FORMAT, client:err("RESTORE", "key", "0", payload(body), "REPLACE"), ("%q"):format(body))
     end

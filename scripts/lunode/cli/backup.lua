@@ -128,6 +128,10 @@ local function ask(path, out, on_interrupt)
   return result, result and loop.time() - started or err
 end
 
+---Copies the data of a running node. In a task. Returns the result and the seconds taken, or nil and an error.
+---@type fun(console: string, out: string, on_interrupt: fun(fn: fun())): table?, any
+M.of_running = ask
+
 local function run_continuous(source, out, on_interrupt, keep)
   local days = math.tointeger(tonumber(keep or 7))
   if not days or days < 1 or days > 36500 then

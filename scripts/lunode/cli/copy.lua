@@ -117,6 +117,10 @@ local function open_data(from, limit)
   return opened, nil, err
 end
 
+---Opens the data of a node that is not running. Returns a view of its store, and the log entries that the store lacks.
+---@type fun(from: string): lunode.cli.view?, lunode.cli.log_tail?, string?
+M.open = open_data
+
 ---Copies a directory that no process has open, and changes nothing in it. In a task.
 ---@param from string
 ---@param to string

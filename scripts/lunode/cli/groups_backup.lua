@@ -165,41 +165,49 @@ local function snapshot_all(ask, timeout)
   return nil, failure
 end
 
-local function fail(err)
-  return files.complain("no backup was made: " .. files.without_option(err))
-end
-
 ---Writes each group's backup to OUT/GROUP. In a task.
 ---@param out string
 ---@param ask lunode.cli.ask_groups
 ---@param timeout number  seconds for finding consistent snapshots
----@return integer code
-function M.run(out, ask, timeout)
-  local started = loop.now()
+---@return lunode.node.backup[]? jobs  in the order of the groups' names
+---@return any name_or_err  the deployment's name
+function M.make(out, ask, timeout)
   local content, err = files.shell(("mkdir -p -- %s && ls -A -- %s"):format(files.quote(out), files.quote(out)))
   if content ~= "" then
-    return fail(err or out .. " is not empty; give an empty or a new directory")
+    return nil, err or out .. " is not empty; give an empty or a new directory"
   end
   local attempt, headers = snapshot_all(ask, timeout)
   if not attempt then
-    return fail(headers)
+    return nil, headers
   end
   local jobs, failure = in_all(attempt, download, headers, out)
   in_all(attempt, step, "CLOSE")
-  for _, name in ipairs(attempt.names) do
-    local job = jobs[name]
-    if job and failure then
-      store.remove(job.dir)
-    elseif job then
-      print(("%s: %s, %s, up to entry %d"):format(job.dir, files.count(job.rows, "row"), files.size(job.bytes),
-        job.index))
+  local list = {}
+  for i, name in ipairs(attempt.names) do
+    list[i] = jobs[name]
+    if list[i] and failure then
+      store.remove(list[i].dir)
     end
   end
-  if failure then
-    return fail(failure)
+  return not failure and list or nil, failure or attempt.map.name
+end
+
+---The same, with a report.
+---@param out string
+---@param ask lunode.cli.ask_groups
+---@param timeout number
+---@return integer code
+function M.run(out, ask, timeout)
+  local started = loop.now()
+  local jobs, name = M.make(out, ask, timeout)
+  if not jobs then
+    return files.complain("no backup was made: " .. files.without_option(name))
   end
-  print(("backed up %s of %s to %s in %.1f s"):format(files.count(#attempt.names, "group"), attempt.map.name, out,
-    loop.now() - started))
+  for _, job in ipairs(jobs) do
+    print(("%s: %s, %s, up to entry %d"):format(job.dir, files.count(job.rows, "row"), files.size(job.bytes),
+      job.index))
+  end
+  print(("backed up %s of %s to %s in %.1f s"):format(files.count(#jobs, "group"), name, out, loop.now() - started))
   return 0
 end
 

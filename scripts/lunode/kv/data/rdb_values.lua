@@ -1,5 +1,6 @@
 -- Converts between the values of keys and Redis's RDB format (lunode.redis.rdb), for DUMP, RESTORE and an export.
 local bytes = require "lunode.rdb_bytes"
+local deadlines = require "lunode.kv.data.field_deadlines"
 local elements = require "lunode.kv.data.elements"
 local groups = require "lunode.kv.data.stream_groups"
 local ids = require "lunode.kv.data.stream_id"
@@ -40,6 +41,37 @@ local function each_batch(db, c, visit)
     assert(#items == (last - first + 1) * width, "a collection does not have as many elements as it counts")
     visit(items)
   end
+end
+
+---Writes a hash whose fields may have deadlines. If none has, the type is the plain one, which Redis 7.0 can load.
+---@param output lunode.redis.rdb.output
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+local function write_expiring_hash(output, db, c)
+  local function each_field(visit)
+    each_batch(db, c, function(items)
+      for i = 1, #items, 2 do
+        local deadline = deadlines.get(db, c, items[i])
+        if not deadline or deadline >= db.now then
+          visit(items[i], items[i + 1], deadline)
+        end
+      end
+    end)
+  end
+  local count, earliest = 0, math.maxinteger
+  each_field(function(_, _, deadline)
+    count, earliest = count + 1, math.min(earliest, deadline or earliest)
+  end)
+  if earliest == math.maxinteger then
+    output:collection("hash", count)
+    return each_field(function(field, value)
+      output:items { field, value }
+    end)
+  end
+  output:expiring_hash(count, earliest)
+  each_field(function(field, value, deadline)
+    output:expiring_field(field, value, deadline, earliest)
+  end)
 end
 
 ---@param output lunode.redis.rdb.output
@@ -88,6 +120,8 @@ function M.write(output, db, key, value)
   local c = assert(db.collections:read(key, type))
   if type == keys.STREAM then
     return write_stream(output, db, c)
+  elseif keys.first_deadline(value) then
+    return write_expiring_hash(output, db, c)
   end
   output:collection(keys.TYPE_NAMES[type], c.count)
   each_batch(db, c, function(items)
@@ -131,18 +165,51 @@ local function put_stream(db, key, value)
   db.collections:changed(c)
 end
 
+---@param db lunode.kv.db
+---@param key string
+---@param items string[]
+---@param times table<string, integer>
+---@return boolean ok
+local function put_expiring_hash(db, key, items, times)
+  local live = {}
+  for i = 1, #items, 2 do
+    local time = times[items[i]] or db.now
+    if time > deadlines.MAX then
+      return false
+    elseif time >= db.now then
+      table.move(items, i, i + 1, #live + 1, live)
+    end
+  end
+  if not live[1] then
+    db:delete(key)
+    return true
+  elseif not elements.unpack(db, key, keys.HASH, bytes.frame(live), 1) then
+    return false
+  end
+  local c = assert(db.collections:open(key, keys.HASH))
+  for i = 1, #live, 2 do
+    if times[live[i]] then
+      deadlines.set(db, c, live[i], times[live[i]])
+    end
+  end
+  db.collections:changed(c)
+  return true
+end
+
 ---Replaces the value of a key, which then does not expire. Changes `value`.
 ---@param db lunode.kv.db
 ---@param key string
 ---@param value lunode.redis.value  of a collection
----@return boolean ok  false if it has a duplicate member, in which case the caller must roll the command back
+---@return boolean ok  false if a member is a duplicate or a time is out of range; the caller must then roll back
 function M.put_collection(db, key, value)
   if value.type == "stream" then
     put_stream(db, key, value)
     return true
   end
   local items = assert(value.items)
-  if value.type == "zset" then
+  if value.expiries then
+    return put_expiring_hash(db, key, items, value.expiries)
+  elseif value.type == "zset" then
     for i = 2, #items, 2 do
       items[i] = score.encode(items[i])
     end

@@ -18,9 +18,8 @@ local ID, ID_BYTES = ">i8i8", 16
 local ZERO = pack(ID, 0, 0)
 
 ---An entry: fields and values in turn. An id is two numbers u64be, so ids compare as strings.
----@class lunode.redis.stream_entry
+---@class lunode.redis.stream_entry: { [integer]: string }
 ---@field id string
----@field [integer] string
 
 ---@class lunode.redis.stream_pending
 ---@field id string

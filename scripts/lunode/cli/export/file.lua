@@ -1,0 +1,176 @@
+-- Writes the keys and function libraries of stores to an RDB file. Memory use depends on the largest string or
+-- element, not on the size of a collection or of the data. Raises errors, and runs in a task.
+
+local bytes = require "lunode.rdb_bytes"
+local database = require "lunode.kv.data.db"
+local files = require "lunode.cli.files"
+local function_rows = require "lunode.kv.commands.function_rows"
+local keys = require "lunode.kv.keys"
+local loop = require "lunode.loop"
+local outputs = require "lunode.redis.rdb.output"
+local ownership = require "lunode.groups.ownership"
+local rdb_values = require "lunode.kv.data.rdb_values"
+local task = require "lunode.task"
+
+local M = {}
+
+local BATCH_KEYS = 1000
+local CHUNK = 256 << 10 -- bytes between two calls of on_progress
+
+---@class lunode.export.shard
+---@field db lunode.kv.db
+---@field slots table<integer, boolean>?  the slots that it serves; nil if the node is not sharded
+
+---@class lunode.export.result
+---@field keys integer
+---@field libraries integer
+---@field bytes integer
+---@field version integer  of the RDB format
+---@field needs_dialect boolean  see lunode.redis.rdb.output
+
+local function must(result, err)
+  return result or error(tostring(err), 0)
+end
+
+---@param stores lunode.store_handle[]
+---@return lunode.export.shard[]
+local function open_shards(stores)
+  local shards, owners, now = {}, {}, math.floor(loop.time() * 1000)
+  for i, store in ipairs(stores) do
+    local db, slots = must(database.open(store, true)), ownership.new()
+    must(slots:read(store))
+    db.now = now
+    shards[i] = { db = db, slots = slots.ranges[1] and slots.served or nil }
+    for slot = 0, keys.SLOTS - 1 do
+      owners[slot] = (owners[slot] or 0) + ((slots.served[slot] or not slots.ranges[1]) and 1 or 0)
+    end
+  end
+  for slot = 0, keys.SLOTS - 1 do
+    if owners[slot] == 0 then
+      error(("the data is only a part of a sharded deployment (slot %d is missing); give the address of any of its "
+        .. "nodes, or the directory that `lunode cluster backup` has written"):format(slot), 0)
+    elseif owners[slot] > 1 then
+      error(("the directory holds several backups that have slot %d; give one of them"):format(slot), 0)
+    end
+  end
+  return shards
+end
+
+---Each shard has its own copy of the libraries.
+---@param output lunode.redis.rdb.output
+---@param shards lunode.export.shard[]
+---@return integer count
+local function write_libraries(output, shards)
+  local texts, count = {}, 0
+  for _, shard in ipairs(shards) do
+    for _, library in ipairs(function_rows.list(shard.db)) do
+      if not texts[library.name] then
+        texts[library.name], count = library.text, count + 1
+        output:library(library.text)
+      elseif texts[library.name] ~= library.text then
+        error(("the shards have different versions of the function library %s; load it again"):format(library.name), 0)
+      end
+    end
+  end
+  return count
+end
+
+---Calls `visit` for each key of the selected database that the shard serves. No scan is open during a call, because
+---reading a small collection lends rows to the store.
+---@param shard lunode.export.shard
+---@param visit fun(key: string)
+local function each_key(shard, visit)
+  local db, slot, hash, is_done = shard.db, 0, 0, false
+  while not is_done do
+    local batch = {}
+    is_done = true
+    db:walk(slot, hash, function(row)
+      local before = slot << 32 | hash
+      slot, hash = db:position(row)
+      if #batch >= BATCH_KEYS and slot << 32 | hash ~= before then -- keys with equal hashes stay in one batch
+        is_done = false
+        return true
+      end
+      batch[#batch + 1] = (not shard.slots or shard.slots[slot]) and keys.key(row) or nil
+    end)
+    for _, key in ipairs(batch) do
+      visit(key)
+    end
+    task.yield() -- frees the lent rows
+  end
+end
+
+---@param output lunode.redis.rdb.output
+---@param shards lunode.export.shard[]
+---@param number integer  the database's
+---@param result lunode.export.result
+local function write_database(output, shards, number, result)
+  local total, expiring = 0, 0
+  for _, shard in ipairs(shards) do
+    local count, expires = shard.db:counts(number)
+    total, expiring = total + count, expiring + expires
+  end
+  if total == 0 then
+    return
+  end
+  output:database(number, total, expiring)
+  for _, shard in ipairs(shards) do
+    local db = shard.db
+    db:select(number)
+    each_key(shard, function(key)
+      local _, value = db:find(key)
+      if value then
+        output:key(key, keys.expiry(value))
+        rdb_values.write(output, db, key, value)
+        result.keys = result.keys + 1
+      end
+    end)
+  end
+end
+
+---The version in the header is known only at the end, and the checksum covers it.
+---@param file file*
+---@param version integer
+local function finish(file, version)
+  must(file:seek "set")
+  must(file:write(outputs.file_head(version)))
+  must(file:seek "set")
+  local sum = 0
+  for chunk in file:lines(CHUNK) do
+    sum = bytes.crc64(sum, chunk)
+  end
+  must(file:write(outputs.file_end(sum)))
+  must(file:flush())
+end
+
+---@param path string
+---@param stores lunode.store_handle[]
+---@param dialect lunode.redis.rdb.dialect
+---@param on_progress fun(result: lunode.export.result)  may raise an error to stop
+---@return lunode.export.result
+function M.write(path, stores, dialect, on_progress)
+  local shards = open_shards(stores)
+  local file <close> = must(io.open(path, "w+b"))
+  local result, reported = { keys = 0, libraries = 0, bytes = 0, version = 0, needs_dialect = false }, 0
+  local function emit(chunk)
+    must(file:write(chunk))
+    result.bytes = result.bytes + #chunk
+    if result.bytes >= reported + CHUNK then
+      reported = result.bytes
+      task.yield() -- so that signals are handled
+      on_progress(result)
+    end
+  end
+  local output = outputs.new(emit, dialect)
+  emit(outputs.file_head(output.version))
+  result.libraries = write_libraries(output, shards)
+  for number = 0, keys.DATABASES - 1 do
+    write_database(output, shards, number, result)
+  end
+  finish(file, output.version)
+  must(files.shell("sync -- " .. files.quote(path)))
+  result.bytes, result.version, result.needs_dialect = must(file:seek "end"), output.version, output.needs_dialect
+  return result
+end
+
+return M

@@ -1,0 +1,116 @@
+-- Opens the stores that an export reads: one consistent, read-only state of a node or of all shards. Data that is in
+-- use or behind its log is first copied to a scratch directory. Functions raise errors, and run in a task.
+
+local addresses = require "lunode.rpc.options"
+local backup = require "lunode.cli.backup"
+local check_service = require "lunode.cli.check_service"
+local copy = require "lunode.cli.copy"
+local files = require "lunode.cli.files"
+local groups_backup = require "lunode.cli.groups_backup"
+local options = require "lunode.cli.options"
+local readable = require "lunode.cli.readable"
+local redis = require "lunode.redis"
+local store = require "lunode.store"
+
+local M = {}
+
+local TIMEOUT = 60 -- seconds
+
+---@class lunode.export.job
+---@field source string
+---@field scratch string  an empty directory
+---@field as lunode.cli.caller
+---@field on_interrupt fun(fn: fun())  sets what an interrupt cancels
+---@field views lunode.cli.view[]  the result; the caller closes them, also after an error
+
+local function must(result, err)
+  return result or error(files.without_option(tostring(err)), 0)
+end
+
+---@param job lunode.export.job
+---@param dir string  of a node that is not running, or a backup
+local function open_directory(job, dir)
+  local view, tail, err = copy.open(dir)
+  job.views[#job.views + 1] = must(view, err)
+  ---@cast view -nil
+  if check_service.is_due(view.store) then
+    error(dir .. " holds the data of a service, which has no Redis keys; use `lunode backup`", 0)
+  elseif tail and tail.last > view.store:applied() then
+    table.remove(job.views):close()
+    local replayed = job.scratch .. "/replayed"
+    must(copy.copy(dir, replayed, job.on_interrupt))
+    must(require("lunode.kv").recover(replayed))
+    local current, _, why = copy.open(replayed)
+    job.views[#job.views + 1] = must(current, why)
+  elseif not tail and files.exists(dir .. "/log") then
+    files.complain(("warning: %s belongs to a stopped member of a cluster, so the export may lack recent writes; "
+      .. "export a running member if there is one"):format(dir))
+  end
+end
+
+---@param job lunode.export.job
+local function open_running(job)
+  local console, dir = job.source:match "^unix:(.+)$" or job.source .. "/console.sock", job.scratch .. "/backup"
+  local result = must(backup.of_running(console, dir, job.on_interrupt))
+  if result.is_stale then
+    files.complain(("warning: the member could not confirm that it is up to date, so the export may lack writes after "
+      .. "%s; export another member if one is available"):format(readable.time(result.complete_to)))
+  end
+  open_directory(job, dir)
+end
+
+---Opens the result of `lunode cluster backup`, which has a backup for each shard.
+---@param job lunode.export.job
+---@param dir string
+local function open_shards(job, dir)
+  local found = files.shell(("find -H %s -mindepth 2 -maxdepth 2 -name FORMAT | sort"):format(
+    files.quote(files.absolute(dir))))
+  for shard in (found or ""):gmatch "(/[^\n]+)/FORMAT" do
+    if files.exists(shard .. "/log") then
+      error(("%s is a node's data directory; give one such directory, or the address of a node if the deployment is "
+        .. "sharded"):format(shard), 0)
+    end
+    open_directory(job, shard)
+  end
+  if not job.views[1] then
+    error(dir .. " is neither a data directory nor a backup", 0)
+  end
+end
+
+---@param job lunode.export.job
+---@param node { host: string, port: integer }
+local function open_deployment(job, node)
+  local as, dir = job.as, job.scratch .. "/shards"
+  local client <close> = redis.connect(addresses.join(node.host, node.port),
+    { timeout = TIMEOUT, user = as.user, password = as.password, tls = as.tls })
+  job.on_interrupt(function()
+    client:close()
+  end)
+  must(client:call "PING")
+  local _, err = client:call("GROUPS", "MAP")
+  if err then
+    error(("%s; if the node is not sharded, run this on its machine and give its data directory"):format(err), 0)
+  end
+  must(groups_backup.make(dir, function(...)
+    return client:call("GROUPS", ...)
+  end, TIMEOUT))
+  open_shards(job, dir)
+end
+
+---@param job lunode.export.job
+function M.open(job)
+  local source = job.source
+  local info = store.inspect(source)
+  if source:find "^unix:" or info and info.locked then
+    open_running(job)
+  elseif info then
+    open_directory(job, source)
+  elseif files.exists(source) then
+    open_shards(job, source)
+  else
+    open_deployment(job, options.address(source)
+      or error(source .. " is neither a readable directory nor an address such as 10.0.0.1:6380", 0))
+  end
+end
+
+return M
