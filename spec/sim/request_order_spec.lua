@@ -50,6 +50,22 @@ sim_it("a script that has written is not run again, whatever its error", { seeds
   end
 end)
 
+sim_it("a script that has written is not run again after an error that it raises", { seeds = 1 }, function(world)
+  local moving, count = moves_kit.start(world, { g1 = 1, g2 = 1 }, { cross_slot = true }), 0
+  kv_kit.ask_at(world, moving.places[1], { "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous" })
+  for _, place in ipairs(moving.places) do
+    for _, login in ipairs { { "PING" }, { "AUTH", "app", "pw" } } do
+      for _, ending in ipairs { "error({ err = 'TRYAGAIN later' })", "redis.call('get', ARGV[1])" } do
+        local replies = kv_kit.ask_at(world, place, login,
+          { "EVAL", "redis.call('incr', KEYS[1]) " .. ending, "1", LOCKED, HOME }, { "GET", LOCKED })
+        count = count + 1
+        assert.is_string(replies[2].err)
+        assert.equal(tostring(count), replies[3])
+      end
+    end
+  end
+end)
+
 sim_it("a read-only script's own TRYAGAIN is its reply, at once", { seeds = 1 }, function(world)
   local client = session.open(world, moves_kit.start(world, { g1 = 1, g2 = 1 }).places[1])
   client:call { "SET", FREE, "v" }
