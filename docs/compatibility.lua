@@ -23,7 +23,7 @@ local NOTES = {
   ["cluster|myshardid"] = "the same on all members of a cluster or group",
   ["client|no-touch"] = "applies to reads, but not to those that a node forwards to another shard",
   ["client|no-evict"] = "kept out of `maxmemory-clients`",
-  ["config|get"] = "every parameter of Redis 7.0",
+  ["config|get"] = "every parameter of Redis 7.0, and `sentinel-master-name`",
   ["config|set"] = "every parameter; those that mean nothing here (child processes, replicas, …) are checked, kept and "
     .. "shown; a value for security, durability or a limit that would have no effect is refused",
   ["config|rewrite"] = "puts what CONFIG SET has changed into the file of `--config`; the rest of it stays",
