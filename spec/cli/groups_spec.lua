@@ -82,13 +82,13 @@ move 2  g1 → g2  8192-16383  ██████░░░░░░  50 %]], tex
     assert.equal([[
 g1 → g2  5461 slots  10923-16383
 g1 → g3  5461 slots  5462-10922
-10922 slots of 16384 move; then there are: g1 5462, g2 5461, g3 5461]], table_of.plan(before, after))
+10922 slots of 16384 will move; slots afterwards: g1 5462, g2 5461, g3 5461]], table_of.plan(before, after))
     assert.same({ "lunode cluster move 10923-16383,5462-10922 g1" }, table_of.way_back(after.moves))
-    assert.equal("no slots have to move", table_of.plan(before, before))
+    assert.equal("no slots need to move", table_of.plan(before, before))
     before = maps.register(maps.new "shop", "g1", "n1", "10.0.0.1:6380")
     assert.matches("no group has slots yet", table_of.render(before, {}, "ok"))
     after = maps.add_group(before, "g1")
-    assert.matches("^nobody → g1  16384 slots  0%-16383\n", table_of.plan(before, after))
+    assert.matches("^unassigned → g1  16384 slots  0%-16383\n", table_of.plan(before, after))
     assert.same({}, table_of.way_back(after.moves))
   end)
 
@@ -129,7 +129,7 @@ g1 → g3  5461 slots  5462-10922
     run("move", "0-16383", "g2", "--no-wait")
     wait.till(function()
       local code, out = lunode.run { "cluster", "groups", "--node", "127.0.0.1:" .. nodes[1].port }
-      return code == 1 and out:find "slots do not come to g2 for now: .* full disk"
+      return code == 1 and out:find "migration to g2 is blocked: .* full disk"
     end, 60)
     run "cancel"
     run("remove-group", "g2")

@@ -97,7 +97,7 @@ describe("the controller of the groups", function()
       end
       assert.matches(err, select(2, orders.read(list)))
     end
-    assert.matches("no GROUP=WEIGHT", select(2, order(map, "rebalance", "early")))
+    assert.matches("not of the form GROUP=WEIGHT", select(2, order(map, "rebalance", "early")))
     assert.matches("no move soon", select(2, order(map, "cancel", "soon")))
   end)
 end)

@@ -16,10 +16,10 @@ local AGAIN = 0.5    -- seconds between two looks
 local SETTLING = 5   -- seconds in which groups that have just been started are there
 local ATTEMPTS = 5   -- to change a map that changes meanwhile
 
-local NOT_CONFIRMED = "nothing was changed: that was no yes (--yes says so without being asked)"
+local NOT_CONFIRMED = "not confirmed, so nothing was changed; --yes skips the question"
 local NOT_ADDED = "group %s exists and is down, and another cluster waits under its name; nothing was changed. Restart "
   .. "the group's own nodes, or run `lunode cluster replace-group %s`, which shows what would be lost"
-local NOT_IN_TIME = "not within %g s; it goes on, see `lunode cluster groups`"
+local NOT_IN_TIME = "not finished after %g s; it continues in the background, see `lunode cluster groups`"
 
 ---Sends a command to a node. Returns the reply; or nil, a message, and the error's code if the node has replied.
 ---@alias lunode.cli.ask fun(node: table, limit: number, ...: string): string?, string?, string?
@@ -153,7 +153,7 @@ local function is_confirmed(given)
   if given.yes then
     return true
   end
-  io.stdout:write "Go on? (yes or no) "
+  io.stdout:write "Continue? (yes or no) "
   io.stdout:flush()
   return io.read("l") == "yes"
 end
@@ -187,7 +187,7 @@ local function follow(given, ask, moves, slots, version)
         print(line)
       end
     end
-    progress:say(("%d of %d slots have moved"):format(slots - left, slots))
+    progress:say(("%d of %d slots migrated"):format(slots - left, slots))
     task.sleep(AGAIN)
   end
   progress:close()
@@ -301,14 +301,14 @@ local function change(given, ask, words)
   if not changed then
     return files.complain(err)
   elseif words[1] == "cancel" then
-    print "the moves stop: what has moved stays, the rest is where it was"
+    print "cancelled; slots that have already migrated stay at their new group"
   elseif slots > 0 and not given["no-wait"] then
     local seconds = follow(given, ask, moves, slots, changed.version)
     if not seconds then
       return files.complain(NOT_IN_TIME:format(given.timeout))
     end
     local back = shown.way_back(moves)
-    print(("done in %.1f s"):format(seconds) .. (back[1] and "; the way back:\n  " or "") .. table.concat(back, "\n  "))
+    print(("done in %.1f s"):format(seconds) .. (back[1] and "; to revert:\n  " or "") .. table.concat(back, "\n  "))
   end
   return 0
 end
@@ -331,9 +331,9 @@ end
 ---@return string?  what is wrong with them
 function M.fault(names, given)
   if names[1] == "groups" then
-    return names[2] and "groups: nothing more is needed" or nil
+    return names[2] and "groups takes no arguments" or nil
   elseif names[1] == "backup" then
-    return #names ~= 2 and "backup: the directory OUT is needed" or nil
+    return #names ~= 2 and "backup needs one argument, the directory OUT" or nil
   end
   return select(2, orders.read(words_of(names, given)))
 end

@@ -9,7 +9,7 @@ local M = {}
 
 local BAR = 24 -- characters of the largest share
 local MOST_MOVES = 20 -- lines
-local NOBODY = "nobody"
+local NOBODY = "unassigned"
 
 local function bar(part, width)
   local full = math.floor(part * width + 0.5)
@@ -60,7 +60,7 @@ end
 function M.troubles(told)
   local lines = {}
   for _, name in ipairs(in_order(sorted.keys(told))) do
-    lines[#lines + 1] = told[name].trouble and ("slots do not come to %s for now: %s"):format(name, told[name].trouble)
+    lines[#lines + 1] = told[name].trouble and ("migration to %s is blocked: %s"):format(name, told[name].trouble)
   end
   return lines
 end
@@ -162,7 +162,7 @@ function M.render(map, told, etcd)
   local lines = align(rows, { [4] = true, [6] = true })
   table.insert(lines, 1, ("%s: %s%s; map %d, %s"):format(map.name, files.count(#rows - 1, "group"),
     keys and (keys == 1 and ", 1 key" or (", %s keys"):format(number(keys))) or "", map.version,
-    etcd == "none" and "from a file" or etcd == "ok" and "etcd ok" or "etcd does not answer: nothing moves"))
+    etcd == "none" and "from a file" or etcd == "ok" and "etcd ok" or "etcd does not answer"))
   local moves, count = {}, 0
   for _, move in ipairs(map.moves) do
     count = count + (move.from and 1 or 0)
@@ -170,14 +170,14 @@ function M.render(map, told, etcd)
   end
   table.move(align(moves, { [5] = true }), 1, #moves, #lines + 1, lines)
   if count > MOST_MOVES then
-    lines[#lines + 1] = ("and %d moves more"):format(count - MOST_MOVES)
+    lines[#lines + 1] = ("and %d more moves"):format(count - MOST_MOVES)
   end
   local troubles = M.troubles(told)
   table.move(troubles, 1, math.min(#troubles, MOST_MOVES), #lines + 1, lines)
   local hints = advice(map, told)
   table.move(hints, 1, math.min(#hints, MOST_MOVES), #lines + 1, lines)
   if #map.slots == 0 and #rows > 1 then
-    lines[#lines + 1] = "no group has slots yet: `lunode cluster add-group GROUP` gives all to the first one"
+    lines[#lines + 1] = "no group has slots yet: `lunode cluster add-group GROUP` assigns all slots to GROUP"
   end
   return table.concat(lines, "\n")
 end
@@ -226,7 +226,7 @@ function M.plan(before, after)
   local moves, slots = M.new_moves(before, after)
   local rows, lines = {}, {}
   if slots == 0 then
-    return "no slots have to move"
+    return "no slots need to move"
   end
   for i, one in ipairs(pairs_of(moves)) do
     if i <= MOST_MOVES then
@@ -241,7 +241,7 @@ function M.plan(before, after)
   for i, name in ipairs(in_order(maps.names(after))) do
     shares[i] = ("%s %d"):format(name, planned[name])
   end
-  lines[#lines + 1] = ("%s of %d move; then there are: %s"):format(files.count(slots, "slot"), maps.SLOTS,
+  lines[#lines + 1] = ("%s of %d will move; slots afterwards: %s"):format(files.count(slots, "slot"), maps.SLOTS,
     #shares > MOST_MOVES and table.concat(shares, ", ", 1, MOST_MOVES) .. ", …" or table.concat(shares, ", "))
   return table.concat(lines, "\n")
 end

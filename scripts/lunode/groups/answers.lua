@@ -4,8 +4,8 @@ local json = require "lunode.json"
 
 local M = {}
 
-local NO_MAP = "there is no map of the groups yet; wait until etcd is reached"
-local FIXED = "the map is a file, which moves no slots; with --topology http://… etcd has one that does"
+local NO_MAP = "there is no map of the groups yet; wait until this node reaches etcd"
+local FIXED = "the map is a file, so slots cannot migrate; use etcd (--topology http://…)"
 
 -- A node that is in no group does without the memory that they take.
 local function encode(map)
@@ -77,7 +77,7 @@ end
 function M.change(topology, version, words)
   local plan, err = require("lunode.groups.orders").read(words)
   if err or not version or not topology then
-    return nil, err or not version and "the version of the map is a number" or FIXED
+    return nil, err or not version and "the version of the map must be a number" or FIXED
   end
   local map, fault = topology:change(version > 0 and version or nil, plan)
   return map and encode(map), fault

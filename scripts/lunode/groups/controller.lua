@@ -71,7 +71,7 @@ local function take_in(map, rows, reports)
     if (not members[group] or members[group][node.id]) and map.version - first_version < MOST_CHANGES then
       local changed, err = maps.register(map, group, node.id, node.address)
       if err then
-        logger.error("node %s of group %s is not taken in: %s", node.id, group, err)
+        logger.error("cannot register node %s of group %s: %s", node.id, group, err)
       end
       map = changed or map
     end
@@ -210,7 +210,7 @@ local function control(self, lease)
     is_dirty, read = true, true
     changed:resolve()
   end)
-  logger.info("groups: this node keeps the map of %s", self.topology.name)
+  logger.info("groups: this node is now the controller of %s", self.topology.name)
   while self.topology.office and lease == self.topology.office.lease do
     changed = task.event()
     if read and is_dirty then
@@ -218,7 +218,7 @@ local function control(self, lease)
       local map, err = current_map(self, rows, since)
       local planned = map and M.plan(map, rows)
       if err then
-        logger.error("the map in etcd is left as it is: %s", err)
+        logger.error("cannot update the map in etcd: %s", err)
       elseif planned ~= map or planned and not rows.map then
         is_dirty = true -- there may be more, or it has failed
         if not change(self, rows, planned, lease) then
@@ -232,7 +232,7 @@ local function control(self, lease)
     end
   end
   watch:close()
-  logger.info "groups: another node keeps the map now"
+  logger.info "groups: this node is no longer the controller"
 end
 
 -- ---------------------------------------------------------------- the election

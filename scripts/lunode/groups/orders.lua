@@ -16,7 +16,7 @@ local function integer(text)
   return text and (math.tointeger(tonumber(text)) or text)
 end
 
-orders["add-group"] = { 1, 2, "GROUP, and a WEIGHT for a larger share", function(map, name, weight)
+orders["add-group"] = { 1, 2, "GROUP and an optional WEIGHT", function(map, name, weight)
   return maps.add_group(map, name, integer(weight))
 end }
 
@@ -26,12 +26,12 @@ orders["replace-group"] = { 1, math.huge, "GROUP, or several", function(map, ...
   return replacement.replace(map, { ... })
 end }
 
-orders.rebalance = { 0, math.huge, "nothing, or GROUP=WEIGHT", function(map, ...)
+orders.rebalance = { 0, math.huge, "no arguments, or GROUP=WEIGHT", function(map, ...)
   local weights = {}
   for _, word in ipairs { ... } do
     local name, weight = word:match "^([^=]+)=(.+)$"
     if not name then
-      return nil, ("rebalance: %q is no GROUP=WEIGHT"):format(word)
+      return nil, ("rebalance: %q is not of the form GROUP=WEIGHT"):format(word)
     end
     weights[name] = integer(weight)
   end
@@ -46,7 +46,7 @@ orders.move = { 2, 2, "SLOTS, such as 0-100,200, and GROUP", function(map, slots
   return maps.move(map, ranges, group)
 end }
 
-orders.cancel = { 0, 1, "nothing, or the ID of a move", function(map, id)
+orders.cancel = { 0, 1, "no argument, or the ID of a move", function(map, id)
   return maps.cancel(map, integer(id))
 end }
 
@@ -58,7 +58,7 @@ function M.read(words)
   if count > 2 and words[count - 1]:lower() == "rate" then
     rate, count = math.tointeger(tonumber(words[count])), count - 2
     if not rate or rate < 0 then
-      return nil, ("rate: bytes a second, 0 for no limit, got %q"):format(words[count + 2])
+      return nil, ("rate: bytes per second expected, or 0 for no limit; got %q"):format(words[count + 2])
     end
   end
   local order = orders[(words[1] or ""):lower()]

@@ -221,7 +221,7 @@ end
 local function look_for_etcd(self)
   local members = self.client.members
   if self.reachable ~= false and members.reachable == false then
-    logger.warn("etcd cannot be reached: %s. All groups serve on; moves and new groups wait", members.fault.message)
+    logger.warn("etcd cannot be reached: %s. Migrations and new groups wait; clients do not", members.fault.message)
   elseif self.reachable == false and members.reachable then
     logger.info "etcd is reached again"
     self.polled, self.changes = {}, self.changes + 1
@@ -395,7 +395,7 @@ end
 function M.change(client, name, version, plan)
   local err, row = client:get(("/lunode/%s/map"):format(name))
   if err then
-    return nil, "etcd cannot be reached, and without it no slots move: " .. err.message
+    return nil, "etcd cannot be reached, so the map cannot be changed: " .. err.message
   elseif not row then
     return nil, "there is no map yet; the first group that starts makes one"
   end
