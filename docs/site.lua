@@ -116,6 +116,9 @@ local function publish(name, origin, text)
       local exists = sources[page] or os.execute("test -e " .. quote(DOCS .. "/" .. page))
       if not exists or sources[page] and anchor ~= "" and not anchors[page][anchor] then
         broken[#broken + 1] = ("%s: %s#%s does not exist"):format(origin, path, anchor)
+      elseif page:find "%.png$" then
+        write("pages/" .. page, read(DOCS .. "/" .. page))
+        return ("%s(%s%s)"):format(label, name:find "/" and "../" or "", page)
       elseif sources[page] then
         page = page == "reference.md" and (chapter_of[anchor] or chapters[1].name)
           or page == "../README.md" and "index.md" or page

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Three key-value nodes on this machine are one cluster: the one that leads is killed, another one leads, the data is
-# there. Ends all that it starts, and leaves nothing behind.
+# Failover in a cluster of three kv nodes: the leader is killed, another member takes over, and the data are still
+# there. The script stops everything that it starts, and leaves no files.
 #
-#   sh examples/cluster.sh                 with build/release/bin/lunode, or the lunode in the PATH
-#   LUNODE=/path/to/lunode PORT=7000 sh examples/cluster.sh      with another one, on ports from 7001 on
+#   sh examples/cluster.sh                 with build/release/bin/lunode, or the lunode on PATH
+#   LUNODE=/path/to/lunode PORT=7000 sh examples/cluster.sh      with another binary, on ports from 7001
 #
-# The same by hand, and what comes after it: docs/guide/cluster.md.
+# See docs/guide/up.md and docs/guide/cluster.md.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
@@ -15,33 +15,16 @@ if [ -z "${LUNODE:-}" ]; then
 fi
 port=${PORT:-7300}
 dir=$(mktemp -d)
-pids=
+export LUNODE_NODE="127.0.0.1:$((port + 1)),127.0.0.1:$((port + 2)),127.0.0.1:$((port + 3))"
 
-finish() {
-	trap - EXIT INT TERM
-	for pid in $pids; do kill -9 "$pid" 2>/dev/null || true; done
-	rm -rf "$dir"
-}
-trap finish EXIT
+"$LUNODE" up --data "$dir/cluster" --listen "127.0.0.1:$((port + 1))" >"$dir/ready" 2>"$dir/log" &
+up=$!
+trap 'kill $up 2>/dev/null || true; wait $up || true; rm -rf "$dir"' EXIT
 trap 'exit 130' INT TERM
-
-# Member N has its clients at PORT+N, the other members at PORT+10+N. All of them share a secret.
-head -c 32 /dev/urandom | base64 >"$dir/secret"
-members=n1=127.0.0.1:$((port + 11)),n2=127.0.0.1:$((port + 12)),n3=127.0.0.1:$((port + 13))
-nodes=127.0.0.1:$((port + 1)),127.0.0.1:$((port + 2)),127.0.0.1:$((port + 3))
-export LUNODE_NODE="$nodes" LUNODE_CLUSTER_SECRET_FILE="$dir/secret"
-
-start() {
-	"$LUNODE" kv --id "n$1" --listen "127.0.0.1:$((port + $1))" --data "$dir/n$1" \
-		--cluster-listen "127.0.0.1:$((port + 10 + $1))" --cluster-init "$members" >"$dir/n$1.log" 2>&1 &
-	pids="$pids $!"
-	eval "pid_n$1=$!"
-}
-
-# What the cluster says of itself, in a line.
-leader() {
-	"$LUNODE" cluster status | sed -n 's/^cluster [^:]*: \(n[123]\) leads.*/\1/p'
-}
+until [ -s "$dir/ready" ]; do # it prints its addresses when the store is ready
+	kill -0 $up 2>/dev/null || { tail -n 1 "$dir/log" >&2 && exit 1; }
+	sleep 0.1
+done
 
 client() {
 	n=$1
@@ -49,29 +32,32 @@ client() {
 	redis-cli -p "$((port + n))" "$@"
 }
 
+leader() {
+	"$LUNODE" cluster status | sed -n 's/^\(n[123]\)  *leader .*/\1/p'
+}
+
 echo "== three nodes"
-for n in 1 2 3; do start "$n"; done
-"$LUNODE" cluster wait --timeout 20
+"$LUNODE" cluster wait
 "$LUNODE" cluster status
 
-echo "== any of them takes any command"
+echo "== any node accepts any command"
 client 1 set greeting hello
 client 2 append greeting ', world'
 client 3 get greeting
 
 old=$(leader)
 echo "== kill -9 $old, which leads"
-eval "kill -9 \$pid_$old"
+kill -9 "$(cat "$dir/cluster/$old.pid")"
 survivor=$(((${old#n} % 3) + 1))
-client "$survivor" append greeting '!' # waits for another leader
+client "$survivor" append greeting '!' # waits for the next leader
 client "$survivor" get greeting
 new=$(leader)
-echo "== $new leads now, and $old is missed"
+echo "== $new leads now, and $old is down"
 [ "$new" != "$old" ]
-"$LUNODE" cluster status || true # it says 1 while somebody is missed
+"$LUNODE" cluster status || true # exits with 1, because a member is down
 
 echo "== $old comes back, and catches up"
-start "${old#n}"
-"$LUNODE" cluster wait --timeout 20
+kill -USR1 $up
+"$LUNODE" cluster wait
 client "${old#n}" get greeting
 "$LUNODE" cluster status

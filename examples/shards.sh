@@ -1,12 +1,12 @@
 #!/bin/sh
-# Three groups of key-value nodes on this machine are one store: etcd keeps the map of who has which slots. The first
-# group has all; two others get their shares while a client writes, and the node that leads the first one is killed.
-# Nothing that was acknowledged is lost. Ends all that it starts, and leaves nothing behind.
+# Slot migration and failover in a sharded store of three groups: slots move while a client writes, and the leader of
+# the first group is killed. No acknowledged write is lost. The script needs etcd, stops everything that it starts, and
+# leaves no files.
 #
-#   sh examples/shards.sh                 with build/release/bin/lunode, or the lunode in the PATH
-#   LUNODE=/path/to/lunode PORT=7000 sh examples/shards.sh      with another one, on ports from 7001 on
+#   sh examples/shards.sh                 with build/release/bin/lunode, or the lunode on PATH
+#   LUNODE=/path/to/lunode PORT=7000 sh examples/shards.sh      with another binary, on ports from 7001
 #
-# The same by hand, and what comes after it: docs/guide/groups.md.
+# See docs/guide/up.md and docs/guide/groups.md.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)
@@ -16,38 +16,16 @@ if [ -z "${LUNODE:-}" ]; then
 fi
 port=${PORT:-7400}
 dir=$(mktemp -d)
-pids=
+export LUNODE_NODE="127.0.0.1:$((port + 4)),127.0.0.1:$((port + 5))"
 
-finish() {
-	trap - EXIT INT TERM
-	rm -f "$dir/load"
-	for pid in $pids; do kill -9 "$pid" 2>/dev/null || true; done
-	rm -rf "$dir"
-}
-trap finish EXIT
+"$LUNODE" up --groups 3 --data "$dir/cluster" --listen "127.0.0.1:$((port + 1))" >"$dir/ready" 2>"$dir/log" &
+up=$!
+trap 'kill $up 2>/dev/null || true; wait $up || true; rm -rf "$dir"' EXIT
 trap 'exit 130' INT TERM
-
-# Node N has its clients at PORT+N, other groups' nodes and clients of Redis Cluster at PORT+20+N, its own group's at
-# PORT+10+N. The first group has three nodes, so that it goes on without one of them; the others, to be short, have one.
-etcd=http://127.0.0.1:$((port + 31))
-head -c 32 /dev/urandom | base64 >"$dir/secret"
-export LUNODE_NODE="127.0.0.1:$((port + 4)),127.0.0.1:$((port + 5))" LUNODE_CLUSTER_SECRET_FILE="$dir/secret"
-
-start() { # GROUP N…
-	group=$1
-	shift
-	members=
-	for n in "$@"; do members=${members:+$members,}n$n=127.0.0.1:$((port + 10 + n)); done
-	for n in "$@"; do
-		"$LUNODE" kv --id "n$n" --listen "127.0.0.1:$((port + n))" --data "$dir/n$n" \
-			--cluster-listen "127.0.0.1:$((port + 10 + n))" --cluster-init "$members" \
-			--topology "$etcd" --cluster shop --group "$group" --redirect-port $((port + 20 + n)) \
-			>"$dir/n$n.log" 2>&1 &
-		pids="$pids $!"
-		eval "pid_n$n=$!"
-	done
-	LUNODE_NODE=127.0.0.1:$((port + $1)) "$LUNODE" cluster wait --timeout 30
-}
+until [ -s "$dir/ready" ]; do # it prints its addresses when the store is ready
+	kill -0 $up 2>/dev/null || { tail -n 1 "$dir/log" >&2 && exit 1; }
+	sleep 0.1
+done
 
 client() {
 	n=$1
@@ -55,7 +33,7 @@ client() {
 	redis-cli -e -p "$((port + n))" "$@"
 }
 
-# Waits until a command succeeds, for half a minute.
+# Retries a command for half a minute.
 until_ok() {
 	for _ in $(seq 150); do
 		if "$@" >/dev/null 2>&1; then return; fi
@@ -64,20 +42,13 @@ until_ok() {
 	"$@"
 }
 
-echo "== etcd, and three groups: the first one has all slots"
-etcd --data-dir "$dir/etcd" --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
-	--listen-peer-urls "http://127.0.0.1:$((port + 32))" >"$dir/etcd.log" 2>&1 &
-pids="$pids $!"
-start g1 1 2 3
-until_ok "$LUNODE" cluster add-group g1 --yes --node "127.0.0.1:$((port + 1))"
+echo "== three groups of three; the first one gets more than its share of the slots"
 until_ok client 1 set greeting 'hello from any node'
-start g2 4
-start g3 5
-until_ok "$LUNODE" cluster rebalance --dry-run
-"$LUNODE" cluster groups || true # a member may still be starting
-client 5 get greeting
+"$LUNODE" cluster move 10000-11999 g1 --yes
+"$LUNODE" cluster groups || true # an election may be in progress on a busy machine
+client 9 get greeting
 
-echo "== a client counts, through a node of the second group, while slots move to the others"
+echo "== a client counts, through a node of the second group, while slots migrate"
 touch "$dir/load"
 ( # lines are long, so that few of them wait in the pipe at the end
 	n=0
@@ -91,7 +62,7 @@ load=$!
 
 leader=$("$LUNODE" cluster groups | sed -n 's/^g1 .* \(n[123]\)  *[0-9].*/\1/p')
 echo "== kill -9 $leader, which leads the first group"
-eval "kill -9 \$pid_$leader"
+kill -9 "$(cat "$dir/cluster/$leader.pid")"
 until_ok client 5 set greeting 'hello without it'
 until_ok awk '/^[0-9]/ { n++ } END { exit n <= 100 }' "$dir/replies" # also on a slow machine
 rm "$dir/load"

@@ -34,7 +34,7 @@ describe("examples/cluster.sh", function()
   local dir, port, code, out, err
 
   setup(function()
-    dir, port = tmp.dir(), free_range { 1, 2, 3, 11, 12, 13 }
+    dir, port = tmp.dir(), free_range { 1, 2, 3, 11, 12, 13, 31, 32, 33 }
     code, out, err = process.run {
       "sh", "examples/cluster.sh", seconds = 90, env = { LUNODE = lunode.bin, PORT = tostring(port), TMPDIR = dir },
     }
@@ -60,7 +60,11 @@ end)
 describe("examples/shards.sh", function()
   it("loses nothing that was acknowledged, and leaves nothing behind", function()
     local dir = tmp.dir()
-    local port = free_range { 1, 2, 3, 4, 5, 11, 12, 13, 14, 15, 21, 22, 23, 24, 25, 31, 32 }
+    local offsets = { 51, 52 }
+    for offset = 1, 39 do
+      offsets[#offsets + 1] = offset
+    end
+    local port = free_range(offsets)
     local code, out, err = process.run {
       "sh", "examples/shards.sh", seconds = 120, env = { LUNODE = lunode.bin, PORT = tostring(port), TMPDIR = dir },
     }

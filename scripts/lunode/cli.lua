@@ -7,8 +7,8 @@ local M = {}
 
 -- In the order of help. Loaded when needed: `version` and `help` need no loop.
 local VERBS = {
-  "run", "new", "reload", "repl", "attach", "kv", "cluster", "trace", "import", "export", "backup", "restore", "check",
-  "dump", "test", "version", "help",
+  "run", "new", "reload", "repl", "attach", "kv", "up", "cluster", "trace", "import", "export", "backup", "restore",
+  "check", "dump", "test", "version", "help",
 }
 
 local function verb_module(name)
@@ -22,6 +22,7 @@ local SUMMARY = {
   repl = "open a Lua prompt with clients for other nodes",
   attach = "open a prompt inside a running node",
   kv = "run a Redis-compatible key-value node",
+  up = "run a local cluster of kv nodes or of a service",
   cluster = "manage a cluster or a sharded deployment",
   trace = "trace a command through a cluster",
   import = "import the keys of a Redis server or dump file",
@@ -85,7 +86,7 @@ function verbs.kv(words)
 end
 
 for _, verb in ipairs {
-  "new", "reload", "cluster", "trace", "import", "export", "backup", "restore", "check", "dump",
+  "new", "reload", "up", "cluster", "trace", "import", "export", "backup", "restore", "check", "dump",
 } do
   verbs[verb] = function(words)
     return verb_module(verb).main(words)

@@ -1,6 +1,7 @@
 -- docs/guide/cluster.md, docs/guide/production.md and docs/guide/groups.md: their blocks are run in one shell, as a
 -- reader does, and print what the page says, but for numbers: terms, indexes, times and the cluster's own differ.
 
+local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local page = require "spec.support.page"
 local ports = require "lunode.test.ports"
@@ -21,6 +22,12 @@ local function with_free_ports(text)
     given[port] = given[port] or tostring(ports.free())
     return given[port]
   end))
+end
+
+-- `lunode up` needs a block of ports, so the page keeps its ports and gets a loopback address that nothing else uses.
+local function on_own_address(text)
+  local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
+  return (text:gsub("127%.0%.0%.1", host):gsub("%-%-no%-raw", "%0 -h " .. host))
 end
 
 -- Stands in for a Debian with the package: its directories are below the page's own, and units run as systemd would run
@@ -66,7 +73,7 @@ for _, name in ipairs { "cluster", "production", "groups" } do
         assert.equal("sh", block.kind)
         script[#script + 1] = block.code .. ("printf '%s\\n'\n"):format("\\001")
       end
-      local whole = with_free_ports(table.concat(script))
+      local whole = (name == "groups" and on_own_address or with_free_ports)(table.concat(script))
       if name == "production" then
         local function below(code)
           return (code:gsub("%f[%w/]/(%l+)/(%l+)", function(top, rest)

@@ -83,6 +83,7 @@ lunode test NAME_spec.lua            # simulate three members with injected faul
 busted                               # the same with busted's own command
 lunode run NAME.lua --watch          # run one node with its data in ./data; reload on save
 lunode attach                        # open a prompt in the node: NAME:add("a", 1)
+lunode up NAME.lua -- --watch        # run a cluster of three with its data in ./cluster
 lunode run NAME.lua --help           # list the options for clusters, Redis clients and HTTP
 ```
 

@@ -256,6 +256,24 @@ function M.add_group(map, name, weight)
   return with_moves(map, planning.spread(M.with(map, { groups = groups }), nil, name), { groups = groups })
 end
 
+---Divides the slots equally among new groups, without a migration. REQUIRES: none of them holds data.
+---@param map lunode.groups.map
+---@param names string[]
+---@return lunode.groups.map?
+---@return string? err
+function M.bootstrap(map, names)
+  local pieces, slots, first = {}, {}, 0
+  for i, name in ipairs(names) do
+    local err = #map.slots > 0 and "the slots are assigned already" or unfit(map, name)
+    if err then
+      return nil, err
+    end
+    local last = (i * M.SLOTS + #names - 1) // #names - 1
+    pieces[i], slots[i], first = { first = first, last = last, to = name }, { first, last, name }, last + 1
+  end
+  return with_moves(map, pieces, { slots = slots })
+end
+
 ---Gives the slots of a group to the others. It is forgotten when it has none, and no nodes.
 ---@param map lunode.groups.map
 ---@param name string

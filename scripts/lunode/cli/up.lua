@@ -1,0 +1,362 @@
+-- `lunode up`: runs a local cluster of kv nodes or of a service in the foreground, one process per node.
+local children = require "lunode.cli.up_child"
+local files = require "lunode.cli.files"
+local layouts = require "lunode.cli.up_layout"
+local loop = require "lunode.loop"
+local options = require "lunode.cli.options"
+local readiness = require "lunode.cli.up_ready"
+local task = require "lunode.task"
+local tcp_server = require "lunode.tcp_server"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local MAX_MEMBERS = 9
+local POLL = 0.1 -- seconds between readiness checks
+local REPORT = 10 -- seconds between two messages about a cluster that is not ready
+local GRACE = 10 -- seconds between SIGTERM and SIGKILL
+
+---@type lunode.cli.option[]
+local OPTIONS = {
+  {
+    name = "members", value = "N", help = "number of members in each group (default 3)",
+    accepts = ("a number from 1 to %d"):format(MAX_MEMBERS), parse = options.integer(1, MAX_MEMBERS),
+  },
+  {
+    name = "groups", value = "N", help = "number of shards (Raft groups); more than one needs etcd (default 1)",
+    accepts = ("a number from 1 to %d"):format(layouts.MAX_NODES), parse = options.integer(1, layouts.MAX_NODES),
+  },
+  {
+    name = "data", value = "DIR", help = "directory for the data of all nodes", default = "./cluster",
+    accepts = "the name of a directory", parse = options.nonempty, instead_of = { "--dir" },
+  },
+  {
+    name = "listen", value = "HOST:PORT", instead_of = { "--port", "-p" },
+    help = "loopback address of the first node (default 127.0.0.1:6380; for a service 127.0.0.1:7000)",
+    accepts = "an IPv4 loopback address and a port, as in 127.0.0.1:7001",
+    parse = function(text)
+      local address = options.address((text:gsub("^localhost:", "127.0.0.1:")))
+      return address and address.port > 0 and address.host:find "^127%.%d+%.%d+%.%d+$" and address or nil
+    end,
+  },
+}
+
+M.help = ([[
+usage: lunode up [SCRIPT] [OPTION…] [-- NODE_OPTION…]
+
+Runs a cluster on this machine, in the foreground, for development and tests: `lunode kv` nodes, or the service in
+SCRIPT. With more than one group it also starts etcd and divides the slots among the groups. It prints the addresses
+to standard output once every node is ready. The logs of all processes go to standard error.
+
+The next run on the same directory restarts the same cluster with its data; the counts and addresses cannot change.
+Options after -- are passed to every node.
+
+To try a failover, kill a node: its process id is in DIR/ID.pid. The other nodes keep running. SIGUSR1 restarts the
+processes that are down; the id of this one is in DIR/up.pid. Ctrl-C or SIGTERM stops all of them.
+
+options:
+%s
+
+examples:
+  lunode up
+  lunode up --members 3 --groups 3 -- --cross-slot yes
+  lunode up votes.lua -- --watch
+
+exit codes:
+  0    stopped by SIGINT or SIGTERM
+  1    the cluster could not start: the message says why
+  2    wrong usage
+  130  a second SIGINT interrupted the shutdown]]):format(options.help(OPTIONS))
+
+-- ---------------------------------------------------------------- before the start
+
+---@class lunode.cli.up.request
+---@field script string?
+---@field members integer?
+---@field groups integer?
+---@field data string
+---@field listen {host: string, port: integer}?
+---@field extra string[]  options for every node
+
+---@param words string[]
+---@return lunode.cli.up.request|"help"|nil request
+---@return string? err
+local function read_request(words)
+  local own, extra, script = {}, {}, nil
+  for i = 2, #words do
+    local is_value = i > 2 and words[i - 1]:find "^%-[^=]+$"
+    if words[i] == "--" then
+      table.move(words, i + 1, #words, 1, extra)
+      break
+    elseif not script and not is_value and words[i]:sub(1, 1) ~= "-" then
+      script = words[i]
+    else
+      own[#own + 1] = words[i]
+    end
+  end
+  local request, err = options.read(OPTIONS, own, function() end) -- LUNODE_DATA and LUNODE_LISTEN describe one node
+  if type(request) ~= "table" then
+    return request, err and (err:find "^unknown option" and err .. "; options for the nodes go after --" or err)
+  end
+  for _, word in ipairs(extra) do
+    if options.one_of(layouts.RESERVED)(word:match "^%-%-([^=]+)") then
+      return nil, ("%s cannot be passed to the nodes, because `lunode up` manages their addresses and directories")
+        :format(word:match "^[^=]+")
+    end
+  end
+  request.script, request.extra = script, extra
+  return request
+end
+
+---@param script string
+---@return lunode.service? definition
+---@return string? err
+local function load_service(script)
+  text_file.install()
+  local code, err = require("lunode.service.code").reader(script)()
+  return code and code.definition, err
+end
+
+---@param layout lunode.cli.up.layout
+---@return string
+local function describe(layout)
+  return ("%s with --members %d --groups %d --listen %s:%d"):format(
+    layout.service and "the service " .. layout.service or "lunode kv", layout.members, layout.groups, layout.host,
+    layout.port)
+end
+
+---@param request lunode.cli.up.request
+---@param service string?
+---@param stored lunode.cli.up.layout?
+---@return lunode.cli.up.layout
+local function layout_of(request, service, stored)
+  local default = stored or { members = 3, groups = 1, host = "127.0.0.1", port = service and 7000 or 6380 }
+  local address = request.listen or default
+  return {
+    service = service, members = request.members or default.members, groups = request.groups or default.groups,
+    host = address.host, port = address.port,
+  }
+end
+
+---@param layout lunode.cli.up.layout
+---@return string? err
+local function check_ports(layout)
+  local ports = layouts.ports(layout)
+  local range = ("the cluster needs ports between %d and %d"):format(ports[1], ports[#ports])
+  if ports[#ports] > 65535 then
+    return range .. "; give a lower port in --listen"
+  end
+  for _, port in ipairs(ports) do
+    local server, err, code = tcp_server.listen(layout.host, port, {})
+    if not server then
+      return ("%s; %s"):format(code == "EADDRINUSE" and ("port %d on %s is in use"):format(port, layout.host) or err,
+        range)
+    end
+    server:close()
+  end
+  task.sleep(0) -- the sockets are closed at the end of this loop iteration
+end
+
+-- Checks everything that can be checked before a directory is created or a process is started.
+---@param request lunode.cli.up.request
+---@param definition lunode.service?
+---@return lunode.cli.up.layout? layout
+---@return string? err
+local function prepare(request, definition)
+  local stored, err = layouts.read(request.data)
+  if err then
+    return nil, err
+  end
+  local layout = layout_of(request, definition and definition.name, stored)
+  if stored and describe(stored) ~= describe(layout) then
+    return nil, ("%s holds a cluster of %s, not of %s; start it as it is, or choose another --data")
+      :format(request.data, describe(stored), describe(layout))
+  elseif layout.members * layout.groups > layouts.MAX_NODES then
+    return nil, ("--members times --groups is %d; the limit is %d nodes")
+      :format(layout.members * layout.groups, layouts.MAX_NODES)
+  elseif layout.groups > 1 and definition and not definition.spread then
+    return nil, ("--groups %d needs a sharded service: add `sharded = true` and `keys` to the definition in %s")
+      :format(layout.groups, request.script)
+  elseif layout.groups > 1 and not files.shell "command -v etcd" then
+    return nil, "more than one group needs etcd, which is not on PATH; install it (Debian: apt install etcd-server)"
+  elseif not files.shell "command -v setpriv" then
+    return nil, "setpriv is not on PATH; install util-linux"
+  end
+  err = check_ports(layout)
+  if err then
+    return nil, err .. (stored and ". Is this cluster running already?" or ". Choose others with --listen")
+  end
+  err = not stored and layouts.create(request.data, layout) or nil
+  return not err and layout or nil, err
+end
+
+-- ---------------------------------------------------------------- running
+
+---@param request lunode.cli.up.request
+---@param layout lunode.cli.up.layout
+---@return lunode.cli.up.command[]  etcd first, if the cluster needs it
+local function commands_of(request, layout)
+  local commands, env = {}, { "NOTIFY_SOCKET=" }
+  for _, name in ipairs(layouts.RESERVED) do
+    env[#env + 1] = options.variable(name) .. "=" -- a node ignores an empty variable
+  end
+  local function add(name, words)
+    commands[#commands + 1] = {
+      name = name, words = words, env = env, pid_file = ("%s/%s.pid"):format(request.data, name),
+    }
+  end
+  if layout.groups > 1 then
+    add("etcd", layouts.etcd_command(layout, request.data))
+  end
+  local binary = assert(files.shell(("readlink -f /proc/%s/exe"):format(children.own_pid())))
+  for _, node in ipairs(layouts.nodes(layout)) do
+    local words = request.script and { binary, "run", request.script } or { binary, "kv" }
+    for _, list in ipairs { layouts.node_options(layout, node, request.data), request.extra } do
+      table.move(list, 1, #list, #words + 1, words)
+    end
+    add(node.id, words)
+  end
+  return commands
+end
+
+---@param request lunode.cli.up.request
+---@param layout lunode.cli.up.layout
+---@return string
+local function summary(request, layout)
+  local nodes = layouts.nodes(layout)
+  local lines = { ("%s is ready: %s%s, data in %s"):format(layouts.name(layout),
+    layout.groups > 1 and ("%d groups of "):format(layout.groups) or "", files.count(layout.members, "member"),
+    request.data) }
+  for _, node in ipairs(nodes) do
+    local parts = { (layout.service and "RPC " or "clients ") .. node.listen }
+    parts[#parts + 1] = node.redis and (layout.service and "Redis " or "cluster-aware ") .. node.redis
+    parts[#parts + 1] = node.http and "HTTP " .. node.http
+    parts[#parts + 1] = "status page http://" .. node.status
+    lines[#lines + 1] = ("%s %s: %s"):format(node.group or "node", node.id, table.concat(parts, ", "))
+  end
+  local redis_port = (layout.service and nodes[1].redis or nodes[1].listen):match "%d+$"
+  lines[#lines + 1] = layout.groups > 1 and "etcd:    " .. layouts.etcd(layout) or nil
+  lines[#lines + 1] = ("connect: redis-cli -h %s -p %s"):format(layout.host, redis_port)
+  lines[#lines + 1] = ("inspect: lunode cluster %s --node %s"):format(layout.groups > 1 and "groups" or "status",
+    nodes[1].listen)
+  lines[#lines + 1] = "stop:    Ctrl-C"
+  return table.concat(lines, "\n")
+end
+
+local function log(format, ...)
+  io.stderr:write("up   | ", format:format(...), "\n")
+end
+
+---@param layout lunode.cli.up.layout
+local function wait_until_ready(layout)
+  local report_at = loop.now() + REPORT
+  for reason in readiness.step, layout do
+    if loop.now() >= report_at then
+      report_at = loop.now() + REPORT
+      log("not ready yet: %s", reason)
+    end
+    task.sleep(POLL)
+  end
+end
+
+-- Runs the processes until a signal or a failure. Returns the reason for a failure.
+---@param request lunode.cli.up.request
+---@param layout lunode.cli.up.layout
+---@return string? err
+local function supervise(request, layout)
+  local commands, running = commands_of(request, layout), {}
+  local finished, is_ready, pid = task.event(), false, children.own_pid()
+  local function finish(err)
+    if not finished:is_resolved() then
+      finished:resolve(err or false)
+    end
+  end
+  local function nodes()
+    local list = {}
+    for _, command in ipairs(commands) do
+      list[#list + 1] = command.name ~= "etcd" and running[command.name] or nil
+    end
+    return list
+  end
+  local function on_end(child)
+    running[child.name] = nil
+    if not is_ready then
+      finish(("%s %s during the start%s"):format(child.name, child.outcome,
+        child.last_line and ": " .. child.last_line:gsub("^lunode: ", "") or ""))
+    elseif not finished:is_resolved() then
+      log("%s %s; restart it with: kill -USR1 %s", child.name, child.outcome, pid)
+    end
+  end
+  local function start_missing()
+    for _, command in ipairs(commands) do
+      if not running[command.name] and not finished:is_resolved() then
+        local child, err = children.start(command, on_end)
+        running[command.name] = child
+        if not child then
+          finish(err)
+        end
+      end
+    end
+  end
+  local function on_stop(signal)
+    if finished:is_resolved() and signal == "INT" then
+      os.exit(files.EXIT_INTERRUPTED) -- the kernel kills the children
+    end
+    finish()
+  end
+  local function on_restart()
+    loop.timer(POLL, start_missing) -- the signal can overtake the end of a child that was killed just before it
+  end
+  local signals = { loop.signal("INT", on_stop), loop.signal("TERM", on_stop), loop.signal("USR1", on_restart) }
+  local pid_file = request.data .. "/up.pid"
+  local written, err = require("lunode.file").write(pid_file, pid .. "\n")
+  if not written then
+    finish(err)
+  end
+  start_missing()
+  local waiter = task.spawn(function()
+    wait_until_ready(layout)
+    is_ready = true
+    io.stdout:write(summary(request, layout), "\n")
+    io.stdout:flush()
+  end)
+  local alive = loop.timer(REPORT, function() end, REPORT) -- signals alone do not keep the loop running
+  err = finished:wait()
+  waiter:cancel()
+  log "stopping"
+  children.stop(nodes(), GRACE)
+  children.stop({ running.etcd }, GRACE) -- last, so that the nodes log no outage
+  os.remove(pid_file)
+  alive:close()
+  for _, signal in ipairs(signals) do
+    signal:close()
+  end
+  return err or nil
+end
+
+---@param words string[]  the whole command line; words[1] is the subcommand
+---@return integer code
+function M.main(words)
+  local request, err = read_request(words)
+  if request == "help" then
+    print(M.help)
+    return 0
+  elseif not request then
+    return files.complain(err .. " (see `lunode help up`)", files.EXIT_USAGE)
+  end
+  ---@cast request lunode.cli.up.request
+  local definition
+  if request.script then
+    definition, err = load_service(request.script)
+    if not definition then
+      return files.complain(("cannot load a service from %s: %s"):format(request.script, err))
+    end
+  end
+  return task.run(function()
+    local layout, fault = prepare(request, definition)
+    fault = fault or layout and supervise(request, layout)
+    return fault and files.complain(fault) or 0
+  end) or files.EXIT_FAILURE
+end
+
+return M

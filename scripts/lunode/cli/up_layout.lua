@@ -1,0 +1,181 @@
+-- The layout of a `lunode up` cluster: its nodes, their ports and command lines, and the manifest that records the
+-- layout in the data directory. Starts nothing.
+local files = require "lunode.cli.files"
+local file = require "lunode.file"
+local json = require "lunode.json"
+
+local M = {}
+
+local MANIFEST = "cluster.json"
+local FORMAT = 1
+
+M.MAX_NODES = 100
+
+-- Each kind of port has a block of its own, whose size is the number of nodes rounded up to tens.
+local BLOCKS = { listen = 0, members = 1, redis = 2, status = 3, http = 4, etcd = 5 }
+
+---The options that the layout sets, or that would contradict it.
+M.RESERVED = {
+  "listen", "data", "id", "cluster-listen", "cluster-address", "cluster-init", "join", "announce", "topology",
+  "cluster", "group", "redirect-port", "redis-listen", "http-listen", "http", "tls-http", "tls-port", "console",
+}
+
+---@class lunode.cli.up.layout
+---@field service string?  its name; nil for kv
+---@field members integer  of each group
+---@field groups integer   1: not sharded
+---@field host string
+---@field port integer
+
+---@class lunode.cli.up.node
+---@field id string
+---@field group string?  nil: not sharded
+---@field listen string
+---@field members string  the address for the other members
+---@field redis string?   kv: for cluster-aware clients; service: for Redis clients
+---@field status string
+---@field http string?    of a service
+
+---@param layout lunode.cli.up.layout
+---@param block string
+---@param index integer  from 1
+---@return integer
+local function port_of(layout, block, index)
+  local size = (layout.members * layout.groups + 9) // 10 * 10
+  return layout.port + BLOCKS[block] * size + index - 1
+end
+
+---@param layout lunode.cli.up.layout
+---@param block string
+---@param index integer
+---@return string
+local function address_of(layout, block, index)
+  return ("%s:%d"):format(layout.host, port_of(layout, block, index))
+end
+
+---@param layout lunode.cli.up.layout
+---@return string  the name of the sharded deployment
+function M.name(layout)
+  return layout.service or "kv"
+end
+
+---@param layout lunode.cli.up.layout
+---@return string? url  nil if the cluster needs no etcd
+function M.etcd(layout)
+  return layout.groups > 1 and "http://" .. address_of(layout, "etcd", 1) or nil
+end
+
+---@param layout lunode.cli.up.layout
+---@return lunode.cli.up.node[]
+function M.nodes(layout)
+  local nodes = {}
+  for i = 1, layout.members * layout.groups do
+    nodes[i] = {
+      id = "n" .. i, group = layout.groups > 1 and "g" .. (i - 1) // layout.members + 1 or nil,
+      listen = address_of(layout, "listen", i), members = address_of(layout, "members", i),
+      redis = (layout.service or layout.groups > 1) and address_of(layout, "redis", i) or nil,
+      status = address_of(layout, "status", i), http = layout.service and address_of(layout, "http", i),
+    }
+  end
+  return nodes
+end
+
+---All ports that the cluster listens on, in ascending order.
+---@param layout lunode.cli.up.layout
+---@return integer[]
+function M.ports(layout)
+  local ports = layout.groups > 1 and { port_of(layout, "etcd", 1), port_of(layout, "etcd", 2) } or {}
+  for i, node in ipairs(M.nodes(layout)) do
+    for block in pairs(BLOCKS) do
+      ports[#ports + 1] = node[block] and port_of(layout, block, i) or nil
+    end
+  end
+  table.sort(ports)
+  return ports
+end
+
+---@param layout lunode.cli.up.layout
+---@param node lunode.cli.up.node
+---@param dir string  of the cluster
+---@return string[] options
+function M.node_options(layout, node, dir)
+  local initial = {}
+  for _, other in ipairs(M.nodes(layout)) do
+    initial[#initial + 1] = other.group == node.group and other.id .. "=" .. other.members or nil
+  end
+  local words = {}
+  local function add(name, value)
+    if value then
+      table.move({ name, value }, 1, 2, #words + 1, words)
+    end
+  end
+  add("--id", node.id)
+  add("--listen", node.listen)
+  add("--data", dir .. "/" .. node.id)
+  add("--cluster-listen", node.members)
+  add("--cluster-init", table.concat(initial, ","))
+  add("--http", node.status)
+  add("--http-listen", node.http)
+  add("--redis-listen", layout.service and node.redis)
+  add("--redirect-port", not layout.service and node.redis and node.redis:match "%d+$")
+  add("--topology", node.group and M.etcd(layout))
+  add("--group", node.group)
+  return words
+end
+
+---@param layout lunode.cli.up.layout
+---@param dir string
+---@return string[] command
+function M.etcd_command(layout, dir)
+  local clients, peers = assert(M.etcd(layout)), "http://" .. address_of(layout, "etcd", 2)
+  return {
+    "etcd", "--data-dir", dir .. "/etcd", "--listen-client-urls", clients, "--advertise-client-urls", clients,
+    "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default=" .. peers,
+    "--logger", "zap", "--log-level", "error", "--auto-compaction-retention", "1",
+    "--heartbeat-interval", "20", "--election-timeout", "200", -- its only member waits for one election at its start
+  }
+end
+
+---Reads the manifest. Runs in a task.
+---@param dir string
+---@return lunode.cli.up.layout? layout  nil without an error: the directory is missing or empty
+---@return string? err
+function M.read(dir)
+  local path = dir .. "/" .. MANIFEST
+  local text, err, code = file.read(path)
+  if code == "ENOENT" then
+    local content = files.exists(dir) and files.shell("ls -A -- " .. files.quote(dir)) or ""
+    return nil, content ~= "" and ("%s is not empty, and `lunode up` did not create it; choose another --data")
+      :format(dir) or nil
+  elseif not text then
+    return nil, err
+  end
+  local stored = json.decode(text)
+  local function is_between(field, low, high)
+    return math.type(stored[field]) == "integer" and stored[field] >= low and stored[field] <= high
+  end
+  if not (type(stored) == "table" and stored.format == FORMAT and is_between("members", 1, M.MAX_NODES)
+    and is_between("groups", 1, M.MAX_NODES) and is_between("port", 1, 65535) and type(stored.host) == "string"
+    and type(stored.service or "") == "string") then
+    return nil, ("%s is corrupt or from a newer release; choose another --data"):format(path)
+  end
+  return { service = stored.service, members = stored.members, groups = stored.groups, host = stored.host,
+    port = stored.port }
+end
+
+---Creates the directory with its manifest. Runs in a task.
+---@param dir string
+---@param layout lunode.cli.up.layout
+---@return string? err
+function M.create(dir, layout)
+  local ok, err = files.shell("mkdir -p -- " .. files.quote(dir))
+  if not ok then
+    return ("cannot create %s: %s"):format(dir, err)
+  end
+  return select(2, file.write(dir .. "/" .. MANIFEST, json.encode({
+    format = FORMAT, service = layout.service, members = layout.members, groups = layout.groups, host = layout.host,
+    port = layout.port,
+  }, "  ") .. "\n"))
+end
+
+return M

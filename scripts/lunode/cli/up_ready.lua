@@ -1,0 +1,96 @@
+-- Brings a `lunode up` cluster from started processes to a usable store, and verifies that it is one. It uses etcd and
+-- the nodes' status ports only, so it needs neither the clients' password nor their certificates.
+local etcd = require "lunode.etcd"
+local http = require "lunode.http"
+local layouts = require "lunode.cli.up_layout"
+local maps = require "lunode.groups.map"
+local topology = require "lunode.groups.topology"
+
+local M = {}
+
+local TIMEOUT = 3 -- seconds for a request
+
+-- Divides the slots of a new deployment. Returns the map once no group waits for its first slots.
+---@param layout lunode.cli.up.layout
+---@param client lunode.etcd.client
+---@return lunode.groups.map? map
+---@return string? reason
+local function assigned_map(layout, client)
+  local err, row = client:get(("/lunode/%s/map"):format(layouts.name(layout)))
+  if not row then
+    return nil, err and "etcd: " .. err.message or "etcd has no slot map yet"
+  end
+  local map, fault = maps.decode(row.value)
+  if not map then
+    return nil, fault
+  elseif map.slots[1] then
+    local is_pending = map.moves[1] and not map.moves[1].from
+    return not is_pending and map or nil, "the groups are taking their slots"
+  end
+  local names = {}
+  for _, node in ipairs(layouts.nodes(layout)) do
+    local group = map.groups[node.group]
+    if not (group and group.nodes[node.id]) then
+      return nil, ("%s has not registered in etcd"):format(node.id)
+    end
+    names[#names + 1] = names[#names] ~= node.group and node.group or nil
+  end
+  fault = select(2, topology.change(client, layouts.name(layout), map.version, function(current)
+    return maps.bootstrap(current, names)
+  end))
+  return nil, fault or "the groups are taking their slots"
+end
+
+---@param node lunode.cli.up.node
+---@param path string
+---@return string? body
+---@return string? reason
+local function get(node, path)
+  local response, err = http.get("http://" .. node.status .. path, { timeout = TIMEOUT })
+  if response and response.status == 200 then
+    return response.body
+  end
+  return nil, ("%s: %s"):format(node.id, response and response.body:gsub("%s+$", "") or err)
+end
+
+-- A node routes correctly once it has the map and knows that every group has a leader.
+---@param node lunode.cli.up.node
+---@param map lunode.groups.map
+---@return string? reason
+local function lacks_routes(node, map)
+  local text, err = get(node, "/metrics")
+  if not text then
+    return err
+  end
+  local function value(name)
+    return tonumber(text:match("\nlunode_shard_" .. name .. " (%d+)"))
+  end
+  if (value "map_version" or 0) < map.version then
+    return ("%s does not have the current slot map"):format(node.id)
+  elseif value "slots_unavailable" ~= 0 or value "members_down" ~= 0 then
+    return ("%s reports a group without a leader, or a member that is down"):format(node.id)
+  end
+end
+
+---Takes the next step towards a usable store. Runs in a task; call it until it returns nil.
+---@param layout lunode.cli.up.layout
+---@return string? reason  why the store is not ready
+function M.step(layout)
+  local map, reason
+  if layout.groups > 1 then
+    local client = etcd.connect { endpoints = { layouts.etcd(layout) }, timeout = TIMEOUT }
+    map, reason = assigned_map(layout, client)
+    client:close()
+    if not map then
+      return reason
+    end
+  end
+  for _, node in ipairs(layouts.nodes(layout)) do
+    reason = select(2, get(node, "/readyz")) or map and lacks_routes(node, map) -- /readyz makes a linearizable read
+    if reason then
+      return reason
+    end
+  end
+end
+
+return M

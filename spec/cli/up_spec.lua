@@ -1,0 +1,129 @@
+-- `lunode up`, on real processes. Its guide, docs/guide/up.md, covers the failover and restart of an unsharded kv.
+local body = require "lunode.test.body"
+local json = require "lunode.json"
+local loop = require "lunode.loop"
+local lunode = require "spec.support.lunode"
+local process = require "lunode.test.process"
+local tcp_server = require "lunode.tcp_server"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local SHARDED = [[
+return require("lunode.service").define {
+  name = "pages", spread = true, keys = { visit = 1 },
+  write = { visit = function(ctx)
+    ctx.store:put("visits", (ctx.store:get "visits" or 0) + 1)
+    return ctx.store:get "visits"
+  end },
+}]]
+
+-- A cluster needs a block of ports, so each test gets a loopback address that nothing else uses.
+local function workspace()
+  local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
+  local self = { dir = tmp.dir(), host = host }
+  local function words(...)
+    return { "up", "--listen", host .. ":7001", cwd = self.dir, ... }
+  end
+  function self.start(...)
+    body.extend()
+    local up = lunode.start(words(...))
+    wait.till(function()
+      return up:stdout():find "Ctrl%-C\n$" or not up:is_alive()
+    end, 120)
+    assert.is_true(up:is_alive(), up:stderr())
+    return up
+  end
+  function self.refuses(expected_code, pattern, ...)
+    local code, out, err = lunode.run(words(...))
+    assert.same({ expected_code, "" }, { code, out }, err)
+    assert.matches(pattern, err:match "[^\n]*\n$")
+  end
+  function self.pid(name)
+    return assert(tmp.read(("%s/cluster/%s.pid"):format(self.dir, name))):match "%d+"
+  end
+  function self.groups()
+    local code, out = lunode.run { "cluster", "groups", "--node", host .. ":7001", "--format", "json" }
+    return code, json.decode(out)
+  end
+  function self.get(port, path)
+    return (select(2, process.run { "curl", "-s", "--noproxy", "*", ("http://%s:%d%s"):format(host, port, path) }))
+  end
+  return self
+end
+
+local function is_running(pid)
+  local state = (tmp.read("/proc/" .. pid .. "/stat") or ""):match "^.*%) (%a)"
+  return state ~= nil and state ~= "Z" and state ~= "X"
+end
+
+describe("lunode up", function()
+  it("runs a sharded service, reports a dead group, takes its children with it, and restarts on its data", function()
+    local here = workspace()
+    tmp.write(here.dir .. "/pages.lua", SHARDED)
+    local function visit(page)
+      return (select(2, process.run { "redis-cli", "-h", here.host, "-p", "7021", "visit", page }))
+    end
+    local up = here.start("pages.lua", "--members", "1", "--groups", "2")
+    assert.matches("^pages is ready: 2 groups of 1 member", up:stdout())
+    assert.same({ "1\n", "1\n" }, { visit "a", visit "b" }) -- one key of each group, without a retry
+    local code, report = here.groups()
+    assert.same({ 0, true, 8192, 8192 }, { code, report.healthy, report.groups.g1.slots, report.groups.g2.slots })
+    assert.matches("\nlunode_shard_healthy 1\n", here.get(7031, "/metrics"))
+    local shards = json.decode(here.get(7031, "/api/status")).shards
+    assert.same({ 2, "ok", "ok" }, { #shards.groups, shards.groups[1].state, shards.groups[2].state })
+    here.refuses(1, "port 7001 on [%d.]+ is in use.*Is this cluster running already", "pages.lua")
+
+    assert(os.execute("kill -9 " .. here.pid "n2"))
+    wait.till(function() return up:stderr():find "\nup   | n2 was killed by SIGKILL" end, 60)
+    code, report = here.groups()
+    assert.same({ 1, false }, { code, report.healthy })
+    up:kill "USR1"
+    body.extend()
+    assert.same({ 0, "", "" }, { lunode.run { "cluster", "wait", "groups", "--node", here.host .. ":7001" } })
+
+    local pids = { here.pid "etcd", here.pid "n1", here.pid "n2" }
+    assert(os.execute("kill -9 " .. here.pid "up")) -- that process alone
+    for _, pid in ipairs(pids) do
+      wait.till(function() return not is_running(pid) end, 60)
+    end
+    here.refuses(1, "of the service pages with %-%-members 1 %-%-groups 2", "pages.lua", "--groups", "3")
+    here.refuses(1, "not of lunode kv")
+    up = here.start "pages.lua"
+    assert.same({ "2\n", "2\n" }, { visit "a", visit "b" })
+    pids = { here.pid "etcd", here.pid "n1", here.pid "n2" }
+    up:kill "INT"
+    assert.equal(0, up:wait(60))
+    for _, pid in ipairs(pids) do
+      assert.is_false(is_running(pid))
+    end
+  end)
+
+  it("explains what keeps it from starting, and creates nothing", function()
+    local here = workspace()
+    tmp.write(here.dir .. "/broken.lua", "return (")
+    tmp.write(here.dir .. "/plain.lua", "return 1")
+    tmp.write(here.dir .. "/whole.lua", (SHARDED:gsub("spread = true, keys = %b{},", "")))
+    here.refuses(1, "missing.lua", "missing.lua")
+    here.refuses(1, "broken.lua:1:", "broken.lua")
+    here.refuses(1, "plain.lua", "plain.lua")
+    here.refuses(1, "needs a sharded service", "whole.lua", "--groups", "2")
+    here.refuses(1, "the limit is 100 nodes", "--groups", "40")
+    here.refuses(1, "give a lower port", "--listen", here.host .. ":65530")
+    here.refuses(1, "is not empty, and `lunode up` did not create it", "--data", ".")
+    here.refuses(2, "%-%-members", "--members", "0")
+    here.refuses(2, "loopback", "--listen", "0.0.0.0:7001")
+    here.refuses(2, "options for the nodes go after %-%-", "--cross-slot", "yes")
+    here.refuses(2, "%-%-data cannot be passed to the nodes", "--", "--data=x")
+    local server = assert(tcp_server.listen(here.host, 7012, {}))
+    here.refuses(1, "port 7012 on [%d.]+ is in use.*%-%-listen")
+    server:close()
+    local code, _, err = lunode.run { "up", "--groups", "2", cwd = here.dir, env = { PATH = here.dir } }
+    assert.equal(1, code)
+    assert.matches("needs etcd, which is not on PATH", err)
+    assert.is_nil(tmp.read(here.dir .. "/cluster/cluster.json"))
+  end)
+
+  it("fails with the message of a node that cannot start", function()
+    workspace().refuses(1, "n%d exited with code 2 during the start: %-%-sync", "--", "--sync", "often")
+  end)
+end)
