@@ -129,7 +129,7 @@ static int budget_call(lua_State *L) {
 
 static void on_any(lua_State *L, lua_Debug *ar) {
     (void)ar;
-    luaL_error(L, "ended: it went on after it was cancelled");
+    luaL_error(L, "aborted: it kept running after it was cancelled");
 }
 
 static int budget_kill(lua_State *L) {

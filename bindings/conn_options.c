@@ -142,12 +142,12 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         ln_tls_take_option(L, side, list, o);
     } else if (strcmp(key, "names") == 0) {
         if (!ln_resp_names_test(L, -1))
-            luaL_error(L, "option 'names' must be what resp.names gives");
+            luaL_error(L, "option 'names' must be a result of resp.names");
         lua_pushvalue(L, -1);
         lua_rawseti(L, list, LN_NAMES);
     } else if (strcmp(key, "ahead") == 0) {
         if (!ln_store_rows_test(L, -1))
-            luaL_error(L, "option 'ahead' must be what store:rows gives");
+            luaL_error(L, "option 'ahead' must be a result of store:rows");
         lua_pushvalue(L, -1);
         lua_rawseti(L, list, LN_AHEAD);
     } else {

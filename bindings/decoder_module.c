@@ -85,7 +85,7 @@ static void take_long(lua_State *L, int list) {
 /* `names`, with what stands for an on_short_message. */
 static void take_names(lua_State *L, int list) {
     if (!ln_resp_names_test(L, -1))
-        luaL_error(L, "option 'names' must be what resp.names gives");
+        luaL_error(L, "option 'names' must be a result of resp.names");
     lua_pushvalue(L, -1);
     lua_rawseti(L, list, LN_NAMES);
     lua_pushcfunction(L, nothing);
@@ -148,7 +148,7 @@ static int decoder_new(lua_State *L) {
     lua_settop(L, 1);
     take_options(L, 1, &options, &settings); /* the list is at 2 */
     if (!options.ops)
-        return luaL_error(L, "option 'decoder' is missing: it says what the bytes mean");
+        return luaL_error(L, "option 'decoder' is required");
     struct decoder_box *box = lua_newuserdatauv(L, sizeof *box, 1);
     *box = (struct decoder_box){.settings = settings};
     lua_rawgeti(L, 2, LN_NAMES);
@@ -207,7 +207,8 @@ static int decoder_next(lua_State *L) {
     struct decoder_box *box = check_decoder(L);
     struct ln_decoder *d = box->decoder;
     if (d->broken)
-        return luaL_error(L, "the decoder raised an error, or asks itself: it cannot go on");
+        return luaL_error(
+            L, "the decoder raised an error or called itself, and cannot be used any more");
     lua_settop(L, 1);
     luaL_checkstack(L, LN_DECODER_MAX_VALUES + LUA_MINSTACK, "too many arguments");
     drop_taken(box);

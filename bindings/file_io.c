@@ -109,7 +109,8 @@ static int submit(lua_State *L, struct job given, const char *data, size_t len) 
         free_job(&job->work);
     luaL_unref(L, LUA_REGISTRYINDEX, callback);
     return luaL_error(L, "%s",
-                      rc == -ENOBUFS ? "a thousand files are waiting" : ln_status_text(rc));
+                      rc == -ENOBUFS ? "too many file operations are queued (1000)"
+                                     : ln_status_text(rc));
 }
 
 static void check_path(lua_State *L) {

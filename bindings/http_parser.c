@@ -124,7 +124,7 @@ static int on_value(llhttp_t *http, const char *at, size_t len) {
     if (p->in_body)
         return count(p, len);
     if (!p->in_value)
-        return fail(p, -EPROTO, "a header field goes on in the next line");
+        return fail(p, -EPROTO, "obsolete line folding in a header field");
     last_field(p)->end += len;
     p->in_value = at + len == p->end;
     return note(p, at, len);
@@ -321,7 +321,7 @@ static void execute(struct parser *p, const char *data, size_t len) {
 
 static void finish(struct parser *p) {
     if (llhttp_finish(&p->http) != HPE_OK && !p->end_due && p->failure == 0)
-        (void)fail(p, -EPROTO, "the connection has ended within a message");
+        (void)fail(p, -EPROTO, "the connection was closed in the middle of a message");
 }
 
 static int parser_next(lua_State *L) {

@@ -68,7 +68,7 @@ static struct loop_box *push_loop(lua_State *L) {
     lua_setmetatable(L, -2);
     int rc = ln_loop_open(&box->loop);
     if (rc != LN_OK)
-        luaL_error(L, "cannot make the event loop: %s", ln_status_text(rc));
+        luaL_error(L, "cannot create the event loop: %s", ln_status_text(rc));
     lua_rawgeti(L, LUA_REGISTRYINDEX, LUA_RIDX_MAINTHREAD);
     box->main = lua_tothread(L, -1);
     lua_pop(L, 1);
@@ -424,7 +424,7 @@ static int loop_random(lua_State *L) {
         mask |= mask >> shift;
     do { /* rejection keeps it uniform */
         if (getrandom(&draw, sizeof draw, 0) != (ssize_t)sizeof draw)
-            return luaL_error(L, "the kernel gives no random numbers: %s", strerror(errno));
+            return luaL_error(L, "cannot get random numbers from the kernel: %s", strerror(errno));
         draw &= mask;
     } while (draw > range);
     lua_pushinteger(L, (lua_Integer)((lua_Unsigned)low + draw));

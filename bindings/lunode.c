@@ -63,7 +63,7 @@ static void set_path(lua_State *L) {
         slash = strrchr(exe, '/');
     }
     if (!slash) {
-        (void)luaL_error(L, "cannot tell where this binary is: /proc/self/exe is not readable");
+        (void)luaL_error(L, "cannot locate this binary: /proc/self/exe is not readable");
         return;
     }
     *slash = '\0';

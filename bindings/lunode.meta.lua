@@ -1,8 +1,8 @@
 ---@meta
 -- What the C modules give to Lua: types, units, errors. A spec compares it with the tables in bindings/*.c.
 --
--- Times are seconds (floats). Misuse raises at the caller. Failures of the world return `nil, message, code`,
--- with `code` a name such as "ECONNREFUSED".
+-- Times are in seconds (floats). Programming errors are raised at the caller. Run-time failures, such as I/O errors,
+-- return `nil, message, code`, where `code` is a name such as "ECONNREFUSED".
 
 ---@alias lunode.code string  a status name: "ECONNREFUSED", "ETIMEDOUT", "ENOBUFS", "ECANCELED", "EOF", …
 
@@ -11,31 +11,32 @@
 ---@class lunode.loop
 local loop = {}
 
----Monotonic time of this iteration; never goes back, and stands still within a callback.
+---Returns the monotonic time of this loop iteration. It never decreases and is constant within a callback.
 ---@return number seconds
 function loop.now() end
 
----The same time, but after a computation of more than 20 ms it has gone on: for deadlines. Timers count from it.
+---Like `now`, but it also advances during a computation of more than 20 ms. Use it for deadlines; timers count from it.
 ---@return number seconds
 function loop.clock() end
 
----Wall-clock time since the Unix epoch, read anew at each call.
+---Returns the current wall-clock time since the Unix epoch.
 ---@return number seconds
 function loop.time() end
 
----Calls `fn(timer)` after `delay` seconds, and then every `interval` seconds where one is given.
+---Calls `fn(timer)` after `delay` seconds, and then every `interval` seconds if an interval is given.
 ---@param delay number
 ---@param fn fun(timer: lunode.timer)
 ---@param interval? number
 ---@return lunode.timer
 function loop.timer(delay, fn, interval) end
 
----Calls `fn()` once, after the caller has returned: later in this turn from a timer, else in the next one. What a
----deferred call defers waits for the next turn.
+---Calls `fn()` once, after the caller has returned: later in this loop iteration if called from a timer, otherwise in
+---the next one. A call deferred by a deferred call runs in the next iteration.
 ---@param fn fun()
 function loop.defer(fn) end
 
----Calls `fn()` in every turn after its callbacks and before buffered output is sent: the place for group commit.
+---Calls `fn()` in every loop iteration, after its callbacks and before buffered output is sent. Use it for group
+---commit.
 ---@param fn fun()
 ---@return lunode.hook
 function loop.before_sleep(fn) end
@@ -46,76 +47,78 @@ function loop.before_sleep(fn) end
 ---@return lunode.signal
 function loop.signal(name, fn) end
 
----A uniformly distributed integer in [low, high], from the kernel's generator.
+---Returns a uniformly distributed integer in [low, high], from the kernel's random number generator.
 ---@param low integer
 ---@param high integer
 ---@return integer
 function loop.random(low, high) end
 
----This process: how many descriptors it may have; bytes in memory, now and at most; bytes that the machine has; seconds that
----processors have spent in it and, for it, in the kernel. In a simulated world its `pid` counts the lives of its node, and
----it uses nothing.
+---Returns this process's descriptor limit, its current and peak memory in bytes, the machine's total memory, and its
+---user and system CPU time in seconds. In a simulated world, `pid` counts the node's starts and the usage is zero.
 ---@return {pid: integer, max_files: integer, rss: integer, peak_rss: integer, system_memory: integer, user: number, system: number}
 function loop.process() end
 
----How long `run` was at work between two sleeps, and how late timers were, since the process began: how often at most 0.1 ms, 1 ms,
----10 ms, 0.1 s, 1 s, how often longer, and the sum in `seconds`. In a simulated world nothing takes time: all are 0.
+---Returns histograms, since the process started, of how long `run` was busy between two sleeps and of timer lateness.
+---The buckets are 0.1 ms, 1 ms, 10 ms, 0.1 s, 1 s and longer; `seconds` is the sum. In a simulated world all values are
+---0.
 ---@return {turns: table, late: table}
 function loop.durations() end
 
----Gives memory that is free in this process back to the system. Where that is much it takes a while, a tenth of a second for a gigabyte;
----in a simulated world, it does nothing.
+---Returns free heap memory to the operating system, which takes about 0.1 s per gigabyte. Does nothing in a simulated
+---world.
 function loop.trim() end
 
 ---Runs until nothing is active or `stop` is called.
 function loop.run() end
 
----One turn of the loop; sleeps at most `seconds` (default 0) when there is nothing to do.
+---Runs one loop iteration, sleeping at most `seconds` (default 0) if there is nothing to do.
 ---@param seconds? number
----@return boolean alive  false when nothing is active any more
+---@return boolean alive  false if nothing is active any more
 function loop.step(seconds) end
 
----Makes `run` return at the end of this turn.
+---Makes `run` return at the end of this iteration.
 function loop.stop() end
 
----Is called with every error that a callback raises, with its traceback. Without one, it goes to stderr. Returns the one it replaces.
+---Sets the handler that receives every error raised by a callback, with its traceback. Without a handler, errors go to
+---stderr. Returns the previous handler.
 ---@param fn? fun(traceback: string)
 ---@return fun(traceback: string)?
 function loop.on_error(fn) end
 
----Gives an error to `on_error` as if a callback had raised it: for what catches errors that nobody else would see.
+---Passes an error to `on_error` as if a callback had raised it. Use it for caught errors that would otherwise go
+---unreported.
 ---@param traceback string
 function loop.report(traceback) end
 
----What is active now: timers, connections (until `on_close`), servers, hooks, signals; in no particular order. The `__name` of
----an object's metatable tells its kind. For finding what was left open.
+---Lists the active timers, connections (until `on_close`), servers, hooks and signals, in no particular order. The
+---`__name` in an object's metatable gives its type. Use it to find leaks.
 ---@return userdata[]
 function loop.handles() end
 
 ---@class lunode.timer
 local timer = {}
 
----Stops it; `again` starts it anew.
+---Stops the timer; `again` restarts it.
 function timer:close() end
 
----Starts the delay anew, with another one where given.
+---Restarts the timer, with a new delay if one is given.
 ---@param delay? number
 function timer:again(delay) end
 
----Whether it is still to fire.
+---Returns whether the timer is still pending.
 ---@return boolean
 function timer:is_active() end
 
 ---@class lunode.hook
 local hook = {}
 
----Is not called any more.
+---Removes the hook.
 function hook:close() end
 
 ---@class lunode.signal
 local signal = {}
 
----Is not called any more.
+---Removes the hook.
 function signal:close() end
 
 -- ---------------------------------------------------------------- lunode.tcp_client, lunode.tcp_server
@@ -125,101 +128,121 @@ function signal:close() end
 ---@field data any  for the script's own use
 local conn = {}
 
----Queues bytes; they leave at the end of this turn, in order.
----@param data string|string[]  a list holds strings only, and is queued whole or not at all
----@return boolean? room  false once the queue is above the high watermark (`on_writable` tells when it is below the low one again)
----@return string? err, lunode.code? code  nil, "…", "ENOBUFS": past the hard cap, nothing was queued and the connection closes; "EPIPE", "ENOTCONN": closed or shut down
+---Queues bytes, which are sent in order at the end of this loop iteration.
+---@param data string|string[]  a string, or a list of strings that is queued atomically
+---@return boolean? room  false if the queue is above the high watermark; `on_writable` is called when it falls below
+---  the low watermark
+---@return string? err, lunode.code? code  "ENOBUFS": the queue would exceed `cap`, so nothing was queued and the
+---  connection closes; "EPIPE", "ENOTCONN": the connection is shut down or closed
 function conn:write(data) end
 
----Sends what is queued, then closes; reads nothing more. `on_close` follows, never within this call. Where it is still
----connecting, that goes on first, unless nothing is queued.
+---Stops reading, sends the queued output, then closes. `on_close` is called later, never within this call. A pending
+---connect is completed first if output is queued.
 function conn:close() end
 
----Closes at once and drops what is queued.
+---Closes immediately and discards the queued output.
 function conn:abort() end
 
 ---As `abort`, but a TCP peer gets "ECONNRESET" instead of an orderly end. Use it if the end of the stream would look like the end of a message.
 function conn:reset() end
 
----Sends what is queued, then ends our sending side (FIN); the peer can go on sending.
+---Sends the queued output, then shuts down the sending side (FIN). The peer can continue to send.
 function conn:shutdown() end
 
----Stops reading, also within a batch of decoded messages: what has arrived is kept.
+---Stops reading, even within a batch of decoded messages. Input that has already arrived is kept.
 function conn:pause() end
 
 ---Reads again.
 function conn:resume() end
 
 ---@class lunode.conn_options
----@field low? integer   bytes: below it `on_writable` fires (default 64 KiB)
----@field high? integer  bytes: above it `write` returns false (default 1 MiB)
----@field cap? integer   bytes: past it `write` fails and the connection closes (default 64 MiB)
----@field shared_cap? integer  bytes: while the connections of its server together have more unsent, a write to one that has at least their average fails with "ENOMEM" and closes it (default 0: no limit)
+---@field low? integer  low watermark in bytes; `on_writable` is called below it (default 64 KiB)
+---@field high? integer  high watermark in bytes; `write` returns false above it (default 1 MiB)
+---@field cap? integer  hard limit in bytes; above it, `write` fails and the connection closes (default 64 MiB)
+---@field shared_cap? integer  limit in bytes on the total unsent output of the server's connections. Above it, a write
+---  to a connection with at least the average backlog fails with "ENOMEM" and closes that connection (default 0: no
+---  limit)
 ---@field nodelay? boolean  (default true)
----@field idle_timeout? number|false   seconds without a byte in either direction; then on_close hears "idle timeout …", "ETIMEDOUT" (default: none)
+---@field idle_timeout? number|false  seconds without traffic in either direction before the connection closes with
+---  "idle timeout …", "ETIMEDOUT" (default: none)
 ---@field read_timeout? number|false   seconds without a byte received, while reading is not paused (default: none)
----@field write_timeout? number|false  seconds in which the peer takes nothing of what is queued (default: none)
----@field keepalive? number|false|{idle: integer?, interval: integer?, count: integer?}  TCP keepalive: seconds of silence before the first probe, between probes (each up to 32767), and how many (up to 127; default: off)
----@field user_timeout? number|false  seconds that the peer's machine may leave unanswered what it was sent; then on_close hears "ETIMEDOUT". A peer that only reads slowly is let be, which TCP_USER_TIMEOUT does not (default: about 15 minutes, as the system has it)
----@field protocol? 2|3   of the replies that `on_message` returns and of `resp.reply` (default 2)
----@field authenticated? boolean  decoder "resp": false for Redis's limits before authentication, 10 arguments of 16 KiB (default true)
----@field short_messages? boolean  decoder "resp", with `names`: false: all commands go to `on_message`, with their names as they were sent (default true)
----@field max_args? integer  decoder "resp": arguments of one command (default 1,048,576)
----@field max_bulk? integer  decoder "resp": bytes of one argument (default 512 MiB)
----@field max_line? integer  decoder "line": bytes of one line, without its end (default 64 KiB)
----@field max_message? integer  other decoders: bytes of one message, at most 512 MiB (default 64 MiB; 64 KiB where the decoder is a function)
----@field max_values? integer  decoder "msgpack": values in one message, as small ones cost more memory than bytes (default 1,048,576)
+---@field write_timeout? number|false  seconds for which the peer may accept none of the queued output (default: none)
+---@field keepalive? number|false|{idle: integer?, interval: integer?, count: integer?}  TCP keepalive: idle seconds
+---  before the first probe, seconds between probes (each up to 32767), and the number of probes (up to 127; default:
+---  off)
+---@field user_timeout? number|false  seconds for which sent data may stay unacknowledged before the connection closes
+---  with "ETIMEDOUT". Unlike TCP_USER_TIMEOUT, this does not affect a peer that only reads slowly (default: the
+---  system's, about 15 minutes)
+---@field protocol? 2|3  RESP version of the replies that `on_message` returns and of `resp.reply` (default 2)
+---@field authenticated? boolean  decoder "resp": false applies Redis's limits for unauthenticated clients, 10 arguments
+---  of 16 KiB (default true)
+---@field short_messages? boolean  decoder "resp", with `names`: false passes all commands to `on_message`, with their
+---  names as sent (default true)
+---@field max_args? integer  decoder "resp": maximum number of arguments of a command (default 1,048,576)
+---@field max_bulk? integer  decoder "resp": maximum bytes of an argument (default 512 MiB)
+---@field max_line? integer  decoder "line": maximum bytes of a line, excluding its terminator (default 64 KiB)
+---@field max_message? integer  other decoders: maximum bytes of a message, up to 512 MiB (default 64 MiB; 64 KiB if the
+---  decoder is a function)
+---@field max_values? integer  decoder "msgpack": maximum number of values in a message, because small values need more
+---  memory than their encoded size (default 1,048,576)
 
----Changes options on the way: all of them, or none where one is wrong. Does nothing once closed.
+---Changes options of an open connection. If any option is invalid, none is changed. Does nothing after close.
 ---@param options lunode.conn_options
 function conn:set(options) end
 
----The other end's address. Unix sockets: "unix:/path" ("unix:" where it is bound to none) and port 0.
+---Returns the remote address. For Unix sockets: "unix:/path" ("unix:" if unbound) and port 0.
 ---@return string? host, integer|string port_or_message, lunode.code? code
 function conn:peer() end
 
----Our end's address, as `peer`.
+---Returns the local address, in the same form as `peer`.
 ---@return string? host, integer|string port_or_message, lunode.code? code
 function conn:sock() end
 
----Who is at the other end of a Unix socket, as the kernel knows it (SO_PEERCRED): who connected, or who listened.
----@return integer? pid  0: it is in a PID namespace that this process does not see
----@return integer|string uid, integer|lunode.code gid  or what went wrong: "EOPNOTSUPP" over TCP, "ENOTCONN"
+---Returns the credentials of the process at the other end of a Unix socket (SO_PEERCRED).
+---@return integer? pid  0 if the peer is in a PID namespace that this process cannot see
+---@return integer|string uid, integer|lunode.code gid  or the error: "EOPNOTSUPP" over TCP, "ENOTCONN"
 function conn:credentials() end
 
----`queued`: output not yet sent; `kept`: input that no message has consumed yet; `fd`: -1 while there is none.
+---Returns `queued` (output not yet sent), `kept` (input not yet consumed by a message) and `fd` (-1 if there is none).
 ---@return {bytes_read: integer, bytes_written: integer, queued: integer, kept: integer, fd: integer, state: "connecting"|"open"|"closing"|"closed"}
 function conn:stats() end
 
----Whether it is connected, and not closing.
+---Returns whether the connection is established and not closing.
 ---@return boolean
 function conn:is_open() end
 
----What TLS has agreed on; nil: the connection has none, or is not connected.
----@return {version: string, cipher: string, alpn: string?, peer: string?}?  `peer`: the subject of its certificate
+---Returns the negotiated TLS parameters, or nil if the connection is plaintext or not established.
+---@return {version: string, cipher: string, alpn: string?, peer: string?}?  `peer` is the subject of the peer's
+---  certificate
 function conn:tls() end
 
----TLS, from version 1.2 on, or from the `MinProtocol` of OpenSSL's configuration if that is higher. Files are in PEM
----format, and read once, until they change. A file that cannot be taken raises, as does an encrypted or mismatched key.
+---TLS options. The minimum version is 1.2, or the `MinProtocol` of OpenSSL's configuration if that is higher. Files are
+---in PEM format and are cached until they change. An unusable file, or an encrypted or mismatched key, raises an error.
 ---@class lunode.tls_options
----@field cert? string  path of the certificate to show, with those that lead to its authority. Servers need one
----@field key? string   path of its key (default: in `cert`)
----@field ca? string    path of the authorities to trust (default: the system's)
----@field verify? boolean|"optional"  whether the peer's certificate must be right. Clients: default true. Servers: default true where `ca` is given, else no client is asked for one; "optional": one that a client has
----@field server_name? string  clients: whom the certificate must be for (default: the host); "": whoever has one of `ca`
----@field plain? boolean  servers: clients that speak first, and no TLS, may come, too: for a change-over. Their `conn:tls()` is nil
----@field alpn? string[]  protocols, the best first. A client and a server that share none do not connect
+---@field cert? string  path of the certificate and its intermediate chain; required for servers
+---@field key? string  path of the private key (default: in `cert`)
+---@field ca? string  path of the trusted CA certificates (default: the system's)
+---@field verify? boolean|"optional"  whether to verify the peer's certificate. Clients: default true. Servers: default
+---  true if `ca` is given, otherwise no client certificate is requested; "optional" verifies a certificate only if the
+---  client sends one
+---@field server_name? string  clients: the name that the server's certificate must match (default: the host); ""
+---  accepts any certificate issued by `ca`
+---@field plain? boolean  servers: also accept plaintext clients that speak first, for enabling TLS without downtime.
+---  Their `conn:tls()` is nil
+---@field alpn? string[]  ALPN protocols in order of preference; the handshake fails if the two sides share none
 ---@field loaded? userdata  clients: the result of `tcp_client.load_tls`, used instead of `cert`, `key`, `ca`, `verify` and `alpn`
 
 ---Length-prefixed frames: the payload's length, then the payload.
 ---@class lunode.length
----@field length 1|2|4|8  bytes of the length
+---@field length 1|2|4|8  size of the length prefix in bytes
 ---@field endian? "big"|"little"  (default "big")
----@field max? integer  bytes of a payload, checked before any of it is kept (default: `max_message`, else 64 MiB)
+---@field max? integer  maximum payload size, checked before any of the payload is buffered (default: `max_message`, or
+---  else 64 MiB)
 
----How bytes become messages, and what `on_message` returns becomes bytes. A message is taken as soon as its last byte is there, however
----they were cut; what is not yet a whole message is kept (`stats().kept`), and at the end of the stream it is dropped: never given to
----`on_message`, and still to be seen in `on_end`. Input that a decoder refuses goes to `on_bad_message`; then the connection closes with EPROTO.
+---A decoder splits input into messages and encodes the values that `on_message` returns. A message is delivered as soon
+---as its last byte arrives, however the input was fragmented. An incomplete message is buffered (`stats().kept`); at
+---the end of the stream it is dropped without reaching `on_message`, but it is still visible in `on_end`. Input that
+---the decoder rejects goes to `on_bad_message`, and the connection then closes with EPROTO.
 ---
 ---* `"line"`: `(conn, line)`, ended by LF or CRLF, which are taken off. Returned: a string, which is written with "\n" behind it.
 ---* `{length = …}`: `(conn, payload)`. Returned: a string, which is written as a frame.
@@ -227,41 +250,58 @@ function conn:tls() end
 ---* `"resp"`: `(conn, name, arg, …)` for each command. Returned: the reply, nil included (see lunode.resp).
 ---* a function: `(conn, value)`. Returned: a string, which is written as it is.
 ---
----But for "resp", returning nothing, or nil, writes nothing.
+---Except with "resp", returning nothing or nil writes nothing.
 ---
----A function is called with all bytes that are kept, and the position where the next message begins. It returns the message (not nil)
----and the position behind it; or nil when more bytes are needed, and beside it, best, how many bytes the message takes in all: before
----they are there it is not asked again. Without that it is asked at each arrival, at the cost of a copy of what is kept: then keep
----`max_message` small. Or nil and a text: the bytes are malformed. What it raises goes to loop.on_error, and the connection closes with ECALLBACK.
+---A decoder function receives all buffered bytes and the position at which the next message starts. It returns the
+---message (not nil) and the position after it. If it needs more input, it returns nil and, preferably, the total size
+---of the message; it is then not called again until that many bytes have arrived. Without the size, it is called on
+---each arrival and the buffer is copied each time, so keep `max_message` small. For malformed input it returns nil and
+---an error message. An error that it raises goes to loop.on_error, and the connection closes with ECALLBACK.
 ---@alias lunode.decoder_function fun(bytes: string, position: integer): any, (integer|string)?
 
 ---@class lunode.conn_callbacks : lunode.conn_options
 ---@field on_read? fun(conn: lunode.conn, data: string)
----@field on_writable? fun(conn: lunode.conn)  the queue fell below the low watermark after `write` had returned false
----@field on_end? fun(conn: lunode.conn)  the peer shut down its sending side; without it the connection then closes by itself once its queue is sent
----@field on_close? fun(conn: lunode.conn, err: string?, code: lunode.code?)  always, exactly once, last; "ECALLBACK" after a callback raised
----@field decoder? "line"|"resp"|"msgpack"|lunode.length|lunode.decoder_function  bytes become messages, see lunode.decoder_function
----@field on_message? fun(conn: lunode.conn, ...): any  once for each message, in order; not while paused. What it returns is written, as the decoder has it; above the high watermark no more messages are taken until the queue is short again
----@field queue_replies? boolean  messages go on being taken while the peer does not read the replies, which queue up to `cap`: a peer may send everything before it reads (default false)
----@field on_long_message? fun(conn: lunode.conn, name: string, args: string[]): any  as on_message, for commands of more than 4096 words; without it the decoder refuses them
----@field on_short_message? fun(conn: lunode.conn, value: any, a: any, b: any, c: any): any  as on_message, for commands of up to three arguments whose name is bound in `names`, which gives the value
+---@field on_writable? fun(conn: lunode.conn)  called when the queue falls below the low watermark after `write`
+---  returned false
+---@field on_end? fun(conn: lunode.conn)  called when the peer shuts down its sending side; without this callback, the
+---  connection closes once its queue is sent
+---@field on_close? fun(conn: lunode.conn, err: string?, code: lunode.code?)  called exactly once, after all other
+---  callbacks; the code is "ECALLBACK" if a callback raised an error
+---@field decoder? "line"|"resp"|"msgpack"|lunode.length|lunode.decoder_function  splits the input into messages; see
+---  lunode.decoder_function
+---@field on_message? fun(conn: lunode.conn, ...): any  called for each message, in order, unless reading is paused. The
+---  decoder encodes and writes its return value. Above the high watermark, no messages are delivered until the queue
+---  has drained (backpressure)
+---@field queue_replies? boolean  keep delivering messages while the peer does not read the replies, which queue up to
+---  `cap`; for peers that send everything before they read (default false)
+---@field on_long_message? fun(conn: lunode.conn, name: string, args: string[]): any  like on_message, for commands of
+---  more than 4096 arguments; without it the decoder rejects them
+---@field on_short_message? fun(conn: lunode.conn, value: any, a: any, b: any, c: any): any  like on_message, for
+---  commands of up to three arguments whose name is bound in `names`; receives the bound value
 ---@field names? lunode.resp.names  decoder "resp"
----@field ahead? lunode.rows  with `names`: where the first arguments of commands that take views are keys. Those of commands that come together are fetched into the processor's cache together, and so are members of one collection
----@field on_error? fun(conn: lunode.conn, err: any): any  on_message raised `err` (a string comes with its traceback, another value as it is); what it returns is the reply, and the connection goes on. Without it, the connection closes with code ECALLBACK
----@field on_bad_message? fun(conn: lunode.conn, err: string)  the decoder refused the input; a last answer can be written here; then the connection closes with code EPROTO
+---@field ahead? lunode.rows  with `names`: the rows whose keys are the first arguments of commands that take views. The
+---  keys of pipelined commands, and the members of one collection, are prefetched into the CPU cache together
+---@field on_error? fun(conn: lunode.conn, err: any): any  called when on_message raises `err` (a string includes its
+---  traceback; other values are unchanged). Its return value is the reply, and the connection stays open. Without it,
+---  the connection closes with ECALLBACK
+---@field on_bad_message? fun(conn: lunode.conn, err: string)  called when the decoder rejects the input. It may write a
+---  final reply; the connection then closes with EPROTO
 
 ---@class lunode.tcp_client
 local tcp_client = {}
 
 ---@class lunode.client_options : lunode.conn_callbacks
----@field connect_timeout? number  seconds (default 5); with TLS, the handshake is within it
----@field tls? boolean|lunode.tls_options  true: the server's certificate must be of an authority that the system trusts (default false)
----@field on_connect? fun(conn: lunode.conn, err: string?, code: lunode.code?)  exactly once, never within `connect`; nil on success
+---@field connect_timeout? number  seconds, including the TLS handshake (default 5)
+---@field tls? boolean|lunode.tls_options  true verifies the server's certificate against the system's CAs (default
+---  false)
+---@field on_connect? fun(conn: lunode.conn, err: string?, code: lunode.code?)  called exactly once, never within
+---  `connect`; the error is nil on success
 
----Starts to connect and returns at once; every outcome reaches `on_connect`. A failed connect also reaches `on_close`.
----A name is looked up off the loop; its addresses are tried in turn, IPv6 and IPv4 by turns, each with a head start of
----250 ms, or until it fails (RFC 8305): the first to succeed is the connection. `connect_timeout` covers all of it.
----Names fail with "ENOTFOUND", "EAGAIN" (no name server answers), "EDNS" (it refuses), "ENOBUFS" (a thousand are waiting).
+---Starts connecting and returns immediately. `on_connect` receives the outcome, and a failed connect also calls
+---`on_close`. A name is resolved on another thread. Its addresses are tried in order, alternating IPv6 and IPv4; each
+---attempt starts 250 ms after the previous one, or when that fails (RFC 8305), and the first to succeed is used.
+---`connect_timeout` covers all of this. Name resolution fails with "ENOTFOUND", "EAGAIN" (no name server responds),
+---"EDNS" (the server refuses) or "ENOBUFS" (1,000 lookups are pending).
 ---@param host string  a name, numeric IPv4 or IPv6 ("fe80::1%eth0"), "localhost", "unix:/path" or "unix:@abstract"
 ---@param port? integer  not for Unix sockets
 ---@param options lunode.client_options
@@ -285,16 +325,17 @@ local tcp_server = {}
 
 ---@class lunode.server_options : lunode.conn_callbacks
 ---@field backlog? integer  (default 511)
----@field reuseport? boolean  SO_REUSEPORT: several processes may listen on one port (default false)
----@field ipv6_only? boolean  "::" takes no IPv4 (default false)
----@field mode? string  of a Unix socket's file, octal digits as in "0600" (default: what the umask leaves)
----@field max_connections? integer  past it, new connections wait in the backlog (default: no limit)
+---@field reuseport? boolean  SO_REUSEPORT: lets several processes listen on one port (default false)
+---@field ipv6_only? boolean  a listener on "::" does not accept IPv4 (default false)
+---@field mode? string  permissions of a Unix socket's file, in octal digits such as "0600" (default: set by the umask)
+---@field max_connections? integer  above this number, new connections wait in the backlog (default: no limit)
 ---@field tls? false|lunode.tls_options  clients have ten seconds for the handshake; `on_connect` is called after it (default false)
----@field spare_files? integer  descriptors that connections leave free for the rest of the process (an eighth of `ulimit -n`, where that is less); when no more are free, new connections wait in the backlog (default 16)
+---@field spare_files? integer  file descriptors that are reserved for the rest of the process, at most an eighth of
+---  `ulimit -n`; if only these are free, new connections wait in the backlog (default 16)
 ---@field on_connect? fun(conn: lunode.conn)
 
----A Unix socket's file is removed when the server closes. A stale one is replaced, one that a server listens on refused
----with "EADDRINUSE", one that is not a socket with "ENOTSOCK": it is never deleted.
+---Listens for connections. A Unix socket's file is removed when the server closes. A stale socket file is replaced. A
+---socket in use fails with "EADDRINUSE"; a file that is not a socket fails with "ENOTSOCK" and is never deleted.
 ---@param host string  numeric IPv4 or IPv6, "localhost" (its IPv4 address), "unix:/path" or "unix:@abstract"; other names are refused
 ---@param port? integer  0 lets the kernel choose; not for Unix sockets
 ---@param options lunode.server_options
@@ -305,37 +346,37 @@ function tcp_server.listen(host, port, options) end
 ---@class lunode.server
 local server = {}
 
----Stops listening. Its connections go on.
+---Stops listening. Existing connections stay open.
 function server:close() end
 
----Where it listens: the port, too, that the kernel has chosen.
+---Returns the listening address, including the port that the kernel chose.
 ---@return string? host, integer|string port_or_message, lunode.code? code
 function server:sock() end
 
----How many connections it has.
+---Returns the number of connections.
 ---@return integer count  open connections of this server
 function server:connections() end
 
----How much its connections have not sent yet, and how much of what they have read no message has consumed yet.
----@return integer bytes  as of the end of the last turn
+---Returns the total unsent output and the total unconsumed input of the server's connections.
+---@return integer bytes  as of the end of the last loop iteration
 function server:queued() end
 
----How much its connections have received and sent so far, those that have ended included.
+---Returns the bytes received and sent by all of the server's connections, including closed ones.
 ---@return integer received, integer sent  bytes
 function server:traffic() end
 
----Other certificates for those who connect from now on: the files are read again where they have changed.
+---Changes the TLS options for new connections. Files that have changed are read again.
 ---@param tls false|lunode.tls_options
 function server:set_tls(tls) end
 
----A gate for what its connections send, where a reply answers for something that is not safe yet: what they have queued
----in this turn of the loop and what they queue after it leaves only once `release` was called with this mark, or a higher one. What
----was queued in turns before is as it was. Also a connection that closes sends what it holds first. To be called before
----the turn ends: in `loop.before_sleep` at the latest.
----@param mark integer  not negative; a lower one than before changes nothing
+---Holds back output, for replies that must wait until a write is durable. Output that the server's connections queue in
+---this loop iteration or later is sent only after `release` is called with this mark or a higher one. Output from
+---earlier iterations is unaffected, and a closing connection still sends its held output first. Call it before the
+---iteration ends, at the latest in `loop.before_sleep`.
+---@param mark integer  non-negative; a mark below the previous one has no effect
 function server:hold(mark) end
 
----Lets go what waits for this mark, or for a lower one.
+---Sends the output that is held for this mark or a lower one.
 ---@param mark integer
 function server:release(mark) end
 
@@ -381,16 +422,16 @@ function udp_socket:close() end
 
 -- ---------------------------------------------------------------- lunode.decoder
 
----The decoders of connections without a socket: pure functions of bytes, for scripts that get their bytes elsewhere, and for
----the simulator, whose connections so decode exactly as real ones.
+---The connection decoders without a socket, for scripts that get their input elsewhere. The simulator uses them, so its
+---connections decode exactly as real ones do.
 ---@class lunode.decoder_module
 local decoder = {}
 
 ---@class lunode.decoder_options
----@field decoder "line"|"resp"|"msgpack"|lunode.length|lunode.decoder_function  what the bytes mean
----@field long_messages? boolean  decoder "resp": take commands of more than 4096 words (default false: refuse them)
----@field names? lunode.resp.names  decoder "resp": commands that are bound there come as "short" messages
----@field short_messages? boolean  as the option of a connection; so are those that follow
+---@field decoder "line"|"resp"|"msgpack"|lunode.length|lunode.decoder_function  the wire format
+---@field long_messages? boolean  decoder "resp": accept commands of more than 4096 arguments (default false)
+---@field names? lunode.resp.names  decoder "resp": commands that are bound in it are returned as "short" messages
+---@field short_messages? boolean  this and the following fields are the same as the connection options
 ---@field protocol? 2|3
 ---@field authenticated? boolean
 ---@field max_args? integer
@@ -403,39 +444,43 @@ local decoder = {}
 ---@return lunode.decoder_object
 function decoder.new(options) end
 
----Whether a connection's option is one that the decoders know (`decoder` and those behind it in lunode.decoder_options), and
----whether it may have that value.
+---Checks whether a connection option belongs to the decoders (`decoder` and the fields after it in
+---lunode.decoder_options), and whether the value is valid.
 ---@param key string
 ---@param value any
----@return boolean? known  false: none of theirs; nil: theirs, but the value is wrong
+---@return boolean? known  false if it is not a decoder option; nil if it is one but the value is invalid
 ---@return string? err
 function decoder.check(key, value) end
 
 ---@class lunode.decoder_object
 local decoder_object = {}
 
----Bytes have arrived: they join those that are kept.
+---Appends input to the decoder's buffer.
 ---@param bytes string
 function decoder_object:feed(bytes) end
 
----Takes the next message from the bytes that are kept. What a decoder function raises goes through; then it cannot be asked again.
----@return "message"|"long"|"short"|nil kind  "long": name and list of a long command; "short": as on_short_message gets it, its views end with the next call of `next` or `feed`; nil: more bytes are needed, or they are refused
----@return any ...  the values, as `on_message` gets them; where they are refused: why
+---Removes and returns the next message from the buffer. An error raised by a decoder function propagates, after which
+---the decoder cannot be used.
+---@return "message"|"long"|"short"|nil kind  "long": the name and argument list of a long command; "short": the values
+---  that on_short_message receives, whose views are valid until the next `next` or `feed`; nil: more input is needed,
+---  or the input was rejected
+---@return any ...  the values that `on_message` receives, or the reason why the input was rejected
 function decoder_object:next() end
 
----What is written for the value that `on_message` returned. Raises where the protocol has none for it.
+---Encodes a value as a connection encodes the result of `on_message`. Raises an error if the protocol cannot represent
+---it.
 ---@param value any
----@return string? bytes  nothing where nothing is to be written
+---@return string? bytes  nothing if there is no output
 function decoder_object:encode(value) end
 
----Changes limits and protocol: all of them, or none where one is wrong.
+---Changes the limits and the protocol. If any option is invalid, none is changed.
 ---@param options lunode.decoder_options  without `decoder` and `long_messages`
 function decoder_object:set(options) end
 
----@return integer bytes  that no message has consumed yet
+---@return integer bytes  buffered bytes that no message has consumed yet
 function decoder_object:kept() end
 
----Frees it. A decoder that is a function, and refers to its object, is not collected before.
+---Frees the decoder. If a decoder function refers to this object, the object is not collected until it is closed.
 function decoder_object:close() end
 
 -- ---------------------------------------------------------------- lunode.resp
@@ -556,7 +601,7 @@ function resp.command(...) end
 ---@param position? integer
 ---@return any value  nil when more bytes are needed
 ---@return integer|string next_or_message  where the next reply starts, or what is wrong with this one (then value is nil)
----@return lunode.code? code  "EPROTO" where the bytes are malformed
+---@return lunode.code? code  "EPROTO" if the input is malformed
 function resp.decode(bytes, position) end
 
 ---The bytes of one reply at `position` (default 1), as they are: for one that is passed on. A decoder function.
@@ -568,29 +613,31 @@ function resp.split(bytes, position) end
 
 -- ---------------------------------------------------------------- lunode.msgpack
 
----MessagePack. Lua values are encoded in the shortest format: a string as str, an integer as int, a float as float (32 bits where
----nothing gets lost; there is one NaN), nil and `null` as nil, a boolean as such. A table whose keys are 1 … n is an array, an empty one,
----too; every other is a map, whose pairs are in the order of the bytes of their encoded keys, so that equal tables give equal bytes.
----Metatables other than the tags below are not looked at. Arrays and maps nest at most 32 deep.
+---MessagePack. Lua values are encoded in the shortest format: a string as str, an integer as int, a float as float (32
+---bits if that is lossless; all NaNs are encoded alike), nil and `null` as nil, and a boolean as bool. A table with the
+---keys 1 … n, or an empty table, is an array. Any other table is a map, sorted by the bytes of its encoded keys, so
+---equal tables have equal encodings. Metatables other than the tags below are ignored. Arrays and maps nest at most 32
+---deep.
 ---@class lunode.msgpack
----@field null userdata  nil inside of arrays and maps, and what nil is decoded to
+---@field null userdata  represents nil in arrays and maps; nil is decoded to it
 local msgpack = {}
 
----A string of bytes that encodes as bin. `tostring(bin)` and `bin.data` give it back.
+---A byte string that is encoded as bin. `tostring(bin)` and `bin.data` return the bytes.
 ---@class lunode.msgpack.bin
 ---@field data string
 
 ---@class lunode.msgpack.ext
----@field type integer  -128 … 127; those below 0 are MessagePack's own (-1: timestamp)
+---@field type integer  -128 … 127; negative types are reserved by MessagePack (-1: timestamp)
 ---@field data string
 
----Tags the table, and returns it, to be an array: of `#table` values, or of `table.n` where that is an integer, as `table.pack` has it (then holes are nil).
+---Tags the table as an array and returns it. Its length is `#table`, or `table.n` if that is an integer, as
+---`table.pack` sets it; holes are then encoded as nil.
 ---@generic T: table
 ---@param table T
 ---@return T table
 function msgpack.array(table) end
 
----Tags the table, and returns it, to be a map, whatever its keys.
+---Tags the table as a map, whatever its keys are, and returns it.
 ---@generic T: table
 ---@param table T
 ---@return T table
@@ -605,101 +652,105 @@ function msgpack.bin(data) end
 ---@return lunode.msgpack.ext
 function msgpack.ext(type, data) end
 
----Raises for what has no encoding: functions, other userdata, tables nested too deeply or inside of themselves, more than 1 GiB.
+---Encodes a value. Raises an error for functions, other userdata, cyclic or too deeply nested tables, and output above
+---1 GiB.
 ---@param value any
 ---@return string
 function msgpack.encode(value) end
 
----As `encode`, but gives up as soon as the value takes more than `max` bytes.
+---Like `encode`, but stops as soon as the output exceeds `max` bytes.
 ---@param max integer
 ---@param value any
 ---@return string? bytes
 ---@return string? err, lunode.code? code  "EMSGSIZE"
 function msgpack.encode_within(max, value) end
 
----Takes a decoded message apart if it is a valid MessagePack-RPC request whose arguments are all strings, numbers or booleans.
+---Unpacks a decoded message if it is a valid MessagePack-RPC request whose arguments are all strings, numbers or
+---booleans.
 ---@param message any
----@return integer? id  nothing: it is any other message
+---@return integer? id  nothing for any other message
 ---@return string? method
 ---@return any[]? params
 function msgpack.plain_request(message) end
 
----Encodes the value straight into the connection's queue; else as `conn:write(msgpack.encode(value))`.
+---Encodes the value directly into the connection's queue; otherwise like `conn:write(msgpack.encode(value))`.
 ---@param conn lunode.conn
 ---@param value any
----@param max? integer  bytes that the other side takes: a larger value is not written
+---@param max? integer  maximum size in bytes; a larger value is not written
 ---@return boolean? room
 ---@return string? err, lunode.code? code  "EMSGSIZE": larger than max
 function msgpack.write(conn, value, max) end
 
 ---@class lunode.msgpack.decode_options
----@field bin? boolean  true: bin as lunode.msgpack.bin; else as a string, like str
----@field max_message? integer  bytes of the value (default 64 MiB)
----@field max_values? integer   values in it (default 1,048,576)
+---@field bin? boolean  true decodes bin as lunode.msgpack.bin; otherwise it becomes a string, like str
+---@field max_message? integer  maximum size of the value in bytes (default 64 MiB)
+---@field max_values? integer  maximum number of nested values (default 1,048,576)
 
----Reads one value from `bytes` at `position` (default 1). Integers above 2^63 - 1 come as the nearest float; nil as `null`; ext as
----lunode.msgpack.ext. A map that would encode as an array (an empty one, say) comes with the tag of `msgpack.map`. Of equal keys the last counts.
+---Decodes one value from `bytes` at `position` (default 1). Integers above 2^63 - 1 become the nearest float, nil
+---becomes `null`, and ext becomes lunode.msgpack.ext. A map that would be encoded as an array, such as an empty one, is
+---tagged with `msgpack.map`. If a key is repeated, the last value wins.
 ---@param bytes string
 ---@param position? integer
 ---@param options? lunode.msgpack.decode_options
 ---@return any value  nil when more bytes are needed
----@return integer|string|nil next_or_message  where the next value starts, or what is wrong with this one (then value is nil)
----@return lunode.code? code  "EPROTO" where the bytes are malformed, or past a limit
+---@return integer|string|nil next_or_message  the position of the next value, or an error message if `value` is nil
+---@return lunode.code? code  "EPROTO" if the input is malformed or exceeds a limit
 function msgpack.decode(bytes, position, options) end
 
 -- ---------------------------------------------------------------- lunode.json
 
----JSON. A table whose keys are 1 … n is an array, an empty one, too; every other is an object, with its keys in the order of their bytes,
----so that equal tables give equal texts. Keys are strings, or integers, which become strings. Numbers keep their type and value: a float has
----a point or an exponent in the text, and as few digits as give it again. Null and the tags are lunode.msgpack's own, so what one of the two
----has decoded, the other can encode.
+---JSON. A table with the keys 1 … n, or an empty table, is an array. Any other table is an object with its keys sorted
+---bytewise, so equal tables have equal encodings. Keys must be strings or integers; integers become strings. Numbers
+---keep their type and value: a float is written with a decimal point or an exponent, and with the fewest digits that
+---round-trip. Null and the tags are shared with lunode.msgpack, so either module can encode what the other has decoded.
 ---@class lunode.json
----@field null userdata  nil inside of arrays and objects, and what null is decoded to
+---@field null userdata  represents nil in arrays and objects; null is decoded to it
 local json = {}
 
----Tags the table, and returns it, to be an array: see `msgpack.array`.
+---Tags the table as an array and returns it; see `msgpack.array`.
 ---@generic T: table
 ---@param table T
 ---@return T table
 function json.array(table) end
 
----Tags the table, and returns it, to be an object: `json.object {}` is `{}`.
+---Tags the table as an object and returns it: `json.object {}` is encoded as `{}`.
 ---@generic T: table
 ---@param table T
 ---@return T table
 function json.object(table) end
 
----Raises for what has no encoding: NaN, infinities, strings that are not UTF-8, functions, tables nested more than 100 deep or inside of
----themselves, more than 1 GiB.
+---Encodes a value. Raises an error for NaN, infinities, strings that are not UTF-8, functions, cyclic tables, nesting
+---deeper than 100, and output above 1 GiB.
 ---@param value any
----@param indent? string  spaces or tabs: a line for each value, for people (default: all in one line)
+---@param indent? string  spaces or tabs, for pretty-printing with one value per line (default: a single line)
 ---@return string
 function json.encode(value, indent) end
 
 ---@class lunode.json.decode_options
----@field max_bytes? integer  of the text (default 64 MiB)
----@field max_depth? integer  arrays and objects in each other (default 100, which is the most)
+---@field max_bytes? integer  maximum size of the input (default 64 MiB; never more than 4 GiB)
+---@field max_depth? integer  maximum nesting of arrays and objects (default 100, which is also the upper limit)
 
----Reads a text of one value. Null comes as `json.null`; a number without a point or an exponent as an integer, or as the nearest float where
----it does not fit 64 bits; every object with the tag of `json.object`; an escaped surrogate without its partner as U+FFFD. Of equal keys the
----last counts.
+---Decodes one JSON value. Null becomes `json.null`. A number without a decimal point or an exponent becomes an integer,
+---or the nearest float if it exceeds 64 bits. Objects are tagged with `json.object`. An unpaired escaped surrogate
+---becomes U+FFFD. If a key is repeated, the last value wins.
 ---@param text string
 ---@param options? lunode.json.decode_options
----@return any value  nil where the text is refused
----@return string? err, lunode.code? code  "EPROTO", with the line: malformed, or nested too deeply; "EMSGSIZE"
+---@return any value  nil if the input is rejected
+---@return string? err, lunode.code? code  "EPROTO", with the line number: malformed or nested too deeply; "EMSGSIZE":
+---  longer than `max_bytes`
 function json.decode(text, options) end
 
 -- ---------------------------------------------------------------- lunode.base64
 
----Bytes as text of 64 letters, and back (RFC 4648, section 4).
+---Base64 encoding and decoding (RFC 4648, section 4).
 ---@class lunode.base64
 local base64 = {}
 
 ---@param bytes string
----@return string text  with "=" at its end where it needs that
+---@return string text  padded with "="
 function base64.encode(bytes) end
 
----What is no letter of the alphabet is passed over.
+---Decodes base64, ignoring characters outside its alphabet.
 ---@param text string
 ---@return string bytes
 function base64.decode(text) end

@@ -154,7 +154,7 @@ static int probe_start_sampling(lua_State *L) {
     struct sigevent event = {.sigev_notify = SIGEV_THREAD_ID, .sigev_signo = SIGPROF};
     event.sigev_notify_thread_id = gettid();
     if (timer_create(CLOCK_THREAD_CPUTIME_ID, &event, &profile.timer) != 0)
-        return luaL_error(L, "cannot create a timer of processor time: %s", strerror(errno));
+        return luaL_error(L, "cannot create a CPU timer: %s", strerror(errno));
     profile.out = open_memstream(&profile.text, &profile.size);
     if (!profile.out) {
         (void)timer_delete(profile.timer);

@@ -37,7 +37,7 @@ static void push_resolver(lua_State *L) {
     lua_setmetatable(L, -2);
     int rc = ln_resolver_open(ln_lua_loop(L), &box->resolver);
     if (rc != LN_OK)
-        luaL_error(L, "cannot make the resolver: %s", ln_status_text(rc));
+        luaL_error(L, "cannot create the resolver: %s", ln_status_text(rc));
     lua_pushvalue(L, -1);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &resolver_key);
 }

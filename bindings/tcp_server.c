@@ -163,7 +163,7 @@ static int server_traffic(lua_State *L) {
 
 static uint64_t check_mark(lua_State *L) {
     lua_Integer mark = luaL_checkinteger(L, 2);
-    luaL_argcheck(L, mark >= 0, 2, "a mark is not negative");
+    luaL_argcheck(L, mark >= 0, 2, "a mark must not be negative");
     return (uint64_t)mark;
 }
 

@@ -64,7 +64,7 @@ static int raise_reason(lua_State *L) {
         lua_rawgetp(L, LUA_REGISTRYINDEX, &value_key);
     else {
         luaL_where(L, 0);
-        lua_pushfstring(L, "used more than %f s of processor time within one event", dog.seconds);
+        lua_pushfstring(L, "used more than %f s of CPU time within one event", dog.seconds);
         lua_concat(L, 2);
     }
     return lua_error(L);
@@ -91,8 +91,7 @@ static void give_up(void) {
     char text[256];
     int length = snprintf(
         text, sizeof text,
-        "lunode: %s: has spent %g times its budget of %g s inside of one C function, which nothing can "
-        "interrupt (a pattern?); the process ends\n",
+        "lunode: %s: spent %g times its budget of %g s in one C function, which cannot be interrupted (often a pattern match); exiting\n",
         dog.what ? dog.what : "?", (double)GRACE, dog.seconds);
     if (length > 0 && write(STDERR_FILENO, text, (size_t)length) < 0) {
         /* nobody reads it */
@@ -126,7 +125,7 @@ static void make_timer(lua_State *L) {
     sigemptyset(&action.sa_mask);
     if (sigaction(SIGVTALRM, &action, NULL) != 0 ||
         timer_create(CLOCK_THREAD_CPUTIME_ID, &event, &dog.timer) != 0)
-        luaL_error(L, "cannot make a timer of processor time: %s", strerror(errno));
+        luaL_error(L, "cannot create a CPU timer: %s", strerror(errno));
     dog.has_timer = true;
 }
 
@@ -210,7 +209,7 @@ static int watchdog_call(lua_State *L) {
     /* It may have returned in good order before the hook could raise: all the same. */
     lua_settop(L, 2);
     if (ended == BUDGET)
-        lua_pushfstring(L, "used more than %f s of processor time within one event", dog.seconds);
+        lua_pushfstring(L, "used more than %f s of CPU time within one event", dog.seconds);
     else
         lua_rawgetp(L, LUA_REGISTRYINDEX, &value_key);
     lua_pushstring(L, reasons[ended]);

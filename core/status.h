@@ -25,30 +25,30 @@ extern "C" {
     X(ECONNECT_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 8, "connect timeout: no address answered")    \
     X(EIDLE_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 9, "idle timeout: nothing was sent or received") \
     X(EREAD_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 10, "read timeout: nothing was received")        \
-    X(EWRITE_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 11, "write timeout: the peer took nothing")     \
+    X(EWRITE_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 11, "write timeout: the peer accepted no data") \
     X(ETRY_AGAIN, "EAGAIN", LN_STATUS_OWN - 12, "temporary failure in name resolution")            \
     X(EDNS, "EDNS", LN_STATUS_OWN - 13, "the name server failed")                                  \
     X(EBUSY_NAMES, "ENOBUFS", LN_STATUS_OWN - 14, "too many names are being looked up")            \
     X(ELOOKUP_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 15, "lookup timeout: no name server answered") \
     X(ENO_LOOKUP, "ENOTFOUND", LN_STATUS_OWN - 16,                                                 \
-      "listening looks no names up: it needs a numeric address, localhost or unix:/path")          \
+      "cannot listen on a host name: use a numeric address, localhost or unix:/path")              \
     X(EUNIX_LONG, "ENAMETOOLONG", LN_STATUS_OWN - 17,                                              \
       "the path of a Unix socket is too long: 107 bytes at most")                                  \
     X(EUNIX_EMPTY, "EINVAL", LN_STATUS_OWN - 18, "unix: needs a path, as in unix:/run/node.sock")  \
     X(EUNIX_LIVE, "EADDRINUSE", LN_STATUS_OWN - 19,                                                \
       "a server is listening on that socket already")                                              \
     X(EUNIX_FILE, "ENOTSOCK", LN_STATUS_OWN - 20,                                                  \
-      "there is a file that is not a socket; it is left as it is")                                 \
+      "the path exists and is not a socket; it was not removed")                                   \
     X(EUNIX_UNKNOWN, "EACCES", LN_STATUS_OWN - 21,                                                 \
-      "there is a socket that we have no permission to connect to; it is left as it is")           \
+      "the socket exists and we have no permission to connect to it; it was not removed")          \
     X(ETLS, "ETLS", LN_STATUS_OWN - 22, "the TLS handshake failed")                                \
     X(ETLS_PLAIN, "ETLS", LN_STATUS_OWN - 23, "the peer does not speak TLS")                       \
     X(ETLS_TRUST, "ETLS", LN_STATUS_OWN - 24,                                                      \
-      "the peer's certificate is of no authority that we trust: see tls.ca")                       \
+      "the peer's certificate is not issued by a trusted CA: see tls.ca")                          \
     X(ETLS_NAME, "ETLS", LN_STATUS_OWN - 25,                                                       \
       "the peer's certificate is for another name: see tls.server_name")                           \
     X(ETLS_TIME, "ETLS", LN_STATUS_OWN - 26,                                                       \
-      "the peer's certificate has expired, or begins later")                                       \
+      "the peer's certificate has expired or is not valid yet")                                    \
     X(ETLS_NONE, "ETLS", LN_STATUS_OWN - 27, "the peer has no certificate, and needs one")         \
     X(ETLS_REFUSED, "ETLS", LN_STATUS_OWN - 28,                                                    \
       "the peer does not accept our certificate, or asks for one: see tls.cert")                   \

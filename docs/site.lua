@@ -6,7 +6,10 @@ local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
 -- Modules that most scripts use come first in the reference.
 local FIRST = { "Conventions", "lunode.service", "lunode.tcp_server", "lunode.tcp_client", "lunode.task", "lunode.loop",
-  "lunode.rpc", "lunode.http", "lunode.sim" }
+  "lunode.rpc", "lunode.http", "lunode.sim", "lunode.test", "lunode.json", "lunode.msgpack", "lunode.kv" }
+-- Modules that mainly serve lunode's own scripts get a section of their own, at the end.
+local LOW_LEVEL = [[ batch bits budget edit file_io geo gzip hll http_parser lcs limit mac nearby probe program ranks
+  runner score script slot sorted stream supervisor watchdog ]]
 local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
 
 ---@param text string
@@ -129,11 +132,12 @@ local function publish(name, origin, text)
   end))
 end
 
-local sections = { Guides = {}, Concepts = CONCEPTS, Reference = {} }
+local sections = { Guides = {}, Concepts = CONCEPTS, Reference = {}, ["Low-level modules"] = {} }
 publish("index.md", "../README.md", sources["../README.md"])
 for _, chapter in ipairs(chapters) do
   publish(chapter.name, "reference.md", chapter.text)
-  table.insert(sections.Reference, chapter.name)
+  local is_low_level = LOW_LEVEL:find("%s" .. (chapter.title:match "^lunode%.([%w_]+)$" or "%-") .. "%s")
+  table.insert(sections[is_low_level and "Low-level modules" or "Reference"], chapter.name)
 end
 for _, name in ipairs(names) do
   if name ~= "reference.md" then
@@ -151,7 +155,7 @@ local config = {
   "theme: { name: readthedocs, highlightjs: false }", -- it would be loaded from another host
   "nav:", "  - Tutorial: index.md",
 }
-for _, title in ipairs { "Guides", "Concepts", "Reference" } do
+for _, title in ipairs { "Guides", "Concepts", "Reference", "Low-level modules" } do
   config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
 end
 write("mkdocs.yml", table.concat(config, "\n") .. "\n")

@@ -236,8 +236,8 @@ describe("a name", function()
     local server, err, code = tcp_server.listen("a-name.test", 80, {})
     assert.is_nil(server)
     assert.equal(
-      "cannot listen on a-name.test port 80: "
-        .. "listening looks no names up: it needs a numeric address, localhost or unix:/path",
+      "cannot listen on a-name.test port 80: cannot listen on a host name: use a numeric address, "
+        .. "localhost or unix:/path",
       err
     )
     assert.equal("ENOTFOUND", code)

@@ -9,6 +9,7 @@ describe("the manual", function()
     assert.same({ 0, "", "" }, { process.run { "lua5.4", "docs/site.lua", dir } })
     assert.matches("^# lunode.service\n.*service.define", tmp.read(dir .. "/pages/reference/lunode.service.md"))
     assert.matches("Reference: %[reference/conventions.md, reference/lunode.service.md", tmp.read(dir .. "/mkdocs.yml"))
+    assert.matches("lunode.task.md.*Low%-level modules: [^\n]*lunode.hll.md", tmp.read(dir .. "/mkdocs.yml"))
   end)
 
   it("is refused with the links that are broken", function()

@@ -270,7 +270,7 @@ describe("a Unix socket", function()
     local none, err, code = tcp_server.listen(host, nil, {})
     assert.is_nil(none)
     assert.equal(
-      ("cannot listen on %s: there is a file that is not a socket; it is left as it is"):format(host),
+      ("cannot listen on %s: the path exists and is not a socket; it was not removed"):format(host),
       err
     )
     assert.equal("ENOTSOCK", code)

@@ -13,7 +13,7 @@ describe("watchdog.call", function()
   local function assert_ended(fn)
     local ok, text, reason, where = watchdog.call("spec", traceback, fn)
     assert.is_false(ok)
-    assert.equal("used more than 0.02 s of processor time within one event", text)
+    assert.equal("used more than 0.02 s of CPU time within one event", text)
     assert.equal("budget", reason)
     assert.matches("^stack traceback:\n.*spec/watchdog_spec.lua:%d+", where)
     assert.is_nil((debug.gethook()))
@@ -167,8 +167,8 @@ describe("watchdog.call", function()
     ]])
     local code, _, err = lunode.run { "run", file }
     assert.equal(70, code)
-    assert.equal("lunode: node n1: has spent 10 times its budget of 0.01 s inside of one C function, which nothing can "
-      .. "interrupt (a pattern?); the process ends\n", err)
+    assert.equal("lunode: node n1: spent 10 times its budget of 0.01 s in one C function, "
+      .. "which cannot be interrupted (often a pattern match); exiting\n", err)
   end)
 end)
 

@@ -85,7 +85,7 @@ static int take_next(struct ln_log *log, uint64_t need, bool wait, uint64_t *cap
         *capacity = need;
         rc = ln_log_allocate(log->next_fd, need);
     }
-    return rc == LN_OK ? rc : ln_log_refuse(log, rc, "making a new segment of the log");
+    return rc == LN_OK ? rc : ln_log_refuse(log, rc, "creating a new log segment");
 }
 
 static void put_header(struct ln_log *log) {
@@ -173,7 +173,7 @@ int ln_log_append(struct ln_log *log, uint64_t term, uint8_t type, const char *p
     if (type > LN_LOG_MAX_TYPE)
         return ln_detail_set(&log->detail, -EINVAL, "the type of an entry is 0 … 127");
     if (term < log->facts.last_term)
-        return ln_detail_set(&log->detail, -EINVAL, "the term of an entry never goes back");
+        return ln_detail_set(&log->detail, -EINVAL, "the term of an entry must not decrease");
     int rc = ln_log_index_reserve(&log->index);
     if (rc != LN_OK)
         return ln_log_refuse(log, rc, "adding to the log");

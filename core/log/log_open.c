@@ -43,10 +43,10 @@ static int on_finding(void *arg, const struct ln_log_finding *f) {
 
 static int fail(struct recovery *r, int status, const char *doing) {
     if (status == LN_ECORRUPT)
-        return ln_detail_set(r->detail, status,
-                             "the log in %s is damaged: %s; nothing was changed, and `lunode "
-                             "check` tells more",
-                             r->log->dir, r->scan.damage);
+        return ln_detail_set(
+            r->detail, status,
+            "the log in %s is damaged: %s; nothing was changed; run `lunode check` for details",
+            r->log->dir, r->scan.damage);
     if (status == LN_EVERSION)
         return ln_detail_set(r->detail, status,
                              "the log in %s has a newer format than this lunode knows (%d); run a "

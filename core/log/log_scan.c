@@ -337,7 +337,7 @@ static int judge(struct ln_log_scan *s) {
     s->report.torn = s->why || s->garbage_end > s->end;
     if (s->report.torn)
         rc = tell(s, LN_LOG_FOUND_TORN, s->number, s->end,
-                  "an unfinished write; opening will cut it off");
+                  "an unfinished write; opening the log will truncate it");
     return rc == LN_OK ? tell_unused(s) : rc;
 }
 

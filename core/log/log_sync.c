@@ -26,10 +26,10 @@ int ln_log_fail(struct ln_log *log, int status, const char *doing) {
     if (log->status != LN_OK)
         return log->status;
     log->status = status;
-    (void)ln_detail_set(&log->detail, status,
-                        "%s in %s failed: %s; the log has ended, and what is on disk is what a "
-                        "new start will find",
-                        doing, log->dir, ln_status_text(status));
+    (void)ln_detail_set(
+        &log->detail, status,
+        "%s in %s failed: %s; the log is closed, and a restart recovers the entries that reached the disk",
+        doing, log->dir, ln_status_text(status));
     if (log->waiters && !log->closed)
         ln_loop_defer(log->loop, &log->complete_job, on_complete);
     return status;

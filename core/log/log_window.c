@@ -86,10 +86,10 @@ int ln_log_window_record(struct ln_log_window *w, uint64_t number, uint64_t offs
     if (zero)
         return set(out, LN_LOG_AT_END, NULL);
     if (size == 0)
-        return set(out, LN_LOG_AT_BAD, "this is no record");
+        return set(out, LN_LOG_AT_BAD, "invalid record");
     out->size = size;
     if (size > w->size - offset)
-        return set(out, LN_LOG_AT_BAD, "the record leads behind the end of the file");
+        return set(out, LN_LOG_AT_BAD, "the record extends past the end of the file");
     rc = ln_log_window_get(w, offset, size, &p, &have);
     if (rc != LN_OK)
         return rc;

@@ -98,7 +98,7 @@ static int fail(struct ln_detail *detail, const char *what, const char *file) {
     const char *reason = ERR_reason_error_string(ERR_peek_last_error());
     if (access(file, R_OK) != 0)
         reason = strerror(errno);
-    ln_detail_set(detail, -EINVAL, "cannot take the %s in %s: %s", what, file,
+    ln_detail_set(detail, -EINVAL, "cannot load the %s in %s: %s", what, file,
                   reason ? reason : "it is not in PEM format");
     ERR_clear_error();
     return -EINVAL;
@@ -126,7 +126,7 @@ static int take_key(SSL_CTX *ctx, const char *key, const char *cert, struct ln_d
     if (loaded && (!cert || SSL_CTX_check_private_key(ctx) == 1))
         return LN_OK;
     ERR_clear_error();
-    return ln_detail_set(detail, -EINVAL, "cannot take the key in %s: %s", key,
+    return ln_detail_set(detail, -EINVAL, "cannot load the key in %s: %s", key,
                          loaded ? "it does not match the certificate"
                                 : "it is encrypted; remove the passphrase with `openssl pkey`");
 }

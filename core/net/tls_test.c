@@ -139,10 +139,10 @@ static void files_that_cannot_be_taken_are_named(void **state) {
     struct ln_tls_options missing = {.server = true, .cert = "/no/such.pem"},
                           no_key = {.server = true, .cert = good, .key = "/dev/null"};
     assert_int_equal(ln_tls_open(&missing, &detail, &tls), -EINVAL);
-    assert_string_equal(detail.text, "cannot take the certificate in /no/such.pem: No such file or "
+    assert_string_equal(detail.text, "cannot load the certificate in /no/such.pem: No such file or "
                                      "directory");
     assert_int_equal(ln_tls_open(&no_key, &detail, &tls), -EINVAL);
-    assert_non_null(strstr(detail.text, "cannot take the key in /dev/null: "));
+    assert_non_null(strstr(detail.text, "cannot load the key in /dev/null: "));
 }
 
 #define TLS_TEST(f) cmocka_unit_test_setup_teardown(f, open_world, forget_contexts)

@@ -213,7 +213,8 @@ static int check_engine(const char *dir, const char *name, bool load, struct ln_
         return ln_detail_set(detail, -EINVAL,
                              "there is no engine %s; give leveldb, rocksdb or memory", name);
     if (!dir && ops != &ln_engine_memory)
-        return ln_detail_set(detail, -EINVAL, "only the engine memory goes without a directory");
+        return ln_detail_set(detail, -EINVAL,
+                             "only the memory engine can be used without a directory");
     return load && ops && ops->check ? ops->check(detail) : LN_OK;
 }
 
@@ -676,7 +677,7 @@ int ln_store_room(struct ln_store *s, struct ln_detail *detail) {
         rc = ln_detail_set(detail, s->full, "%s", s->failure.text);
     else if (ln_store_over_limit(s))
         rc = ln_detail_set(detail, -EAGAIN,
-                           "the flush is behind: %zu MiB of writes wait for the engine",
+                           "the flush is behind: %zu MiB of writes are waiting for the engine",
                            ln_store_memory(s) >> 20);
     s->no_room |= rc != LN_OK;
     return rc;

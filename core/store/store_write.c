@@ -333,7 +333,7 @@ static int first_mark(struct ln_write *w, uint32_t *number, struct ln_key *value
         *number = be32toh(*number);
         if (!parse_mark(value->data, row.vlen, mark))
             rc = ln_detail_set(&w->detail, LN_ECORRUPT,
-                               "the mark of a deleted range makes no sense");
+                               "the marker of a deleted range is malformed");
     }
     ops->iter_close(it);
     return rc;
@@ -494,7 +494,7 @@ static int read_mark(struct ln_overlay *rows, const struct ln_overlay_row *row,
                      struct ln_detail *detail) {
     struct mark mark;
     if (!parse_mark(row->value, row->vlen, &mark))
-        return ln_detail_set(detail, LN_ECORRUPT, "the mark of a deleted range makes no sense");
+        return ln_detail_set(detail, LN_ECORRUPT, "the marker of a deleted range is malformed");
     struct ln_overlay_row from = {.key = mark.from, .klen = mark.from_len};
     struct ln_overlay_row to = {.key = mark.to, .klen = mark.to_len};
     user_key(&from);

@@ -78,7 +78,7 @@ static bool clear_page(uintptr_t address) {
 }
 
 static void say(const char *path) {
-    static const char before[] = "lunode: the process ends, as this cannot be read: ";
+    static const char before[] = "lunode: exiting because this cannot be read: ";
     (void)!write(STDERR_FILENO, before, sizeof before - 1);
     (void)!write(STDERR_FILENO, path, strlen(path));
     (void)!write(STDERR_FILENO, "\n", 1);

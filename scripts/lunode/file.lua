@@ -11,13 +11,15 @@ local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil
 local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
 ---@class lunode.file.read_options
----@field max? integer  bytes of the longest file that is read (default 16 MiB)
----@field callback? fun(text: string?, err: string?, code: lunode.code?)  then the call returns at once
+---@field max? integer  maximum file size in bytes (default 16 MiB)
+---@field callback? fun(text: string?, err: string?, code: lunode.code?)  receives the outcome; the call then returns
+---  immediately
 
 ---@class lunode.file.write_options
 ---@field mode? string  octal digits, as in "0600" for a secret (default: the mode of the existing file; for a new
 ---  file, "0644" less the umask)
----@field callback? fun(ok: boolean?, err: string?, code: lunode.code?)  then the call returns at once
+---@field callback? fun(ok: boolean?, err: string?, code: lunode.code?)  receives the outcome; the call then returns
+---  immediately
 
 local function check_path(path, what)
   if type(path) ~= "string" or path == "" or path:find "%z" then
@@ -37,7 +39,7 @@ local function await(callback, fn)
   return done:wait()
 end
 
----Reads a file. Devices and pipes are refused, as they may have no end.
+---Reads a file. Devices and pipes are refused, because they may never end.
 ---@param path string
 ---@param given? lunode.file.read_options
 ---@return string? text
@@ -50,9 +52,9 @@ function M.read(path, given)
   end)
 end
 
----Puts a file in place of the one that is there, if any. It is on the disk when this returns; whatever happens before,
----the old one or the new one is there, whole. Symbolic links are followed; devices and pipes are refused. Reads and
----writes run in the order of the calls.
+---Creates or replaces a file atomically. The file is synced to disk when this returns; after a crash, either the old or
+---the new file is complete. Symbolic links are followed; devices and pipes are refused. Reads and writes run in the
+---order of the calls.
 ---@param path string
 ---@param text string
 ---@param given? lunode.file.write_options

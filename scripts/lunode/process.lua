@@ -21,19 +21,19 @@ local MOST_WAITING = 64 << 10 -- bytes of output that nobody has read yet: then 
 local MOST_ERRORS = 64 << 10  -- bytes of the standard error that are kept
 local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 
----The list part is the program and its arguments: no shell reads them. The program is found in PATH, which
+---The list part is the program and its arguments, which no shell interprets. The program is searched in PATH, which
 ---`env` can set.
 ---@class lunode.process.command
----@field dir? string          where it runs (default: where we do)
----@field env? table<string, string>  variables beside our own, or in their place
----@field input? string        what it can read (default: nothing)
----@field timeout? number      seconds until it is ended (default 60)
----@field max_output? integer  bytes of output that `run` takes (default 16 MiB)
+---@field dir? string  working directory (default: this process's)
+---@field env? table<string, string>  environment variables to add or override
+---@field input? string  standard input (default: empty)
+---@field timeout? number  seconds until the program is killed (default 60)
+---@field max_output? integer  maximum bytes of output for `run` (default 16 MiB)
 
 ---@class lunode.process.program
----@field code integer?    its exit code, once it has ended by itself
----@field signal string?   what has ended it: "TERM", "SEGV", …
----@field errors string    what it has written to the standard error, the first 64 KiB
+---@field code integer?  the exit code, once the program has exited
+---@field signal string?  the signal that terminated it: "TERM", "SEGV", …
+---@field errors string  the first 64 KiB of its standard error
 ---@field timed_out boolean
 ---@field private handle lunode.program.object
 ---@field private pieces string[]
@@ -133,7 +133,7 @@ end
 ---Starts a program.
 ---@param command lunode.process.command|string[]
 ---@return lunode.process.program? program
----@return string? err, lunode.code? code  "ENOENT": there is none of that name, "EACCES", …
+---@return string? err, lunode.code? code  "ENOENT" (no such program), "EACCES", …
 function M.start(command)
   if type(command) ~= "table" or type(command[1]) ~= "string" then
     error('process: expected a command, such as { "ls", "-l" }', 2)
@@ -173,7 +173,7 @@ function M.start(command)
   return self
 end
 
----Waits for the next piece of its output.
+---Waits for the next chunk of the program's output.
 ---@return string? piece  nil at its end
 function methods:read()
   while self.first > self.last do
@@ -192,17 +192,17 @@ function methods:read()
   return piece
 end
 
----The pieces of its output as they come: `for piece in program:chunks() do`.
+---Iterates over the program's output: `for piece in program:chunks() do`.
 ---@return fun(program: lunode.process.program): string?
 ---@return lunode.process.program
 function methods:chunks()
   return self.read, self
 end
 
----Waits until it has ended, and all that it has started and that writes to its output. What is not read holds it up.
----The wait ends at most 2 s after its timeout.
----@return integer? code  nil where a signal has ended it
----@return string? err, lunode.code? reason  "ETIMEDOUT": its time was over; "EINTR": another signal
+---Waits until the program, and every descendant that writes to its output, has exited. Unread output blocks the
+---program. The wait ends at most 2 s after the program's timeout.
+---@return integer? code  nil if a signal terminated the program
+---@return string? err, lunode.code? reason  "ETIMEDOUT": the timeout expired; "EINTR": another signal terminated it
 function methods:wait()
   self.ended:wait()
   if self.timed_out then
@@ -213,7 +213,7 @@ function methods:wait()
   return self.code
 end
 
----Sends a signal to it, and to all that it has started.
+---Sends a signal to the program and its descendants.
 ---@param signal? "TERM"|"KILL"|"INT"|"HUP"|"USR1"|"USR2"  (default "TERM")
 function methods:kill(signal)
   self.handle:kill(signal)
@@ -225,10 +225,10 @@ function metatable:__close()
   end
 end
 
----Runs a program to its end.
+---Runs a program to completion.
 ---@param command lunode.process.command|string[]
 ---@return { code: integer, output: string, errors: string }? result  whatever its exit code
----@return string? err, lunode.code? code  "ENOENT", "ETIMEDOUT", "EINTR": a signal has ended it, "EMSGSIZE"
+---@return string? err, lunode.code? code  "ENOENT", "ETIMEDOUT", "EINTR" (terminated by a signal), "EMSGSIZE"
 function M.run(command)
   local running <close>, err, code = M.start(command)
   if not running then

@@ -7,28 +7,29 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
----What a service is: operations that write, operations that read, and timers.
+---A service definition: write operations, read operations and timers.
 ---@class lunode.service.definition
----@field name string       members of services with other names are refused
----@field version? integer  of the rows, 1 … 255 (default 1): where it is raised, `migrate` runs
----@field migrate? fun(ctx: lunode.service.context, from: integer)  makes of the rows of version `from` what this one
----  expects: once, on the leader, before anything else of this version runs
+---@field name string  the service's name; members of a service with another name are refused
+---@field version? integer  schema version of the rows, 1 … 255 (default 1); raising it runs `migrate`
+---@field migrate? fun(ctx: lunode.service.context, from: integer)  converts the rows from version `from`. It runs once,
+---  on the leader, before any other code of this version
 ---@field migrate_row? fun(key: string, value: any, from: integer, shard_key: string?): any  converts one row of version
----  `from`, in the background and when it is read. Returns the new value, or changes `value` in place. It may get
----  a row several times and on any member, so it must depend on its arguments alone. It needs a raised `version`
+---  `from`, in the background and when the row is read. Returns the new value, or changes `value` in place. It may
+---  receive a row several times and on any member, so it must be a pure function. It requires a raised `version`
 ---@field serve? fun(node: lunode.service.node)  runs as a task on each member, and opens listeners. What it opens is
 ---  closed when the code is replaced or the member stops
----@field write? table<string, fun(ctx: lunode.service.context, ...): any>  run on the leader, which logs their writes.
----  What one returns is its result; where it raises, or returns nil and a message, nothing of what it wrote is kept,
----  and its caller gets the error
----@field read? table<string, fun(ctx: lunode.service.context, ...): any>   run on the member that is asked
----@field timers? table<string, number>  seconds between two runs of an operation that writes, without arguments: once
----  for the whole cluster
----@field effects? table<string, fun(id: string, ...): any>  what `ctx:effect` queues: they run on the leader as tasks,
----  and may do I/O. One that raises, or returns nil and an error, is retried with the same id
----@field frees? string[]   operations among `write` that free space: they are taken, too, while a disk is full
----@field keys? table<string, integer|integer[]>  which arguments of an operation are keys, as in `{ enqueue = 1 }`:
----  what users may do is asked of these, too
+---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  operations that run on the leader, which
+---  replicates their writes. The return value is the result. If an operation raises an error, or returns nil and a
+---  message, its writes are rolled back and the caller receives the error
+---@field read? table<string, fun(ctx: lunode.service.context, ...): any>  read-only operations, which run on the member
+---  that receives the call
+---@field timers? table<string, number>  interval in seconds for each write operation that runs periodically, without
+---  arguments, once for the whole cluster
+---@field effects? table<string, fun(id: string, ...): any>  functions that `ctx:effect` queues. They run on the leader
+---  as tasks and may do I/O. One that raises an error, or returns nil and an error, is retried with the same id
+---@field frees? string[]  write operations that free space, and are therefore accepted while a disk is full
+---@field keys? table<string, integer|integer[]>  the positions of each operation's key arguments, such as `{ enqueue =
+---  1 }`; ACL key patterns are checked against them
 ---@field sharded? boolean  stores the rows by shard key, so that they can be distributed over several Raft groups
 ---  (--topology). An operation sees only the rows of its own key
 ---@field spread? boolean  older name of `sharded`, and the only one that release 0.1.0 accepts
@@ -37,11 +38,12 @@ local M = {}
 ---  with the member's own
 ---@field figures? fun(ctx: lunode.service.context): table<string, number>  older name of `metrics`, and the only one
 ---  that release 0.1.0 accepts
----@field panels? string[]  operations among `read` whose results are tables on the page of `--http`: they are called
----  without arguments, and return a list of records, or names with values
----@field check? fun(ctx: lunode.service.context): string[]?  what is wrong with its rows, for `lunode check`
+---@field panels? string[]  read operations whose results are shown as tables on the status page (`--http`). They are
+---  called without arguments, and return a list of records or a map of names to values
+---@field check? fun(ctx: lunode.service.context): string[]?  returns the problems that it finds in the rows, for
+---  `lunode check`
 
----A service that was defined.
+---The result of `service.define`.
 ---@class lunode.service
 ---@field name string
 ---@field version integer
@@ -189,7 +191,7 @@ local function union(write, read)
   return names
 end
 
----Defines a service: what a script returns for `lunode run`.
+---Defines a service. A script returns the result to be run by `lunode run`.
 ---@param definition lunode.service.definition
 ---@return lunode.service
 function M.define(definition)
@@ -227,7 +229,7 @@ function M.is_service(value)
   return getmetatable(value) == metatable
 end
 
----Starts a member in this process: what `lunode run` does with its options.
+---Starts a member in this process, as `lunode run` does.
 ---@param file string  the script that returns the service
 ---@param options lunode.service.options
 ---@return lunode.service.member? member
@@ -239,31 +241,31 @@ function M.start(file, options)
   return member.start(require("lunode.service.code").reader(file), options)
 end
 
----A client. Any member answers it, and it goes on with another one when that is lost.
----@param addresses string[]  "HOST:PORT" of some members, or of all
+---Creates a client. It can use any member, and fails over to another one if the connection is lost.
+---@param addresses string[]  "HOST:PORT" of some or all members
 ---@param options? lunode.service.client_options
 ---@return lunode.service.client
 M.connect = client.connect
 
----A client of several clusters, of which each has its share of the keys: an operation goes where its first argument
----belongs.
----@param clusters table<string, string[]>  names, which stay with their data, and addresses of members
+---Creates a client that shards keys over several independent clusters. An operation's first argument selects the
+---cluster.
+---@param clusters table<string, string[]>  member addresses by cluster name; a name must stay with its data
 ---@param options? lunode.service.client_options
 ---@return lunode.service.shards
 function M.shards(clusters, options)
   return require("lunode.service.shards").connect(clusters, options)
 end
 
----Starts a cluster of a service in a simulated world, for specs: nodes that run the script as it is.
+---Starts a cluster of the service in a deterministic simulation, for specs. The nodes run the unmodified script.
 ---@param world lunode.sim.world
 ---@param file string  the script
----@param members? integer|string[]|table<string, integer>  how many, n1, n2, …, or their names (default 3); or how many
----  each of many groups has, as in { g1 = 3, g2 = 3 }: g1-1, g1-2, …
+---@param members? integer|string[]|table<string, integer>  the number of members (named n1, n2, …; default 3), their
+---  names, or the size of each group, such as { g1 = 3, g2 = 3 } (named g1-1, g1-2, …)
 ---@param options? { limits: lunode.service.limits?, idempotency_window: number?, election_timeout: number? }  as for
 ---  `service.start` and its `cluster`. A longer election timeout means fewer heartbeats, so idle time is cheaper
 ---@return string[] addresses  for `service.connect`, in a node of the same world
----@return table<string, string> files  each member's text of the script: what is put there, it reads when it starts
----@return lunode.service.simulated_groups? groups  has slots moved: groups:order("add-group", "g1")
+---@return table<string, string> files  each member's copy of the script; a member reads a replaced copy when it starts
+---@return lunode.service.simulated_groups? groups  controls slot migration: groups:order("add-group", "g1")
 function M.simulate(world, file, members, options)
   return require("lunode.service.simulated").start(world, file, members, options)
 end

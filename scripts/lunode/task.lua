@@ -31,8 +31,8 @@ local ENDED = { done = true, failed = true, cancelled = true }
 
 -- ---------------------------------------------------------------- starting and waiting
 
----Starts fn(…) as a task, in the next turn of the loop. It inherits no deadline: what outlives the block that started
----it has a life of its own. `local t <close> = task.spawn(…)` cancels it at the end of the block.
+---Starts fn(…) as a task in the next loop iteration. The task inherits no deadline, because it may outlive the block
+---that started it. `local t <close> = task.spawn(…)` cancels it at the end of the block.
 ---@param fn fun(...): ...
 ---@param ... any
 ---@return lunode.task
@@ -46,12 +46,12 @@ function M.current()
   return scheduler.current()
 end
 
----Lets the loop and the other tasks go first.
+---Lets the event loop and other tasks run before this task continues.
 function M.yield()
   scheduler.yield(waiter "task.yield")
 end
 
----@param seconds number  math.huge: until cancelled
+---@param seconds number  math.huge sleeps until the task is cancelled
 function M.sleep(seconds)
   check_seconds(seconds, "task.sleep")
   local task = waiter "task.sleep"
@@ -61,8 +61,8 @@ end
 
 -- ---------------------------------------------------------------- deadlines
 
----Calls fn(…) in this task. When the time is over, the wait it is in raises, or its next one; that unwinds fn, and
----with_timeout returns. What fn returns in spite of that is returned. An error of fn's goes through.
+---Calls fn(…) in this task with a timeout. When it expires, the current or next wait raises an error that unwinds fn,
+---and with_timeout returns. If fn returns anyway, its results are returned. Errors raised by fn propagate.
 ---@param seconds number
 ---@param fn fun(...): ...
 ---@param ... any
@@ -74,8 +74,8 @@ function M.with_timeout(seconds, fn, ...)
   return scope.call(task, loop.clock() + seconds, false, fn, ...)
 end
 
----As with_timeout, until a moment: for deadlines that are handed on, to another task or over the network.
----@param at number?  as loop.now() counts; nil: no deadline of its own
+---Like with_timeout, but with an absolute deadline, which can be passed to another task or over the network.
+---@param at number?  a time on the clock of loop.now(); nil adds no deadline
 ---@param fn fun(...): ...
 ---@param ... any
 ---@return any ...
@@ -88,8 +88,8 @@ function M.with_deadline(at, fn, ...)
   return scope.call(task, at or math.huge, false, fn, ...)
 end
 
----Calls fn(…) where neither a cancellation nor a deadline from outside cuts its waits short, for so many seconds at
----most: for cleaning up that has to wait. What was held off is raised at the next wait after it.
+---Calls fn(…) shielded from cancellation and outer deadlines for at most `seconds`; use it for cleanup that has to
+---wait. A deferred interrupt is raised at the next wait after fn returns.
 ---@param seconds number
 ---@param fn fun(...): ...
 ---@param ... any
@@ -101,7 +101,7 @@ function M.shield(seconds, fn, ...)
   return scope.call(task, loop.clock() + seconds, true, fn, ...)
 end
 
----When the waits of this task end at the latest, as loop.now() counts.
+---Returns this task's current deadline, on the clock of loop.now().
 ---@return number? at  nil: no deadline
 function M.deadline()
   local task = scheduler.current()
@@ -109,7 +109,8 @@ function M.deadline()
   return at and at < math.huge and at or nil
 end
 
----Whether an error that pcall caught is not one, but a cancellation or a deadline on its way out: pass it on.
+---Returns whether an error that pcall caught is a cancellation or an expired deadline. Such errors must be raised
+---again.
 ---@param err any
 ---@return boolean
 function M.is_interrupt(err)
@@ -129,10 +130,10 @@ local function outcome(task)
   return table.unpack(task.values, 1, task.values.n)
 end
 
----Waits for the task's end. Where it failed, raises its error: a string comes with the traceback of the task, any
----other value as it is.
+---Waits for the task to finish. If it failed, raises its error: a string includes the task's traceback, and other
+---values are unchanged.
 ---@param seconds? number
----@return any ...  its results; nil, "…", "ECANCELED" where it was cancelled; nil, "timed out", "ETIMEDOUT"
+---@return any ...  the task's results; nil, "…", "ECANCELED" if it was cancelled; nil, "timed out", "ETIMEDOUT"
 function methods:join(seconds)
   if seconds then
     check_seconds(seconds, "task:join")
@@ -153,9 +154,9 @@ function methods:join(seconds)
   return outcome(self)
 end
 
----Interrupts the task: its wait raises, or its next one, and every further one. One that has not started never will.
+---Cancels the task: its current wait and every later one raise an error. A task that has not started never runs.
 ---@param reason? string
----@return boolean  false where it has ended already
+---@return boolean  false if the task has already finished
 function methods:cancel(reason)
   if ENDED[self.state] then
     return false
@@ -173,8 +174,8 @@ function methods:status()
   return self.state
 end
 
----Where it failed, where it waits.
----@return string? traceback  nil where it has ended well
+---Returns the stack trace at which the task failed or is waiting.
+---@return string? traceback  nil if the task finished successfully
 function methods:traceback()
   if self.state == "failed" then
     return scheduler.failure_text(self)
@@ -251,11 +252,12 @@ local function wake_with_index(node)
   scheduler.wake(node.task, node.index)
 end
 
----Waits for the first of several tasks or events to end; of those that have ended already, the first in the list.
+---Waits for the first of several tasks or events to finish. If some have already finished, selects the first of those
+---in the list.
 ---@param objects (lunode.task|lunode.task.event)[]
 ---@param seconds? number
 ---@return integer? index  nil, "timed out", "ETIMEDOUT"
----@return any ...  what join or wait returns of it, or raises
+---@return any ...  the results of its `join` or `wait`, whose error is raised
 function M.wait_any(objects, seconds)
   check_objects(objects, "task.wait_any")
   if seconds then
@@ -283,10 +285,11 @@ local function wake_after_last(node, object)
   end
 end
 
----Waits for all of several tasks or events. Raises the error of the first that fails, at once; the others go on.
+---Waits for all of several tasks or events. Raises the error of the first one that fails immediately; the others keep
+---running.
 ---@param objects (lunode.task|lunode.task.event)[]
 ---@param seconds? number
----@return table[]? results  what join or wait returns of each, as table.pack packs it
+---@return table[]? results  the results of each one's `join` or `wait`, packed by table.pack
 ---@return string? err, lunode.code? code  nil, "timed out", "ETIMEDOUT"
 function M.wait_all(objects, seconds)
   check_objects(objects, "task.wait_all")
@@ -318,10 +321,11 @@ end
 
 -- ---------------------------------------------------------------- from outside of tasks
 
----Runs the loop until main(…), as a task, has ended: for scripts and prompts, outside of tasks and callbacks.
+---Runs main(…) as a task, and the event loop until it has finished. For scripts and prompts; it cannot be called in a
+---task or callback.
 ---@param main fun(...): ...
 ---@param ... any
----@return any ...  what join returns or raises
+---@return any ...  the results of main, whose error is raised
 function M.run(main, ...)
   check_function(main, "task.run")
   local current = scheduler.current()

@@ -154,7 +154,7 @@ describe("lunode kv, as a member of a cluster", function()
     { 2, '--id: "a b" is not acceptable', "--id=a b", "--cluster-listen=127.0.0.1:1" },
     { 2, "--cluster-listen 0.0.0.0:1 is reachable from other machines, so the members need a secret", "--id=n1",
       "--cluster-listen=0.0.0.0:1" },
-    { 2, "--cluster-secret: a secret has at least 16 bytes", "--id=n1", "--cluster-listen=127.0.0.1:1",
+    { 2, "--cluster-secret: a secret must have at least 16 bytes", "--id=n1", "--cluster-listen=127.0.0.1:1",
       "--cluster-secret=short" },
     { 2, "--heartbeat-interval 200 is too long for an --election-timeout of 300: give at most 100", "--id=n1",
       "--cluster-listen=127.0.0.1:1", "--heartbeat-interval=200" },
@@ -189,7 +189,7 @@ describe("lunode kv, as a member of a cluster", function()
     end
     local listens = "--cluster-listen=127.0.0.1:" .. ports.free()
     local err = run { "kv", "--data", "plain", "--id=n1", listens }
-    assert.truthy(err:find "plain holds data that are not a cluster's", err)
+    assert.truthy(err:find "plain contains data that does not belong to a cluster", err)
     local cluster = start(1)
     cluster:call("n1", "SET", "a", "1")
     cluster.nodes.n1:stop()
@@ -338,26 +338,26 @@ describe("members that do not belong together", function()
     local right = c.secret
     c.secret = tmp.write(c.dir .. "/other", "another secret, not that one")
     c:member("n7", "--join", n2)
-    c:logged("n2", "n7 from 127.0.0.1 is refused: it does not know the secret of this cluster: give each member the")
+    c:logged("n2", "n7 from 127.0.0.1 is refused: it does not know the secret of this cluster: give every member the")
     c:logged("n7", "refuses this one: it does not know the secret of this cluster")
     c.secret = nil
     c:member("n8", "--join", n2)
-    c:logged("n8", "refuses this one: it has no secret, and this member has one: give both the same")
+    c:logged("n8", "refuses this one: it has no cluster secret, but this member has one: give both the same")
     c.secret = right
     -- An id that is taken, and no data.
     c.ports.taken, c.clients.taken = ports.free(), ports.free()
     c.nodes.taken = lunode.kv(words_of({
       dir = tmp.dir(), ports = { n3 = c.ports.taken }, clients = { n3 = c.clients.taken }, secret = right,
     }, "n3", { "--join", n2 }))
-    c:logged("taken", "n3 comes with another disk than before")
-    c:logged("n2", "n3 is refused: n3 comes with another disk than before")
+    c:logged("taken", "n3 has a different disk than before")
+    c:logged("n2", "n3 is refused: n3 has a different disk than before")
     -- Another cluster of the same name and secret.
     local d = start(3)
     d:ok("n1", "wait")
     d:member("n4", "--join", "127.0.0.1:" .. d.ports.n1)
     d:ok("n1", "wait", "n4")
     d:ok("n1", "add", "n6", n2) -- whose member is n2 of the other one
-    c:logged("n2", "from 127.0.0.1 is refused: it looks for n6, and this is n2")
+    c:logged("n2", "from 127.0.0.1 is refused: it expects to reach n6, but this is n2")
     d:ok("n1", "remove", "n6")
     c:ok("n1", "wait")
     assert.same({ ok = "OK" }, c:call("n3", "SET", "k", "v"))
@@ -403,7 +403,7 @@ describe("lunode cluster recover", function()
     assert.truthy(out:find "n1 is now the only member of the cluster %x+%. Start it as before, then add other members")
     code, out, err = lunode.run { "cluster", "recover", dir, "--yes" }
     assert.same({ 1, "" }, { code, out })
-    assert.truthy(err:find "n1 is its cluster's only voter already: start it", err)
+    assert.truthy(err:find "n1 is already its cluster's only voter: start it", err)
 
     c.nodes.n1:start()
     c:ok("n1", "wait")
@@ -411,7 +411,7 @@ describe("lunode cluster recover", function()
       assert.equal("v" .. i, c:call("n1", "GET", "k" .. i))
     end
     c.nodes.n2:start() -- as if it were still in the old one
-    c:logged("n1", "n2 from 127.0.0.1 is refused: it is of another cluster")
+    c:logged("n1", "n2 from 127.0.0.1 is refused: it belongs to another cluster")
     c:member("n4", "--join", "127.0.0.1:" .. c.ports.n1)
     c:ok("n1", "wait", "n4")
     assert.equal("v7", c:call("n4", "GET", "k7"))

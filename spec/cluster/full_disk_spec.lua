@@ -46,7 +46,7 @@ end
 local function handovers(nodes)
   local count = 0
   for _, node in ipairs(nodes) do
-    count = count + select(2, node.process:stderr():gsub("is asked to lead", ""))
+    count = count + select(2, node.process:stderr():gsub("the disk is full: transferring leadership", ""))
   end
   return count
 end

@@ -58,12 +58,12 @@ describe("a cluster with --tls-cluster yes", function()
   end)
 
   it("takes nobody without a certificate of its authority, and says what to do", function()
-    says(c, "it takes members with TLS alone: give this one %-%-tls%-cluster yes and a certificate, too", {})
+    says(c, "it accepts only members with TLS: give this member %-%-tls%-cluster yes and a certificate", {})
     local other, issue_other = certificate.authority()
-    says(c, "cannot ask the member at 127.*the peer's certificate", {
+    says(c, "cannot contact the member at 127.*the peer's certificate", {
       "--tls-cluster", "yes", "--tls-cert-file", issue_other "stranger", "--tls-ca-cert-file", other,
     })
-    says(c, "cannot ask the member at 127.*the peer does not accept our certificate", {
+    says(c, "cannot contact the member at 127.*the peer does not accept our certificate", {
       "--tls-cluster", "yes", "--tls-cert-file", issue_other "stranger", "--tls-ca-cert-file", ca,
     })
     assert.equal(3, #c:leader():status().members)

@@ -43,7 +43,7 @@ describe("a node whose disk has failed and works again", function()
     pcall(data.sh, "cat /dev/zero >%s", behind .. "/ballast")
     client:send(resp.command("SET", "failed", ("x"):rep(2000000)))
     assert.equal(1, node.process:wait(20))
-    assert.is_truthy(node.process:stderr():find("the node stops: .*; the log has ended"), node.process:stderr())
+    assert.is_truthy(node.process:stderr():find("the node stops: .*; the log is closed"), node.process:stderr())
     data.sh("rm %s", behind .. "/ballast")
 
     node:start()

@@ -80,12 +80,13 @@ describe("the handshake", function()
 
   local refusals = {
     { "another secret", { secret = "incorrect horse battery" }, 2, "it does not know the secret of this cluster" },
-    { "no secret", { secret = "none" }, 2, "it has no secret, and this member has one" },
+    { "no secret", { secret = "none" }, 2, "it has no cluster secret, but this member has one" },
     { "another cluster", { cluster = "other" }, 2, "it belongs to the cluster other, and this is spec" },
-    { "another cluster of the name", { group = "g2" }, 2, "it is of another cluster, number g2" },
-    { "the same id", { id = "n2" }, 2, "it calls itself n2, as this one does" },
-    { "newer versions", { newest = 9, oldest = 4 }, 2, "it speaks versions 4 to 9 of the protocol, and this is 2" },
-    { "older versions", { newest = 1, oldest = 1 }, 2, "upgrade the older of the two" },
+    { "another cluster of the name", { group = "g2" }, 2, "it belongs to another cluster, number g2" },
+    { "the same id", { id = "n2" }, 2, "it has the id n2, the same as this member" },
+    { "newer versions", { newest = 9, oldest = 4 }, 2,
+      "it supports protocol versions 4 to 9, but this member supports 2" },
+    { "older versions", { newest = 1, oldest = 1 }, 2, "upgrade the older one" },
   }
   for _, case in ipairs(refusals) do
     local name, changes, side, reason = table.unpack(case)
@@ -168,8 +169,8 @@ describe("members that share a secret", function()
   end)
 
   for _, case in ipairs {
-    { "with another one", "another secret, not that", "not know the secret of this cluster: give each member" },
-    { "without one", nil, "secret, and this member has" },
+    { "with another one", "another secret, not that", "not know the secret of this cluster: give every member" },
+    { "without one", nil, "secret, but this member has" },
   } do
     local name, secret, reason = table.unpack(case)
     name = "refuse a founder " .. name .. ", with a line for either direction, and go on"
@@ -254,7 +255,7 @@ describe("members that share a secret", function()
     world:run(30)
     local lines = #cluster.state.n1.log - before
     assert.is_true(lines > 1 and lines < 30 * 11 + 30, lines .. " lines")
-    assert.is_true(kit.logged(cluster.state.n1, "are not shown") > 0)
+    assert.is_true(kit.logged(cluster.state.n1, "were suppressed") > 0)
   end)
 end)
 
@@ -313,7 +314,7 @@ describe("members that know newer formats of entries", function()
     assert(world:run_until(function()
       return cluster.state.n3.failure
     end, 20))
-    assert.truthy(cluster.state.n3.failure:find("is of format 2, and this version knows up to 1", 1, true))
+    assert.truthy(cluster.state.n3.failure:find("has format 2, but this version supports up to 1", 1, true))
     cluster:write("k", "the others go on")
     cluster.state.n3.format = 2
     world:restart "n3"

@@ -98,7 +98,7 @@ describe("members that come back without their disks", function()
       world:run(30)
       for _, name in ipairs(wiped) do
         assert.is_nil(cluster.state[name].node.core)
-        assert.equal(1, kit.logged(cluster.state[kept], name .. " is refused: " .. name .. " comes with another disk"))
+        assert.equal(1, kit.logged(cluster.state[kept], name .. " is refused: " .. name .. " has a different disk"))
         assert.equal(1, kit.logged(cluster.state[name], kept .. ", at " .. kept .. ":7001, refuses this member"))
       end
       assert.is_true(cluster.state[kept].node.core.log.last >= 2) -- all that was acknowledged is still there
@@ -141,7 +141,7 @@ describe("members that come back without their disks", function()
       assert.is_nil(cluster.state.n5.node.storage:disk_of "n4")
       world:restart "n4"
       assert(world:run_until(function()
-        return kit.logged(cluster.state.n5, "n4 is refused: n4 comes with another disk") == 1
+        return kit.logged(cluster.state.n5, "n4 is refused: n4 has a different disk") == 1
       end, 20))
       world:run(5)
       assert.equal(0, cluster.state.n4.node.core.log.last)

@@ -45,7 +45,7 @@ for _, kind in ipairs { { "a machine of pieces", {} }, { "a store", { store = tr
       local config, own = cluster.state.n1.node.core.config, cluster.state.n1.node.storage.disk
       assert.same({ { "n1" }, own }, { config.ids, config.members.n1.disk })
       for _, name in ipairs { "n2", "n3" } do
-        assert.is_true(kit.logged(cluster.state[name], "it is of another cluster") > 0)
+        assert.is_true(kit.logged(cluster.state[name], "it belongs to another cluster") > 0)
         assert.is_nil(cluster.state[name].get "new")
       end
     end)

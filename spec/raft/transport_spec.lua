@@ -64,15 +64,15 @@ end
 describe("a member", function()
   local refusals = {
     ["that speaks a newer version"] = {
-      { [3] = 4, [4] = 3 }, "it speaks versions 3 to 4 of the protocol, and this is 1 to 2",
+      { [3] = 4, [4] = 3 }, "it supports protocol versions 3 to 4, but this member supports 1 to 2",
     },
     ["of another cluster"] = { { [5] = "other" }, "it belongs to the cluster other, and this is spec" },
     ["of another cluster with the same name"] = {
-      { [6] = "0123456789abcdef" }, "it is of another cluster, number 0123",
+      { [6] = "0123456789abcdef" }, "it belongs to another cluster, number 0123",
     },
-    ["with a secret, where there is none"] = { { [12] = true }, "it has a secret, and this member has none" },
-    ["that looks for another one"] = { { [8] = "n2" }, "it looks for n2, and this is n1" },
-    ["under its own name"] = { { [7] = "n1" }, "it calls itself n1, as this one does" },
+    ["with a secret, where there is none"] = { { [12] = true }, "it has a cluster secret, but this member has none" },
+    ["that looks for another one"] = { { [8] = "n2" }, "it expects to reach n2, but this is n1" },
+    ["under its own name"] = { { [7] = "n1" }, "it has the id n1, the same as this member" },
     ["under a name that is none"] = { { [7] = "../n1" }, "that is no id" },
     ["that speaks something else"] = { { [2] = "lunode.rpc" }, "it does not speak lunode's Raft" },
     ["whose hello is not text"] = { { [9] = 7 }, "its hello cannot be read" },
@@ -166,7 +166,7 @@ describe("a member", function()
     assert(world:run_until(function()
       lines = 0
       for _, line in ipairs(cluster.state.n1.log) do
-        lines = lines + (line:find("what n9 sends is refused: its entry 1 is of an unknown type", 1, true) and 1 or 0)
+        lines = lines + (line:find("rejected a message from n9: its entry 1 is of an unknown type", 1, true) and 1 or 0)
       end
       return lines > 0
     end, 10))

@@ -147,7 +147,7 @@ describe("a session", function()
     wait.till(function()
       return errors[1]
     end)
-    assert.matches("ended: it went on after it was cancelled", errors[1])
+    assert.matches("aborted: it kept running after it was cancelled", errors[1])
     local turns = session.env.n
     for _ = 1, 3 do
       task.yield()

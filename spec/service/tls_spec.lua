@@ -102,11 +102,11 @@ describe("lunode kv --tls-clients", function()
         }, 1, 6, #words + 1, words)),
       }
       assert.equal(1, code)
-      assert.matches("^lunode: cannot take the certificate in /no/such.pem: No such file or directory", err)
+      assert.matches("^lunode: cannot load the certificate in /no/such.pem: No such file or directory", err)
     end
     local code, _, err = lunode.run { "cluster", "status", "--cacert", "/no/such.pem", "--node", address() }
     assert.equal(1, code)
-    assert.equal("lunode: cannot take the authorities in /no/such.pem: No such file or directory\n", err)
+    assert.equal("lunode: cannot load the authorities in /no/such.pem: No such file or directory\n", err)
   end)
 
   it("says what lacks, or does not go together", function()

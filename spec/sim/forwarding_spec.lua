@@ -105,7 +105,7 @@ describe("a node that passes commands on", function()
     world:partition { { "g1-1" }, { "g1-2" } }
     moving:run(1)
     assert.matches("^CLUSTERDOWN .*not executed", client:call({ "INCR", kit.key(5) }).err)
-    assert.equal(0, select(2, world:trace():gsub("give each member an id of its own", "")))
+    assert.equal(0, select(2, world:trace():gsub("give every member a unique id", "")))
   end)
 
   sim_it("does not send an invalidation of all keys back to the group that it came from", { seeds = 1 }, function(world)

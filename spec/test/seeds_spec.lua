@@ -149,7 +149,7 @@ describe("sim_it", function()
         world:run(1)
       end)
     ]])
-    has("node a, virtual time 0.000000 s: used more than 0.1 s of processor time within one event", out)
+    has("node a, virtual time 0.000000 s: used more than 0.1 s of CPU time within one event", out)
   end)
 
   it("may be pending", function()

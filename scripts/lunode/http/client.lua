@@ -271,13 +271,13 @@ local function fetch_in_time(self, seconds, method, target, given)
   return nil, err, code, not given.sent
 end
 
----Asks, and waits for the answer.
+---Sends a request and waits for the response.
 ---@param method string
----@param target string  the path, with what is behind a "?"
+---@param target string  the path and query string
 ---@param given? lunode.http.request_options
----@return lunode.http.response? response  of whatever status
+---@return lunode.http.response? response  the response, whatever its status
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EMSGSIZE", "EPROTO", …
----@return boolean? unsent  true: nothing was sent, so the server has not heard of it
+---@return boolean? unsent  true if nothing was sent to the server
 function methods:request(method, target, given)
   if type(method) ~= "string" or not method:find "^%u+$" then
     error(('client:request: the method must be a token such as "GET", got %s'):format(tostring(method)), 2)
@@ -322,7 +322,7 @@ function methods:post(target, body, given)
   return self:request("POST", target, all)
 end
 
----Closes the connections that it has kept, and asks no more. What is under way goes on.
+---Closes the idle connections and refuses new requests. Requests in flight continue.
 function methods:close()
   self.closed = true
   if self.timer then

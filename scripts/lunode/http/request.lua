@@ -158,7 +158,8 @@ end
 
 local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 
----Waits for the next piece of the body. Where it cannot be had, the handler ends here, and the client hears why.
+---Waits for the next chunk of the body. If it cannot be read, the handler is aborted and the client receives an error
+---response.
 ---@return string? piece  nil at its end
 function methods:read()
   local unread = self.unread
@@ -180,7 +181,7 @@ function methods:read()
   return piece
 end
 
----The pieces of the body as they come: `for piece in request:chunks() do`.
+---Iterates over the body: `for piece in request:chunks() do`.
 ---@return fun(request: lunode.http.request): string?
 ---@return lunode.http.request
 function methods:chunks()
@@ -195,7 +196,7 @@ local function read_all(self)
   return table.concat(pieces)
 end
 
----The whole body, where `read` has not taken of it. Every call returns the same string. Fails as `read` does.
+---Returns the whole body, except what `read` has consumed. Every call returns the same string. Fails as `read` does.
 ---@return string
 function methods:body()
   local unread = self.unread
@@ -235,7 +236,7 @@ function methods:form()
   return values, lists, files
 end
 
----The body, which is JSON: any other is answered with 400, and the handler ends here.
+---Decodes the body as JSON. If it is not valid JSON, the handler is aborted and the client receives 400.
 ---@return any
 function methods:json()
   local body = methods.body(self)

@@ -335,13 +335,13 @@ function M.listen(address, routes, given)
   return self
 end
 
----Where it listens: with port 0, the one that the kernel chose.
+---Returns the listening address, including the port that the kernel chose.
 ---@return string address
 function methods:address()
   return options.join(self.listener:sock())
 end
 
----Other certificates for those who connect from now on: the files are read again where they have changed.
+---Changes the TLS options for new connections. Files that have changed are read again.
 ---@param tls lunode.tls_options
 function methods:set_tls(tls)
   self.listener:set_tls(tls)

@@ -62,7 +62,7 @@ local function finish(self, err, code)
   if err then
     local ok, failure = store.remove(self.dir, self.keep)
     if not ok then
-      err = ("%s; what there is of it could not be deleted: %s"):format(err, failure)
+      err = ("%s; the partial backup could not be deleted: %s"):format(err, failure)
     end
   end
   self.on_end(err, code)

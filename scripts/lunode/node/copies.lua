@@ -38,7 +38,7 @@ end
 local function take_snapshot(self, retries, fn)
   loop.defer(function()
     if self.closed then
-      return fn(nil, "the node ends", "ECANCELED")
+      return fn(nil, "the node is shutting down", "ECANCELED")
     end
     local snapshot, err, code = self.store():snapshot()
     if not snapshot and code == "EINVAL" and retries > 0 then
@@ -160,9 +160,9 @@ function methods:serve(ctx, request)
     dir, is_foreign = request.dir, not request.identity or request.identity ~= snapshot_stream.file_system_identity()
   end
   if type(dir) ~= "string" or dir:sub(1, 1) ~= "/" then
-    error({ code = "EINVAL", message = "backup: the absolute path of a directory is needed" }, 0)
+    error({ code = "EINVAL", message = "backup: expected an absolute directory path" }, 0)
   elseif self:is_busy() then
-    error({ code = "EBUSY", message = "a backup is being made already; wait for its end" }, 0)
+    error({ code = "EBUSY", message = "a backup is already in progress; wait for it to finish" }, 0)
   elseif is_foreign then
     return send(self, ctx)
   end

@@ -196,7 +196,7 @@ function methods:was_told(from, what, answer)
   elseif what[3] == "integrity" then
     self.integrity:answer(from, reply, table.unpack(what, 4, 7))
   else
-    answer { "admin", number, false, "this member does not know what is asked of it: is it of an older version?", true }
+    answer { "admin", number, false, "this member does not support the request; it may run an older version", true }
   end
 end
 
@@ -251,7 +251,7 @@ function methods:hand_over(fn)
   end
   member:transfer(best.id, function(_, err)
     if err then
-      logger.warn("the leadership could not be handed over to %s: %s", best.id, err.message)
+      logger.warn("leadership could not be transferred to %s: %s", best.id, err.message)
     end
     fn()
   end)

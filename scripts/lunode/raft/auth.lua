@@ -88,20 +88,20 @@ end
 -- One of them refuses, and says so to the other one, who reads the same words from the other end.
 local function secret_fault(mine, theirs)
   if mine and not theirs then
-    return "it has no secret, and this member has one: give both the same"
+    return "it has no cluster secret, but this member has one: give both the same secret"
   elseif theirs and not mine then
-    return "it has a secret, and this member has none: give both the same"
+    return "it has a cluster secret, but this member has none: give both the same secret"
   end
 end
 
 local function group_fault(mine, theirs)
   if mine ~= "" and theirs ~= "" and mine ~= theirs then
-    return ("it is of another cluster, number %s, and this one is of %s: check the addresses; to move a server, "
-      .. "empty its directory"):format(theirs, mine)
+    return ("it belongs to another cluster, number %s, and this member belongs to %s: check the addresses; "
+      .. "to move a server, empty its directory"):format(theirs, mine)
   end
 end
 
-local WRONG_SECRET = "it does not know the secret of this cluster: give each member the same"
+local WRONG_SECRET = "it does not know the secret of this cluster: give every member the same secret"
 
 -- ---------------------------------------------------------------- who connects
 
@@ -130,7 +130,7 @@ end
 local function challenge_fault(self, frame)
   local known = self.known
   if not is_version(frame[2]) or frame[2] > known.newest or frame[2] < known.oldest then
-    return ("it wants version %s of the protocol, and this member speaks %d to %d"):format(tostring(frame[2]),
+    return ("it requires protocol version %s, but this member supports %d to %d"):format(tostring(frame[2]),
       known.oldest, known.newest)
   end
   for i = 3, 6 do
@@ -190,7 +190,7 @@ local function hello_fault(self, frame)
   elseif not (is_version(frame[3]) and is_version(frame[4])) then
     return "its hello cannot be read"
   elseif frame[4] > known.newest or frame[3] < known.oldest then
-    return ("it speaks versions %d to %d of the protocol, and this is %d to %d: upgrade the older of the two"):format(
+    return ("it supports protocol versions %d to %d, but this member supports %d to %d: upgrade the older one"):format(
       frame[4], frame[3], known.oldest, known.newest)
   end
   for i = 5, 11 do
@@ -205,9 +205,9 @@ local function hello_fault(self, frame)
   if frame[5] ~= known.cluster then
     return ("it belongs to the cluster %s, and this is %s"):format(frame[5], known.cluster)
   elseif frame[8] ~= known.id and frame[8] ~= "" then
-    return ("it looks for %s, and this is %s"):format(frame[8], known.id)
+    return ("it expects to reach %s, but this is %s"):format(frame[8], known.id)
   elseif frame[7] == known.id then
-    return ("it calls itself %s, as this one does: give each member an id of its own"):format(frame[7])
+    return ("it has the id %s, the same as this member: give every member a unique id"):format(frame[7])
   end
   return group_fault(known.group, frame[6]) or secret_fault(known.secret ~= nil, frame[12] == true)
 end
@@ -254,7 +254,7 @@ end
 ---@return string? err
 function M.secret(text)
   if text and #text < M.MIN_SECRET then
-    return nil, ("a secret has at least %d bytes: make one with `head -c 32 /dev/urandom | base64`"):format(
+    return nil, ("a secret must have at least %d bytes: create one with `head -c 32 /dev/urandom | base64`"):format(
       M.MIN_SECRET)
   end
   return text

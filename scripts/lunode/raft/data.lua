@@ -108,8 +108,8 @@ end
 local function check_place(self, path)
   local disk, applied = self.driver.storage, self.store:applied()
   if applied < disk.snapshot.index or applied > disk.log:last() then
-    return nil, ("the data in %s are as of entry %d, and the log beside them goes from %d to %d: one of them is lost; "
-      .. "remove this member from the cluster, and add it anew, with an empty directory"):format(path, applied,
+    return nil, ("the data in %s is at entry %d, but the log covers %d to %d, so one of them has lost data; "
+      .. "remove this member from the cluster, and add it again with an empty directory"):format(path, applied,
       disk.snapshot.index + 1, disk.log:last()), "ECORRUPT"
   end
   return true
@@ -129,9 +129,10 @@ function M.open(driver)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
   if meta.chunks > 0 then
-    return nil, ("%s holds the snapshot of a state machine that is no store"):format(self.dir), "EFOREIGN"
+    return nil, ("%s contains the snapshot of a state machine that is not a store"):format(self.dir), "EFOREIGN"
   elseif driver.options.store and driver.options.store.engine == "memory" then
-    return nil, "the engine memory keeps nothing, and a member must know what it has acknowledged", "EINVAL"
+    return nil, "the memory engine is not durable, and a member must retain what it has acknowledged; "
+      .. "use leveldb or rocksdb", "EINVAL"
   end
   local ok, err, code = self:remove_other()
   if ok then

@@ -204,14 +204,14 @@ local function check(options)
   elseif type(options.cluster) ~= "string" or #options.cluster > 255 or options.cluster == "" then
     error("raft: cluster must be a name of at most 255 bytes", 3)
   elseif type(options.dir) ~= "string" or type(options.listen) ~= "string" then
-    error("raft: dir and listen are needed", 3)
+    error("raft: dir and listen are required", 3)
   elseif type(machine) ~= "table" or not (machine.apply and (machine.attach or machine.snapshot and machine.restore))
   then
     error("raft: machine must have apply, and either attach or snapshot and restore", 3)
   elseif options.secret ~= nil and (type(options.secret) ~= "string" or #options.secret < auth.MIN_SECRET) then
     error(("raft: secret must have at least %d bytes"):format(auth.MIN_SECRET), 3)
   elseif options.tls and not (options.tls.cert and options.tls.ca) then
-    error("raft: tls needs the member's certificate and the authorities of the others': cert and ca, paths of files", 3)
+    error("raft: tls needs cert and ca: the paths of the member's certificate and of the other members' CA", 3)
   elseif not founders then
     error("raft: members: " .. err, 3)
   elseif #founders.ids > 0 and not founders.members[options.id] then

@@ -61,8 +61,8 @@ local function apply(self, entry)
   if entry.type == core.COMMAND then
     local clock, seed, format = HEAD:unpack(entry.payload)
     if format > self.options.format then -- to go on without it, or with half of it, would be another state than others'
-      return self:fail(("entry %d is of format %d, and this version knows up to %d: this member, or "
-        .. "others, were upgraded; start it with the newer version, and nothing is lost"):format(entry.index, format,
+      return self:fail(("entry %d has format %d, but this version supports up to %d: this member or others were "
+        .. "upgraded; start it with the newer version, and nothing is lost"):format(entry.index, format,
         self.options.format))
     end
     result = self:ask_machine(self.machine.apply, setmetatable({
@@ -176,7 +176,7 @@ local function write_backlog(self)
     end
   end
   if not self.closed then
-    logger.info "raft: there is room on the disk again"
+    logger.info "raft: disk space is available again"
   end
 end
 
@@ -189,7 +189,7 @@ local function persist(self, update)
     elseif not storage.is_full(code) then
       return self:fail(err)
     end
-    logger.warn("raft: nothing can be written: %s; this member waits for room", err)
+    logger.warn("raft: nothing can be written: %s; this member is waiting for free disk space", err)
     loop.timer(AGAIN, function()
       write_backlog(self)
     end)
@@ -272,7 +272,7 @@ local function install(self, asked)
     reset_log(self, asked, function()
       self:stand_at(meta)
       if self.state:installed(meta) then
-        logger.info("raft: a snapshot has taken the place of what was here: all up to entry %d", meta.index)
+        logger.info("raft: installed a snapshot up to entry %d", meta.index)
         self.behind_at = -math.huge
         self.requests:were_skipped(meta.index)
         self:meet_members()
@@ -322,7 +322,7 @@ local function tell_dropped(self, dropped)
   if not fault then
     return logger.debug("raft: dropped: %s", dropped.reason)
   end
-  local text = ("what %s sends is refused: %s; does it run a newer version?"):format(m.from, fault)
+  local text = ("rejected a message from %s: %s; it may run a newer version"):format(m.from, fault)
   if text ~= self.told_fault then
     self.told_fault = text
     logger.warn("raft: %s", text)

@@ -86,7 +86,7 @@ function M.fault(frame)
   if frame == HANDSHAKE then
     return "it speaks TLS, and this member does not: give each member --tls-cluster yes and a certificate"
   elseif frame == ALERT then
-    return "it takes members with TLS alone: give this one --tls-cluster yes and a certificate, too"
+    return "it accepts only members with TLS: give this member --tls-cluster yes and a certificate"
   end
 end
 

@@ -73,7 +73,8 @@ function M.start(driver)
     local text = table.concat(self:missing(), ", ")
     if text ~= self.told then
       self.told = text
-      logger.warn("raft: the cluster is not founded yet: waiting for %s; all its founders have to be up at once, once",
+      logger.warn("raft: the cluster is not bootstrapped yet: waiting for %s; "
+        .. "all initial members must be running at the same time once",
         text)
     end
   end, driver.patience)

@@ -67,7 +67,7 @@ function M.answer(driver, id, frame, reply)
   end
   driver:change(change, function(_, err)
     if not err then
-      logger.info("raft: %s is a %s now, as it has asked", id, change.kind == "add" and "learner" or "voter")
+      logger.info("raft: %s is now a %s, as it requested", id, change.kind == "add" and "learner" or "voter")
     end
     local removed = driver.core and driver.core.config.removed[id]
     reply { "joined", removed and "refused" or not err and change.kind == "promote" and "voter" or "waits",
@@ -114,7 +114,7 @@ local function on_joined(self, frame)
     tell(self, "the cluster at %s refuses this member: %s", self.asked, text)
   elseif verdict == "waits" then
     self.at = self.asked
-    tell(self, "waiting to be a voter: %s", text)
+    tell(self, "waiting to become a voter: %s", text)
   end
 end
 
@@ -154,7 +154,7 @@ function methods:ask()
     on_connect = function(conn, err)
       if err then
         self.at = self.address
-        return tell(self, "cannot ask the member at %s: %s", self.asked, err)
+        return tell(self, "cannot contact the member at %s: %s", self.asked, err)
       end
       local handshake, hello = auth.connect(self.driver.transport:credentials(), "", self.asked)
       conn.data = { handshake = handshake, known = false }
@@ -164,18 +164,18 @@ function methods:ask()
       on_frame(self, conn, frame)
     end,
     on_bad_message = function()
-      tell(self, "what listens at %s is no member: give --join a member's cluster address", self.asked)
+      tell(self, "the server at %s is not a cluster member: give --join a member's cluster address", self.asked)
     end,
     on_close = function(_, why, code)
       self.conn, self.without_tls = nil, encryption.falls_back(tls, self.without_tls, why)
       if code == "ETLS" and not self.without_tls then
-        tell(self, "cannot ask the member at %s: %s", self.asked, why)
+        tell(self, "cannot contact the member at %s: %s", self.asked, why)
       end
       ask_later(self)
     end,
   })
   if not self.conn then
-    tell(self, "cannot ask the member at %s: %s", self.asked, fault)
+    tell(self, "cannot contact the member at %s: %s", self.asked, fault)
     ask_later(self)
   end
 end

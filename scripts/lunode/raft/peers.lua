@@ -169,7 +169,7 @@ local function on_frame(self, from, frame, reply, disk)
     self:step { type = "message", message = message }
   else
     self.behind_at = loop.now()
-    logger.debug("raft: no room on the disk for what %s sends", from)
+    logger.debug("raft: no free disk space for the data that %s sends", from)
   end
 end
 
@@ -218,7 +218,7 @@ local function accept(self, who, fn)
   elseif err then
     fn(err)
   elseif known and known ~= disk then
-    fn(("%s comes with another disk than before: it has lost its data; remove it, and add it under another id"):format(
+    fn(("%s has a different disk than before, so it has lost its data; remove it, and add it under another id"):format(
       id))
   elseif known then
     fn(nil)

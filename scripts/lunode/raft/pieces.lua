@@ -114,7 +114,7 @@ local function finish(self, making)
     elseif err then
       return driver:fail(err)
     end
-    logger.info("raft: a snapshot holds all up to entry %d, in %d pieces", making.meta.index, making.meta.chunks)
+    logger.info("raft: created a snapshot up to entry %d, in %d chunks", making.meta.index, making.meta.chunks)
     if cut >= disk.log:first() then
       local ok, failure, code = disk.log:truncate_prefix(cut)
       if ok then

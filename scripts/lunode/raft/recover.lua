@@ -119,7 +119,7 @@ function methods:obstacle()
   elseif not config.members[self.id] then
     return ("%s was never added to a cluster, so it has none of its data"):format(self.id)
   elseif #config.voters == 1 and config:is_voter(self.id) then
-    return ("%s is its cluster's only voter already: start it"):format(self.id)
+    return ("%s is already its cluster's only voter: start it"):format(self.id)
   end
 end
 

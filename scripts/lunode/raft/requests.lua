@@ -216,7 +216,7 @@ local function transfer_to_successor(self)
   self.handing_over = loop.timer(driver.options.election_timeout, function()
     end_hand_over(self)
   end)
-  logger.warn("raft: there is no room on the disk: %s is asked to lead", best.id)
+  logger.warn("raft: the disk is full: transferring leadership to %s", best.id)
   driver:step { type = "transfer", to = best.id }
 end
 
@@ -302,7 +302,7 @@ local function stamp(self, prefix, payload)
   if behind > BACK ~= self.clock_told then
     self.clock_told = not self.clock_told
     if self.clock_told then
-      logger.warn("raft: the clock is %d s behind that of an earlier entry: one of the two is, or was, wrong",
+      logger.warn("raft: the clock is %d s behind the time of an earlier entry: one of the two clocks is or was wrong",
         behind // 1000)
     end
   end

@@ -172,8 +172,8 @@ local function recognize(self, options, bytes)
     return nil, ("%s belongs to %s of the cluster %s, not to %s of %s"):format(options.dir, known.id, known.cluster,
       options.id, options.cluster), "EFOREIGN"
   elseif #options.founders.ids > 0 and known.founders ~= options.founders:encode() then
-    return nil, ("%s was %s, and not by %s; leave the founders out, give the same ones, or "
-      .. "empty it if it holds nothing yet"):format(options.dir,
+    return nil, ("%s was %s, and not by %s; omit --cluster-init, give the original members, "
+      .. "or empty the directory if it has no data yet"):format(options.dir,
       known.founders == "" and "made to join a cluster" or "founded by " .. names_of(config.decode(known.founders)),
       names_of(options.founders)), "EFOREIGN", "founders"
   end
@@ -186,7 +186,7 @@ end
 local function align(self, dir)
   local snapshot, handle = self.snapshot, self.log
   if handle:first() > snapshot.index + 1 then
-    return nil, ("the log in %s begins with entry %d, and the snapshot ends with %d: one of them is lost"):format(dir,
+    return nil, ("the log in %s starts at entry %d, but the snapshot ends at %d: one of them has lost data"):format(dir,
       handle:first(), snapshot.index), "ECORRUPT"
   elseif handle:term(snapshot.index) ~= snapshot.term then
     return handle:truncate_prefix(snapshot.index, snapshot.term)
@@ -214,7 +214,8 @@ local function open_rows(self, options)
   elseif bytes then
     ok, err, code, reason = recognize(self, options, bytes)
   elseif self.store:applied() > 0 or self.store:scan("", ("\xff"):rep(16))() then
-    return nil, ("%s holds data that are not a cluster's; give a member an empty directory"):format(options.dir),
+    return nil,
+      ("%s contains data that does not belong to a cluster; give the member an empty directory"):format(options.dir),
       "EFOREIGN", "data"
   else
     ok, err, code = found(self, options)

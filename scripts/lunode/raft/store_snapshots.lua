@@ -235,7 +235,7 @@ function methods:begin(meta)
     return nil, err
   end
   self.receiving = receiving
-  logger.info("raft: a copy of the store is coming, as of entry %d", meta.index)
+  logger.info("raft: receiving a snapshot of the store at entry %d", meta.index)
   return { n = 0, done = false }
 end
 

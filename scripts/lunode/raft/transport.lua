@@ -459,7 +459,7 @@ local function listen(self)
     end,
     on_bad_message = function(conn, err)
       local who = conn.data.id or conn:peer() or "?"
-      tell(self, "from " .. who, "what %s sends cannot be read: %s", who, err)
+      tell(self, "from " .. who, "cannot decode a message from %s: %s", who, err)
     end,
     on_close = function(conn)
       self.connections[conn] = nil
@@ -474,7 +474,7 @@ end
 -- Pings, and ends connections on which nobody has said who he is, however slowly he speaks.
 local function tick(self)
   if self.lines > MAX_LINES then
-    logger.warn("raft: %d more lines about what was refused are not shown", self.lines - MAX_LINES)
+    logger.warn("raft: %d more messages about refused connections or data were suppressed", self.lines - MAX_LINES)
   end
   self.lines = 0
   for _, peer in pairs(self.peers) do -- on different connections: no order can be seen

@@ -29,13 +29,13 @@ local idle, idle_count = {}, 0
 
 local is_direct = setmetatable({}, { __mode = "k" })
 
----What a handler gets first.
+---The first argument of a handler.
 ---@class lunode.rpc.context
----@field conn lunode.rpc.connection  to call the caller back: ctx.conn:call(…)
+---@field conn lunode.rpc.connection  the connection, for calls back to the caller: ctx.conn:call(…)
 ---@field id integer?        nil: a notification
 ---@field peer string        the caller's address
----@field deadline number    when the handler is interrupted, as loop.now() counts; math.huge where it has a stream
----@field cancelled boolean  nobody waits for the result any more
+---@field deadline number  when the handler is interrupted, on the clock of loop.now(); math.huge if it has a stream
+---@field cancelled boolean  true if the caller no longer waits for the result
 ---@field stream lunode.rpc.stream|false
 ---@field private key integer
 ---@field private worker table|false  that runs it
@@ -57,15 +57,15 @@ local function stream_of(ctx, what)
   return ctx.stream or error(what .. ": the caller did not open a stream; use peer:open to call this method", 3)
 end
 
----Sends a chunk to the caller, and waits until it may. Raises where the stream has ended.
+---Sends a chunk to the caller, waiting for flow control. Raises an error if the stream has ended.
 ---@param chunk string
 function methods:send(chunk)
   local ok, err = stream_of(self, "ctx:send"):send(chunk)
   return ok or error(err, 0)
 end
 
----The next chunk of the caller's. Raises where the stream has ended other than in good order.
----@return string? chunk  nil: the caller has sent all
+---Receives the caller's next chunk. Raises an error if the stream ended abnormally.
+---@return string? chunk  nil when the caller has finished sending
 function methods:receive()
   local chunk, err = stream_of(self, "ctx:receive"):receive()
   if err then
@@ -74,7 +74,7 @@ function methods:receive()
   return chunk
 end
 
----The chunks of the caller's: `for chunk in ctx:chunks() do`.
+---Iterates over the caller's chunks: `for chunk in ctx:chunks() do`.
 function methods:chunks()
   stream_of(self, "ctx:chunks")
   return methods.receive, self

@@ -275,12 +275,13 @@ end
 -- ---------------------------------------------------------------- for scripts
 
 ---@class lunode.rpc.call_options
----@field timeout? number  seconds (default: the peer's, 5). The deadline of the task counts, too
----@field callback? fun(result: any, err: lunode.rpc.error?)  is called, once, never within `call`; in place of waiting
+---@field timeout? number  seconds (default: the peer's, 5). The task's deadline also applies
+---@field callback? fun(result: any, err: lunode.rpc.error?)  called once with the outcome, never within `call`; the
+---  call then does not wait
 
----Calls a method. In a task it waits for the result; with a callback it does not, and works anywhere.
+---Calls a method. In a task it waits for the result; with a callback it returns immediately and can be used anywhere.
 ---@param name string
----@param args? any[]  with holes: as table.pack makes it
+---@param args? any[]  the arguments; use table.pack if some are nil
 ---@param opts? lunode.rpc.call_options
 ---@return any result  nil on errors; with a callback: the call, which has `cancel`
 ---@return lunode.rpc.error? err
@@ -288,8 +289,8 @@ function methods:call(name, args, opts)
   return calls.perform(self, name, args, opts, "peer:call")
 end
 
----Sends a notification: nobody answers, and whether it arrives is not known. Without a connection it waits for one,
----as calls do.
+---Sends a notification, which has no reply and no delivery confirmation. Like a call, it is queued until there is a
+---connection.
 ---@param name string
 ---@param args? any[]
 ---@return boolean? ok
@@ -340,9 +341,9 @@ function methods:state()
   return self.current
 end
 
----What it has counted: `dropped` responses and notifications that nobody waited for, `bad` connections whose other
----side broke the protocol, and for its own methods as a server's: `calls`, `failed`, `refused`; and what there is
----now: `in_flight`, `held`.
+---Returns the counters `dropped` (unexpected responses and notifications) and `bad` (connections on which the other
+---side violated the protocol); `calls`, `failed` and `refused` for the peer's own methods, as for a server; and the
+---current values `in_flight` and `held`.
 ---@return table<string, integer>
 function methods:stats()
   local copy = { in_flight = self.connection and self.connection.in_flight or 0, held = self.held.count }
@@ -352,7 +353,7 @@ function methods:stats()
   return copy
 end
 
----Closes the connection, for good. What is under way fails: not sent, or its outcome unknown.
+---Closes the peer permanently. Pending calls fail, either as not sent or with an unknown outcome.
 function methods:close()
   if self.current == "closed" then
     return

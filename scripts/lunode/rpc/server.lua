@@ -117,15 +117,15 @@ function M.new(address, table_of_methods, opts)
   return self
 end
 
----Where it listens: with port 0, the one that the kernel chose.
+---Returns the listening address, including the port that the kernel chose.
 ---@return string address
 function methods:address()
   return options.join(self.listener:sock())
 end
 
----What it has counted: `calls` handlers started, `failed` of them answered with an error, `refused` requests, `dropped`
----responses and notifications that nobody waits for, `bad` connections closed as they broke the protocol; and what
----there is now: `connections`, `active` handlers.
+---Returns the counters `calls` (handlers started), `failed` (handlers that returned an error), `refused` (requests),
+---`dropped` (unexpected responses and notifications) and `bad` (connections closed for protocol violations), and the
+---current number of `connections` and `active` handlers.
 ---@return table<string, integer>
 function methods:stats()
   local gate = self.settings.gate
@@ -136,13 +136,13 @@ function methods:stats()
   return copy
 end
 
----Other certificates for those who connect from now on: the files are read again where they have changed.
+---Changes the TLS options for new connections. Files that have changed are read again.
 ---@param tls lunode.tls_options
 function methods:set_tls(tls)
   self.listener:set_tls(tls)
 end
 
----Stops listening. Connections stay, and their requests are answered.
+---Stops listening. Existing connections stay open and are still served.
 function methods:stop_listening()
   self.listener:close()
 end

@@ -127,11 +127,11 @@ local function cannot_send(self)
   return self.failure or self.finished or self.outcome:is_resolved()
 end
 
----Sends a chunk, and waits until it may.
+---Sends a chunk, waiting for flow control.
 ---@param chunk string  at most the other side's window
 ---@return boolean? ok
----@return lunode.rpc.error? err  "EPIPE": the stream has ended; "EMSGSIZE": the other side takes no chunk as large;
----   "EBUSY": another task is sending
+---@return lunode.rpc.error? err  "EPIPE": the stream has ended; "EMSGSIZE": the chunk exceeds the other side's window;
+---  "EBUSY": another task is sending
 function methods:send(chunk)
   if type(chunk) ~= "string" then
     error(("stream:send: a chunk must be a string, got a %s"):format(type(chunk)), 2)
@@ -161,7 +161,7 @@ function methods:send(chunk)
   return true
 end
 
----Says that we send no more; to receive goes on.
+---Ends the sending side of the stream. Receiving continues.
 function methods:finish()
   if not self.finished and not cannot_send(self) then
     tell(self, self.caller and "up_end" or "down_end")
@@ -215,7 +215,7 @@ local function take(self)
 end
 
 ---Waits for the next chunk.
----@return string? chunk  nil and no error: the other side has sent all
+---@return string? chunk  nil without an error when the other side has finished sending
 ---@return lunode.rpc.error? err
 function methods:receive()
   scheduler.waiter "stream:receive"
@@ -248,7 +248,7 @@ local function next_chunk(self)
   return chunk
 end
 
----The chunks as they come: `for chunk in stream:chunks() do`. Raises where the stream does not end in good order.
+---Iterates over the chunks: `for chunk in stream:chunks() do`. Raises an error if the stream ends abnormally.
 function methods:chunks()
   return next_chunk, self
 end
@@ -316,7 +316,7 @@ function M.lose(connection, failure)
   end
 end
 
----Waits for what the handler returns.
+---Waits for the handler's result.
 ---@return any result, lunode.rpc.error? err
 function methods:result()
   scheduler.waiter "stream:result"
@@ -331,7 +331,7 @@ function methods:result()
   end
 end
 
----Says that we send no more, drops what still comes, and waits for what the handler returns.
+---Ends the sending side, discards further chunks, and waits for the handler's result.
 ---@return any result, lunode.rpc.error? err
 function methods:close()
   self:finish()
@@ -346,7 +346,7 @@ function methods:close()
   return self:result()
 end
 
----Gives up the call: the handler is interrupted.
+---Cancels the call and interrupts the handler.
 ---@param reason? string
 function methods:cancel(reason)
   if self.outcome:is_resolved() then

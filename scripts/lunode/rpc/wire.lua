@@ -41,7 +41,7 @@ local notification = msgpack.array { 2, "", null, n = 3 }
 local NO_ARGS = msgpack.array {}
 
 ---@class lunode.rpc.connection
----@field address string        of the other side
+---@field address string  the remote address
 ---@field conn lunode.conn
 ---@field lunode boolean?       whether the other side is one of ours; nil: not known yet
 ---@field greeted lunode.task.event  that is known, or the connection is gone
@@ -265,7 +265,8 @@ function methods:send_ping()
   send(self, request)
 end
 
----Calls a method of the other side. In a task it waits; with a callback it does not, anywhere.
+---Calls a method on the other side. In a task it waits; with a callback it returns immediately and can be used
+---anywhere.
 ---@param name string
 ---@param args? any[]
 ---@param opts? {timeout: number?, callback: fun(result: any, err: lunode.rpc.error?)?}
@@ -274,7 +275,7 @@ function methods:call(name, args, opts)
   return calls.perform(self, name, args, opts, "connection:call")
 end
 
----Sends a notification: nobody answers.
+---Sends a notification, which has no reply.
 ---@return boolean? sent, lunode.rpc.error? err
 function methods:notify(name, args)
   calls.check_method(name, args, "connection:notify")

@@ -31,15 +31,15 @@ local FINAL = {
 }
 
 ---@class lunode.service.client_options
----@field timeout? number  seconds for a call, with all that it takes to reach a leader (default 10)
----@field password? string  that the service wants
----@field user? string      whose it is (default "default")
----@field tls? true|lunode.tls_options  encrypted (default: not)
+---@field timeout? number  seconds for a call, including retries and finding the leader (default 10)
+---@field password? string  the user's password
+---@field user? string  user to authenticate as (default "default")
+---@field tls? true|lunode.tls_options  use TLS (default: plaintext)
 
 ---@class lunode.service.call_options
 ---@field timeout? number  seconds (default: the client's)
----@field stale? boolean   of an operation that reads: what the member that is asked has, though others may have more
----@field key? string  an idempotency key: calls of this operation by this user with the same key are done once, and
+---@field stale? boolean  for a read operation: answer from the contacted member's data, which may be out of date
+---@field key? string  an idempotency key: calls of this operation by this user with the same key are executed once and
 ---  get the same outcome
 
 ---Members of one cluster.
@@ -50,8 +50,8 @@ local FINAL = {
 ---@field known integer?   up to where these know requests, as far as was heard: lunode.service.machine.mark
 ---@field is_stale boolean  that is to be asked for again. It is not forgotten: a member that has just started says less
 
----A service, as its clients see it: each operation is a method, as in `jobs:enqueue("mail", "hello")`. It returns the
----operation's result; or nil and an error, whose `definite` says whether it is certain that nothing was done.
+---A client of a service. Each operation is a method, as in `jobs:enqueue("mail", "hello")`. It returns the operation's
+---result, or nil and an error whose `definite` field is true if the operation certainly had no effect.
 ---@class lunode.service.client
 local methods = {}
 M.METHODS = methods
@@ -131,7 +131,7 @@ local function group_of(self, given)
   return group
 end
 
----@param addresses string[]  "HOST:PORT" of some members, or of all
+---@param addresses string[]  "HOST:PORT" of some or all members
 ---@param options? lunode.service.client_options
 ---@return lunode.service.client
 function M.connect(addresses, options)
@@ -246,12 +246,12 @@ local function result_of(value)
   return value
 end
 
----Calls an operation: for options, and for names that are the client's own methods.
+---Calls an operation by name. Use it to pass options, or for a name that is one of the client's own methods.
 ---@param name string
----@param args? any[]  with holes: as table.pack makes it
+---@param args? any[]  the arguments; use table.pack if some are nil
 ---@param options? lunode.service.call_options
 ---@return any result
----@return lunode.rpc.error? err  of the handler; or why no member could answer
+---@return lunode.rpc.error? err  the handler's error, or the reason why no member could answer
 function methods:call(name, args, options)
   calls.check_method(name, args, "client:call")
   if options then
@@ -419,7 +419,7 @@ function watch(client, ...)
   return result
 end
 
----Closes its connections. Calls under way fail.
+---Closes the client's connections. Calls in flight fail.
 function methods:close()
   local own = self[OWN]
   local targets = { own.home }

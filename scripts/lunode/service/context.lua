@@ -17,7 +17,7 @@ local op = NONE ---@type lunode.service.operation
 
 ---@class lunode.service.context
 ---@field store lunode.service.store
----@field now number       seconds since the epoch: the time of the whole service, which never goes back
+---@field now number  the service's clock in seconds since the epoch; it never decreases
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.context", __metatable = false }
 
@@ -61,7 +61,7 @@ local function check(self, what)
   end
 end
 
----A uniformly distributed integer from low to high.
+---Returns a uniformly distributed random integer from low to high.
 ---@param low integer
 ---@param high integer
 ---@return integer
@@ -91,8 +91,8 @@ local function check_writable(what)
   end
 end
 
----Schedules a call of an operation among `write`. It runs once, after this operation has committed and the delay has
----passed. In a sharded service it has this operation's key, or none.
+---Schedules a call of a write operation. It runs once, after this operation has committed and the delay has passed. In
+---a sharded service it has this operation's key, or none.
 ---@param seconds number  0 continues long work in a new step
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack
@@ -105,12 +105,12 @@ function methods:after(seconds, name, args)
   return fault and error("ctx:after: " .. fault, 2) or id
 end
 
----Queues a call of a function among `effects`. After this operation has committed, the leader runs it as a task, at
----least once, and retries it if it fails.
+---Queues a call of a function in `effects`. After this operation has committed, the leader runs it as a task, at least
+---once, and retries it if it fails.
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack
 ---@param options? lunode.service.effect_options
----@return string id  the first argument of each attempt; for `cancel`, too
+---@return string id  the first argument of each attempt; also accepted by `cancel`
 function methods:effect(name, args, options)
   check(self, "ctx:effect")
   check_writable "ctx:effect"
@@ -152,8 +152,8 @@ function methods:wait(prefix, seconds)
   error(wait.SIGNAL)
 end
 
----The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As
----long as it is at one, `ctx.store` has the rows of that.
+---Iterates over the shard keys of this group, in an operation without a key, a timer or `migrate`: `for key in
+---ctx:keys() do`. During each step, `ctx.store` contains the rows of that key.
 ---@return fun(): string?
 function methods:keys()
   check(self, "ctx:keys")
@@ -173,7 +173,7 @@ function methods:keys()
   end
 end
 
----For `migrate`, where `spread = true` is new: the rows of a key, to put there what belongs to it.
+---Returns the rows of a shard key, so that the `migrate` that introduces `sharded = true` can move rows there.
 ---@param key string|number
 ---@return lunode.service.store
 function methods:at(key)

@@ -42,8 +42,8 @@ local UNSHARDED = OWNER:pack(requests.NO_SLOT, "s", "")
 ---@field has_failed? boolean  it does not run until it is retried; `due` is when it failed
 
 ---@class lunode.service.effect_options
----@field done? string  an operation among `write`: runs once, with the effect's arguments followed by its result
----@field attempts? integer  after which the effect has failed (default 20)
+---@field done? string  a write operation that runs once, with the effect's arguments followed by its result
+---@field attempts? integer  number of attempts before the effect fails (default 20)
 ---@field timeout? number  seconds for one attempt (default 30)
 
 ---@class (partial) lunode.service.operation

@@ -25,9 +25,9 @@ local CANNOT_WAIT = "inside a service operation: operations cannot wait or call 
 
 ---Limits of one operation. They apply on the member that runs it; `migrate` has higher ones.
 ---@class lunode.service.limits
----@field instructions? integer  of Lua; four steps of a pattern match count as one (default 50 million)
----@field memory? integer  bytes that it holds at a time, its writes included (default 512 MiB)
----@field seconds? number  of processor time (default 10)
+---@field instructions? integer  Lua instructions; four steps of a pattern match count as one (default 50 million)
+---@field memory? integer  peak memory in bytes, including the operation's writes (default 512 MiB)
+---@field seconds? number  CPU time (default 10)
 M.DEFAULTS = { instructions = 50000000, memory = 512 << 20, seconds = 10 }
 
 local EXCEEDED = {

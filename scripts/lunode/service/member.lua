@@ -48,18 +48,18 @@ local NOT_SPREAD = "%s does not define how it is sharded: its definition needs `
 local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of one connection, and of all
 
 ---@class lunode.service.options
----@field dir string      of its data; it is made where its parent is there
+---@field dir string  data directory; created if its parent exists
 ---@field listen string   "HOST:PORT", for clients; port 0 lets the kernel choose
 ---@field redis_listen? string  "HOST:PORT", for clients that speak the Redis protocol
 ---@field http_listen? string   "HOST:PORT", for clients that speak HTTP with JSON
 ---@field http_origins? string[]|"*"  origins of the web pages that may use `http_listen` (default: none)
----@field id? string      of a member of a cluster
----@field cluster? lunode.node.cluster_options  without it, this is all there is of the service
----@field engine? string  what keeps the data: "leveldb" (default), "rocksdb" or "memory"
+---@field id? string  this member's id in the cluster
+---@field cluster? lunode.node.cluster_options  cluster options; without them, the service runs standalone
+---@field engine? string  storage engine: "leveldb" (default), "rocksdb" or "memory"
 ---@field requirepass? string  the password that clients must give
----@field aclfile? lunode.acl.file  users that are there from the start, in place of those before
----@field tls? lunode.tls_options  clients speak TLS, over each protocol
----@field limits? lunode.service.limits  of one operation
+---@field aclfile? lunode.acl.file  ACL file whose users replace the stored ones at startup
+---@field tls? lunode.tls_options  TLS options for clients of all protocols
+---@field limits? lunode.service.limits  limits of one operation
 ---@field idempotency_window? number  seconds for which an idempotency key is remembered (default 24 hours)
 
 ---A running member of a service.
@@ -67,7 +67,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field driver lunode.raft.driver
 ---@field cluster lunode.raft.driver?  the same, where there are other members
 ---@field machine lunode.service.machine
----@field failed string?   why it had to end
+---@field failed string?  the error that stopped the member
 ---@field requirepass string?  the password that clients must give; may be changed
 ---@field refusals lunode.acl.log_entry[]  what users were refused lately
 ---@field upgrades lunode.service.upgrades
@@ -524,8 +524,8 @@ end
 
 -- ---------------------------------------------------------------- the end
 
----Takes what is in the script's file whenever that changes, as while one develops.
----@param is_wanted boolean  false: no more
+---Reloads the script whenever its file changes; for development.
+---@param is_wanted boolean  false stops watching
 function methods:watch(is_wanted)
   local last
   if self.watching then
@@ -540,8 +540,8 @@ function methods:watch(is_wanted)
   end, WATCH)
 end
 
----Ends in good order, in a task of its own: takes no more calls, answers those that are under way, and hands the
----leadership over.
+---Shuts down gracefully, in a separate task: stops accepting calls, finishes those in progress, and transfers
+---leadership.
 function methods:stop()
   if self.ending or self.closed then
     return
@@ -565,7 +565,7 @@ function methods:stop()
   end)
 end
 
----Ends at once: calls under way are answered as perhaps done.
+---Stops immediately. Calls in progress fail with an unknown outcome.
 function methods:close()
   if self.closed then
     return
@@ -610,7 +610,7 @@ function methods:client_address()
   return places.client_address(self.driver, host, math.tointeger(tonumber(port)))
 end
 
----Where it listens.
+---Returns the listening address.
 ---@return string address
 function methods:address()
   return (assert(self.bound))

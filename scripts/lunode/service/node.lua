@@ -18,8 +18,8 @@ local PAUSE = 0.05 -- seconds between two attempts of a watch
 local TRANSIENT = { EAGAIN = true, ENOLEADER = true }
 
 ---@class lunode.service.node
----@field id string  of this member
----@field host string  of its --listen address, in the form that precedes ":PORT"
+---@field id string  this member's id
+---@field host string  the host of its --listen address, in the form that precedes ":PORT"
 ---@field private member lunode.service.member
 ---@field private caller lunode.service.caller
 local methods = {}
@@ -61,9 +61,10 @@ end
 ---Calls an operation, as a client's `call` does. A write goes to the leader, or to the group that has its key.
 ---@param name string
 ---@param args? table  a list; with holes, as table.pack makes it
----@param options? { key: string?, stale: boolean? }  an idempotency key; whether this member's rows are enough
+---@param options? { key: string?, stale: boolean? }  an idempotency key; whether a stale read from this member is
+---  acceptable
 ---@return any result
----@return lunode.rpc.error? err  of the handler; or why it could not run
+---@return lunode.rpc.error? err  the handler's error, or the reason why it could not run
 function methods:call(name, args, options)
   check(self, "node:call")
   args, options = args or {}, options or {}

@@ -119,7 +119,7 @@ function M.unmark(mark, is_spread)
   return is_spread and mark:sub(at) or PREFIX .. mark:sub(at), expiry
 end
 
----What is stored there.
+---Returns the value stored under the key, or nil.
 ---@param key string
 ---@return any value  nil: nothing
 function methods:get(key)
@@ -137,10 +137,10 @@ function methods:get(key)
   end
 end
 
----Stores a value, in place of the one that is there.
+---Stores a value, replacing any existing one.
 ---@param key string
----@param value any  that MessagePack can carry; nil deletes the row
----@param seconds? number  after which the row is gone (default: it stays)
+---@param value any  any value that MessagePack can encode; nil deletes the row
+---@param seconds? number  time to live (default: no expiry)
 function methods:put(key, value, seconds)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:put")
   if not op.is_writable then
@@ -165,7 +165,7 @@ function methods:put(key, value, seconds)
   op.rows:put(row, bytes)
 end
 
----Deletes a row, if it is there.
+---Deletes a row if it exists.
 ---@param key string
 function methods:delete(key)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:delete")
@@ -216,21 +216,23 @@ local function walk(prefix, from, to, options)
   end
 end
 
----Walks the rows in order: `for key, value in ctx.store:scan(from, to) do`. Writing meanwhile is allowed.
+---Iterates over the rows in key order: `for key, value in ctx.store:scan(from, to) do`. Writes during the scan are
+---allowed.
 ---@param from? string  first key, inclusive (default: the first one)
 ---@param to? string    end, exclusive (default: no end)
----@param options? {reverse?: boolean, limit?: integer}  reverse: from the last row to the first; limit: rows at most
----@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
+---@param options? {reverse?: boolean, limit?: integer}  `reverse` scans from the last row to the first; `limit` is the
+---  maximum number of rows
+---@return fun(): string?, any, number?  key, value, and the remaining time to live if the row expires
 function methods:scan(from, to, options)
   local prefix = prefix_of(self, from or "", "store:scan")
   prefix_of(self, to or "", "store:scan")
   return walk(prefix, prefix .. (from or ""), to and prefix .. to or keyed.behind(prefix), options)
 end
 
----Walks the rows whose keys begin so, in order.
+---Iterates in key order over the rows whose keys start with the prefix.
 ---@param prefix string
 ---@param options? {reverse?: boolean, limit?: integer}
----@return fun(): string?, any, number?  key, value, and the seconds after which the row is gone, if it goes by itself
+---@return fun(): string?, any, number?  key, value, and the remaining time to live if the row expires
 function methods:scan_prefix(prefix, options)
   local own = prefix_of(self, prefix, "store:scan_prefix")
   return walk(own, own .. prefix, keyed.behind(own .. prefix), options)

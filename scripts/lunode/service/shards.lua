@@ -8,8 +8,8 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
----Clusters of a service, as its clients see them: each operation is a method, as of lunode.service.client. Its first
----argument says where it goes.
+---A client of several clusters of a service. Each operation is a method, as in lunode.service.client; its first
+---argument selects the cluster.
 ---@class lunode.service.shards
 ---@field private names string[]
 ---@field private clients table<string, lunode.service.client>
@@ -22,7 +22,7 @@ function metatable:__index(name)
   end
 end
 
----@param clusters table<string, string[]>  names, which stay with their data, and addresses of members
+---@param clusters table<string, string[]>  member addresses by cluster name; a name must stay with its data
 ---@param options? lunode.service.client_options
 ---@return lunode.service.shards
 function M.connect(clusters, options)
@@ -36,7 +36,7 @@ function M.connect(clusters, options)
   return setmetatable({ names = names, clients = list }, metatable)
 end
 
----The client of the cluster that has a key.
+---Returns the client of the cluster that owns a key.
 ---@param key string|number|boolean
 ---@return lunode.service.client client
 ---@return string name

@@ -172,7 +172,7 @@ function M.clone(fn, environment)
   end
   local upvalue, door = find_door(real_doors(), fn, {})
   if upvalue then
-    return nil, ("%s:%d: the function's upvalue '%s' is %s of the real world; require the module inside of the "
+    return nil, ("%s:%d: the function's upvalue '%s' is %s from outside the simulation; require the module inside the "
       .. "function, so that the node gets the simulated one"):format(info.short_src, info.linedefined, upvalue, door)
   end
   local clone = assert(load(string.dump(fn), "=clone", "b", environment))

@@ -17,7 +17,7 @@ local REMEDIES = {
   os = {
     time = "lunode.loop's time()", clock = "lunode.loop's now()", date = "lunode.loop's time()",
     getenv = "the node's option env, as in world:node(name, script, args, { env = { NAME = \"value\" } })",
-    default = "what is simulated: lunode.loop, lunode.tcp_client, lunode.tcp_server, lunode.udp, lunode.log, "
+    default = "a simulated module: lunode.loop, lunode.tcp_client, lunode.tcp_server, lunode.udp, lunode.log, "
       .. "lunode.store",
   },
   io = { default = "lunode.store for data, print or io.write for output" },
@@ -30,7 +30,7 @@ local function forbid(node, library, name)
   local remedies = REMEDIES[library]
   local remedy = remedies[name] or remedies.default
   return function()
-    error(("%s: %s.%s reaches out of the simulated world; use %s"):format(node:where(), library, name, remedy), 2)
+    error(("%s: %s.%s is not available in the simulated world; use %s"):format(node:where(), library, name, remedy), 2)
   end
 end
 
@@ -114,8 +114,8 @@ local function search(node, environment, library, name)
   end
   local path, err = code.find(name, library.path)
   if not path and code.is_native(name) then
-    error(("%s: module '%s' is written in C, and could reach out of the simulated world; if it does not, "
-      .. "allow it by the node's option pure"):format(node:where(), name), 3)
+    error(("%s: module '%s' is written in C and could bypass the simulation; if it does no I/O, "
+      .. "allow it with the node's option pure"):format(node:where(), name), 3)
   elseif not path then
     error(("node %s: module '%s' not found:%s"):format(node.name, name, err:gsub("^%s*", "\n\t")), 3)
   end
@@ -179,7 +179,8 @@ local function add_require(node, environment, doors)
     elseif code.PURE[name] or is_allowed(node, name) then
       return keep(name, real_require(name))
     elseif code.is_for_tests(name) or name:find("^lunode%.cli") then
-      error(("node %s: a node cannot require '%s': it is for those who run worlds"):format(node.name, name), 2)
+      error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
+        name), 2)
     end
     local chunk, path = search(node, environment, library, name)
     return keep(name, run_chunk(chunk, name, path), path)

@@ -196,7 +196,7 @@ local function find_mistake(options)
     end
   end
   if options.kind == "disk_stall" and not options.duration then
-    return "'disk_stall' needs a duration: who waits for the disk has to know how long"
+    return "'disk_stall' needs a duration"
   end
 end
 

@@ -33,7 +33,7 @@ function M.check(what, given, known, level)
   table.sort(unknown)
   local names = suggest.names(known)
   local near = suggest.nearest(unknown[1], names)
-  error(("%s: unknown option '%s'; there are %s%s"):format(what, unknown[1], table.concat(names, ", "),
+  error(("%s: unknown option '%s'; expected one of %s%s"):format(what, unknown[1], table.concat(names, ", "),
     near and ("; did you mean %s?"):format(near) or ""), level + 1)
 end
 

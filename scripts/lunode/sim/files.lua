@@ -43,7 +43,7 @@ function M.module(node)
 
   local function finish(path, what, callback, fn)
     if #queue > MAX_QUEUED then
-      error("a thousand files are waiting", 3)
+      error("too many file operations are queued (1000)", 3)
     end
     queue[#queue + 1] = { path, what, callback, fn }
     if #queue == 1 then

@@ -114,7 +114,8 @@ function methods:invoke(process, name, key, ...)
   end
   local busy = self.busy[process]
   if busy then
-    error(("%s calls %s while its %s has not ended: complete that (ok, fail, unknown) or use a name of its own"):format(
+    error(("%s calls %s while its %s is still in progress: complete that (ok, fail, "
+      .. "unknown) or use another process name"):format(
       values.name(process), values.name(name), values.name(busy.name)), 2)
   end
   local place, at = tick(self)
@@ -138,7 +139,7 @@ end
 
 local function complete(self, op, status, result)
   if type(op) ~= "table" or self.busy[op.process] ~= op then
-    error("there is no such operation under way: each is completed once, in the history that began it", 3)
+    error("no such operation is in progress: complete each operation once, in the history that started it", 3)
   end
   op.ret, op.returned_at = tick(self)
   op.status, op.result = status, result
@@ -252,8 +253,8 @@ end
 local function not_decided(group, result, budget)
   return title("undecided", group) .. (": the check gave up after %d steps; its limits are %d steps and %d "):format(
     result.steps, budget.steps, budget.configurations)
-    .. "configurations.\nGive it more (`steps`, `configurations`), or make it easier: fewer processes, fewer "
-    .. "operations with an unknown result, more keys.\n"
+    .. "configurations.\nRaise the limits (`steps`, `configurations`), or simplify the history: fewer processes, "
+    .. "fewer operations with an unknown result, more keys.\n"
 end
 
 local function check(self, model, options)

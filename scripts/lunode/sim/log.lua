@@ -68,7 +68,8 @@ end
 -- Those who wait are told in the loop's next turn.
 local function fail(self, code, doing)
   self.code = code
-  local text = "%s the log in %s failed: %s; the log has ended, and what is on disk is what a new start will find"
+  local text = "%s the log in %s failed: %s; the log is closed, and a restart recovers the entries that reached "
+    .. "the disk"
   self.failed = text:format(doing, self.dir, TEXTS[code])
   if #self.waiters > 0 then
     self.loop:defer(self.complete)
@@ -177,7 +178,7 @@ local function put(self, record, bytes)
 end
 
 local function no_space(self)
-  return nil, ("making a new segment of the log in %s failed: %s"):format(self.dir, TEXTS.ENOSPC), "ENOSPC"
+  return nil, ("creating a new log segment in %s failed: %s"):format(self.dir, TEXTS.ENOSPC), "ENOSPC"
 end
 
 function methods:append(kind, payload, term)
@@ -196,7 +197,7 @@ function methods:append(kind, payload, term)
   elseif #payload > MAX_PAYLOAD then
     return nil, "an entry has at most 1 GiB", "EMSGSIZE"
   elseif term < last_term then
-    return nil, "the term of an entry never goes back", "EINVAL"
+    return nil, "the term of an entry must not decrease", "EINVAL"
   elseif self.disk:is_full() and #payload > self.promised then
     return no_space(self)
   end

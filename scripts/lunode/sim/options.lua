@@ -257,10 +257,10 @@ local function take(o, key, value, special)
     return put(o, key, boolean(key, value))
   elseif key == "ahead" then
     local is_rows = type(value) == "userdata" and getmetatable(value).__name == "lunode.rows"
-    return not is_rows and "option 'ahead' must be what store:rows gives" or nil
+    return not is_rows and "option 'ahead' must be a result of store:rows" or nil
   elseif key == "names" then
     if getmetatable(value) ~= NAMES then
-      return "option 'names' must be what resp.names gives"
+      return "option 'names' must be a result of resp.names"
     end
     o.names = value
     return nil
@@ -380,7 +380,7 @@ function M.check_mark(name, mark, level)
   elseif not integer then
     M.misuse(1, name, "number has no integer representation", level + 1)
   elseif integer < 0 then
-    M.misuse(1, name, "a mark is not negative", level + 1)
+    M.misuse(1, name, "a mark must not be negative", level + 1)
   end
   return integer
 end

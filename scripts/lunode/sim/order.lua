@@ -27,8 +27,8 @@ end
 -- ---------------------------------------------------------------- pairs
 
 local function refuse(self, kind)
-  error(("%s: pairs over keys without an order: two or more are %ss; keep a list beside the table, or give the keys "
-    .. "an id and sort by it"):format(self.node:where(), kind), 4)
+  error(("%s: pairs over keys without an order: two or more are %ss; keep a separate list, "
+    .. "or give the keys an id and sort by it"):format(self.node:where(), kind), 4)
 end
 
 -- All keys of a table in their order: numbers, strings, booleans, objects by ordinal.
@@ -325,7 +325,7 @@ local function make_setmetatable(self)
   return function(object, ...)
     local meta = ...
     if type(meta) == "table" and rawget(meta, "__gc") then
-      error(("%s: a finalizer (__gc) runs whenever the garbage collector likes; use __close, or close what you open")
+      error(("%s: a finalizer (__gc) runs at a nondeterministic time; use __close, or close resources explicitly")
         :format(self.node:where()), 2)
     end
     setmetatable(object, ...)

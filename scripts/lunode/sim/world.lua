@@ -23,12 +23,12 @@ local M = {}
 ---@field now number     virtual seconds since the world began
 ---@field seed integer
 ---@field epoch number   wall clock at its beginning, in seconds since the Unix epoch
----@field nodes lunode.sim.node[]  in the order of making
+---@field nodes lunode.sim.node[]  in order of creation
 ---@field agenda lunode.sim.agenda
 ---@field net lunode.sim.net
 ---@field replicas lunode.sim.replicas?
----@field schedule lunode.sim.planned[]  what the swarms have drawn, also those faults that were left out
----@field failures {node: string, t: number, text: string}[]  errors of nodes that no loop.on_error took
+---@field schedule lunode.sim.planned[]  the faults that swarms generated, including those that were skipped
+---@field failures {node: string, t: number, text: string}[]  errors in nodes that no loop.on_error handled
 ---@field current lunode.sim.node?  whose code runs
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
@@ -39,12 +39,12 @@ local metatable = { __index = methods, __name = "lunode.sim.world" }
 ---@class lunode.sim.options
 ---@field seed? integer   (default 1)
 ---@field epoch? number   wall clock at the beginning (default 1700000000)
----@field budget? number  seconds of processor time that a node may use within one event (default 2)
----@field errors? "raise"|"record"  what `run` does about errors that no loop.on_error of a node takes (default "raise")
+---@field budget? number  CPU seconds that a node may use within one event (default 2)
+---@field errors? "raise"|"record"  what `run` does with errors that no node's loop.on_error handles (default "raise")
 ---@field trace? integer  how many records are kept (default 20000)
 ---@field keep? integer[] of a swarm's faults, apply only these (default: all)
 ---@field compare? boolean  fail when members of a kv cluster or a service have different data (default true)
----@field latency? any, bandwidth? any  of the network's links, see lunode.sim.net
+---@field latency? any, bandwidth? any  latency of the network's links; see lunode.sim.net
 
 local KNOWN = {
   seed = "number", epoch = "number", budget = "number", errors = "string", trace = "number", keep = "table",
@@ -125,13 +125,13 @@ function methods:at(time, fn, a, b)
   return event
 end
 
----Takes an event back that is still to happen; one that has happened must not be given.
+---Cancels a pending event. It must not be called for an event that has already happened.
 ---@param event table
 function methods:cancel(event)
   self.agenda:cancel(event)
 end
 
----Chance for one purpose.
+---Returns an independent, named random number generator that is derived from the seed.
 ---@param name string
 ---@return lunode.sim.random
 function methods:stream(name)
@@ -193,7 +193,7 @@ end
 
 -- ---------------------------------------------------------------- nodes
 
----Makes a node, and starts it: its main chunk runs with the next events.
+---Creates and starts a node. Its main chunk runs with the next events.
 ---@param name string
 ---@param source? string|function  a script's path, or a function that gets the arguments; nil: the caller drives it
 ---@param args? (string|number)[]
@@ -224,7 +224,7 @@ function methods:node(name, source, args, options)
   return node
 end
 
----A node by its name, its address, or itself.
+---Returns a node, given its name, its address or the node itself.
 ---@param which lunode.sim.node|string
 ---@return lunode.sim.node
 function methods:get(which)
@@ -277,7 +277,7 @@ end
 ---@return any value  the predicate's
 function methods:drive(limit, predicate)
   if self.running then
-    error("the world runs already: this is inside of one of its nodes or events", 3)
+    error("the world is already running: this call comes from one of its nodes or events", 3)
   end
   self.running = true
   local restore = code.lend_require(self)
@@ -296,23 +296,23 @@ function methods:drive(limit, predicate)
   return value
 end
 
----Lets virtual time go on.
+---Advances virtual time.
 ---@param seconds number
 function methods:run(seconds)
   if type(seconds) ~= "number" or not (seconds >= 0 and seconds < math.huge) then
-    error(("world:run: virtual seconds are needed, finite and not negative, got %s"):format(tostring(seconds)), 2)
+    error(("world:run: expected a finite, non-negative number of virtual seconds, got %s"):format(tostring(seconds)), 2)
   end
   self:drive(self.now + seconds)
 end
 
----Lets virtual time go on until `predicate()` is truthy, which is asked before, and after each event.
+---Advances virtual time until `predicate()` is truthy. The predicate is called at the start and after each event.
 ---@param predicate fun(): any
 ---@param limit? number  virtual seconds (default 60)
----@return any value  what the predicate gave; nil where the time was up before
+---@return any value  the predicate's result, or nil after the time limit
 ---@return string? err
 function methods:run_until(predicate, limit)
   if type(predicate) ~= "function" then
-    error(("world:run_until: a function is needed, got a %s"):format(type(predicate)), 2)
+    error(("world:run_until: expected a function, got a %s"):format(type(predicate)), 2)
   end
   limit = limit or 60
   local value = predicate() or self:drive(self.now + limit, predicate)
@@ -322,8 +322,8 @@ function methods:run_until(predicate, limit)
   return value
 end
 
----One event: a message that arrives, a node's turn, a fault.
----@return boolean more  false when nothing will ever happen any more
+---Runs one event: a message delivery, a loop iteration of a node, or a fault.
+---@return boolean more  false if no events are left
 function methods:step()
   local done = false
   self:drive(math.huge, function()
@@ -334,9 +334,9 @@ function methods:step()
   return not self.agenda:is_empty()
 end
 
----Lets virtual time go on until no node has anything active any more. Raises where one still has, and tells what: for
----the end of a test whose nodes close what they open.
----@param seconds? number  virtual ones (default 30)
+---Advances virtual time until no node has active handles. Raises an error that lists them if some remain. Use it at the
+---end of a test to find leaks.
+---@param seconds? number  virtual seconds (default 30)
 function methods:check_idle(seconds)
   local function find()
     for _, node in ipairs(self.nodes) do
@@ -364,13 +364,13 @@ function methods:trace(options)
   return self.log:format(options)
 end
 
----The records that are kept, the oldest first.
+---Returns the retained records, oldest first.
 ---@return lunode.sim.record[]
 function methods:records()
   return self.log:records()
 end
 
----A hash over all that has happened, also over what is no longer kept: equal runs have equal ones.
+---Returns a hash of all events, including those no longer retained. Identical runs have the same hash.
 ---@return string  16 hexadecimal digits
 function methods:trace_hash()
   return ("%016x"):format(self.log.hash)

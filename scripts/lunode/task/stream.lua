@@ -250,10 +250,11 @@ local function check_count(count, least, what)
   end
 end
 
----Waits until there are bytes, and returns those that are there.
----@param n? integer  at most so many (default: all)
----@return string? bytes  nil alone at the end of the stream
----@return string? err, lunode.code? code  "EBUSY", "ECANCELED": closed meanwhile, "ENOTCONN": before, "ECONNRESET", …
+---Waits for input and returns the available bytes.
+---@param n? integer  maximum number of bytes (default: all)
+---@return string? bytes  nil without an error at the end of the stream
+---@return string? err, lunode.code? code  "EBUSY", "ECANCELED" (closed during the wait), "ENOTCONN" (closed before),
+---  "ECONNRESET", …
 function methods:read(n)
   if n then
     check_count(n, 1, "stream:read")
@@ -281,10 +282,10 @@ function methods:read(n)
   return take(self, n and n < size and n or size)
 end
 
----Waits until there are n bytes. Where the stream ends before, those that came can still be read.
+---Reads exactly n bytes. If the stream ends first, the bytes that arrived remain readable.
 ---@param n integer
 ---@return string? bytes
----@return string? err, lunode.code? code  "EOF", and as `read`
+---@return string? err, lunode.code? code  "EOF", or an error of `read`
 function methods:read_exactly(n)
   check_count(n, 0, "stream:read_exactly")
   local task = scheduler.waiter "stream:read_exactly"
@@ -327,11 +328,12 @@ local function read_until(self, task, separator, max, what)
   return cut_short(self, what)
 end
 
----Waits for the separator, and returns what is before it.
+---Waits for the separator and returns the bytes before it.
 ---@param separator string  not empty
----@param max? integer  bytes before it (default 64 KiB)
+---@param max? integer  maximum bytes before the separator (default 64 KiB)
 ---@return string? bytes
----@return string? err, lunode.code? code  "EMSGSIZE": longer; "EOF": ended before; in both what came can still be read
+---@return string? err, lunode.code? code  "EMSGSIZE" (longer than `max`) or "EOF" (no separator); in both cases the
+---  input remains readable
 function methods:read_until(separator, max)
   if type(separator) ~= "string" or separator == "" then
     error("stream:read_until: the separator must be a non-empty string", 2)
@@ -344,9 +346,9 @@ function methods:read_until(separator, max)
 end
 
 ---Waits for a line, and returns it without its "\n" or "\r\n".
----@param max? integer  bytes, a "\r" included (default 64 KiB)
----@return string? line  nil alone at the end of the stream
----@return string? err, lunode.code? code  "EMSGSIZE", "EOF": ended within a line; in both what came can still be read
+---@param max? integer  maximum bytes, including a "\r" (default 64 KiB)
+---@return string? line  nil without an error at the end of the stream
+---@return string? err, lunode.code? code  "EMSGSIZE", or "EOF" within a line; in both cases the input remains readable
 function methods:read_line(max)
   if max then
     check_count(max, 0, "stream:read_line")
@@ -385,9 +387,9 @@ local function receive(self, kind, ...)
   return nil
 end
 
----Waits for the next message, as the stream's option `decoder` has it: "line", "msgpack", "resp", … What it has read
----for that is not there for `read` any more.
----@return any ...  the message, as `on_message` gets it; nil alone at the end of the stream
+---Waits for the next message of the stream's `decoder` option ("line", "msgpack", "resp", …). Input that was passed to
+---the decoder is no longer available to `read`.
+---@return any ...  the message, as `on_message` receives it; nil without an error at the end of the stream
 function methods:receive()
   return receive(self, decoder_of(self, "stream:receive"):next())
 end
@@ -398,8 +400,8 @@ local function leave_writer(task)
   task.object.writer = false
 end
 
----Queues bytes, and waits while the queue is above the high watermark until it is below the low one. Cut short in
----waiting, the bytes are queued all the same.
+---Queues bytes. If the queue is above the high watermark, waits until it is below the low watermark. The bytes stay
+---queued if the wait is interrupted.
 ---@param data string|string[]
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EBUSY": nothing was queued; "EPIPE": after shutdown; "ENOBUFS", …
@@ -430,7 +432,7 @@ function methods:write(data)
   return true
 end
 
----Writes a message, as the stream's option `decoder` has it, and waits as `write` does.
+---Encodes a message with the stream's `decoder` option, and writes it as `write` does.
 ---@param message any
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
@@ -444,7 +446,7 @@ end
 
 -- ---------------------------------------------------------------- the rest
 
----Sends what is queued, then ends our sending side; the peer can go on sending.
+---Sends the queued output, then shuts down the sending side. The peer can continue to send.
 function methods:shutdown()
   self.conn:shutdown()
 end
@@ -455,7 +457,7 @@ local function shut(self)
   wake_writer(self)
 end
 
----Sends what is queued, then closes. Tasks that read or write get nil, …, "ECANCELED".
+---Sends the queued output, then closes. Tasks that are reading or writing get nil, …, "ECANCELED".
 function methods:close()
   if not self.shut then
     shut(self)
@@ -463,7 +465,7 @@ function methods:close()
   end
 end
 
----Closes at once, and drops what is queued.
+---Closes immediately and discards the queued output.
 function methods:abort()
   self.conn:abort()
   if not self.shut then

@@ -28,7 +28,7 @@ end
 
 -- ---------------------------------------------------------------- events
 
----Something that happens once; any number of tasks wait for it.
+---A one-time event that any number of tasks can wait for.
 ---@class lunode.task.event
 ---@field private values table|false
 ---@field private first table|false
@@ -42,7 +42,7 @@ function M.event()
   return setmetatable({ values = false, first = false, last = false }, event_metatable)
 end
 
----Says that it has happened, and hands the values to all who wait or will wait. The first time counts.
+---Resolves the event, and passes the values to all current and future waiters. Later calls have no effect.
 ---@param ... any
 ---@return boolean first
 function event_methods:resolve(...)
@@ -62,9 +62,9 @@ function event_methods:resolve(...)
   return true
 end
 
----Waits until it has happened.
+---Waits until the event is resolved.
 ---@param seconds? number
----@return any ...  what `resolve` was given; or nil, "timed out", "ETIMEDOUT"
+---@return any ...  the arguments of `resolve`; or nil, "timed out", "ETIMEDOUT"
 function event_methods:wait(seconds)
   if seconds then
     check_seconds(seconds, "event:wait")
@@ -83,7 +83,7 @@ end
 
 -- ---------------------------------------------------------------- semaphores
 
----A number of permits.
+---A counting semaphore.
 ---@class lunode.task.semaphore
 ---@field private free integer
 ---@field private size integer
@@ -101,8 +101,8 @@ function M.semaphore(permits)
   return setmetatable({ free = permits, size = permits, first = false, last = false }, semaphore_metatable)
 end
 
----Takes a permit, and waits until there is one. `local permit <close> = s:acquire()` releases it at the end of the
----block, however that ends; then do not call `release`.
+---Acquires a permit, waiting until one is available. `local permit <close> = s:acquire()` releases it when the block
+---exits, including by an error; do not also call `release`.
 ---@param seconds? number
 ---@return lunode.task.semaphore? permit
 ---@return string? err, lunode.code? code  nil, "timed out", "ETIMEDOUT"
@@ -119,7 +119,7 @@ function semaphore_methods:acquire(seconds)
   return self
 end
 
----Takes a permit if there is one.
+---Acquires a permit if one is available.
 ---@return lunode.task.semaphore? permit
 function semaphore_methods:try_acquire()
   if self.free > 0 then
@@ -128,7 +128,7 @@ function semaphore_methods:try_acquire()
   end
 end
 
----Gives a permit back: to the task that has waited longest, if any does.
+---Releases a permit, to the task that has waited longest if there is one.
 function semaphore_methods:release()
   local node = take(self)
   if node then
@@ -140,7 +140,7 @@ function semaphore_methods:release()
   self.free = self.free + 1
 end
 
----@return integer permits  that nobody has
+---@return integer permits  available permits
 function semaphore_methods:available()
   return self.free
 end
@@ -165,7 +165,8 @@ local channel_metatable = { __index = channel_methods, __name = "lunode.task.cha
 
 local CLOSED = setmetatable({}, { __name = "closed" })
 
----@param capacity? integer  values that may lie in it; 0 (the default): each sender waits for its receiver
+---@param capacity? integer  number of values that can be buffered; with 0 (the default), each sender waits for a
+---  receiver
 ---@return lunode.task.channel
 function M.channel(capacity)
   capacity = capacity or 0
@@ -253,7 +254,7 @@ local function closed_for_receiving()
   return nil, "the channel is closed", "EOF"
 end
 
----Hands a value over, and waits while the channel is full. Cut short, it has not been handed over.
+---Sends a value, waiting while the channel is full. If the wait is interrupted, the value was not sent.
 ---@param value any  not nil
 ---@param seconds? number
 ---@return boolean? ok
@@ -278,7 +279,7 @@ function channel_methods:send(value, seconds)
   return true
 end
 
----Hands a value over if that needs no waiting.
+---Sends a value if that is possible without waiting.
 ---@param value any  not nil
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EPIPE": closed; "EAGAIN": full
@@ -293,8 +294,8 @@ function channel_methods:try_send(value)
   return true
 end
 
----Takes the next value, and waits until there is one. What was sent before `close` still comes. Values are handed out
----in the order they were sent in; with several receivers, each sees its own in that order.
+---Receives the next value, waiting until there is one. Values sent before `close` are still delivered. Values are
+---delivered in the order in which they were sent; with several receivers, each receives its values in that order.
 ---@param seconds? number
 ---@return any value
 ---@return string? err, lunode.code? code  "EOF": closed, and nothing is left; "ETIMEDOUT"
@@ -315,7 +316,7 @@ function channel_methods:receive(seconds)
   return value
 end
 
----Takes the next value if there is one.
+---Receives the next value if one is available.
 ---@return any value
 ---@return string? err, lunode.code? code  "EOF": closed, and nothing is left; "EAGAIN": empty
 function channel_methods:try_receive()
@@ -328,7 +329,7 @@ function channel_methods:try_receive()
   return value
 end
 
----The values as they come, until the channel is closed: `for value in channel:values() do`.
+---Iterates over the values until the channel is closed: `for value in channel:values() do`.
 ---@return fun(channel: lunode.task.channel): any
 ---@return lunode.task.channel
 function channel_methods:values()
@@ -344,7 +345,7 @@ function channel_methods:values()
   end, self
 end
 
----Ends the channel. Those who wait to send are refused; what lies in it can still be received.
+---Closes the channel. Waiting senders fail; buffered values can still be received.
 function channel_methods:close()
   if self.closed then
     return
@@ -364,7 +365,7 @@ function channel_methods:is_closed()
   return self.closed
 end
 
----@return integer values  that lie in it
+---@return integer values  buffered values
 function channel_methods:size()
   return self.count
 end

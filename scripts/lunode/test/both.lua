@@ -23,8 +23,8 @@ local M = {}
 
 ---@class lunode.test.world
 ---@field simulated boolean
----@field now number         seconds since the test began: virtual ones in the simulated world
----@field address string     of the test itself
+---@field now number  seconds since the test started; virtual in the simulated world
+---@field address string  the test's own address
 ---@field loop lunode.loop
 ---@field tcp_client lunode.tcp_client
 ---@field tcp_server lunode.tcp_server
@@ -35,12 +35,12 @@ local M = {}
 ---@field node fun(self, name: string, source: string|function, args?: any[])  starts a node:
 ---   an object with `name`, `address`, `output()`
 ---@field run fun(self, seconds: number)  lets time pass
----@field run_until fun(self, predicate: fun(), seconds?: number)
----   gives what the predicate does; nil, message when it was in vain
----@field till fun(self, predicate: fun(), seconds?: number, what?: string)
----   as run_until, but raises when it was in vain
----@field await fun(self, fn: function, ...)  calls fn(…) as a task of this world, and gives what it does
----@field kill fun(self, node: any)  as SIGKILL; a node that is a function only in the simulated world
+---@field run_until fun(self, predicate: fun(), seconds?: number)  returns the predicate's result, or nil and a message
+---  on timeout
+---@field till fun(self, predicate: fun(), seconds?: number, what?: string)  like run_until, but raises an error on
+---  timeout
+---@field await fun(self, fn: function, ...)  calls fn(…) as a task of this world, and returns its results
+---@field kill fun(self, node: any)  like SIGKILL; a node that is a function can be killed only in the simulated world
 ---@field restart fun(self, node: any)
 ---@field pause fun(self, node: any)
 ---@field resume fun(self, node: any)

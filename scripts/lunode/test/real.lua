@@ -60,7 +60,7 @@ local function start(node)
   node.process = process.start(words)
 end
 
----What it has printed, in all of its lives.
+---Returns the node's output, across restarts.
 ---@param kind? "print"|"stderr"
 ---@return string
 function node_methods:output(kind)

@@ -23,9 +23,9 @@ local SHRINK_SECONDS = 20
 local TRANSCRIPT = 30 -- records shown of a failure
 
 ---@class lunode.test.sim_options
----@field seeds? integer  how many: 1, 2, … (default 10; --seeds and --seed go before it)
----@field full? integer   how many with LUNODE_FULL=1 (default ten times as many)
----@field world? lunode.sim.options  for sim.new; seed and keep are the runner's
+---@field seeds? integer  number of seeds, starting at 1 (default 10; --seeds and --seed override it)
+---@field full? integer  number of seeds with LUNODE_FULL=1 (default: ten times as many)
+---@field world? lunode.sim.options  options for sim.new; the runner sets seed and keep
 
 -- ---------------------------------------------------------------- one run of the body
 

@@ -51,9 +51,9 @@ function methods:run_until(predicate, seconds)
   return self.sim:run_until(predicate, seconds or 10)
 end
 
----As run_until, but raises when it was in vain.
+---Like run_until, but raises an error on timeout.
 ---@param predicate fun(): any
----@param seconds? number  virtual ones (default 10)
+---@param seconds? number  virtual seconds (default 10)
 ---@param what? string
 ---@return any
 function methods:till(predicate, seconds, what)

@@ -31,10 +31,10 @@ local function turn()
   loop.step(TICK)
 end
 
----Waits until `predicate()` is truthy, and returns what it gave.
+---Waits until `predicate()` is truthy, and returns its result.
 ---@param predicate fun(): any
 ---@param seconds? number deadline (default 20: generous, as a busy machine under ASan is slow)
----@param what? string  what is awaited, for the error
+---@param what? string  a description of the condition, for the error message
 ---@return any
 function M.till(predicate, seconds, what)
   local value = predicate()
@@ -55,7 +55,7 @@ function M.till(predicate, seconds, what)
   error(("timed out after %g s waiting for %s"):format(seconds, what or "the condition"), 2)
 end
 
----Lets the loop turn `n` times, without sleeping (default 1).
+---Runs `n` loop iterations without sleeping (default 1).
 ---@param n? integer
 function M.turns(n)
   for _ = 1, n or 1 do
@@ -67,7 +67,8 @@ function M.turns(n)
   end
 end
 
----Lets the loop turn until a value has stayed the same for some turns: for what should stop, or not happen.
+---Runs the loop until a value has stayed the same for several iterations. Use it to check that something stops or does
+---not happen.
 ---@param value fun(): any
 ---@param turns? integer  (default 50)
 ---@param seconds? number  deadline (default 20)

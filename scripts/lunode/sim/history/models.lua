@@ -379,12 +379,13 @@ end
 ---{ init = state or a function that makes it, step = function(state, op) → legal, next, …; hash, show, pure }
 function M.custom(model)
   if type(model.step) ~= "function" then
-    error("a model wants a function step(state, op) that returns whether the operation is legal, and the next state", 0)
+    error("a model needs a function step(state, op) that returns whether the operation is legal, and the next state", 0)
   end
   local function hash(state)
     local kind = type(state)
     if kind == "table" then
-      error("the states of this model are tables: give it hash(state), which tells which are equal", 0)
+      error("the states of this model are tables: give it hash(state), which returns the same value for equal states",
+        0)
     end
     return state
   end

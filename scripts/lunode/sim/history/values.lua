@@ -44,7 +44,7 @@ local show
 
 local function show_table(value, longest, depth)
   if depth > DEEPEST then
-    error(("a value of a history has more than %d tables within each other; or it contains itself"):format(DEEPEST), 0)
+    error(("a history value is nested more than %d tables deep, or contains itself"):format(DEEPEST), 0)
   end
   local parts, count = {}, #value
   for i = 1, count do
@@ -75,7 +75,7 @@ function show(value, longest, depth)
   elseif kind == "nil" or kind == "boolean" or kind == "number" then
     return tostring(value)
   end
-  error(("a %s cannot be a value of a history: only what can be written down"):format(kind), 0)
+  error(("a %s cannot be a history value: only plain data can be recorded"):format(kind), 0)
 end
 
 ---A value as people read it; long strings are cut.
