@@ -1095,9 +1095,10 @@ function handle:digest() end
 
 ---From now on each row that is read or written remembers this number, until there is another one: for who deletes what was not used for long.
 ---@param mark integer  up to 2^32 - 1; 0: no more, and all is forgotten
+---@param small? boolean  a new table of marks takes 256 KB instead of 8 MB, so more rows share one; it grows at the first call without this
 ---@return true? ok
 ---@return string? err, lunode.code? code
-function handle:mark_use(mark) end
+function handle:mark_use(mark, small) end
 
 ---The number that a row remembers. Rows may share it: they seem to be used when one of them is.
 ---@param key string
