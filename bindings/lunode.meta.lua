@@ -485,16 +485,17 @@ function decoder_object:close() end
 
 -- ---------------------------------------------------------------- lunode.resp
 
----The Redis protocol. Lua values become replies: a string a bulk string, an integer an integer, nil or `null` the null,
----a boolean (RESP3 `#t`, RESP2 `:1`), a float a double (RESP2: bulk), a list an array (nested as it is), and the tagged values below.
+---The Redis protocol (RESP). Lua values are encoded as replies: a string as a bulk string, an integer as an integer,
+---nil or `null` as null, a boolean as `#t` (RESP3) or `:1` (RESP2), a float as a double (a bulk string in RESP2), and a
+---list as an array, which may be nested. The tagged values below give the other types.
 ---@class lunode.resp
 ---@field null userdata        null inside of arrays (`$-1`, RESP3 `_`)
 ---@field null_array userdata  the null array (`*-1`, RESP3 `_`)
 ---@field OK lunode.resp.raw   `+OK`
 local resp = {}
 
----The names of commands and what they stand for. Connections that have them as their option `names` look up the name of a
----command in the bytes that came, in any case, and call on_short_message with the value: no string is made of the name.
+---A table of command names and their values. A connection with the option `names` looks up each command's name in the
+---received bytes, ignoring case, and calls on_short_message with the value, without creating a string for the name.
 ---@class lunode.resp.names
 local names = {}
 
@@ -502,11 +503,12 @@ local names = {}
 ---@return lunode.resp.names
 function resp.names() end
 
----Binds a name, in place of what it was bound to. With `views`, arguments come as views instead of strings: opaque values that
----`words`, `batch:add` and `rows` take like strings, and that can be returned as a reply. They end with the command:
----using one later raises. With "list", all arguments come as one view, which stands for a list of strings where `words`, `count`,
----`batch:add` and `rows:put_list` take one; with "long", more than three do.
----@param name string  of 64 bytes at most, in any case
+---Binds a name, replacing any previous binding. With `views`, arguments arrive as views instead of strings: opaque
+---values that `words`, `batch:add` and `rows` accept like strings, and that can be returned as a reply. A view is valid
+---only during its command; later use raises an error. With "list", all arguments arrive as one view, which `words`,
+---`count`, `batch:add` and `rows:put_list` accept as a list of strings; with "long", this applies to commands of more
+---than three arguments.
+---@param name string  at most 64 bytes, case-insensitive
 ---@param value any
 ---@param min integer  arguments, from 0 to 3, with "list" and "long" to 255
 ---@param max integer
@@ -519,26 +521,28 @@ function names:unbind(name) end
 
 ---@param name string
 ---@param count integer  arguments
----@return any value  nil where the name is not bound, or not for so many
+---@return any value  nil if the name is not bound for this number of arguments
 ---@return boolean? listed  its arguments come as a list
 function names:find(name, count) end
 
----Strings of views; strings stay as they are.
----@param ... any  strings and views, and lists of strings and views of such, of which all are told; nil at the end is none
+---Converts views to strings; strings are returned unchanged.
+---@param ... any  strings, views, lists of strings or views of such lists, which are flattened; a trailing nil is
+---  ignored
 ---@return string ...
 function resp.words(...) end
 
----How many strings `words` would make.
+---Returns the number of strings that `words` would return.
 ---@param words any  a string, a view, a list of strings or a view of one
 ---@return integer
 function resp.count(words) end
 
----The integer that a string or a view spells as Redis reads it: no sign but "-", no spaces, no leading zeros, within 64 bits.
+---Parses a string or a view as an integer by Redis's rules: no sign except "-", no spaces, no leading zeros, and within
+---64 bits.
 ---@param text any  a string or a view
----@return integer? n  nil where it is anything else
+---@return integer? n  nil if it is not such an integer
 function resp.integer(text) end
 
----A value with its encoding made in advance, or one whose RESP type Lua cannot tell.
+---A pre-encoded value, or one whose RESP type has no Lua equivalent.
 ---@class lunode.resp.raw
 
 ---`+text`.
@@ -551,7 +555,8 @@ function resp.status(text) end
 ---@return lunode.resp.raw
 function resp.error(text) end
 
----Bytes that are replies already: any number of them, "" for a command that is answered later, or not at all.
+---Wraps bytes that are already encoded as any number of replies. Use "" for a command that is answered later or not at
+---all.
 ---@param bytes string
 ---@return lunode.resp.raw
 function resp.raw(bytes) end
@@ -576,13 +581,13 @@ function resp.push(list) end
 ---@return table
 function resp.verbatim(text) end
 
----Encodes one value as reply bytes. Raises for what has no encoding (functions, other userdata), and past 32 lists inside of each other.
+---Encodes one value as a reply. Raises an error for functions, other userdata, and lists nested more than 32 deep.
 ---@param value any
 ---@param protocol? 2|3  (default 2)
 ---@return string
 function resp.encode(value, protocol) end
 
----Encodes one value straight into the connection's queue; else as `conn:write(resp.encode(value, protocol))`.
+---Encodes one value directly into the connection's queue; otherwise like `conn:write(resp.encode(value, protocol))`.
 ---@param conn lunode.conn
 ---@param value any
 ---@param protocol? 2|3  (default: the connection's, or what its metamethod `__protocol` returns; else 2)
@@ -595,20 +600,23 @@ function resp.reply(conn, value, protocol) end
 ---@return string
 function resp.command(...) end
 
----Reads one reply from `bytes` at `position` (default 1).
----Errors come as `{err = "ERR …"}`, statuses as `{ok = "PONG"}`, null as `resp.null`, maps/sets/pushes as flat lists with `kind = "map"|"set"|"push"`, doubles as floats, big numbers as strings of digits. Attributes are passed over.
+---Decodes one reply from `bytes` at `position` (default 1). An error becomes `{err = "ERR …"}`, a status `{ok =
+---"PONG"}`, null `resp.null`, a map, set or push a flat list with `kind = "map"|"set"|"push"`, a double a float, and a
+---big number a string of digits. Attributes are skipped.
 ---@param bytes string
 ---@param position? integer
 ---@return any value  nil when more bytes are needed
----@return integer|string next_or_message  where the next reply starts, or what is wrong with this one (then value is nil)
+---@return integer|string next_or_message  the position of the next reply, or an error message if `value` is nil
 ---@return lunode.code? code  "EPROTO" if the input is malformed
 function resp.decode(bytes, position) end
 
----The bytes of one reply at `position` (default 1), as they are: for one that is passed on. A decoder function.
+---Returns the undecoded bytes of one reply at `position` (default 1), for forwarding. It can be used as a decoder
+---function.
 ---@param bytes string
 ---@param position? integer
 ---@return string? reply  nil when more bytes are needed
----@return integer|string next_or_message  where the next reply starts; without a reply, how many bytes this one takes at least, or what is wrong with it
+---@return integer|string next_or_message  the position of the next reply; without a reply, the minimum size of the
+---  incomplete one, or an error message
 function resp.split(bytes, position) end
 
 -- ---------------------------------------------------------------- lunode.msgpack
@@ -897,67 +905,76 @@ function http_parser_object:close() end
 
 -- ---------------------------------------------------------------- lunode.store
 
----The ordered store: byte strings to byte strings, ordered as memcmp orders them.
----Writes gather in memory and are seen by reads at once. Under a log, `advance` after each entry, and a thread brings them
----to disk in the background. Alone, `commit` makes them one atomic, durable batch.
+---An ordered key-value store of byte strings, sorted as by memcmp. Writes are buffered in memory and are visible to
+---reads immediately. With a write-ahead log, call `advance` after each entry, and a background thread flushes the
+---writes to disk. Without a log, `commit` writes them as one atomic, durable batch.
 ---@class lunode.store
 local store = {}
 
 ---@class lunode.store_options
----@field create? boolean    make the directory where it is missing (default true)
----@field cache? integer     bytes of cache, an eighth for the engine's blocks, the rest for rows (default 64 MiB); ranges that are read again take up to a quarter beside it, the pieces of replies made of them an eighth
----@field engine? string     "leveldb", "rocksdb" or "memory" (default: that of the directory, "leveldb" for a new one)
----@field overlay? integer   bytes of writes in memory at which they are flushed (default 32 MiB)
----@field limit? integer     bytes of writes in memory past which there is no `room` (default 96 MiB)
+---@field create? boolean  create the directory if it does not exist (default true)
+---@field cache? integer  cache size in bytes: an eighth for the engine's blocks and the rest for rows (default 64 MiB).
+---  In addition, repeatedly read ranges use up to a quarter of this size, and replies built from them up to an eighth
+---@field engine? string  "leveldb", "rocksdb" or "memory" (default: the directory's engine; "leveldb" for a new
+---  directory)
+---@field overlay? integer  bytes of writes in memory that trigger a flush (default 32 MiB)
+---@field limit? integer  bytes of writes in memory above which `room` reports backpressure (default 96 MiB)
 ---@field max_age? number    seconds after which writes are flushed at the next `advance` (default 30)
----@field on_flushed? fun(err?: string, code?: lunode.code, index: integer)  all up to index is on disk, and the log's prefix may go; or with err: the flush failed, for good. The engine "memory" never calls it
----@field on_room? fun()     there is room again, after `room` said no
+---@field on_flushed? fun(err?: string, code?: lunode.code, index: integer)  called when everything up to the index is
+---  on disk, so the log's prefix can be dropped; or with an error if the flush failed permanently. The "memory" engine
+---  never calls it
+---@field on_room? fun()  called when there is capacity again, after `room` reported none
 
----Opens the store in a directory. One process at a time may have it.
+---Opens the store in a directory. Only one process at a time can have it open.
 ---@param dir? string  nil only for the engine "memory", which then touches no disk
 ---@param options? lunode.store_options
 ---@return lunode.store_handle? store
----@return string? err, lunode.code? code  "ELOCKED" another process has it; "EVERSION" made by a newer lunode; "EFOREIGN" holds something else; "EENGINE" another engine's; "EINVAL" no such engine; "ENOSYS" left out of this build; "ECORRUPT"; "EACCES", "ENOSPC", …
+---@return string? err, lunode.code? code  "ELOCKED": in use by another process; "EVERSION": created by a newer lunode;
+---  "EFOREIGN": not a data directory; "EENGINE": created by another engine; "EINVAL": no such engine; "ENOSYS": engine
+---  not in this build; "ECORRUPT", "EACCES", "ENOSPC", …
 function store.open(dir, options) end
 
 ---@class lunode.store_info
 ---@field format integer
 ---@field engine string
 ---@field locked boolean  a process has it open
----@field pid integer?    which one, where that is known
+---@field pid integer?  that process, if it is known
 
----Looks at a data directory, and neither opens nor changes it.
+---Inspects a data directory without opening or changing it.
 ---@param dir string
 ---@return lunode.store_info? info
----@return string? err, lunode.code? code  "ENOENT" there is none, or nothing in it; else as `open`
+---@return string? err, lunode.code? code  "ENOENT" if it is missing or empty; otherwise as for `open`
 function store.inspect(dir) end
 
----Deletes a data directory: what the store and a log in its `log` have put there, what a member of a cluster has in `data-0` and `data-1`, and the directory.
+---Deletes a data directory: the store's files, the log in `log`, a cluster member's `data-0` and `data-1`, and the
+---directory itself.
 ---@param dir string
----@param keep? boolean  let the directory itself stay, empty (default false)
+---@param keep? boolean  keep the empty directory (default false)
 ---@return boolean? ok
----@return string? err, lunode.code? code  "ELOCKED" a process has it open; "EFOREIGN" not lunode's: nothing is deleted; "ENOTEMPTY" something else is in it, which stays; "ENOENT", …
+---@return string? err, lunode.code? code  "ELOCKED": a process has it open; "EFOREIGN": not lunode's, so nothing is
+---  deleted; "ENOTEMPTY": it contains other files, which are kept; "ENOENT", …
 function store.remove(dir, keep) end
 
 ---@class lunode.store_handle
 local handle = {}
 
----What is stored there; nil alone where nothing is.
+---Returns the value stored under the key, or nil without an error if there is none.
 ---@param key string
 ---@return string? value
 ---@return string? err, lunode.code? code
 function handle:get(key) end
 
----Stores a row, in place of the one that is there. Raises once a flush has failed.
+---Stores a row, replacing any existing one. Raises an error once a flush has failed.
 ---@param key string
 ---@param value string
 function handle:put(key, value) end
 
----Deletes a row, if it is there.
+---Deletes a row if it exists.
 ---@param key string
 function handle:delete(key) end
 
----Deletes all rows of a range, however many, with one marker: from now on no read sees them. The engine's rows go in the background.
+---Deletes all rows of a range with one tombstone, which hides them from reads immediately. The engine's rows are
+---removed in the background.
 ---@param from string  first key, inclusive
 ---@param to? string   end, exclusive (default: no end)
 function handle:delete_range(from, to) end
@@ -995,21 +1012,22 @@ function handle:read_span(prefix, size, offset, length) end
 ---@return integer created  the number of new rows; with `replace`, of all written rows
 function handle:write_span(prefix, size, offset, bytes, replace) end
 
----Marks where `rollback` returns to. There is one mark: marks do not nest.
+---Sets the savepoint for `rollback`. Savepoints do not nest.
 function handle:begin() end
 
----Undoes the writes since the last `begin`, `advance`, `commit`, `flush` or `snapshot`: what those saw stays.
+---Undoes the writes since the last `begin`, `advance`, `commit`, `flush` or `snapshot`.
 function handle:rollback() end
 
----Walks the rows in order: `for key, value in s:scan(from, to) do`. Each step gives the next row of the store as it then is,
----so writing, flushing and committing meanwhile is allowed. Raises where a row cannot be read, or the store was closed.
+---Iterates over the rows in key order: `for key, value in s:scan(from, to) do`. Each step returns the next row of the
+---store's current state, so writing, flushing and committing during a scan are allowed. Raises an error if a row cannot
+---be read or the store was closed.
 ---@param from string  first key, inclusive
 ---@param to? string   end, exclusive (default: no end)
 ---@param options? {reverse?: boolean}  reverse: from the last row to the first
 ---@return fun(): string?, string?
 function handle:scan(from, to, options) end
 
----The rows of a range as one list, in order: for those who want them all, at a fraction of what a scan costs.
+---Returns the rows of a range as one ordered list, which is much faster than a scan.
 ---@param from string    first key, inclusive
 ---@param to? string     end, exclusive (default: no end)
 ---@param what? string   "keys", "values", or "both": key, value, key, value … (default "both")
@@ -1069,22 +1087,23 @@ function handle:reply(from, to, what, kind, known, skip, reverse, limit, offset,
 ---@return string? packed  nothing: it would be longer
 function handle:pack(from, to, what, skip, most, head) end
 
----How many rows a range has; it walks over them.
+---Counts the rows of a range by iterating over them.
 ---@param from string     first key, inclusive
 ---@param to? string      end, exclusive (default: no end)
----@param limit? integer  it stops there (default: none)
+---@param limit? integer  stop counting at this number (default: no limit)
 ---@return integer
 function handle:count(from, to, limit) end
 
----The rows as they are now, whatever is written later. Costs memory up to the next flush, then disk space, until it is closed or collected.
+---Returns a snapshot of the current rows, which later writes do not affect. It uses memory until the next flush, then
+---disk space until it is closed or collected.
 ---@return lunode.snapshot? snapshot
 ---@return string? err, lunode.code? code  "EINVAL" in the middle of an entry; "EAGAIN" too many were taken while the flush was behind
 function handle:snapshot() end
 
----Remembers from now on which rows of a range are written or deleted: for who copies it while it changes.
+---Starts tracking which rows of a range are written or deleted, for copying a range while it changes.
 ---@param from string     first key, inclusive
 ---@param to string       end, exclusive
----@param limit? integer  bytes of what is remembered (default 16 MiB)
+---@param limit? integer  memory limit for the tracked changes, in bytes (default 16 MiB)
 ---@return lunode.tracker? tracker
 ---@return string? err, lunode.code? code  "EINVAL" in the middle of an entry
 function handle:track(from, to, limit) end
@@ -1150,34 +1169,40 @@ function handle:places(prefix, shape, most) end
 ---@return lunode.scored
 function handle:scored() end
 
----How much waits for `commit`, or for the flush.
+---Returns the amount of data that is waiting for `commit` or a flush.
 ---@return integer count  writes in memory only
 function handle:pending() end
 
----Writes all that is pending as one atomic batch, and waits for it; with `sync`, until it and all earlier batches are on disk.
----After a failure the writes are still pending, and every later write fails alike: close, and open anew. Only on a full disk a later commit tries again.
+---Writes all pending changes as one atomic batch and waits for it; with `sync`, until it and all earlier batches are on
+---disk. After a failure the writes stay pending and every later write fails the same way, so close and reopen the
+---store. Only after a full disk does a later commit retry.
 ---@param sync? boolean
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EINVAL" in the middle of a log's entry: `advance` first
 function handle:commit(sync) end
 
----Says that all writes so far belong to the log's entries up to index. What reaches the disk is always a whole number of entries. Raises where index is not greater than the one before.
+---Assigns all writes so far to the log entries up to the index. Only whole entries reach the disk. Raises an error if
+---the index is not greater than the previous one.
 ---@param index integer
 ---@return boolean? ok
----@return string? err, lunode.code? code  what a flush has failed with
+---@return string? err, lunode.code? code  the error of a failed flush
 function handle:advance(index) end
 
----The index of the last `advance`; after open, of what is on disk: there the log's replay starts. 0: none.
+---Returns the index of the last `advance`. After `open`, it is the index on disk, after which the log is replayed; 0 if
+---there is none.
 ---@return integer index
 function handle:applied() end
 
----Whether to write on. Writes are taken all the same, as entries that are in a log have to be applied: it is for the caller to stop proposing until `on_room`.
+---Reports backpressure. Writes are always accepted, because logged entries must be applied; the caller should stop
+---proposing until `on_room`.
 ---@return boolean room
----@return string? err, lunode.code? code  "EAGAIN" the flush is behind; "ENOSPC" the disk is full, and the flush tries again by itself; else what it has failed with, for good
+---@return string? err, lunode.code? code  "EAGAIN": the flush is behind; "ENOSPC": the disk is full, and the flush
+---  retries automatically; any other code is a permanent failure
 function handle:room() end
 
----Has everything that is written by now brought to disk, and then calls fn; the loop stays alive until then.
----@param fn? fun(err?: string, code?: lunode.code, index: integer)  once; "ECANCELED" where the store was closed before
+---Flushes all writes so far to disk, then calls fn. The loop stays alive until then.
+---@param fn? fun(err?: string, code?: lunode.code, index: integer)  called once; with "ECANCELED" if the store was
+---  closed first
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  and fn is not called
 function handle:flush(fn) end
@@ -1762,7 +1787,7 @@ function snapshot:get(key) end
 ---@return fun(): string?, string?
 function snapshot:scan(from, to, options) end
 
----The index that it stands at.
+---Returns the log index of the snapshot.
 ---@return integer index
 function snapshot:applied() end
 
@@ -1788,18 +1813,20 @@ function tracker:close() end
 
 -- ---------------------------------------------------------------- lunode.log
 
----The durable log: entries with consecutive indexes from 1 on, each with a term, a small type and a payload, in segment files of
----one directory; beside them a hard state, a term and a vote. Changes gather in memory and leave in one write a turn; what a
----completed `sync` covers survives a power cut. After a crash the log is what it was after some prefix of the calls.
+---The write-ahead log. Entries have consecutive indexes from 1, and each has a term, a small type and a payload. They
+---are stored in segment files in one directory, together with a hard state (a term and a vote). Changes are buffered
+---and written once per loop iteration; everything that a completed `sync` covers survives a power loss. After a crash,
+---the log reflects some prefix of the calls.
 ---@class lunode.log
 local log = {}
 
 ---@class lunode.log_options
----@field create? boolean        make the directory where it is missing (default true)
+---@field create? boolean  create the directory if it does not exist (default true)
 ---@field segment_size? integer  bytes, 4 KiB … 1 GiB (default 32 MiB)
----@field memory? integer        bytes of the newest entries that are read from memory (default 1 MiB)
+---@field memory? integer  bytes of the newest entries that are cached in memory (default 1 MiB)
 
----Opens the log of a directory. One process at a time may have it. A torn tail is cut off; other damage is refused, and nothing changed.
+---Opens the log in a directory. Only one process at a time can have it open. A torn tail is truncated; any other
+---corruption fails without changing the files.
 ---@param dir string
 ---@param options? lunode.log_options
 ---@return lunode.log_handle? log
@@ -1807,8 +1834,8 @@ local log = {}
 function log.open(dir, options) end
 
 ---@class lunode.log_report
----@field ok boolean       nothing is damaged
----@field torn boolean     there is an unfinished write at the end, which opening cuts off
+---@field ok boolean  no corruption was found
+---@field torn boolean  the log ends with an unfinished write, which opening truncates
 ---@field segments integer
 ---@field records integer  entries, truncations and states
 ---@field entries integer
@@ -1822,40 +1849,43 @@ function log.open(dir, options) end
 ---@field kind "segment"|"entry"|"state"|"truncate suffix"|"truncate prefix"|"reset"|"close"|"torn"|"unused"|"damage"
 ---@field segment integer   number of the segment: the file's name, in hexadecimal
 ---@field offset integer    in the segment
----@field what? string      of what is no record: a sentence
----@field index? integer    of a record, and so the rest
+---@field what? string  a description, for data that is not a record
+---@field index? integer  this and the following fields describe a record
 ---@field term? integer
----@field type? integer     above 127: the log's own
+---@field type? integer  types above 127 are internal
 ---@field payload? string
 
----Reads every record of a log, and changes nothing; another process may have it open. Calls `fn` with all that it finds, in order. What `fn` raises ends the check.
+---Reads every record of a log without changing it; another process may have it open. Calls `fn` with each finding, in
+---order. An error raised by `fn` ends the check.
 ---@param dir string
 ---@param fn? fun(finding: lunode.log_finding)
 ---@return lunode.log_report? report
 ---@return string? err, lunode.code? code  "ENOENT", "EACCES", "EVERSION", …
 function log.check(dir, fn) end
 
----Once a write or a sync has failed the log has ended: every method but `close` fails with the same code. A full disk is no such failure: what needs
----room fails with "ENOSPC" and changes nothing, and works again when there is space. Truncations and states have room in reserve.
+---After a failed write or sync, every method except `close` fails with the same code. A full disk is not such a
+---failure: a call that needs space fails with "ENOSPC", changes nothing, and works again once there is space.
+---Truncations and hard states use reserved space.
 ---@class lunode.log_handle
 local log_handle = {}
 
 ---Appends an entry.
----@param type integer  0 … 127, yours to give a meaning
+---@param type integer  0 … 127, defined by the caller
 ---@param payload string  at most 1 GiB
----@param term? integer  never less than the last one's (default: that)
+---@param term? integer  at least the last entry's term, which is the default
 ---@return integer? index
----@return string? err, lunode.code? code  "ENOSPC", "EINVAL" the term goes back, "EMSGSIZE", …
+---@return string? err, lunode.code? code  "ENOSPC", "EINVAL" (the term decreases), "EMSGSIZE", …
 function log_handle:append(type, payload, term) end
 
----Makes sure that an entry with so many bytes of payload can be appended next: for who has to know before doing what is to be logged.
+---Ensures that an entry with this many bytes of payload can be appended next, for callers that execute an entry before
+---they log it.
 ---@param bytes integer
----@param wait? boolean  for a segment that the log's thread is still making (default true)
+---@param wait? boolean  wait for a segment that the log's thread is still creating (default true)
 ---@return boolean? ok
----@return string? err, lunode.code? code  as `append`; "EAGAIN" without `wait`: soon
+---@return string? err, lunode.code? code  as for `append`; without `wait`, "EAGAIN" means retry shortly
 function log_handle:room(bytes, wait) end
 
----Index of the first entry; `last() + 1` where there is none.
+---Returns the index of the first entry, or `last() + 1` if the log is empty.
 ---@return integer index
 function log_handle:first() end
 
@@ -1863,7 +1893,7 @@ function log_handle:first() end
 ---@return integer index
 function log_handle:last() end
 
----Up to this index, the log as it is now is on disk.
+---Returns the index up to which the current log is on disk.
 ---@return integer index
 function log_handle:synced() end
 
@@ -1873,38 +1903,41 @@ function log_handle:synced() end
 ---@return string? err, lunode.code? code  "ERANGE"
 function log_handle:term(index) end
 
----Drops the entry `index` and all behind it; nothing where there is none.
+---Drops the entry `index` and all later ones. Does nothing if there is no such entry.
 ---@param index integer  not before the first: "EINVAL"
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:truncate_suffix(index) end
 
----Drops the entries up to `index`, that one included. Where the log has no entry of that index and term, all of them go, and the next one follows `index`.
+---Drops the entries up to and including `index`. If the log has no entry with that index and term, all entries are
+---dropped, and the next one follows `index`.
 ---@param index integer
 ---@param term? integer  (default: that of the log's own entry; needed past the end)
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:truncate_prefix(index, term) end
 
----The hard state: 0 and nothing where none was set.
+---Returns the hard state, or 0 and nothing if none was set.
 ---@return integer term, string? vote
 function log_handle:state() end
 
 ---Sets the hard state. It is durable with the next sync, and in order: if an entry that is appended later is durable, this is, too.
 ---@param term integer
----@param vote? string  at most 128 bytes, yours to give a meaning (default: none)
+---@param vote? string  at most 128 bytes, defined by the caller (default: none)
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:set_state(term, vote) end
 
----Writes what has gathered; else that happens at the end of the turn, in no certain order with the output of connections: before a reply that rests on
----an entry leaves, flush in a `before_sleep` hook. What is written survives the process, not a power cut.
+---Writes the buffered changes. Otherwise they are written at the end of the loop iteration, in no defined order with
+---the output of connections, so flush in a `before_sleep` hook if a reply depends on an entry. Written data survives a
+---process crash, but not a power loss.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:flush() end
 
----Calls `fn` once all changes so far are on disk, never within this call; with `err` where the log has ended. Callbacks come in the order of the calls; one
----sync of the disk serves all who asked while another was under way.
+---Calls `fn` once all changes so far are on disk, or with `err` if the log has failed; never within this call.
+---Callbacks run in the order of the calls. One disk sync serves all requests made during the previous sync (group
+---commit).
 ---@param fn fun(err: string?, code: lunode.code?, index: integer)  index: as `synced` says
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  then `fn` is not called
@@ -1916,7 +1949,7 @@ function log_handle:sync(fn) end
 ---@field type integer
 ---@field payload string
 
----Entries in order: as many as `max_bytes` of payload hold, and at least one where there is one.
+---Returns entries in order: as many as fit into `max_bytes` of payload, and at least one if there is any.
 ---@param from integer
 ---@param to? integer  inclusive (default: the end)
 ---@param max_bytes? integer  (default 1 MiB)
@@ -1924,17 +1957,20 @@ function log_handle:sync(fn) end
 ---@return string? err, lunode.code? code  "ERANGE" `from` was dropped; "ECORRUPT", "EIO"
 function log_handle:read(from, to, max_bytes) end
 
----Walks the entries in order, quickly: `for index, payload, type, term in log:entries(from, to) do`. Raises where one cannot be read, or the log was closed.
+---Iterates over the entries in order: `for index, payload, type, term in log:entries(from, to) do`. Raises an error if
+---an entry cannot be read or the log was closed.
 ---@param from? integer  (default: the first)
----@param to? integer  inclusive (default: the end, wherever that is by then)
+---@param to? integer  inclusive (default: the end of the log at the time it is reached)
 ---@return fun(): integer?, string?, integer?, integer?
 function log_handle:entries(from, to) end
 
----Counters since the log was opened, and what lies on disk. `waits`: how often an append waited for a new segment; `full`: there is no room for another.
+---Returns counters since the log was opened, and its size on disk. `waits` counts the appends that waited for a new
+---segment; `full` is true if there is no space for another segment.
 ---@return {segments: integer, disk_bytes: integer, appends: integer, writes: integer, written_bytes: integer, syncs: integer, synced_bytes: integer, last_sync_seconds: number, unwritten_bytes: integer, unsynced_bytes: integer, waits: integer, full: boolean}
 function log_handle:stats() end
 
----Writes and syncs all, waiting for the disk, and closes. Syncs under way end with their callbacks.
+---Writes and syncs everything, blocking until that is done, and closes the log. Callbacks of pending syncs are still
+---called.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:close() end

@@ -29,23 +29,23 @@ local OPTIONS = {
 }
 
 ---@class lunode.etcd.options
----@field endpoints string[]|string  the client URLs of its members: "http://HOST:2379" or "https://…"
----@field timeout? number     seconds for a call, with all that it takes to find a member that answers (default 5)
----@field username? string    where etcd has users
+---@field endpoints string[]|string  the members' client URLs: "http://HOST:2379" or "https://…"
+---@field timeout? number  seconds for a call, including failover to other members (default 5)
+---@field username? string  user name, if etcd has authentication enabled
 ---@field password? string
----@field tls? lunode.tls_options  of https, where the authorities that the system trusts are not the right ones
+---@field tls? lunode.tls_options  TLS options for https, such as CA certificates other than the system's
 
----Of a key: one of the other fields.
+---A condition on a key. Set exactly one of the other fields.
 ---@class lunode.etcd.condition
 ---@field key string
----@field mod_revision? integer  it was last written there; 0: it is not there
----@field absent? boolean        it is not there
+---@field mod_revision? integer  the revision of the key's last write; 0 if the key must not exist
+---@field absent? boolean  the key must not exist
 ---@field value? string
 ---@field lease? lunode.etcd.lease|integer
 
 ---One of `put`, `delete`, `get` and `list`.
 ---@class lunode.etcd.operation
----@field put? string     a key; with `value`, and `lease` where it has one
+---@field put? string  a key to write, with `value` and optionally `lease`
 ---@field value? string
 ---@field lease? lunode.etcd.lease|integer
 ---@field delete? string  a key
@@ -54,14 +54,14 @@ local OPTIONS = {
 
 ---@class lunode.etcd.txn
 ---@field compare? lunode.etcd.condition[]
----@field success? lunode.etcd.operation[]  what is done where all conditions hold
----@field failure? lunode.etcd.operation[]  what is done otherwise
+---@field success? lunode.etcd.operation[]  operations to run if all conditions hold
+---@field failure? lunode.etcd.operation[]  operations to run otherwise
 
 ---@class lunode.etcd.txn_result
 ---@field succeeded boolean   whether all conditions held
 ---@field revision integer
----@field responses any[]  of each operation: true of put; of delete, whether there was one; of get, the row or false;
----  of list, the rows
+---@field responses any[]  one per operation: true for put; whether the key existed for delete; the row or false for
+---  get; the rows for list
 
 ---@class lunode.etcd.client
 ---@field members lunode.etcd.members
@@ -155,7 +155,8 @@ local function ask(self, path, body, repeats, read)
 end
 
 ---@param key string
----@param fn? fun(err: lunode.rpc.error?, row: lunode.etcd.row?, revision: integer?)  row nil alone: there is none
+---@param fn? fun(err: lunode.rpc.error?, row: lunode.etcd.row?, revision: integer?)  receives a nil row without an
+---  error if the key does not exist
 ---@return lunode.rpc.error? err, lunode.etcd.row? row, integer? revision
 function methods:get(key, fn)
   return self:call("client:get", fn, ask, "/v3/kv/range", wire.key(wire.check_key(key, "client:get", 2)), true,
@@ -164,7 +165,7 @@ function methods:get(key, fn)
     end)
 end
 
----All keys that begin with a prefix, in the order of their bytes.
+---Returns all keys that start with a prefix, in bytewise order.
 ---@param prefix string  "": all keys
 ---@param fn? fun(err: lunode.rpc.error?, rows: lunode.etcd.row[]?, revision: integer?)
 ---@return lunode.rpc.error? err, lunode.etcd.row[]? rows, integer? revision
@@ -177,7 +178,7 @@ function methods:list(prefix, fn)
   end)
 end
 
----Compares and writes in one step.
+---Compares and writes atomically.
 ---@param txn lunode.etcd.txn
 ---@param fn? fun(err: lunode.rpc.error?, result: lunode.etcd.txn_result?)
 ---@return lunode.rpc.error? err, lunode.etcd.txn_result? result
@@ -190,7 +191,7 @@ end
 
 ---@param key string
 ---@param value string
----@param given? { lease: lunode.etcd.lease|integer|nil }  the key goes when the lease does
+---@param given? { lease: lunode.etcd.lease|integer|nil }  with a lease, the key is deleted when the lease ends
 ---@param fn? fun(err: lunode.rpc.error?, revision: integer?)
 ---@return lunode.rpc.error? err, integer? revision
 function methods:put(key, value, given, fn)
@@ -200,7 +201,7 @@ function methods:put(key, value, given, fn)
 end
 
 ---@param key string
----@param fn? fun(err: lunode.rpc.error?, deleted: boolean?, revision: integer?)  deleted: whether there was one
+---@param fn? fun(err: lunode.rpc.error?, deleted: boolean?, revision: integer?)  receives whether the key existed
 ---@return lunode.rpc.error? err, boolean? deleted, integer? revision
 function methods:delete(key, fn)
   return self:call("client:delete", fn, ask, "/v3/kv/deleterange",
@@ -217,10 +218,11 @@ local function check_open(self, what)
   end
 end
 
----A lease, granted as soon as etcd answers, and kept alive until it is revoked or lost. What may happen only while it
----lasts has to end in `on_lost`; then take a new one.
----@param ttl integer  seconds that it lasts without being kept alive; etcd makes two of less
----@param given? { on_lost: fun(err: lunode.rpc.error)? }  called once, at the latest when it ends in etcd
+---Creates a lease, which is granted as soon as etcd responds and is kept alive until it is revoked or lost. Work that
+---requires the lease must stop in `on_lost`; then create a new lease.
+---@param ttl integer  time to live in seconds; etcd raises values below 2 to 2
+---@param given? { on_lost: fun(err: lunode.rpc.error)? }  `on_lost` is called once, no later than the lease's expiry in
+---  etcd
 ---@return lunode.etcd.lease
 function methods:lease(ttl, given)
   local on_lost = options.check(given, { on_lost = { "callback" } }, "client:lease").on_lost
@@ -235,7 +237,7 @@ local WATCH_OPTIONS = {
   on_reset = { "callback" }, on_events = { "callback" }, on_error = { "callback" }, from_revision = { "count" },
 }
 
----Follows all keys that begin with a prefix, without a gap.
+---Watches all keys that start with a prefix, without missing changes.
 ---@param prefix string  "": all keys
 ---@param given lunode.etcd.watch_options
 ---@return lunode.etcd.watch
@@ -250,7 +252,7 @@ function methods:watch(prefix, given)
   return watches.new(self, prefix, checked)
 end
 
----Ends all calls with an error, all watches, and the keeping of leases, which end in their time.
+---Fails all pending calls, stops all watches, and stops renewing leases, which then expire.
 function methods:close()
   if self.closed then
     return
@@ -267,8 +269,9 @@ end
 
 metatable.__close = methods.close
 
----Starts an etcd in a simulated world, for specs. Its members are nodes, which the world's faults reach: "etcd1", …, or
----"etcd" where there is one. `endpoints` are for `connect`; methods as `compact` let happen what happens to an etcd.
+---Starts an etcd cluster in a simulated world, for specs. Its members are nodes that the world's faults affect, named
+---"etcd1", …, or "etcd" if there is only one. Pass `endpoints` to `connect`; methods such as `compact` trigger etcd
+---events.
 ---@param world lunode.sim.world
 ---@param name string
 ---@param given? lunode.sim.etcd.options

@@ -124,11 +124,11 @@ function writer_methods:put(name, kind, help, value, labels, suffix)
   end
 end
 
----A histogram: how many values were at most so high, of all.
+---Writes a histogram.
 ---@param name string
 ---@param help string
 ---@param bounds number[]
----@param counts integer[]  in each bucket; the last one is for what is above all bounds
+---@param counts integer[]  count per bucket; the last bucket is for values above all bounds
 ---@param sum number
 ---@param labels? string
 function writer_methods:put_histogram(name, help, bounds, counts, sum, labels)
@@ -186,9 +186,9 @@ local function series_of(self, labels)
   return key
 end
 
----Something that only grows: how often it happened. Its name ends with `_total`, which is put there where it lacks.
+---Creates a counter, which can only increase. `_total` is appended to its name if it is missing.
 ---@param name string
----@param help? string  what it counts
+---@param help? string  a description
 ---@return lunode.metrics.metric
 function M.counter(name, help)
   if type(name) == "string" and not name:find "_total$" then
@@ -198,10 +198,10 @@ function M.counter(name, help)
   return counter
 end
 
----Something that goes up and down.
+---Creates a gauge, which can increase and decrease.
 ---@param name string
 ---@param help? string
----@param read? fun(): number?  asked for the value each time that the metrics are read; else `set` it
+---@param read? fun(): number?  called for the value at each collection; without it, use `set`
 ---@return lunode.metrics.metric
 function M.gauge(name, help, read)
   local gauge = define(name, "gauge", help, "metrics.gauge")
@@ -209,10 +209,10 @@ function M.gauge(name, help, read)
   return gauge
 end
 
----How values are spread: mostly how long something takes.
+---Creates a histogram, typically of durations.
 ---@param name string     with its unit, as in `job_seconds`
 ---@param help? string
----@param bounds? number[]  upper ends of the buckets, ascending (default 1 ms to 10 s)
+---@param bounds? number[]  upper bounds of the buckets, ascending (default 1 ms to 10 s)
 ---@return lunode.metrics.metric
 function M.histogram(name, help, bounds)
   bounds = bounds or BUCKETS
@@ -234,7 +234,7 @@ local function check(self, kind, method)
 end
 
 ---Counts.
----@param n? number  not negative (default 1)
+---@param n? number  non-negative (default 1)
 ---@param labels? table<string, any>  as in `{ queue = "mail" }`
 function methods:add(n, labels)
   check(self, "counter", "add")
@@ -246,7 +246,7 @@ function methods:add(n, labels)
   self.series[key] = (self.series[key] or 0) + n
 end
 
----Says how much there is.
+---Sets a gauge's value.
 ---@param value number
 ---@param labels? table<string, any>
 function methods:set(value, labels)
@@ -257,7 +257,7 @@ function methods:set(value, labels)
   self.series[series_of(self, labels)] = value
 end
 
----Takes a value into a histogram.
+---Records a value in a histogram.
 ---@param value number
 ---@param labels? table<string, any>
 function methods:observe(value, labels)
@@ -375,15 +375,15 @@ end
 
 -- ---------------------------------------------------------------- for others
 
----A metric as a program reads it, its series added up.
+---A metric's current value, summed over its series.
 ---@class lunode.metrics.value
 ---@field kind "counter"|"gauge"|"histogram"
 ---@field help string
----@field value number  of a histogram, the sum of what it was given
----@field bounds number[]?    of a histogram, as are its counts
+---@field value number  for a histogram, the sum of the observed values
+---@field bounds number[]?  for a histogram, as is `counts`
 ---@field counts integer[]?
 
----All metrics of this process by their names.
+---Returns all metrics of this process by name.
 ---@return table<string, lunode.metrics.value>
 function M.values()
   local writer = setmetatable({ values = {} }, sums_metatable)
@@ -391,14 +391,14 @@ function M.values()
   return writer.values
 end
 
----Has a function write figures each time that the metrics are read.
+---Registers a function that writes metrics at each collection.
 ---@param fn fun(writer: lunode.metrics.writer)
 function M.collect(fn)
   collectors[#collectors + 1] = fn
 end
 
----All metrics of this process.
----@return string  in the text format of Prometheus
+---Returns all metrics of this process.
+---@return string  in the Prometheus text format
 function M.text()
   local writer = setmetatable({ families = {}, values = {}, owners = {} }, writer_metatable)
   write_all(writer)
@@ -413,7 +413,7 @@ function M.text()
   return table.concat(parts)
 end
 
----Serves `/metrics`, `/healthz` (the loop turns), `/readyz` (it can do its work), and at `/` a page for people.
+---Serves `/metrics`, `/healthz` (liveness), `/readyz` (readiness), and a status page at `/`.
 ---@param address string  "HOST:PORT"
 ---@param options? { ready: (fun(): boolean, string?)?, routes: table<string, lunode.http.handler>?, view: table?,
 ---  tls: lunode.tls_options? }  ready: false, and why, where it cannot; routes: others beside these, or in their place;

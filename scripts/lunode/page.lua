@@ -19,7 +19,8 @@ local FOLDER = debug.getinfo(1, "S").source:match "^@?(.*)%.lua$" .. "/"
 local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "
   .. "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
----What a node tells of itself. All of it is optional; all may wait, in a task.
+---The data that a node shows on its status page. All fields are optional, and the functions run in a task, so they may
+---wait.
 ---@class lunode.page.view
 ---@field about? fun(): table  name, kind, address, role
 ---@field cluster? fun(): table?  as raft/admin's status
@@ -28,11 +29,12 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field keys? fun(query: table<string, string>): table
 ---@field has_password? fun(): boolean
 ---@field admits? fun(user: string, password: string): boolean
----@field is_private? fun(): boolean  without a password, it is for its own machine only
+---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine
 
 ---@class lunode.page.table
 ---@field title string
----@field columns { name: string, unit: ""|"s"|"B"|"%"|"time"|"code"|"text", spare: boolean? }[]  spare: not on phones
+---@field columns { name: string, unit: ""|"s"|"B"|"%"|"time"|"code"|"text", spare: boolean? }[]  `spare` columns are
+---  hidden on narrow screens
 ---@field rows any[][]
 
 -- ---------------------------------------------------------------- who may ask
@@ -70,7 +72,7 @@ local function map(list)
   return object
 end
 
----What the members of a cluster say of themselves.
+---Returns the status that the members of a cluster report.
 ---@param admin lunode.raft.admin
 ---@return table?
 function M.cluster(admin)
@@ -113,7 +115,7 @@ local function status_of(view, ready)
   return about
 end
 
----The routes of the page, and what takes its samples, which is to be closed with them.
+---Returns the page's routes, and its sampler, which must be closed with them.
 ---@param view lunode.page.view
 ---@param ready? fun(): boolean, string?
 ---@return table<string, lunode.http.handler> routes

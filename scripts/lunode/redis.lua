@@ -25,12 +25,12 @@ local OPTIONS = {
 }
 
 ---@class lunode.redis.options
----@field timeout? number    seconds for a command, a connection included (default 5); a blocking command's own
+---@field timeout? number  seconds for a command, including the time to connect (default 5); a blocking command's own
 ---  timeout is added
 ---@field user? string
 ---@field password? string
----@field tls? boolean|lunode.tls_options  encrypt (default false)
----@field cluster? boolean   follow redirections to other nodes (default false: they are errors like others)
+---@field tls? boolean|lunode.tls_options  use TLS (default false)
+---@field cluster? boolean  follow Redis Cluster redirects (default false: they are returned as errors)
 
 ---@class lunode.redis.client
 ---@field private server lunode.redis.link|lunode.redis.cluster
@@ -81,10 +81,11 @@ local function check_words(what, ...)
   return words
 end
 
----Sends a command, and waits for its reply. All other names are methods that do so: `r:set("key", "value")`.
+---Sends a command and waits for its reply. Any other method name sends the command of that name: `r:set("key",
+---"value")`.
 ---@param name string
 ---@param ... string|number
----@return any reply  nil alone for null
+---@return any reply  nil without an error for a null reply
 ---@return string? err, lunode.code? code
 function methods:call(name, ...)
   local words = check_words(tostring(name), name, ...)
@@ -101,9 +102,9 @@ function methods:call(name, ...)
   return links.to_lua(reply)
 end
 
----Sends commands together, and waits for all replies: one round trip for many.
+---Sends several commands in one round trip, and waits for all replies.
 ---@param commands (string|number)[][]  as in `{ { "INCR", "a" }, { "GET", "b" } }`
----@return any[]? replies  in their order; null as resp.null, an error as `{ err = "ERR …" }`
+---@return any[]? replies  the replies in order; a null is resp.null, and an error is `{ err = "ERR …" }`
 ---@return string? err, lunode.code? code
 function methods:pipeline(commands)
   local all = {}
@@ -123,7 +124,7 @@ function methods:pipeline(commands)
   return replies
 end
 
----Sends a command from outside of tasks.
+---Sends a command from outside a task.
 ---@param callback fun(reply: any, err: string?, code: lunode.code?)
 ---@param name string
 ---@param ... string|number
@@ -151,18 +152,18 @@ local function subscribe(self, kind, channel, handler, what)
   return true
 end
 
----Has a function called with each message of a channel, also after the connection was lost and made anew; what was
----published in between is missed. The client goes on taking commands, for which the server has to speak RESP3.
+---Calls a function with each message of a channel. The subscription is restored after a reconnect, but messages
+---published in between are missed. The client still accepts commands, which requires a server that supports RESP3.
 ---@param channel string
 ---@param handler fun(message: string, channel: string)
----@return boolean? ok  nil: not now, but once there is a connection
+---@return boolean? ok  nil if the subscription is deferred until there is a connection
 ---@return string? err, lunode.code? code
 function methods:subscribe(channel, handler)
   local ok, err, code = subscribe(self, "message", channel, handler, "subscribe")
   return ok, err, code
 end
 
----As subscribe, for all channels that match a pattern ("news.*").
+---Like subscribe, for all channels that match a pattern ("news.*").
 ---@param pattern string
 ---@param handler fun(message: string, channel: string)
 ---@return boolean? ok
@@ -190,7 +191,7 @@ function methods:unsubscribe(channel)
   return unsubscribe(self, "UNSUBSCRIBE", channel)
 end
 
----As unsubscribe, of a pattern.
+---Like unsubscribe, for a pattern.
 ---@param pattern string
 ---@return any reply
 ---@return string? err, lunode.code? code
@@ -199,7 +200,7 @@ function methods:punsubscribe(pattern)
   return unsubscribe(self, "PUNSUBSCRIBE", pattern)
 end
 
----Closes its connections, for good.
+---Closes the client permanently.
 function methods:close()
   self.closed = true
   self.server:close()
@@ -225,7 +226,7 @@ local metatable = {
   end,
 }
 
----A client. It connects in the background, and commands wait for that as long as for a reply.
+---Creates a client. It connects in the background; commands wait for the connection within their timeout.
 ---@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"
 ---@param options? lunode.redis.options
 ---@return lunode.redis.client

@@ -3,10 +3,10 @@
 
 local M = {}
 
----Opens a console: a Unix socket on which `lunode attach` finds a prompt inside of this process. Its file is for this
----user alone (mode 0600), and each evaluation is logged. It keeps the loop alive until it is closed.
+---Opens a console: a Unix socket through which `lunode attach` gets a prompt inside this process. Only this user can
+---access the socket (mode 0600), and each evaluation is logged. The console keeps the loop alive until it is closed.
 ---@param path string  of the socket
----@param objects? table  what is at hand there beside the globals: name → value
+---@param objects? table  values by name that are available at the prompt, in addition to the globals
 ---@param options? lunode.repl.console_options
 ---@return lunode.repl.console? console
 ---@return string? err, lunode.code? code
@@ -14,9 +14,9 @@ function M.listen(path, objects, options)
   return require("lunode.repl.console").listen(path, objects, options)
 end
 
----Opens a prompt on the terminal, in this process. It keeps the loop alive until its user leaves, with Ctrl-D.
----@param objects? table  what is at hand there beside the globals: name → value
----@param on_end? fun()   is called when its user has left
+---Opens a prompt on the terminal, in this process. It keeps the loop alive until the user exits with Ctrl-D.
+---@param objects? table  values by name that are available at the prompt, in addition to the globals
+---@param on_end? fun()  called when the user exits
 ---@return lunode.repl.prompt prompt
 function M.start(objects, on_end)
   local task = require "lunode.task"

@@ -53,31 +53,31 @@ local IN_FLIGHT = 64 << 20 -- bytes proposed and not yet committed: past that, `
 
 ---@class lunode.entry
 ---@field index integer
----@field time integer     milliseconds since the epoch, as the proposer's clock had it: it may go back
+---@field time integer  milliseconds since the epoch, from the proposer's clock; it may decrease
 ---@field seed integer
 ---@field payload string
----@field context any     what the proposer gave beside it; nil in a replay
+---@field context any  the value that the proposer passed; nil during replay
 
 ---@class lunode.replica_options
 ---@field dir string
 ---@field sync "always"|"everysec"|"no"
 ---@field apply fun(entry: lunode.entry)
----@field on_room? fun()     there may be room again, after `room` had said EAGAIN
----@field hold? fun(index: integer)     "always": what follows from the entries up to this one must not be told yet
----@field release? fun(index: integer)  they are on disk: now it may
+---@field on_room? fun()  called when there may be capacity again, after `room` returned EAGAIN
+---@field hold? fun(index: integer)  with sync "always": results of the entries up to this index must not be sent yet
+---@field release? fun(index: integer)  the entries are on disk, so their results may be sent
 ---@field on_failure fun(err: string)
 ---@field cache? integer   bytes of the store's caches
 ---@field engine? string   "leveldb", "rocksdb", "memory"
 ---@field overlay? integer  bytes of writes in memory at which the store flushes them
----@field limit? integer    bytes of them past which writes wait
----@field segment? integer  bytes of a segment of the log
+---@field limit? integer  bytes of unflushed writes above which writes wait
+---@field segment? integer  size of a log segment in bytes
 
 ---@class lunode.replica
 ---@field store lunode.store_handle
 ---@field log lunode.log_handle
 ---@field dir string
 ---@field sync "always"|"everysec"|"no"
----@field failed string?     why nothing can be written any more
+---@field failed string?  the error that prevents further writes
 ---@field applied integer    index of the last entry applied
 ---@field waiting integer    entries proposed and not yet applied
 ---@field private flushed_to integer  the store has made entries up to there durable
@@ -113,7 +113,7 @@ local OPTIONS = {
   "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
 }
 
----Opens the store and the log of a directory. `recover` comes next.
+---Opens the store and the log in a directory. Call `recover` next.
 ---@param options lunode.replica_options
 ---@return lunode.replica? replica
 ---@return string? err, lunode.code? code
@@ -179,8 +179,8 @@ function M.open(options)
   return self
 end
 
----Applies what the log holds and the store does not, and begins to take proposals. Raises where an entry cannot be
----read, or what `apply` raises.
+---Applies the log entries that are not yet in the store, and starts accepting proposals. Raises an error if an entry
+---cannot be read or `apply` raises one.
 ---@return integer entries  how many
 function methods:recover()
   local count = 0
@@ -205,7 +205,7 @@ function methods:apply_entry(index, payload, context)
   self.store:advance(index)
 end
 
----The time and the seed of the next entry: for what has to run before it is proposed (see `record`).
+---Returns the time and seed of the next entry, for code that runs before the entry is appended (see `record`).
 ---@param time integer  milliseconds since the epoch
 ---@return integer time, integer seed
 function methods:next_entry(time)
@@ -213,17 +213,18 @@ function methods:next_entry(time)
   return time, self.seed
 end
 
----Whether what an entry holds may be done before it is appended: it is `record`ed then. With "always" nobody may be
----told of it, nor what others have read of it, until it is on disk: between `hold` and `release`.
+---Returns whether an entry may be executed before it is appended with `record`. With sync "always", neither its result
+---nor any read of its writes may be sent until it is on disk, that is, between `hold` and `release`.
 ---@return boolean
 function methods:commits_at_once()
   return self.waiting == 0
 end
 
----Whether so many bytes can be proposed now.
+---Returns whether this many bytes can be proposed now.
 ---@param bytes integer
 ---@return boolean? room
----@return string? err, lunode.code? code  "EAGAIN": on_room tells when; "ENOSPC", …: when the disk has room again
+---@return string? err, lunode.code? code  "EAGAIN": retry after on_room; "ENOSPC", …: retry when the disk has free
+---  space
 function methods:room(bytes)
   if self.in_flight_bytes > IN_FLIGHT then
     return nil, "too much data is waiting to be written to disk", "EAGAIN"
@@ -251,9 +252,9 @@ function methods:try_again()
   end)
 end
 
----Makes sure of so many bytes of the log.
+---Reserves this many bytes in the log.
 ---@param bytes integer
----@param wait? boolean  for a segment of the log that is being made (default true); else "EAGAIN"
+---@param wait? boolean  wait for a log segment that is being created (default true); otherwise return "EAGAIN"
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function methods:reserve(bytes, wait)
@@ -282,12 +283,12 @@ local function append(self, payload)
   return index
 end
 
----Appends an entry whose effects the store holds already. REQUIRES: commits_at_once(), and its time and seed are
----next_entry's.
----@param batch lunode.batch  its commands: they are taken out
+---Appends an entry whose effects are already in the store. REQUIRES: commits_at_once(), and the time and seed come from
+---next_entry.
+---@param batch lunode.batch  the entry's commands, which are removed from the batch
 ---@param time integer
 ---@param seed integer
----@return integer? index  nil: on_failure was told
+---@return integer? index  nil if it failed and on_failure was called
 function methods:record(batch, time, seed)
   local index = append(self, batch:take(pack(HEAD, time, seed)))
   if index then
@@ -304,8 +305,8 @@ end
 ---Appends an entry; `apply` is called with it once it is committed: within this call, or once it is on disk ("always").
 ---@param payload string
 ---@param time integer  milliseconds since the epoch
----@param context any   comes back as entry.context
----@return integer? index  nil: on_failure was told
+---@param context any  passed to `apply` as entry.context
+---@return integer? index  nil if it failed and on_failure was called
 function methods:propose(payload, time, context)
   local at_once = self.sync ~= "always" and self.waiting == 0
   payload = pack(HEAD, self:next_entry(time)) .. payload
@@ -351,7 +352,7 @@ local function synced(self, index)
   end
 end
 
----Begins to sync what was appended, if anything was since the last time. Proposals are committed when that is done.
+---Starts syncing the entries appended since the last sync, if any. Proposals are committed when the sync completes.
 function methods:sync_log()
   if not self.unsynced or self.failed then
     return
@@ -424,8 +425,8 @@ function methods:cut()
   end
 end
 
----Keeps an entry and those behind it in the log: somebody copies them. Not where the disk is full, or when they have
----become too many.
+---Retains an entry and all later ones in the log for a reader that copies them, unless the disk is full or they become
+---too many.
 ---@param index integer
 ---@param seconds number
 function methods:retain(index, seconds)
@@ -440,7 +441,7 @@ function methods:fail(err)
   end
 end
 
----Writes everything to disk and closes log and store; blocks until that is done. Idempotent.
+---Writes everything to disk and closes the log and the store, blocking until that is done. Idempotent.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function methods:close()
@@ -452,7 +453,7 @@ function methods:close()
   return ok, err, code
 end
 
----Closes log and store as they are. Idempotent.
+---Closes the log and the store without flushing. Idempotent.
 function methods:abandon()
   if self.closed then
     return

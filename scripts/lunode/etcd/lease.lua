@@ -10,7 +10,7 @@ local wire = require "lunode.etcd.wire"
 local M = {}
 
 ---@class lunode.etcd.lease
----@field id integer  known before it is granted
+---@field id integer  known before the lease is granted
 ---@field private client lunode.etcd.client
 ---@field private request table       its id, as etcd wants it
 ---@field private on_lost function?
@@ -98,9 +98,9 @@ function M.new(client, ttl, on_lost)
   return self
 end
 
----How long it lasts for sure, unless somebody revokes it. For a process that may stand still at any moment, and has to
----know before it acts: `on_lost` comes only once it goes on.
----@return number seconds  0: not granted yet, or over
+---Returns the time for which the lease is certain to last, unless it is revoked. Check it before acting: if the process
+---is paused, `on_lost` is called only after it resumes.
+---@return number seconds  0 if the lease is not granted yet or has expired
 function methods:left()
   return math.max(self.ends - loop.clock(), 0)
 end
@@ -109,9 +109,10 @@ local function await_grant(_, self)
   return self.granted:wait()
 end
 
----Calls a function once it is granted; in a later turn where it is already. Without one, a task waits for that.
+---Calls a function once the lease is granted, or in a later loop iteration if it already is. Without a function, the
+---task waits.
 ---@param fn? fun(lease: lunode.etcd.lease)
----@return lunode.rpc.error? err  why it never will be
+---@return lunode.rpc.error? err  the reason why it will never be granted
 function methods:on_granted(fn)
   if fn == nil and task.current() then
     return self.client:call("lease:on_granted", nil, await_grant, self)
@@ -132,8 +133,8 @@ local function revoke(_, self)
   end
 end
 
----Ends it, and deletes the keys that have it. `on_lost` is not called then.
----@param fn? fun(err: lunode.rpc.error?)  an error: it ends in its time
+---Revokes the lease, which deletes its keys. `on_lost` is not called.
+---@param fn? fun(err: lunode.rpc.error?)  after an error, the lease is left to expire
 ---@return lunode.rpc.error? err
 function methods:revoke(fn)
   self.on_lost, self.ends = nil, 0

@@ -18,11 +18,13 @@ local LASTING = 1 -- seconds after which a stream that breaks is asked for anew 
 ---@field mod_revision integer
 
 ---@class lunode.etcd.watch_options
----@field on_reset fun(rows: lunode.etcd.row[], revision: integer)  all that there is: at the beginning, and again where
----  events may have been missed
----@field on_events fun(events: lunode.etcd.event[], revision: integer)  what has changed since, up to a revision
----@field on_error? fun(err: lunode.rpc.error)  why it cannot go on, once for each time; it does so by itself
----@field from_revision? integer  begin with the events from there, not with on_reset (default: read first)
+---@field on_reset fun(rows: lunode.etcd.row[], revision: integer)  receives all current keys: at the start, and
+---  whenever events may have been missed
+---@field on_events fun(events: lunode.etcd.event[], revision: integer)  receives the changes since the last callback,
+---  up to a revision
+---@field on_error? fun(err: lunode.rpc.error)  called once for each interruption; the watch resumes automatically
+---@field from_revision? integer  start with the events from this revision instead of on_reset (default: list the keys
+---  first)
 
 ---@class lunode.etcd.watch
 ---@field private client lunode.etcd.client
@@ -163,7 +165,7 @@ function M.new(client, prefix, options)
   return self
 end
 
----No callback comes after it.
+---Stops the watch. No callback is called afterwards.
 function methods:close()
   self.closed = true
   self.client:stop(self.follower)

@@ -45,9 +45,9 @@ end
 ---@class lunode.etcd.row
 ---@field key string
 ---@field value string
----@field mod_revision integer  of the store, when it was last written
----@field version integer       how often it was written since it was made
----@field lease integer?        it goes when this one does
+---@field mod_revision integer  the store's revision at the key's last write
+---@field version integer  number of writes since the key was created
+---@field lease integer?  the lease that the key is attached to
 
 ---@param kv table
 ---@return lunode.etcd.row

@@ -25,8 +25,8 @@ local M = {}
 
 ---@class lunode.kv.command_options
 ---@field arity integer
----@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply; nothing is written then
----@field variadic? boolean       run(ctx, args): for commands without a bound on their arguments
+---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written
+---@field variadic? boolean  run(ctx, args): for commands with an unlimited number of arguments
 ---@field views? fun(ctx: lunode.kv.ctx, ...): any  runs instead for as few arguments as it has parameters, three at
 ---   most, while nobody asks for keyspace events: they are views, see resp.names
 ---@field long? boolean  with `views`: it also gets more than three arguments, as one view of a list
@@ -43,12 +43,12 @@ local M = {}
 ---@field acl? string[]           categories beyond those that follow from the flags and the group
 ---@field tips? string[]
 ---@field summary? string
----@field syntax? string          how it is used, for COMMAND DOCS and redis-cli's hints: see kv.commands.syntax
+---@field syntax? string  the usage, for COMMAND DOCS and redis-cli's hints; see kv.commands.syntax
 ---@field since? string
 ---@field complexity? string
 ---@field deprecated? {since: string, replaced_by: string}
----@field replace? boolean        an entry of this name may exist
----@field numkeys? table          {at, access, notes}: the argument `at` tells how many keys follow it
+---@field replace? boolean  allow replacing an existing command of this name
+---@field numkeys? table  {at, access, notes}: the argument `at` gives the number of keys that follow it
 ---@field keyword? any[]           {word, from, access}: its keys are the first half of what follows that word, which is
 ---   looked for from that argument on
 ---@field behind? any[][]         {word, from, access} each: a key behind a word, which is looked for from there on
@@ -58,7 +58,7 @@ local M = {}
 ---   session still waits for: the reply; or nil, and `run` follows, or that of another entry with other arguments
 ---@field immediate? boolean      not queued by MULTI
 ---@field refused? fun(refusal: any): table  the entry that runs instead where a call cannot be
----@field may_replicate? boolean  a pause of writes holds it back
+---@field may_replicate? boolean  a write pause delays the command
 ---@field touches? boolean        false: it tells by itself which keys it changes (kv.path.changes)
 ---@field gated? boolean          release 0.1.0 lacks it, so logged commands can use it only with keys format 4
 

@@ -52,63 +52,66 @@ local LOOK = 1.0 -- seconds: how often it is seen after a full disk
 local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts as lost
 
 ---@class lunode.raft.machine
----@field apply fun(entry: lunode.raft.applied_entry): any  the result goes to the proposer; must not raise. With
----  driver.LATER it has more to do, and is asked again
----@field snapshot? fun(): string|fun(): string?  of the state as it is at this moment, whatever is applied later
+---@field apply fun(entry: lunode.raft.applied_entry): any  applies an entry; the result goes to the proposer. It must
+---  not raise an error. If it returns driver.LATER, it is called again to continue
+---@field snapshot? fun(): string|fun(): string?  returns a snapshot of the current state, which later entries must not
+---  affect
 ---@field restore? fun(pieces: fun(): string?)
----@field attach? fun(store: lunode.store_handle): true?, string?, string?  in place of these two: all state is in the
----  store, which holds what was applied and nothing more; the driver calls `advance` and `close`, and nobody else does
+---@field attach? fun(store: lunode.store_handle): true?, string?, string?  replaces `snapshot` and `restore` if all
+---  state is in the store, which must contain exactly the applied entries. Only the driver calls `advance` and `close`
 
 ---@class lunode.raft.applied_entry
 ---@field index integer
 ---@field term integer
----@field time integer  milliseconds since the epoch: `clock`, but never less than an earlier entry's. Behind a clock
----  that was ahead it stands still for as long as that was ahead
----@field clock integer  the same as its proposer's clock had it: the truth, as far as that knows it. It may go back
+---@field time integer  milliseconds since the epoch: `clock`, but never less than an earlier entry's time. After a
+---  clock that was ahead, it stands still until real time catches up
+---@field clock integer  the proposer's unadjusted clock, which may decrease
 ---@field seed integer
 ---@field payload string
----@field bytes string  in which the payload lies, from `at` on: to read it there makes no copy
+---@field bytes string  a string that contains the payload from position `at`; reading it there avoids a copy
 ---@field at integer
----@field format integer  in which the payload is, and is to be taken: the newest that all members knew
----@field context any  what this member has proposed it with, while the proposal is under way; else nil
+---@field format integer  the payload's format: the newest that all members supported when it was proposed
+---@field context any  the value that this member passed to `propose`, while the proposal is pending; otherwise nil
 
 ---@class lunode.raft.driver_options
 ---@field id string
----@field cluster string  the cluster's name: members of different ones refuse each other
----@field secret? string  of at least 16 bytes that all members share: who does not know it is refused
----@field tls? lunode.raft.tls_options  members come by TLS (default: not)
+---@field cluster string  the cluster's name; members with different names refuse each other
+---@field secret? string  shared secret of at least 16 bytes; peers that do not know it are refused
+---@field tls? lunode.raft.tls_options  use TLS between members (default: plaintext)
 ---@field dir string
 ---@field listen string  "HOST:PORT", for the other members
----@field address? string  where they reach it (default: as `members` has it, or `listen`)
----@field members? table<string, string>  id → address of those who found the cluster, the same for each of them; nil:
----  this one waits to be added
----@field join? string  "HOST:PORT" of a member that this one asks to be added, without `members`
+---@field address? string  address advertised to the other members (default: from `members`, or `listen`)
+---@field members? table<string, string>  id → address of the initial members, the same on each of them; nil makes this
+---  member wait to be added
+---@field join? string  "HOST:PORT" of a member through which to join the cluster, instead of `members`
 ---@field machine lunode.raft.machine
 ---@field on_role? fun(role: string, term: integer, leader: string?)  (default: a line in the log)
----@field on_failure? fun(err: string)  fail-stop: nothing can be written or applied any more; the node is closed
----  (default: loop.report)
----@field on_room? fun()  there may be room again, after `room` has said EAGAIN
----@field on_told? fun(from: string, what: any, answer: fun(what: any))  another member has said so with `tell`; the
----  answer may come later
----@field on_answer? fun(from: string, what: any)  to what was told there
----@field on_link? fun(id: string, up: boolean)  this member's connection to another one: what was told there and not
----  answered before it was lost may have arrived, and what comes later comes behind that
----@field snapshot_bytes? integer  of entries applied since the last snapshot, at which one is made (default 64 MiB)
----@field log_keep? integer  bytes of the log kept behind what the store has on disk, for who lags (default 64 MiB)
+---@field on_failure? fun(err: string)  called on a fatal error, after which nothing can be written or applied and the
+---  node is closed (default: loop.report)
+---@field on_room? fun()  called when there may be capacity again, after `room` returned EAGAIN
+---@field on_told? fun(from: string, what: any, answer: fun(what: any))  receives a message that another member sent
+---  with `tell`; the answer may be sent later
+---@field on_answer? fun(from: string, what: any)  receives the answer to a message sent with `tell`
+---@field on_link? fun(id: string, up: boolean)  called when the connection to another member changes. Unanswered
+---  messages may have arrived before the connection was lost; later messages arrive after them
+---@field snapshot_bytes? integer  bytes of entries applied since the last snapshot that trigger a new one (default 64
+---  MiB)
+---@field log_keep? integer  bytes of log kept before the store's durable index, for lagging members (default 64 MiB)
 ---@field store? { cache: integer?, engine: string?, overlay: integer?, limit: integer? }  see lunode.store.open
 ---@field election_timeout? number  seconds (default 1)
----@field heartbeat? number  seconds (default a tenth of it)
----@field format? integer  1 … 255: the newest format of payloads that `apply` knows, beside all before it (default 1)
----@field protocol? integer  newest version of the members' protocol to speak (default the newest there is)
+---@field heartbeat? number  seconds (default: a tenth of the election timeout)
+---@field format? integer  1 … 255: the newest payload format that `apply` supports, along with all older ones (default
+---  1)
+---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  of the log
 
 ---@class lunode.raft.driver
 ---@field id string
----@field store lunode.store_handle?  the one that holds the state; another one after a snapshot came
+---@field store lunode.store_handle?  the store with the state; it is replaced when a snapshot is installed
 ---@field page string?  "HOST:PORT" of its page; without a host, that where the members reach it
 ---@field core lunode.raft?  nil before the log is synced at the start, and before the cluster is founded
 ---@field applied integer
----@field time integer  of the last entry applied
+---@field time integer  the time of the last applied entry
 ---@field applied_format integer  the newest one of an entry that was applied
 ---@field closed boolean
 ---@field failed string?
@@ -276,12 +279,13 @@ function methods:begin()
   make_core(self)
 end
 
----Opens a member: restores the state machine, and takes part in its cluster from then on.
+---Opens a member: restores the state machine and starts participating in the cluster.
 ---@param options lunode.raft.driver_options
 ---@return lunode.raft.driver?
----@return string? err, lunode.code? code  "EFOREIGN": the directory is another member's; "EADDRINUSE", "ELOCKED", …
----@return string? reason  where the code does not tell it: as storage.open; "cluster_listen": the address; "tls": its
----  files
+---@return string? err, lunode.code? code  "EFOREIGN": the directory belongs to another member; "EADDRINUSE", "ELOCKED",
+---  …
+---@return string? reason  the cause, if the code is ambiguous: as for storage.open; "cluster_listen" for the address;
+---  "tls" for the TLS files
 function M.open(options)
   local founders = check(options)
   local o = setmetatable({}, { __index = options })
@@ -345,7 +349,7 @@ function M.open(options)
   return self
 end
 
----The end, as nobody knows what is on the disk or in the state machine.
+---Stops the member after an error that leaves the disk or the state machine in an unknown state.
 ---@param err string
 function methods:fail(err)
   if self.failed or self.closed then
@@ -357,7 +361,7 @@ function methods:fail(err)
   on_failure(self.failed)
 end
 
----Takes part no more. What was proposed ends as perhaps done. Idempotent.
+---Stops the member. Pending proposals fail with an unknown outcome. Idempotent.
 function methods:close()
   if self.closed then
     return
@@ -398,20 +402,21 @@ end
 
 ---Proposes an entry.
 ---@param payload string  at most 16 MiB
----@param fn? fun(result: any, err: lunode.rpc.error?)  once: with what `apply` returned; or err, whose `leader` is the
----  id of the member to ask. err.definite is false where the entry may have been, or may still be, applied
----@param context? any  this member's `apply` finds it in the entry, unless `fn` was called before
----@param prefix? string  of the payload: to put them together here would be one more copy
+---@param fn? fun(result: any, err: lunode.rpc.error?)  called once, with the result of `apply` or with an error whose
+---  `leader` is the member to retry on. err.definite is false if the entry may have been applied or may still be
+---@param context? any  passed to this member's `apply` in the entry, unless `fn` was called before
+---@param prefix? string  prepended to the payload, which saves the caller a copy
 ---@return any result, lunode.rpc.error? err  without `fn`
 function methods:propose(payload, fn, context, prefix)
   return ask(fn, self.requests.propose, self.requests, payload, context, prefix)
 end
 
----Whether so many bytes can be proposed now.
+---Returns whether this many bytes can be proposed now.
 ---@param bytes integer
----@param frees? boolean  what they say frees space: for that there is a reserve
+---@param frees? boolean  true if the entry frees space, which lets it use the reserve
 ---@return true? room
----@return string? err, lunode.code? code  "EAGAIN": on_room tells when; "ENOSPC": when the disk has room again; …
+---@return string? err, lunode.code? code  "EAGAIN": retry after on_room; "ENOSPC": retry when the disk has free space;
+---  …
 function methods:room(bytes, frees)
   if self.closed then
     return nil, self.failed or "this member is closed", "ECANCELED"
@@ -419,7 +424,8 @@ function methods:room(bytes, frees)
   return self.requests:room(bytes, frees)
 end
 
----Asks for a moment at which the state machine holds all that was acknowledged, by any member, before this call.
+---Requests a linearizable read: calls `fn` once the state machine contains everything that any member acknowledged
+---before this call.
 ---@param fn? fun(ok: true?, err: lunode.rpc.error?)
 ---@return true? ok, lunode.rpc.error? err  without `fn`
 function methods:read(fn)
@@ -437,7 +443,7 @@ function methods:change(change, fn)
   return ask(fn, self.requests.other, self.requests, { type = "change", change = change })
 end
 
----Hands the leadership to another voter.
+---Transfers leadership to another voter.
 ---@param to string
 ---@param fn? fun(ok: true?, err: lunode.rpc.error?)
 ---@return true? ok, lunode.rpc.error? err  without `fn`
@@ -445,14 +451,14 @@ function methods:transfer(to, fn)
   return ask(fn, self.requests.other, self.requests, { type = "transfer", to = to })
 end
 
----Makes a snapshot now, where the machine gives snapshots.
+---Takes a snapshot now, if the state machine supports snapshots.
 ---@return boolean begun
 function methods:make_snapshot()
   return not self.closed and self.state.make ~= nil and self.state:make()
 end
 
----The newest format of payloads that all members know, as far as they have been met: that of what is proposed now. What
----is in the log already they have to know, met or not.
+---Returns the format of new proposals: the newest that all members support, as far as they have reported it. Every
+---member must support the formats that are already in the log.
 ---@return integer
 function methods:format()
   local format = self.options.format
@@ -462,7 +468,7 @@ function methods:format()
   return math.max(format, self.applied_format)
 end
 
----What it knows of the cluster and of itself; see core's `status`.
+---Returns the member's view of the cluster and of itself; see core's `status`.
 ---@return table
 function methods:status()
   local status = self.core and self.core:status() or { id = self.id, role = self.founding and "founding" or "starting" }

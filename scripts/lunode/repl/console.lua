@@ -21,13 +21,13 @@ local MAX_LOGGED = 500 -- bytes of code in the log
 local PIECE = 64 * 1024 -- bytes of output in one notification
 
 ---@class lunode.repl.console_options
----@field seconds? number   that an evaluation may take, unless its client wants another time (default 30)
----@field turn? number      seconds that it may hold up the loop (default 1); for a member of a cluster, well below its
----  election timeout
----@field prepare? fun()    is called before each evaluation
----@field methods? table<string, fun(ctx: lunode.rpc.context, ...): any>  further calls, each told to the log
+---@field seconds? number  time limit for an evaluation, unless the client requests another (default 30)
+---@field turn? number  seconds that an evaluation may block the loop (default 1); on a cluster member, keep it well
+---  below the election timeout
+---@field prepare? fun()  called before each evaluation
+---@field methods? table<string, fun(ctx: lunode.rpc.context, ...): any>  additional RPC methods; each call is logged
 ---@field frequent? table<string, true>  the methods whose calls are logged only at the debug level
----@field name? string      of the node, for the client's prompt (default "node")
+---@field name? string  the node's name, for the client's prompt (default "node")
 
 ---@class lunode.repl.console
 ---@field path string
@@ -190,7 +190,7 @@ end
 
 ---Opens the console.
 ---@param path string
----@param objects? table  what is at hand there beside the globals: name → value
+---@param objects? table  values by name that are available at the prompt, in addition to the globals
 ---@param options? lunode.repl.console_options
 ---@return lunode.repl.console? console
 ---@return string? err, lunode.code? code
@@ -224,7 +224,7 @@ function M.listen(path, objects, options)
   return self
 end
 
----Closes it, with its clients' connections.
+---Closes the console and its clients' connections.
 function methods:close()
   if self.server then
     self.server:close()

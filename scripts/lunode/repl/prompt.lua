@@ -197,7 +197,7 @@ local function show(self, outcome, code)
   end
 end
 
----Evaluates, and shows the outcome.
+---Evaluates code and prints the outcome.
 ---@param code string
 ---@return lunode.repl.outcome
 function methods:eval(code)
@@ -247,7 +247,7 @@ local function remember(self, code)
   self.history:add(code)
 end
 
----Reads and evaluates until the end of the input. In a task.
+---Reads and evaluates until the end of the input. Must be called in a task.
 function methods:run()
   while true do
     local code = read_code(self)
@@ -280,7 +280,7 @@ function methods:leave()
   end
 end
 
----Ends what is under way: Ctrl-C.
+---Interrupts the current evaluation, as Ctrl-C does.
 function methods:interrupt()
   if self.evaluation then
     self.evaluation:cancel "interrupted"

@@ -22,7 +22,7 @@ M.MAX_CODE = 1 << 20
 
 ---@class lunode.repl.outcome
 ---@field status "ok"|"error"|"interrupted"|"timeout"
----@field text string  the results, or what went wrong; "" where there is nothing to say
+---@field text string  the results or the error; "" if there is no output
 
 ---@class lunode.repl.session
 ---@field env table

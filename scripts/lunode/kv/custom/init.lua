@@ -197,7 +197,7 @@ local function runner(name, legacy)
   end
 end
 
----Adds a custom command. Misuse raises.
+---Adds a custom command. Invalid arguments raise an error.
 ---@param name string  in any case; "CONTAINER|NAME" for a subcommand
 ---@param options lunode.kv.command_options
 function M.command(name, options)
