@@ -176,6 +176,35 @@ local function writes(name)
     ZUNIONSTORE $:zunion 2 $:z $:set WEIGHTS 2 3
     ZINTERSTORE $:zinter 2 $:ranked $:zrange AGGREGATE MIN
     ZDIFFSTORE $:zdiff 2 $:ranked $:zrange
+    GEOADD $:geo 13.36 38.11 a 15.08 37.5 b
+    GEOSEARCHSTORE $:geo:found $:geo FROMMEMBER a BYRADIUS 100 km
+    GEORADIUS $:geo 15 37 200 km STORE $:geo:radius
+    GEORADIUSBYMEMBER $:geo b 1 km STORE $:geo:member
+    PFADD $:hll a b c
+    PFMERGE $:hll:merged $:hll
+    XADD $:x 1-1 f a
+    XADD $:x 2-1 f b
+    XADD $:x 3-1 f c g d
+    XADD $:x 4-1 f e
+    XADD $:x 5-1 f f
+    XTRIM $:x MINID 2
+    XGROUP CREATE $:x g 0
+    XGROUP CREATE $:x gone 0
+    XGROUP SETID $:x gone 3-1
+    XGROUP DESTROY $:x gone
+    XGROUP CREATECONSUMER $:x g idle
+    XGROUP DELCONSUMER $:x g idle
+    XREADGROUP GROUP g one COUNT 3 STREAMS $:x >
+    XACK $:x g 2-1
+    XAUTOCLAIM $:x g two 0 0 COUNT 1
+    XCLAIM $:x g three 0 4-1
+    XDEL $:x 5-1
+    XSETID $:x 9-1
+    FUNCTION FLUSH
+    FUNCTION LOAD "#!lua name=gone\nredis.register_function('gone', function() end)"
+    FUNCTION DELETE gone
+    FUNCTION LOAD "#!lua name=kept\nredis.register_function('add', function(k) return redis.call('incr', k[1]) end)"
+    FCALL add 1 $:called
     ONCE $:id INCR $:once
     PUBLISH channel message
     WATCH $:multi

@@ -49,6 +49,13 @@ local READ = {
     end
     return lines
   end },
+  stream = { "XRANGE", "$", "-", "+", tell = function(reply)
+    local lines = {}
+    for i, entry in ipairs(reply) do
+      lines[i] = ("%s %s"):format(entry[1], table.concat(sorted(entry[2], 2), " "))
+    end
+    return lines
+  end },
 }
 
 local function with_key(command, key)
@@ -75,6 +82,15 @@ local function add_deadlines(lines, client, key)
   end
 end
 
+local function add_pending(lines, client, key)
+  for _, group in ipairs(client:call("XINFO", "GROUPS", key)) do
+    for _, entry in ipairs(client:call("XPENDING", key, group[2], "-", "+", 1000)) do
+      lines[#lines + 1] = ("  %s of %s is pending at %s, delivered %d times"):format(entry[1], quote(group[2]),
+        quote(entry[2]), entry[4])
+    end
+  end
+end
+
 ---@param client spec.redis.client
 ---@return string
 function M.read(client)
@@ -93,6 +109,8 @@ function M.read(client)
     end
     if kinds[i].ok == "hash" then
       add_deadlines(lines, client, key)
+    elseif kinds[i].ok == "stream" then
+      add_pending(lines, client, key)
     end
   end
   return table.concat(lines, "\n") .. "\n"

@@ -33,6 +33,7 @@ local function restore(node)
     local payload = client:call("DUMP", "stored:" .. key)
     assert.equal("OK", client:call("RESTORE", "restored:" .. key, 0, payload).ok)
   end
+  assert.equal("OK", client:call("FUNCTION", "RESTORE", client:call("FUNCTION", "DUMP"), "REPLACE").ok)
 end
 
 -- Keys that expire at once are deleted by a command of the node's own.
@@ -64,7 +65,7 @@ local function missing(node)
   end))
   node:start()
   for _, name in ipairs(node:client():call("COMMAND", "LIST", "FILTERBY", "ACLCAT", "write")) do
-    list[#list + 1] = not seen[name] and name or nil
+    list[#list + 1] = not seen[name:match "%w+"] and name or nil
   end
   node:kill9()
   table.sort(list)
