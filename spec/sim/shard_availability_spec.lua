@@ -106,6 +106,8 @@ describe("when another group's leader freezes", function()
     end
     send { "BLPOP", KEY .. "list", "0" }
     send { "XREAD", "BLOCK", "0", "STREAMS", KEY .. "stream", "$" }
+    local popper = session.open(world, at "g2-1")
+    popper:send { "BLPOP", KEY .. "jobs", FAR .. "jobs", "0" }
     world:run(5)
     assert.same({}, clients[1].replies) -- a live node may be silent for longer than the request timeout
     world:pause(leader)
@@ -119,9 +121,11 @@ describe("when another group's leader freezes", function()
     assert.matches("^UNKNOWN", clients[1].replies[1].err)
     assert.matches("^CLUSTERDOWN", clients[2].replies[1].err)
     assert.same({ 1 }, ask(world, "g2-1", { "DEL", KEY }))
+    ask(world, survivor, { "RPUSH", KEY .. "jobs", "job" })
+    assert.same({ KEY .. "jobs", "job" }, popper:reply())
     sent.stops = true
     world:run(1)
-    assert.same({ KEY }, { table.unpack(events) })
+    assert.same({ KEY, KEY .. "jobs" }, { table.unpack(events) })
     assert_received(sent, messages)
   end)
 
