@@ -188,6 +188,14 @@ describe("a client's messages", function()
     assert.equal("1234", messages())
   end)
 
+  sim_it("do not let a blocking command's reply overtake that of their script", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 })
+    world:fault { kind = "latency", nodes = moving.nodes, latency = 0.03 }
+    local replies = kv_kit.ask_at(world, require("spec.sim.groups_kit").redirecting(moving.places[1]),
+      { "EVAL", "return redis.call('publish', 'news', 'x')", "1", HOME }, { "BLPOP", HOME, "0.01" })
+    assert.same({ 0, resp.null }, replies)
+  end)
+
   sim_it("do not overtake the writes before them", { seeds = 1 }, function(world)
     local moving = moves_kit.start(world, { g1 = 1, g2 = 1 })
     local messages, client = subscribe(world, moving.places[1]), session.open(world, moving.places[1])

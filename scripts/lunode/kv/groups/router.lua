@@ -179,7 +179,8 @@ local function plan_whole(self, request)
   local session, entry, args = request.session, request.entry, request.args
   local at = key_slots.of(entry, args)
   if session.redirects and not may_wait(self, session, at) then
-    return false, refusal_of(self, session, entry, args, at)
+    local refusal = refusal_of(self, session, entry, args, at)
+    return not refusal and at and entry.blocks and request.order.waiting > 1, refusal -- see must_wait
   end
   at = watched_slot(session, entry, at)
   if at == false and self.crossing and pops.TYPES[entry.name] then

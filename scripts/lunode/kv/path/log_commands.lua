@@ -12,7 +12,7 @@ local own = {}
 
 ---Adds a command of the node's own, which changes keys and replies to nobody.
 ---@param name string
----@param run fun(ctx: lunode.kv.ctx, ...: string)
+---@param run fun(ctx: lunode.kv.ctx, ...: string): any?
 ---@param options? {variadic: boolean?, keys: integer[]?, access: any, touches: boolean?, counted_as: string?}
 ---   keys: as in kv.command; without them it counts as changing any key, unless it tells of its changes itself:
 ---   touches = false; verify(args) raises where this node could not run what is in it; counted_as: the client's command
