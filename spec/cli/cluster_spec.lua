@@ -130,12 +130,12 @@ describe("lunode cluster", function()
     end)
   end
 
-  it("says so where no node listens, and where what listens is no member of a cluster", function()
+  it("says so where no node listens, and where what listens is not a member of a cluster", function()
     local code, _, err = lunode.run { "cluster", "status", "--node", "127.0.0.1:1" }
     assert.same({ 1, "lunode: cannot connect to 127.0.0.1:1: Connection refused\n" }, { code, err })
     local node = lunode.kv {}
     code, _, err = lunode.run { "cluster", "status", "--node", "127.0.0.1:" .. node.port }
-    assert.same({ 1, "lunode: This instance is no member of a cluster\n" }, { code, err })
+    assert.same({ 1, "lunode: This instance is not a member of a cluster\n" }, { code, err })
   end)
 end)
 

@@ -204,7 +204,7 @@ describe("the map of groups", function()
       ['{"name": "a"}'] = "groups is missing",
       ['{"name": "a", "groups": {"g1": {}}}'] = 'no number; give each group one of its own, such as "number": 0',
       ['{"name": "a", "groups": {"g1": {"number": 0, "nodes": {"n1": "x"}}}}'] = "HOST:PORT",
-      ['{"name": "a", "groups": {"g1": {"number": 0, "nodes": {"n1": "0.0.0.0:1"}}}}'] = "as others reach it",
+      ['{"name": "a", "groups": {"g1": {"number": 0, "nodes": {"n1": "0.0.0.0:1"}}}}'] = "at which others reach it",
       ['{"name": "a", "groups": {"g1": {"number": 0}, "g2": {"number": 0}}}'] = "the same number 0",
       ['{"name": "a", "groups": {"g1": {"number": 0}}, "slots": [[0, 16384, "g1"]]}'] = "0 to 16383",
       ['{"name": "a", "groups": {"g1": {"number": 0}}, "slots": [[0, 16383, "g2"]]}'] = "which is not in groups",
@@ -215,7 +215,7 @@ describe("the map of groups", function()
     end
     refused("got \"1-\"", maps.ranges "1-")
     refused("slot 7 is named twice", maps.ranges "0-10,7")
-    refused("is 1 to 1000", maps.add_group(map, "g1", 0))
+    refused("must be 1 to 1000", maps.add_group(map, "g1", 0))
   end)
 end)
 

@@ -392,6 +392,6 @@ describe("a node with several databases", function()
       "--topology", "http://" .. etcd .. "/store", "--group", "g1",
     }
     assert.is_true(code ~= 0)
-    assert.matches("has keys in database 2, and a shard has database 0 alone", err)
+    assert.matches("has keys in database 2, but a shard has only database 0", err)
   end)
 end)

@@ -138,7 +138,7 @@ describe("a full disk", function()
       assert.equal("1", client:call("GET", "before"))
       assert.matches("^MISCONF Errors writing to the log: .*No space left on device", client:call("SET", "a", "1").err)
       assert.equal("1", client:call("GET", "before"))
-      local said, said_then = "the disk is full: writes are refused until", "there is space on the disk again"
+      local said, said_then = "the disk is full: writes are refused until", "disk space is available again"
       wait.till(function()
         return node.process:stderr():find(said, 1, true)
       end, 30, "the node to say so")

@@ -299,7 +299,7 @@ describe("a node with few descriptors", function()
     local node = lunode.kv { wrapper = { "prlimit", "--nofile=128" } }
     local first = node:client()
     assert.same({ "maxclients", "64" }, first:call("CONFIG", "GET", "maxclients"))
-    assert.matches("which is enough for 64 clients, not 10000", node.process:stderr(), 1, true)
+    assert.matches("is enough for 64 clients, not 10000", node.process:stderr(), 1, true)
     assert.matches("try with 64$", first:call("CONFIG", "SET", "maxclients", "65").err)
     local refused = 0
     for i = 2, 150 do

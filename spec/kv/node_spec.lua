@@ -226,7 +226,7 @@ describe("a node", function()
     local none, err, code = kv.start { dir = tmp.dir() .. "/other", port = node.port }
     assert.is_nil(none)
     assert.equal("EADDRINUSE", code)
-    assert.matches("^cannot listen on 127.0.0.1 port %d+: .+; end that, or choose another port$", err)
+    assert.matches("^cannot listen on 127.0.0.1 port %d+: .+; stop it, or choose another port$", err)
     none, err, code = kv.start { dir = dir, port = 0 }
     assert.is_nil(none)
     assert.equal("ELOCKED", code)

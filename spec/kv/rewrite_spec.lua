@@ -165,9 +165,9 @@ dir %s/
 
   it("is refused with its line where it would be another node, or a user is wrong", function()
     for text, fault in pairs {
-      ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not for this node: give %-%-id",
-      ["port 1\nloadmodule /opt/auth.so\n"] = "redis.conf:2: loadmodule is not for this node",
-      ["port 1\ntls-auth-clients-user CN\n"] = "redis.conf:2: tls%-auth%-clients%-user is not for this node",
+      ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not supported: give %-%-id",
+      ["port 1\nloadmodule /opt/auth.so\n"] = "redis.conf:2: loadmodule is not supported",
+      ["port 1\ntls-auth-clients-user CN\n"] = "redis.conf:2: tls%-auth%-clients%-user is not supported",
       ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens at one address",
       ["port 1\ntls-protocols TLSv1.3\n"] = "redis.conf:2: tls_protocols: not supported: .*MinProtocol",
       ["port 1\nproto-max-bulk-len 1mb\n"] = "redis.conf:2: proto_max_bulk_len: not supported",

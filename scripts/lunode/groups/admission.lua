@@ -24,8 +24,8 @@ local WAITS = "group %s belongs to another cluster, so this one serves nothing. 
 local RESTORING = "group %s serves nothing until every group with slots is started from its backup"
 local UNKNOWN = "the map in etcd has no group %s, so this backup serves nothing and its data are kept. To restore a "
   .. "whole deployment, use an empty etcd or another --cluster name"
-local OWN_DATA = "group %s belongs to another cluster, and this one has data that are no backup of it; give another "
-  .. "--group, or an empty --data"
+local OWN_DATA = "group %s belongs to another cluster, and this cluster's data is not a backup of it; "
+  .. "give another --group, or an empty --data"
 
 ---@alias lunode.groups.role "member"|"candidate"|"undecided"
 
@@ -164,7 +164,7 @@ local function announce(self, latest)
   local place, backup, disk = self.place, self.place.backup, self.driver.storage.disk
   local seeded, group = seed(self, latest.map), latest.map and latest.map.groups[place.name]
   if seeded then
-    logger.info("groups: etcd gets the map of this backup, version %d", seeded.restoring)
+    logger.info("groups: writing this backup's shard map, version %d, to etcd", seeded.restoring)
     return self.topology:put_map(seeded, latest.revision)
   elseif not group then
     return complain(self, UNKNOWN)

@@ -154,7 +154,7 @@ end
 
 -- What is wrong with a map whose slots are to move.
 local function without_slots(map)
-  return #map.slots == 0 and "no group has slots yet; add-group GROUP gives all to the first one" or nil
+  return #map.slots == 0 and "no group has slots yet; add-group GROUP assigns all of them to the first group" or nil
 end
 
 -- What is wrong with a group that is to have slots.
@@ -163,7 +163,7 @@ local function unfit(map, name)
   if not group then
     return ("there is no group %s; start a node with --group %s first"):format(name, name)
   elseif group.removing then
-    return ("group %s is being removed; add-group %s takes it back"):format(name, name)
+    return ("group %s is being removed; add-group %s cancels the removal"):format(name, name)
   end
 end
 
@@ -197,7 +197,7 @@ function M.register(map, name, id, address)
     local nodes = M.with(group.nodes, { [id] = address })
     return next_version(map, { groups = with_group(map, name, M.with(group, { nodes = nodes })) })
   elseif map.next_group > MAX_NUMBER then
-    return nil, ("all %d numbers of groups are used; a new store has new ones"):format(MAX_NUMBER + 1)
+    return nil, ("all %d group numbers are used; only a new deployment has new ones"):format(MAX_NUMBER + 1)
   end
   return next_version(map, {
     groups = with_group(map, name, { number = map.next_group, nodes = { [id] = address } }),
@@ -286,11 +286,11 @@ function M.remove_group(map, name)
   end
   for _, move in ipairs(map.moves) do
     if not err and move.to == name then
-      err = ("slots are on their way to group %s; wait for move %d, or cancel it"):format(name, move.id)
+      err = ("slots are migrating to group %s; wait for move %d, or cancel it"):format(name, move.id)
     end
   end
   if not err and others == 0 then
-    err = ("group %s is the last one, and nobody could take its slots"):format(name)
+    err = ("group %s is the last one, so no other group can take its slots"):format(name)
   end
   if err then
     return nil, err

@@ -140,9 +140,10 @@ local function work(self)
     end
     local ok, err = self.target:bring(part)
     if ok then
-      logger.info("groups: slots %d to %d of group %s are here", part.first, part.last, part.from)
+      logger.info("groups: slots %d to %d have arrived from group %s", part.first, part.last, part.from)
     elseif err ~= self.trouble then
-      logger.warn("groups: slots %d to %d of group %s do not come yet: %s", part.first, part.last, part.from, err)
+      logger.warn("groups: the migration of slots %d to %d from group %s is delayed: %s", part.first, part.last,
+        part.from, err)
     end
     self.trouble = not ok and err or nil
     if not ok then

@@ -141,7 +141,7 @@ function methods:read()
   self.backup = ok and restored.backup(store) or nil
   local name = row and NAMED_MAP:unpack(row) or self.backup and self.backup.name or self.name
   if name ~= self.name then
-    return nil, ("these are the data of group %s, not of %s; give --group %s, or another --data")
+    return nil, ("this data belongs to group %s, not to %s; give --group %s, or another --data")
       :format(name, self.name, name), "EINVAL"
   elseif row then
     local map = logged_map(store)

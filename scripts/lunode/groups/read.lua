@@ -23,7 +23,7 @@ end
 function M.address(address)
   local ok, host, port = pcall(addresses.address, address, "nodes")
   if not ok or not port or host == "0.0.0.0" or host == "::" then
-    return ("the address of a node is HOST:PORT as others reach it, got %s"):format(tostring(address))
+    return ("a node's address must be the HOST:PORT at which others reach it, got %s"):format(tostring(address))
   end
 end
 
@@ -32,7 +32,7 @@ end
 ---@return string? err
 function M.weight(name, weight)
   if weight ~= nil and (math.type(weight) ~= "integer" or weight < 1 or weight > 1000) then
-    return ("the weight of group %s is 1 to 1000, got %s; remove-group takes all its slots")
+    return ("the weight of group %s must be 1 to 1000, got %s; use remove-group to take all its slots")
       :format(name, tostring(weight))
   end
 end
@@ -115,7 +115,7 @@ end
 
 local function count(value, what, default)
   value = value == nil and default or value
-  check(math.type(value) == "integer" and value >= 0, "%s is a number from 0 on, got %s", what, tostring(value))
+  check(math.type(value) == "integer" and value >= 0, "%s must be a non-negative number, got %s", what, tostring(value))
   return value
 end
 

@@ -397,7 +397,7 @@ function M.change(client, name, version, plan)
   if err then
     return nil, "etcd cannot be reached, so the map cannot be changed: " .. err.message
   elseif not row then
-    return nil, "there is no map yet; the first group that starts makes one"
+    return nil, "there is no shard map yet; the first group that starts creates it"
   end
   local map, fault = maps.decode(row.value)
   if map and version and map.version ~= version then

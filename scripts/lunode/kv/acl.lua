@@ -22,9 +22,9 @@ local DEFAULT = "default"
 
 local NO_KEY = resp.error("NOPERM this user has no permissions to access one of the keys used as arguments")
 local NO_CHANNEL = resp.error("NOPERM this user has no permissions to access one of the channels used as arguments")
-local DENIED = resp.error("DENIED the node is in protected mode, as it has no password: it takes connections from its "
-  .. "own machine only. Give it a password (--requirepass, LUNODE_REQUIREPASS, or CONFIG SET requirepass there), or, "
-  .. "where the network is to be trusted, end the mode (--protected no, or CONFIG SET protected-mode no)")
+local DENIED = resp.error("DENIED the node is in protected mode because it has no password, so it accepts only local "
+  .. "connections. Set a password (--requirepass, LUNODE_REQUIREPASS, or CONFIG SET requirepass from its machine), or, "
+  .. "on a trusted network, disable protected mode (--protected no, or CONFIG SET protected-mode no)")
 local IN_SCRIPT = {
   command = resp.error("ERR The user executing the script can't run this command or subcommand"),
   key = resp.error("ERR The user executing the script can't access at least one of the keys mentioned in the command "

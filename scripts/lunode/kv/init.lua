@@ -92,7 +92,7 @@ local CLOSE_GRACE = 5 -- seconds that clients have to take their last replies
 
 -- What to do, where the system's message alone does not say it. The store's own messages do.
 local REMEDIES = {
-  EADDRINUSE = "another program listens there; end that, or choose another port",
+  EADDRINUSE = "another program is listening there; stop it, or choose another port",
   EADDRNOTAVAIL = "this machine has no such address; choose another one",
 }
 
@@ -453,7 +453,8 @@ function M.start(options)
   local file = options.aclfile or options.users
   local users, wrong_users
   if options.aclfile and options.users then
-    return nil, ("%s has users, and so has an aclfile: give one"):format(options.users.path), "EINVAL", "aclfile"
+    return nil, ("%s defines users, and an aclfile is also given; use only one of them"):format(options.users.path),
+      "EINVAL", "aclfile"
   elseif file then
     users, wrong_users = require("lunode.acl.file").configured(file, require "lunode.kv.acl_check", options.requirepass)
     if not users then
@@ -580,7 +581,7 @@ function methods:finish()
     return
   end
   if self.db.store:stats().frozen > 0 then
-    logger.info("the store is at work for what was written or deleted before; the end waits for the piece at hand")
+    logger.info("shutdown is waiting for the current store flush to finish")
   end
   local ok, err = self.replica:close()
   if not ok then

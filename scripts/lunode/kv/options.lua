@@ -112,13 +112,13 @@ end
 local function cluster_fault(options)
   local given = options.cluster
   if not given then
-    return options.id and "kv.start: id is for a member of a cluster; give cluster = { listen = …, init = … }, too"
+    return options.id and "kv.start: id applies only to a cluster member; also give cluster = { listen = …, init = … }"
   elseif not options.id then
     return "kv.start: a member of a cluster needs an id"
   end
   return table_fault(given, CLUSTER, "cluster.") or not given.listen and "kv.start: cluster.listen is missing"
     or given.redirect_port and not given.groups
-      and "kv.start: cluster.redirect_port is for one of many groups; give cluster.groups, too"
+      and "kv.start: cluster.redirect_port applies only to a sharded deployment; also give cluster.groups"
 end
 
 ---@param options any  what kv.start was given
@@ -133,7 +133,7 @@ function M.fault(options)
   end
   for name, new in pairs(options.rename_command or {}) do
     if type(name) ~= "string" or type(new) ~= "string" then
-      return "kv.start: rename_command must be names to names"
+      return "kv.start: rename_command must map names to new names"
     end
   end
   if not options.dir then

@@ -7,8 +7,8 @@ local resp = require "lunode.resp"
 local VERSION = "0.1.0" -- that RAFT is there since
 local MOST_ASKED = 1000 -- questions to other members that wait for their answers
 
-local NO_CLUSTER = resp.error("ERR This instance is no member of a cluster")
-local BUSY = resp.error("ERR too much is asked of the cluster already; try again")
+local NO_CLUSTER = resp.error("ERR This instance is not a member of a cluster")
+local BUSY = resp.error("ERR too many cluster admin requests are pending; try again")
 
 -- Runs fn(admin, finish), whose answer comes later.
 local function later(ctx, fn, ...)
@@ -41,9 +41,9 @@ command.command("RAFT", {
 
 local KINDS = {
   { "PROMOTE", "Make a learner that has caught up a voter" },
-  { "DEMOTE", "Make a voter a learner, which has the data and counts for nothing" },
-  { "REMOVE", "Take a member out for good: no server comes back under its id" },
-  { "TRANSFER", "Hand the leadership to another voter" },
+  { "DEMOTE", "Make a voter a learner, which receives the data but does not vote" },
+  { "REMOVE", "Remove a member permanently; its id cannot be reused" },
+  { "TRANSFER", "Transfer leadership to another voter" },
 }
 
 local function change(admin, finish, wanted)
@@ -82,7 +82,7 @@ subcommand("REBUILD", -3, "id [leader]", "Begin to replace a follower's data wit
 
 local STARTING = resp.error("LOADING this member is reading its log")
 
-subcommand("STATUS", 2, "", "How the cluster's members are, as far as they can be reached", "O(N), of members",
+subcommand("STATUS", 2, "", "Report the status of the cluster's reachable members", "O(N), of members",
   function(ctx)
     return later(ctx, function(admin, finish)
       admin:status(function(status)

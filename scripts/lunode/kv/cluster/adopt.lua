@@ -45,7 +45,7 @@ end
 ---@return string?
 function M.shard_refusal(db, dir)
   local number = db:find_further()
-  return number and ("%s has keys in database %d, and a shard has database 0 alone; start the node as before and move "
+  return number and ("%s has keys in database %d, but a shard has only database 0; start the node as before and move "
     .. "them there (MOVE, COPY … DB 0), or delete them (FLUSHDB)"):format(dir, number)
 end
 
@@ -62,7 +62,7 @@ function M.run(node, options, name)
   end
   local rows = node.replica.store
   local of_group = options.cluster.groups and require("lunode.groups.restored").marks(rows) or nil
-  logger.info("cluster: %s founds one from the %d keys in %s", options.id, node.db.keys, options.dir)
+  logger.info("cluster: %s bootstraps a cluster from the %d keys in %s", options.id, node.db.keys, options.dir)
   local ok, err, code = rows:commit(true)
   if not ok then
     return nil, err, code

@@ -267,7 +267,7 @@ function methods:was_told(from, what, answer)
   local term, previous, payload = what[2], what[3], what[4]
   if math.type(term) ~= "integer" or math.type(previous) ~= "integer" or type(payload) ~= "string"
     or #payload < TAG_BYTES then
-    logger.warn("kv: %s forwards what cannot be read", from)
+    logger.warn("kv: %s forwarded a malformed request", from)
     return
   end
   local _, number = TAG:unpack(payload)
@@ -283,7 +283,7 @@ function methods:was_told(from, what, answer)
   end
   local known, fault = self.knows(payload, TAG_BYTES + 1)
   if not known then
-    logger.warn("kv: refused what %s forwards: %s", from, fault)
+    logger.warn("kv: refused a request that %s forwarded: %s", from, fault)
     return refuse(fault, "EVERSION")
   end
   local ok, err, code = driver:room(#payload, what[5] == true)

@@ -67,7 +67,7 @@ end
 function methods:was_told(from, what, answer)
   local list = what[2]
   if type(list) ~= "table" or #list > MOST_NAMES then
-    logger.warn("kv: %s tells its commands in a form that cannot be read", from)
+    logger.warn("kv: %s sent a malformed list of its commands", from)
     return
   end
   local storage, encoded = self.member.storage, msgpack.encode(list)

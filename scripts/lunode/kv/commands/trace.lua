@@ -6,7 +6,7 @@ local resp = require "lunode.resp"
 
 local MOST_SECONDS = 3600
 
-local NO_CLUSTER = resp.error("ERR This instance is no member of a cluster")
+local NO_CLUSTER = resp.error("ERR This instance is not a member of a cluster")
 local STARTING = resp.error("LOADING this member is reading its log")
 local BAD_SECONDS = resp.error("ERR seconds must be an integer from 0 to 3600")
 

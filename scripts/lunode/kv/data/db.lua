@@ -86,7 +86,7 @@ local function check_format(store, replicated)
     end
     return format
   elseif format == keys.UNFINISHED then
-    return nil, "it is a copy that was never finished; make it again, or give another --data", "ECORRUPT"
+    return nil, "it is a backup that was never finished; make it again, or give another --data", "ECORRUPT"
   elseif not keys.FORMATS[format] then
     return nil, ("its keys have format %s, this lunode reads format %s"):format(format, keys.FORMAT), "EVERSION"
   end

@@ -188,8 +188,8 @@ local function look_at(self, session)
   local since = self.slow[session] or loop.now()
   self.slow[session] = since
   if loop.now() - since > limit.seconds then
-    logger.warn("closed client %d: it has not read what it is sent for %d seconds, and %d bytes are queued; see "
-      .. "client-output-buffer-limit", session.id, limit.seconds, queued)
+    logger.warn("closed client %d: it has not read its output for %d seconds, and %d bytes are queued; "
+      .. "see client-output-buffer-limit", session.id, limit.seconds, queued)
     session.conn:abort()
   end
 end

@@ -148,7 +148,7 @@ function methods:end_turn()
     if not found then
       self.rests_until = loop.now() + PAUSE
       if not self.tells then
-        logger.warn("there are more than maxmemory %d bytes of keys, and none that maxmemory-policy lets go",
+        logger.warn("the keys use more than maxmemory %d bytes, and maxmemory-policy allows none of them to be evicted",
           self.limit)
       end
     end

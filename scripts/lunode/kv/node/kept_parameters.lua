@@ -130,8 +130,8 @@ local parameters = {}
 
 -- People who set these count on them.
 local WARNINGS = {
-  appendonly = "what is acknowledged is always written to the log",
-  save = "every write is in the log; BGSAVE makes copies",
+  appendonly = "acknowledged writes are always in the log",
+  save = "every write is in the log; BGSAVE makes backups",
 }
 
 local function add(name, kind, default, ...)
@@ -140,7 +140,7 @@ local function add(name, kind, default, ...)
   arguments[arguments.n + 1], arguments[arguments.n + 2] = get, function(node, value)
     set(node, value)
     if WARNINGS[name] and value ~= default and not node.settings.has_warned then
-      logger.warn("CONFIG SET %s is kept and shown, and changes nothing: %s", name, WARNINGS[name])
+      logger.warn("CONFIG SET %s is stored and shown, but has no effect: %s", name, WARNINGS[name])
     end
   end
   parameters[name] = kind(table.unpack(arguments, 1, arguments.n + 2))

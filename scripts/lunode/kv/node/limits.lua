@@ -69,7 +69,7 @@ function M.maxclients(wanted, engine)
   end
   local most, files = M.most_clients()
   if most < wanted then
-    logger.warn("the system gives %d descriptors, which is enough for %d clients, not %d; raise `ulimit -Hn`", files,
+    logger.warn("the limit of %d file descriptors is enough for %d clients, not %d; raise `ulimit -Hn`", files,
       most, wanted)
   end
   return math.min(most, wanted)
@@ -117,8 +117,8 @@ function M.tell_closed(session, code)
       session.node.settings.client_memory)
     session.node.stats.evicted = session.node.stats.evicted + 1
   elseif code == "ENOBUFS" and stats.queued >= stats.kept then
-    logger.warn("closed client %d: it does not read what it is sent, and %d bytes are queued; see "
-      .. "client-output-buffer-limit", session.id, stats.queued)
+    logger.warn("closed client %d: it is not reading its output, and %d bytes are queued; "
+      .. "see client-output-buffer-limit", session.id, stats.queued)
   end
 end
 

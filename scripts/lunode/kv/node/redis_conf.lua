@@ -99,7 +99,7 @@ local function read_lines(text, path)
     if not words[1] and line:find "^%s*[^#%s]" then
       return nil, where .. ": a quote is open"
     elseif is_refused(name, words[2] or "?") then
-      return nil, ("%s: %s is not for this node: %s"):format(where, name, REFUSED[name])
+      return nil, ("%s: %s is not supported: %s"):format(where, name, REFUSED[name])
     elseif name ~= "" and name ~= "user" then
       local value, before = table.concat(words, " ", 2), seen[name]
       if name == "rename-command" and words[3] then

@@ -144,7 +144,7 @@ command.command("SAVE", {
     end
     local reply, finish = blocking.wait_for_end(session)
     save:bgsave(function(err)
-      finish(resp.encode(err and errors.quoting("ERR the copy has failed: %s", err) or resp.OK))
+      finish(resp.encode(err and errors.quoting("ERR the backup failed: %s", err) or resp.OK))
     end)
     return reply
   end,

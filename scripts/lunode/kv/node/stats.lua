@@ -58,7 +58,7 @@ local function look_at_disk(node)
   if full and not stats.disk_full then
     logger.warn("the disk is full: writes are refused until there is space again in %s", node.dir)
   elseif stats.disk_full and not full then
-    logger.info("there is space on the disk again: writes are taken")
+    logger.info("disk space is available again: writes are accepted")
   end
   stats.disk_full = full
 end

@@ -56,7 +56,7 @@ function M.admit(session, name, args)
   end
   if entry == nil then
     if HTTP[name:lower()] then
-      logger.warn("closed a connection that sends HTTP: somebody may try to have commands run through a browser")
+      logger.warn("closed a connection that sent HTTP: this may be an attempt to run commands through a browser")
       session.conn:abort() -- what follows is not looked at
     end
     return nil, unknown_command(name, args)

@@ -199,7 +199,7 @@ function methods:postpone(name, args, entry)
   backlog.first, backlog.last = math.min(backlog.first, at), math.max(backlog.last, at)
   backlog[at], backlog.bytes = { name = name, args = args, entry = entry, bytes = bytes }, backlog.bytes + bytes
   if backlog.bytes > MAX_BACKLOG and backlog.last > backlog.first then
-    logger.warn("closed a connection that has sent %d commands behind one that blocks", backlog.last - backlog.first)
+    logger.warn("closed a connection that sent %d commands after a blocking one", backlog.last - backlog.first)
     self.session.conn:abort()
   end
 end
