@@ -101,10 +101,10 @@ local REMEDIES = {
 ---@field port integer
 ---@field dir string
 ---@field replica lunode.replica
----@field cluster lunode.raft.driver?  of a member of a cluster
+---@field cluster lunode.raft.driver?  set on a cluster member
 ---@field save lunode.kv.save
 ---@field copies lunode.node.copies
----@field admin lunode.raft.admin?  of a member of a cluster
+---@field admin lunode.raft.admin?  set on a cluster member
 ---@field requirepass string?
 ---@field gate lunode.kv.gate
 ---@field maxclients integer
@@ -121,9 +121,9 @@ local REMEDIES = {
 ---@field monitors lunode.kv.monitors
 ---@field timing lunode.kv.timing
 ---@field tracking lunode.kv.tracking
----@field settings table  what CONFIG SET changes and has no other place: see kv.node.parameters
+---@field settings table  CONFIG SET parameters that are stored nowhere else; see kv.node.parameters
 ---@field started integer   milliseconds since the epoch
----@field failed string?    why it had to stop
+---@field failed string?  the error that stopped the node
 ---@field closed boolean
 ---@field stats lunode.kv.stats
 local methods = {}
@@ -433,14 +433,14 @@ function M.recover(dir)
   return node.replica:close()
 end
 
----Opens the data and listens.
+---Opens the data directory and starts listening.
 ---@param options lunode.kv.options
 ---@return lunode.kv.node? node
----@return string? err  one line: the cause and what to do
+---@return string? err  one line with the cause and the remedy
 ---@return lunode.code? code
----@return string? reason  where the code does not tell it. An address: "listen" of clients, "tls_listen" of those
----  with TLS, "redirect_listen" of those that know Redis Cluster, "cluster_listen" of members. "tls": its
----  files. The directory (EFOREIGN): it is a "member"'s; its "founders" are others; its "data" are no member's
+---@return string? reason  the cause, if the code is ambiguous. For an address: "listen", "tls_listen",
+---  "redirect_listen" or "cluster_listen". For the TLS files: "tls". For the directory (EFOREIGN): "member" (it belongs
+---  to a member), "founders" (it has other initial members) or "data" (it has standalone data)
 function M.start(options)
   local fault = options_of.fault(options)
   if fault then
@@ -509,8 +509,8 @@ function methods:stop()
   end)
 end
 
----Stops accepting, lets commands that wait have their replies, writes everything to disk, closes the replica.
----Idempotent; it is done when `closed` is true, and then nothing of the node keeps the loop alive.
+---Stops accepting connections, replies to waiting commands, writes everything to disk and closes the replica.
+---Idempotent. It has finished when `closed` is true; the node then no longer keeps the loop alive.
 function methods:close()
   if self.closing then
     return

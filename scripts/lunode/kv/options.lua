@@ -7,50 +7,52 @@ local M = {}
 ---@class lunode.kv.options
 ---@field host? string         (default "127.0.0.1")
 ---@field port? integer        0 lets the kernel choose (default 6380)
----@field dir string           where the data lies
----@field sync? "always"|"everysec"|"no"  when a write is on disk: before its reply, within a second,
----   or whenever the system does it (default "everysec")
+---@field dir string  data directory
+---@field sync? "always"|"everysec"|"no"  when writes are synced to disk: before the reply, within a second, or when the
+---  system decides (default "everysec")
 ---@field requirepass? string  the password that clients must give
----@field aclfile? lunode.acl.file  users that are there from the start, in place of those before
----@field users? lunode.acl.file  the same, and ACL LOAD and SAVE do not know it
+---@field aclfile? lunode.acl.file  ACL file whose users replace the stored ones at startup
+---@field users? lunode.acl.file  like `aclfile`, but not used by ACL LOAD and ACL SAVE
 ---@field maxclients? integer  (default 10000)
----@field maxmemory_clients? integer  bytes of replies that clients have not read yet, and of what they have sent, for
----  all together; past it those with the longest queues are closed; 0: no limit (default 1 GiB)
+---@field maxmemory_clients? integer  limit in bytes on the unread replies and unprocessed input of all clients; above
+---  it, the clients with the longest queues are closed; 0: no limit (default 1 GiB)
 ---@field protected? boolean   without a password, clients from other machines are refused (default false)
----@field rename_command? table<string, string>  other names for commands, "" for none: in the whole process
+---@field rename_command? table<string, string>  new names for commands, or "" to disable one; applies to the whole
+---  process
 ---@field cache? integer       bytes of the store's caches
 ---@field engine? string       "leveldb" (default), "rocksdb", or "memory"
----@field overlay? integer     bytes of writes in memory at which they go to the engine (default 32 MiB)
----@field limit? integer       bytes of them past which writes wait (default 96 MiB)
----@field segment? integer     bytes of a segment of the log (default 32 MiB)
----@field tls? lunode.kv.tls_options  clients speak TLS
----@field id? string           of a member of a cluster
----@field cluster? lunode.kv.cluster_options  makes the node one; see kv.cluster
+---@field overlay? integer  bytes of writes in memory that trigger a flush to the engine (default 32 MiB)
+---@field limit? integer  bytes of unflushed writes above which writes wait (default 96 MiB)
+---@field segment? integer  size of a log segment in bytes (default 32 MiB)
+---@field tls? lunode.kv.tls_options  TLS options for clients
+---@field id? string  this member's id in the cluster
+---@field cluster? lunode.kv.cluster_options  makes the node a cluster member; see kv.cluster
 
 ---@class lunode.kv.tls_options : lunode.tls_options
----@field port? integer  one of its own, beside the plain one; 0 lets the kernel choose (default: the node's port)
----@field host? string   of that (default: as the plain port's)
+---@field port? integer  a separate TLS port next to the plaintext one; 0 lets the kernel choose (default: the node's
+---  port)
+---@field host? string  host of the TLS port (default: that of the plaintext port)
 
 ---@class lunode.kv.cluster_options
 ---@field listen string  "HOST:PORT", for the other members
----@field address? string  where they reach it (default: as `init` has it, or `listen`)
----@field init? table<string, string>  id → address of those who found the cluster, the same for each of them; nil: this
----  one waits to be added
----@field join? string  the address of a member that it is to be added by; see kv.join
+---@field address? string  address advertised to the other members (default: from `init`, or `listen`)
+---@field init? table<string, string>  id → address of the initial members, the same on each of them; nil makes this
+---  member wait to be added
+---@field join? string  address of a member through which to join the cluster; see kv.join
 ---@field name? string  (default "lunode kv")
----@field secret? string  that all members know
----@field tls? lunode.raft.tls_options  members come by TLS
----@field announce? string  "HOST:PORT", where clients reach it (default: as it listens)
----@field redirect? "forward"|"moved"  what a client gets that asks one who does not lead: its reply, or who leads
----  (default "forward")
----@field redirect_port? integer  of one of many groups: a second port, where clients are told who serves a key, and not
----  served by any node (default: 10000 above `port`)
+---@field secret? string  the members' shared secret
+---@field tls? lunode.raft.tls_options  use TLS between members
+---@field announce? string  "HOST:PORT" advertised to clients (default: the listening address)
+---@field redirect? "forward"|"moved"  how a follower handles clients: forward to the leader, or reply with the leader's
+---  address (default "forward")
+---@field redirect_port? integer  in a sharded deployment, a second port on which clients are redirected to the node
+---  that serves a key instead of being forwarded (default: `port` + 10000)
 ---@field election_timeout? number  seconds (default 0.3)
 ---@field heartbeat? number  seconds
 ---@field log_keep? integer  bytes of the log that are kept for members that lag
----@field groups? { name: string, map: table?, topology: lunode.groups.topology_options?, cross_slot: boolean? }  it is
----  one group of many that share the slots: lunode.kv.groups; with a map that never changes, or with the one in etcd;
----  cross_slot: transactions of its clients may have keys in several
+---@field groups? { name: string, map: table?, topology: lunode.groups.topology_options?, cross_slot: boolean? }  makes
+---  the cluster one shard of a deployment (see lunode.kv.groups), with a static map or one in etcd; `cross_slot` allows
+---  transactions across groups
 
 -- A type, an integer within a range, or one of several words.
 local OPTIONS = {
