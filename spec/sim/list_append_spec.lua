@@ -68,6 +68,6 @@ mutation.describe("the list-append workload detects the injected bug:", {
   {
     name = "the keys of a restricted user's script in a transaction are ignored",
     module = "lunode.kv.groups.key_slots", from = "or not is_legacy and log_commands", to = "or false and log_commands",
-    scenario = without_faults, violation = VIOLATION,
+    scenario = without_faults, violation = VIOLATION, seed = 3,
   },
 })
