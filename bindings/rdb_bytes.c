@@ -1,6 +1,7 @@
 /* lunode.rdb_bytes: the loops of the RDB codec that run once per byte or per element. The format is
  * described in scripts/lunode/redis/rdb. All input is untrusted. Types in lunode.meta.lua. */
 #include "common.h"
+#include "scored.h"
 
 #include <pthread.h>
 #include <string.h>
@@ -188,32 +189,30 @@ enum { MAX_OVERHEAD = 10 }; /* bytes that an encoder writes in addition to an it
 
 typedef size_t encode_fn(uint8_t *to, const struct item *item);
 
-/* Appends the encoding of each item of the list at index 1. Returns their number. */
-static size_t add_items(lua_State *L, luaL_Buffer *buffer, encode_fn *encode) {
-    size_t count = lua_rawlen(L, 1);
-    for (size_t i = 1; i <= count; i++) {
-        struct item item = {0};
-        int type = lua_rawgeti(L, 1, (lua_Integer)i);
-        if (type == LUA_TSTRING)
-            item.bytes = lua_tolstring(L, -1, &item.length);
-        else {
-            luaL_argcheck(L, type == LUA_TNUMBER, 1, "strings and numbers expected");
-            item.integer = lua_tointeger(L, -1);
-            item.number = lua_tonumber(L, -1);
-        }
-        lua_pop(L, 1);
-        luaL_argcheck(L, item.length < UINT32_MAX, 1, "a string is too long");
-        uint8_t *to = (uint8_t *)luaL_prepbuffsize(buffer, item.length + MAX_OVERHEAD);
-        luaL_addsize(buffer, encode(to, &item));
-    }
-    return count;
+static void add_item(luaL_Buffer *buffer, encode_fn *encode, const struct item *item) {
+    uint8_t *to = (uint8_t *)luaL_prepbuffsize(buffer, item->length + MAX_OVERHEAD);
+    luaL_addsize(buffer, encode(to, item));
 }
 
+/* Returns the encodings of the items of the list at index 1, joined. */
 static int join(lua_State *L, encode_fn *encode) {
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_Buffer buffer;
     luaL_buffinit(L, &buffer);
-    add_items(L, &buffer, encode);
+    size_t count = lua_rawlen(L, 1);
+    for (size_t i = 1; i <= count; i++) {
+        struct item item = {0};
+        int type = lua_rawgeti(L, 1, (lua_Integer)i);
+        luaL_argcheck(L, type == LUA_TSTRING || type == LUA_TNUMBER, 1,
+                      "strings and numbers expected");
+        if (type == LUA_TSTRING)
+            item.bytes = lua_tolstring(L, -1, &item.length);
+        else
+            item.number = lua_tonumber(L, -1);
+        lua_pop(L, 1);
+        luaL_argcheck(L, item.length < UINT32_MAX, 1, "a string is too long");
+        add_item(&buffer, encode, &item);
+    }
     luaL_pushresult(&buffer);
     return 1;
 }
@@ -233,6 +232,28 @@ static size_t encode_string(uint8_t *to, const struct item *item) {
 
 static int rdb_write_strings(lua_State *L) {
     return join(L, encode_string);
+}
+
+static int rdb_write_framed(lua_State *L) {
+    size_t length;
+    const uint8_t *bytes = check_bytes(L, 1, &length);
+    bool scored = lua_toboolean(L, 2);
+    luaL_Buffer buffer;
+    luaL_buffinitsize(L, &buffer, length + MAX_OVERHEAD);
+    for (size_t at = 0, i = 0; at < length; i++) {
+        luaL_argcheck(L, length - at >= 4, 1, "malformed");
+        struct item item = {.bytes = (const char *)bytes + at + 4,
+                            .length = load_big(bytes + at, 4)};
+        luaL_argcheck(L, item.length <= length - at - 4, 1, "malformed");
+        at += 4 + item.length;
+        if (scored && i % 2 == 1) {
+            luaL_argcheck(L, item.length == LN_SCORE_BYTES, 1, "malformed");
+            item = (struct item){.number = ln_score_decode(item.bytes)};
+        }
+        add_item(&buffer, encode_string, &item);
+    }
+    luaL_pushresult(&buffer);
+    return 1;
 }
 
 static size_t encode_framed(uint8_t *to, const struct item *item) {
@@ -346,20 +367,121 @@ static size_t encode_long_element(uint8_t *to, const struct item *item) {
     return encode_element(to, item, false);
 }
 
-static int rdb_write_listpack(lua_State *L) {
-    luaL_checktype(L, 1, LUA_TTABLE);
-    encode_fn *encode = lua_toboolean(L, 2) ? encode_short_element : encode_long_element;
+/* ---- the nodes of streams: scripts/lunode/redis/rdb/streams.lua has their grammar */
+
+struct node {
     luaL_Buffer buffer;
-    luaL_buffinitsize(L, &buffer, LISTPACK_HEAD);
-    luaL_addsize(&buffer, LISTPACK_HEAD);
-    size_t count = add_items(L, &buffer, encode);
-    luaL_addchar(&buffer, (char)LISTPACK_END);
-    luaL_argcheck(L, luaL_bufflen(&buffer) <= UINT32_MAX, 1, "too large for a listpack");
-    uint8_t *head = (uint8_t *)luaL_buffaddr(&buffer);
-    store_little(head, luaL_bufflen(&buffer), 4);
-    store_little(head + 4, count < LISTPACK_UNCOUNTED ? count : LISTPACK_UNCOUNTED, 2);
-    luaL_pushresult(&buffer);
-    return 1;
+    encode_fn *encode;
+    size_t count;       /* elements so far */
+    bool needs_dialect; /* an element has a size whose trailer differs between servers */
+};
+
+/* An entry, whose fields and values are an array of bulk strings in the Redis protocol. */
+struct entry {
+    uint64_t ms, seq;
+    size_t items;
+    const char *at, *end; /* the items that are not read yet */
+};
+
+static void add_integer(struct node *node, uint64_t value) {
+    add_item(&node->buffer, node->encode, &(struct item){.integer = (lua_Integer)value});
+    node->count++;
+}
+
+static void add_string(struct node *node, struct item item) {
+    add_item(&node->buffer, node->encode, &item);
+    node->count++;
+    size_t size = item.length + 5;
+    node->needs_dialect |= trailer_size(size, true) != trailer_size(size, false);
+}
+
+/* Reads a line such as "$12\r\n". Its number is at most the bytes that remain. */
+static size_t next_size(lua_State *L, struct entry *entry) {
+    size_t size = 0;
+    const char *at = entry->at;
+    luaL_argcheck(L, at < entry->end, 1, "malformed fields");
+    for (at++; at < entry->end && *at >= '0' && *at <= '9' && size < UINT32_MAX; at++)
+        size = size * 10 + (size_t)(*at - '0');
+    luaL_argcheck(L, size + 4 <= (size_t)(entry->end - at) && *at == '\r', 1, "malformed fields");
+    entry->at = at + 2;
+    return size;
+}
+
+static struct item next_item(lua_State *L, struct entry *entry) {
+    size_t length = next_size(L, entry);
+    struct item item = {.bytes = entry->at, .length = length};
+    entry->at += length + 2;
+    return item;
+}
+
+/* Returns the entry whose id is at `index` of the list at index 1, which keeps the bytes alive. */
+static struct entry entry_at(lua_State *L, lua_Integer index) {
+    bool ok = lua_rawgeti(L, 1, index) == LUA_TSTRING && lua_rawlen(L, -1) == 16 &&
+              lua_rawgeti(L, 1, index + 1) == LUA_TSTRING;
+    luaL_argcheck(L, ok, 1, "ids and fields expected");
+    const uint8_t *id = (const uint8_t *)lua_tostring(L, -2);
+    struct entry entry = {
+        .ms = load_big(id, 8), .seq = load_big(id + 8, 8), .at = lua_tostring(L, -1)};
+    entry.end = entry.at + lua_rawlen(L, -1);
+    lua_pop(L, 2);
+    entry.items = next_size(L, &entry);
+    return entry;
+}
+
+static bool has_same_fields(lua_State *L, struct entry one, struct entry other) {
+    for (size_t i = 0; i < one.items && one.items == other.items; i++) {
+        struct item a = next_item(L, &one);
+        struct item b = next_item(L, &other);
+        if (i % 2 == 0 && (a.length != b.length || memcmp(a.bytes, b.bytes, a.length) != 0))
+            return false;
+    }
+    return one.items == other.items;
+}
+
+static void add_entry(lua_State *L, struct node *node, struct entry entry, struct entry first) {
+    enum { SAME_FIELDS = 2 };
+    size_t start = node->count;
+    bool is_same = has_same_fields(L, entry, first);
+    add_integer(node, is_same ? SAME_FIELDS : 0);
+    add_integer(node, entry.ms - first.ms);
+    add_integer(node, entry.seq - first.seq);
+    if (!is_same)
+        add_integer(node, entry.items / 2);
+    for (size_t i = 0; i < entry.items; i++) {
+        struct item item = next_item(L, &entry);
+        if (!is_same || i % 2 == 1)
+            add_string(node, item);
+    }
+    add_integer(node, node->count - start);
+}
+
+static int rdb_write_stream_node(lua_State *L) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    size_t entries = lua_rawlen(L, 1) / 2;
+    struct node node = {.encode = lua_toboolean(L, 2) ? encode_short_element : encode_long_element};
+    struct entry first = entry_at(L, 1);
+    luaL_buffinitsize(L, &node.buffer, LISTPACK_HEAD);
+    luaL_addsize(&node.buffer, LISTPACK_HEAD);
+    add_integer(&node, entries);
+    add_integer(&node, 0);
+    add_integer(&node, first.items / 2);
+    struct entry names = first;
+    for (size_t i = 0; i < first.items / 2; i++) {
+        add_string(&node, next_item(L, &names));
+        next_item(L, &names);
+    }
+    add_integer(&node, 0);
+    for (size_t i = 0; i < entries; i++)
+        add_entry(L, &node, entry_at(L, 2 * (lua_Integer)i + 1), first);
+    luaL_addchar(&node.buffer, (char)LISTPACK_END);
+    size_t size = luaL_bufflen(&node.buffer);
+    luaL_argcheck(L, size <= UINT32_MAX, 1, "the entries are too large for one node of a stream");
+    uint8_t *head = (uint8_t *)luaL_buffaddr(&node.buffer);
+    store_little(head, size, 4);
+    store_little(head + 4, node.count < LISTPACK_UNCOUNTED ? node.count : LISTPACK_UNCOUNTED, 2);
+    luaL_pushresult(&node.buffer);
+    lua_pushboolean(L, node.needs_dialect);
+    return 2;
 }
 
 static const luaL_Reg rdb_bytes_functions[] = {
@@ -367,9 +489,10 @@ static const luaL_Reg rdb_bytes_functions[] = {
     {"decompress", rdb_decompress},
     {"read_strings", rdb_read_strings},
     {"write_strings", rdb_write_strings},
+    {"write_framed", rdb_write_framed},
     {"frame", rdb_frame},
     {"read_listpack", rdb_read_listpack},
-    {"write_listpack", rdb_write_listpack},
+    {"write_stream_node", rdb_write_stream_node},
     {NULL, NULL},
 };
 

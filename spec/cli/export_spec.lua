@@ -43,12 +43,16 @@ describe("lunode export", function()
     ours("SWAPDB", 3, 15)
     ours("SELECT", 0)
     dataset.fill(ours)
+    for _, command in ipairs { "'RPUSH', 'l', e", "'SADD', 's', e", "'HSET', 'h', i, e", "'ZADD', 'z', i / 3, e" } do
+      -- more than is read in one step
+      ours("EVAL", ("for i = 1, 1030 do local e = i .. ('x'):rep(1024) redis.call(%s) end"):format(command), 0)
+    end
     ours("SET", "expired", 1, "PXAT", 1)
     ours("FUNCTION", "LOAD", LIBRARY)
     local expected = dataset.contents(ours)
 
     local dir, output = export(node.dir)
-    assert.matches("exported 2517 keys and 1 function library.*Redis 7.0", output)
+    assert.matches("exported 2521 keys and 1 function library.*Redis 7.0", output)
     for _, program in ipairs { "redis-server", table.unpack(redis.other_programs()) } do
       local theirs = load(dir, program)
       assert.same(expected, dataset.contents(theirs))

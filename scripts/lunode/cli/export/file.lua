@@ -15,6 +15,7 @@ local task = require "lunode.task"
 local M = {}
 
 local BATCH_KEYS = 1000
+local AT_ONCE = 1 << 20 -- bytes; see rdb_values.write
 local CHUNK = 256 << 10 -- bytes between two calls of on_progress
 
 ---@class lunode.export.shard
@@ -121,7 +122,7 @@ local function write_database(output, shards, number, result)
       local _, value = db:find(key)
       if value then
         output:key(key, keys.expiry(value))
-        rdb_values.write(output, db, key, value)
+        rdb_values.write(output, db, key, value, AT_ONCE)
         result.keys = result.keys + 1
       end
     end)

@@ -64,7 +64,7 @@ command.command("DUMP", {
       return nil
     elseif ctx:will_be_7_4() then -- otherwise RESTORE would refuse the payload
       return outputs.payload(function(output)
-        rdb_values.write(output, db, key, value)
+        rdb_values.write(output, db, key, value, MOST)
       end, MOST, TOO_LARGE)
     end
     local body = body_of(db, key, value)

@@ -1,7 +1,6 @@
 -- Writes Redis's RDB format, as rdb.lua and rdb/streams.lua describe it. Values use the plain, uncompressed encodings,
 -- which all versions load, and are taken in batches, so that a value need not fit into memory.
 local bytes = require "lunode.rdb_bytes"
-local streams = require "lunode.redis.rdb.streams"
 
 local char, pack, unpack = string.char, string.pack, string.unpack
 local write_strings = bytes.write_strings
@@ -10,7 +9,7 @@ local M = {}
 
 ---The differences between the servers that load the output.
 ---@class lunode.redis.rdb.dialect
----@field short_trailers boolean  see lunode.rdb_bytes.write_listpack
+---@field short_trailers boolean  see lunode.rdb_bytes.write_stream_node
 ---@field is_valkey boolean
 
 ---@type table<string, lunode.redis.rdb.dialect>
@@ -30,9 +29,6 @@ local LIBRARY, SIZES, EXPIRY_MS, DATABASE = "\xF5", "\xFB", "\xFC", "\xFE"
 
 ---How many entries a node of a stream has. Redis trims approximately by whole nodes.
 M.NODE_ENTRIES = 100
-
--- The lengths of the listpack elements that the dialects encode differently.
-local DIALECT_LENGTHS = { [16378] = true, [2097146] = true, [268435450] = true }
 
 ---@class lunode.redis.rdb.output
 ---@field version integer  the lowest one that covers all output so far
@@ -121,6 +117,13 @@ function methods:items(items)
   self.emit(write_strings(items))
 end
 
+---The same for elements as lunode.rdb_bytes.write_framed takes them.
+---@param content string
+---@param scored boolean
+function methods:framed_items(content, scored)
+  self.emit(bytes.write_framed(content, scored))
+end
+
 ---Begins a hash in which fields expire. Calls of `expiring_field` must supply exactly `count` fields.
 ---@param count integer
 ---@param earliest integer  the earliest expiry time of a field
@@ -150,43 +153,11 @@ function methods:stream(entries)
   self:begin_value(TYPES.stream, M.VERSION_7, length((entries + M.NODE_ENTRIES - 1) // M.NODE_ENTRIES))
 end
 
----@param entry lunode.redis.stream_entry
----@param first lunode.redis.stream_entry
----@return boolean
-local function has_same_fields(entry, first)
-  for i = 1, #first, 2 do
-    if entry[i] ~= first[i] then
-      return false
-    end
-  end
-  return #entry == #first
-end
-
----@param entries lunode.redis.stream_entry[]
-function methods:stream_node(entries)
-  local first = entries[1]
-  local base_ms, base_seq = unpack(">i8i8", first.id)
-  local list = { #entries, 0, #first // 2 } ---@type (string|integer)[]
-  for i = 1, #first, 2 do
-    list[#list + 1] = first[i]
-  end
-  local n = #list + 1
-  list[n] = 0
-  for _, entry in ipairs(entries) do
-    local start, is_same, ms, seq = n, has_same_fields(entry, first), unpack(">i8i8", entry.id)
-    list[n + 1], list[n + 2], list[n + 3], n = is_same and streams.SAME_FIELDS or 0, ms - base_ms, seq - base_seq, n + 3
-    if not is_same then
-      list[n + 1], n = #entry // 2, n + 1
-    end
-    for i = 1, #entry do
-      self.needs_dialect = self.needs_dialect or DIALECT_LENGTHS[#entry[i]] or false
-      if not is_same or i % 2 == 0 then
-        list[n + 1], n = entry[i], n + 1
-      end
-    end
-    list[n + 1], n = n - start, n + 1
-  end
-  self.emit(write_strings { first.id, bytes.write_listpack(list, self.dialect.short_trailers) })
+---@param rows string[]  ids in turn with their fields and values, which are an array in the Redis protocol
+function methods:stream_node(rows)
+  local listpack, needs_dialect = bytes.write_stream_node(rows, self.dialect.short_trailers)
+  self.needs_dialect = self.needs_dialect or needs_dialect
+  self.emit(write_strings { rows[1], listpack })
 end
 
 ---Calls of `stream_group` must follow.

@@ -12,8 +12,7 @@ local pack, unpack = string.pack, string.unpack
 
 local M = {}
 
-M.DELETED, M.SAME_FIELDS = 1, 2 -- the flags of an entry
-
+local DELETED, SAME_FIELDS = 1, 2 -- the flags of an entry
 local ID, ID_BYTES = ">i8i8", 16
 local ZERO = pack(ID, 0, 0)
 
@@ -70,7 +69,7 @@ local function read_node(input, entries)
   while at <= #list do
     local flags = integer()
     local entry = { id = pack(ID, ms + integer(), seq + integer()) }
-    if flags & M.SAME_FIELDS ~= 0 then
+    if flags & SAME_FIELDS ~= 0 then
       input:expand(name_bytes)
       local values = skip(shared)
       for i = 0, shared - 1 do
@@ -81,7 +80,7 @@ local function read_node(input, entries)
       table.move(list, first, at - 1, 1, entry)
     end
     integer()
-    if flags & M.DELETED == 0 then
+    if flags & DELETED == 0 then
       check(entry.id > (entries[1] and entries[#entries].id or ZERO))
       entries[#entries + 1] = entry
     end
