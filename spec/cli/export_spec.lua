@@ -67,6 +67,7 @@ describe("lunode export", function()
     for _, source in ipairs { node.dir, backup } do
       assert.is_true(file == tmp.read(export(source) .. "/dump.rdb"), source)
     end
+    fails("was not written by `lunode cluster backup`", backup .. "/..")
     local code, _, err = lunode.run { "export", backup, dir .. "/dump.rdb" }
     assert.same({ 1, "exists already" }, { code, err:match "exists already" })
   end)
@@ -127,7 +128,7 @@ describe("lunode export", function()
     local dir, output = export(node.dir)
     assert.is_nil(output:find "warning")
     assert.equal("1", load(dir)("GET", "a"))
-    fails("if the node is not sharded, run this on its machine", node.host .. ":" .. node.port)
+    fails("the node is not sharded; run this on its machine", node.host .. ":" .. node.port)
     node:stop()
     assert.matches("warning: .* stopped member", select(2, export(node.dir)))
   end)

@@ -44,6 +44,7 @@ exit codes:
   2    wrong usage
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
+---@type table<string, any>
 local OPTIONS = { ["for"] = sorted.keys(outputs.DIALECTS) }
 for _, option in ipairs(dial_options.options) do
   OPTIONS[option.name] = option.flag or "text"
@@ -108,7 +109,9 @@ local function run(source, path, given, on_interrupt)
     cancel = fn
   end
   local ok, err = pcall(export, job, path, given["for"] or "redis-7", function()
-    return is_interrupted and error("interrupted", 0)
+    if is_interrupted then
+      error("interrupted", 0)
+    end
   end)
   for _, view in ipairs(job.views) do
     err = err and view:explain(err)

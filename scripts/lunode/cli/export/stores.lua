@@ -8,13 +8,14 @@ local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
 local groups_backup = require "lunode.cli.groups_backup"
 local options = require "lunode.cli.options"
+local ownership = require "lunode.groups.ownership"
 local readable = require "lunode.cli.readable"
 local redis = require "lunode.redis"
 local store = require "lunode.store"
 
 local M = {}
 
-local TIMEOUT = 60 -- seconds
+local CONNECT_TIMEOUT, TIMEOUT = 10, 60 -- seconds
 
 ---@class lunode.export.job
 ---@field source string
@@ -66,31 +67,39 @@ local function open_shards(job, dir)
   local found = files.shell(("find -H %s -mindepth 2 -maxdepth 2 -name FORMAT | sort"):format(
     files.quote(files.absolute(dir))))
   for shard in (found or ""):gmatch "(/[^\n]+)/FORMAT" do
-    if files.exists(shard .. "/log") then
-      error(("%s is a node's data directory; give one such directory, or the address of a node if the deployment is "
-        .. "sharded"):format(shard), 0)
+    local slots = ownership.new()
+    if not files.exists(shard .. "/log") then
+      open_directory(job, shard)
+      must(slots:read(job.views[#job.views].store))
     end
-    open_directory(job, shard)
+    if not slots.ranges[1] then
+      error(("%s was not written by `lunode cluster backup`; give the data directory or the backup of one node, or "
+        .. "restore a continuous backup first"):format(dir), 0)
+    end
   end
   if not job.views[1] then
-    error(dir .. " is neither a data directory nor a backup", 0)
+    error(dir .. " is neither a data directory nor a backup; if it is a continuous backup, restore it first", 0)
   end
 end
 
 ---@param job lunode.export.job
 ---@param node { host: string, port: integer }
 local function open_deployment(job, node)
-  local as, dir = job.as, job.scratch .. "/shards"
-  local client <close> = redis.connect(addresses.join(node.host, node.port),
-    { timeout = TIMEOUT, user = as.user, password = as.password, tls = as.tls })
-  job.on_interrupt(function()
-    client:close()
-  end)
-  must(client:call "PING")
-  local _, err = client:call("GROUPS", "MAP")
-  if err then
-    error(("%s; if the node is not sharded, run this on its machine and give its data directory"):format(err), 0)
+  local as, address, dir = job.as, addresses.join(node.host, node.port), job.scratch .. "/shards"
+  local function connect(timeout)
+    local client = redis.connect(address, { timeout = timeout, user = as.user, password = as.password, tls = as.tls })
+    job.on_interrupt(function()
+      client:close()
+    end)
+    return client
   end
+  local probe <close> = connect(CONNECT_TIMEOUT)
+  local _, err = probe:call("GROUPS", "MAP")
+  if err then
+    error(err:find "in no group" and "the node is not sharded; run this on its machine, and give its data directory"
+      or err, 0)
+  end
+  local client <close> = connect(TIMEOUT)
   must(groups_backup.make(dir, function(...)
     return client:call("GROUPS", ...)
   end, TIMEOUT))

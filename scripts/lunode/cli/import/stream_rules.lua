@@ -85,10 +85,10 @@ local function split(command, first)
 end
 
 ---@param head (string|integer)[]
----@param ids string[]
+---@param tail string[]
 ---@return (string|integer)[]
-local function append(head, ids)
-  return table.move(ids, 1, #ids, #head + 1, head)
+local function append(head, tail)
+  return table.move(tail, 1, #tail, #head + 1, head)
 end
 
 function RULES.XDELEX(_, _, command)
@@ -114,7 +114,7 @@ end
 local DROPPED = { LIMIT = 1, NOMKSTREAM = 0, IDMP = 2, IDMPAUTO = 1, KEEPREF = 0, DELREF = 0, ACKED = 0 }
 
 function RULES.XADD(writer, database, command)
-  local key, i, policy, strategy, threshold = command[2], 3, "KEEPREF", nil, nil
+  local key, i, policy, strategy, threshold = command[2], 3, "KEEPREF", nil, ""
   while command[i] do
     local option = command[i]:upper()
     if option == "MAXLEN" or option == "MINID" then
@@ -130,7 +130,7 @@ function RULES.XADD(writer, database, command)
     end
   end
   if not strategy or policy == "KEEPREF" then
-    return table.move(command, i, #command, strategy and 5 or 3, { command[1], key, strategy, threshold })
+    return append({ command[1], key, strategy, strategy and threshold }, table.move(command, i, #command, 1, {}))
   elseif command[i] then
     writer.target:add(database, table.move(command, i, #command, 3, { "XADD", key }))
   end

@@ -174,7 +174,7 @@ end
 RULES.RENAMENX = RULES.RENAME
 
 function RULES.MOVE(writer, database, command)
-  writer.expiries:transfer(database, command[2], math.tointeger(command[3]), command[2], false)
+  writer.expiries:transfer(database, command[2], assert(math.tointeger(command[3])), command[2], false)
   return command
 end
 
@@ -213,7 +213,7 @@ for _, name in ipairs { "FLUSHALL", "FLUSHDB", "SWAPDB" } do
     end
     writer.target:flush() -- a sharded store orders a pipeline by key only
     if name == "SWAPDB" then
-      writer.expiries:swap(math.tointeger(command[2]), math.tointeger(command[3]))
+      writer.expiries:swap(assert(math.tointeger(command[2])), assert(math.tointeger(command[3])))
     else
       writer.expiries:clear(name == "FLUSHDB" and database or nil)
     end

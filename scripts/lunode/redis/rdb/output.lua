@@ -106,7 +106,7 @@ function methods:string(text)
 end
 
 ---Begins a collection. Calls of `items` must supply exactly `count` elements.
----@param type "list"|"set"|"hash"|"zset"
+---@param type string  "list", "set", "hash" or "zset"
 ---@param count integer
 function methods:collection(type, count)
   self:begin_value(TYPES[type], M.BASE_VERSION, length(count))
