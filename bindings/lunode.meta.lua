@@ -2515,6 +2515,12 @@ function rdb_bytes.read_strings(text, position, count, list, scored) end
 ---@return string
 function rdb_bytes.write_strings(list) end
 
+---The same for strings that `frame` has joined.
+---@param content string
+---@param scored? boolean  whether every second string is a score, as lunode.score encodes it
+---@return string
+function rdb_bytes.write_framed(content, scored) end
+
 ---Joins strings, each after its length as u32be.
 ---@param list string[]
 ---@return string
@@ -2527,11 +2533,12 @@ function rdb_bytes.frame(list) end
 ---@return string[]? list  nil if the listpack is malformed or exceeds the limit
 function rdb_bytes.read_listpack(text, list, limit) end
 
----Encodes a listpack.
----@param list (string|integer)[]
+---Encodes entries as the listpack of a stream's node.
+---@param rows string[]  ids in turn with their fields and values, which are an array in the Redis protocol
 ---@param short_trailers? boolean  use the variant of Redis 8.8 and Valkey 9.1, which differs for three element sizes
----@return string
-function rdb_bytes.write_listpack(list, short_trailers) end
+---@return string listpack
+---@return boolean differs  whether the two variants differ for these entries
+function rdb_bytes.write_stream_node(rows, short_trailers) end
 
 -- ---------------------------------------------------------------- lunode.supervisor
 

@@ -116,6 +116,14 @@ describe("DUMP and RESTORE", function()
     assert.equal(BAD_CHECKSUM, client:err("RESTORE", "key", "0", payload("\0\1a", 15), "REPLACE"))
     assert.matches("expands to more than 512 MiB",
       client:err("RESTORE", "key", "0", payload "\0\xC3\2\x80\x7F\0\0\0\0a", "REPLACE"))
+    local ids, pending = {}, {}
+    for i = 1, 1000 do
+      ids[i] = (">i8i8"):pack(i, 0)
+      pending[i] = ids[i] .. ("\0"):rep(9)
+    end
+    local stream = "\x0F\0\0\0\0\1" .. bytes.write_strings { ("g"):rep(1 << 20) } .. "\0\0\x43\xE8"
+      .. table.concat(pending) .. "\1\1c" .. ("\0"):rep(8) .. "\x43\xE8" .. table.concat(ids)
+    assert.matches("expands to more than 512 MiB", client:err("RESTORE", "key", "0", payload(stream), "REPLACE"))
     assert.equal(BAD_FORMAT .. ": the type of the value (vectorset) is not supported",
       client:err("RESTORE", "key", "0", payload "\7\x81\xBD\xE7\x2D\xA2\xBB\x1E\xB4\0\2\2\5\1e\0", "REPLACE"))
     assert.equal("old", client("GET", "key"))

@@ -128,6 +128,9 @@ local function read_group(input, version)
     group.consumers[#group.consumers + 1] = nobody.pending[1] and not by_name[""] and nobody or nil
   end
   check(next(unowned) == nil)
+  for _, consumer in ipairs(group.consumers) do -- whoever stores the group may repeat the names for each entry
+    input:expand((#group.name + #consumer.name) * (#consumer.pending + 1))
+  end
   return group
 end
 
