@@ -71,6 +71,9 @@ function methods:check(address, peer)
   peer.links, peer.silent = open, is_awaited and not was_heard and peer.silent + 1 or 0
   if not open[1] then
     self.peers[address] = nil
+  elseif not is_awaited and peer.probe then
+    peer.probe:abort()
+    peer.probe = nil
   elseif peer.silent > PING_AFTER + CHECKS then
     logger.warn("groups: the node at %s does not respond; closing the connections to it", address)
     abort(peer)
