@@ -13,8 +13,10 @@ local three -- of them, for all examples
 
 setup(function()
   three = groups.start(3)
-  for _, node in ipairs(three.nodes) do -- they connect to each other, for each protocol
-    redis.connect(node.host, node.port):pipeline { { "DBSIZE" }, { "HELLO", 3 }, { "DBSIZE" } }
+  for _, node in ipairs(three.nodes) do -- they connect to each other, for each protocol and for scripts' messages
+    redis.connect(node.host, node.port):pipeline {
+      { "DBSIZE" }, { "EVAL", "return redis.call('PUBLISH', 'none', '')", 0 }, { "HELLO", 3 }, { "DBSIZE" },
+    }
   end
 end)
 
