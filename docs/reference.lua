@@ -123,7 +123,7 @@ local function collect(path, main, exported, functions, classes)
     for _, item in ipairs(section.items) do
       if item.kind == "class" or item.kind == "alias" then
         local entry = classes[item.name] or { item = item, members = {} }
-        if #item.fields > #entry.item.fields or #entry.item.text == 0 then
+        if #item.fields > #entry.item.fields or #item.fields == #entry.item.fields and #entry.item.text == 0 then
           entry.item = item -- one that only names the class again adds nothing
         end
         classes[item.name] = entry
