@@ -134,9 +134,9 @@ static int open_sources(struct ln_cursor *c, struct ln_detail *detail) {
     struct ln_snapshot *snapshot = c->snapshot;
     ln_cursor_drop_iter(c);
     if (snapshot && !snapshot->engine)
-        return ln_detail_set(detail, -ESTALE,
-                             "the disk was full, and the engine was opened anew: its snapshots are "
-                             "gone");
+        return ln_detail_set(
+            detail, -ESTALE,
+            "the engine was reopened after the disk was full, which invalidated its snapshots");
     if (!s->engine)
         return s->full;
     c->count = 0;

@@ -117,9 +117,9 @@ int ln_snapshot_get(struct ln_snapshot *snapshot, const void *key, size_t klen,
     if (!s)
         return ln_detail_set(detail, -EBADF, "the store is closed");
     if (!snapshot->engine)
-        return ln_detail_set(detail, -ESTALE,
-                             "the disk was full, and the engine was opened anew: its snapshots are "
-                             "gone");
+        return ln_detail_set(
+            detail, -ESTALE,
+            "the engine was reopened after the disk was full, which invalidated its snapshots");
     for (size_t i = 0; i < snapshot->count; i++)
         if (ln_overlay_get(&snapshot->layers[i]->rows, key, klen, &row)) {
             if (row.deleted)

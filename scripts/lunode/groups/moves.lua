@@ -124,7 +124,7 @@ function methods:ask(group, what, ...)
     self.failed[group], err, address = address, why, leader
   end
   self.leaders[group], self.failures[group] = nil, (self.failures[group] or 0) + 1
-  return nil, err or "nobody knows where group " .. group .. " is"
+  return nil, err or "no address is known for group " .. group
 end
 
 -- ---------------------------------------------------------------- what there is to do

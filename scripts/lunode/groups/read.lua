@@ -190,7 +190,7 @@ local function moves_of(document, groups, slots)
   local moves, highest = {}, 0
   check(type(document.moves or {}) == "table", "moves is a list")
   for i, move in ipairs(document.moves or {}) do
-    check(type(move) == "table", "moves is a list of objects; item %d is none", i)
+    check(type(move) == "table", "moves must be a list of objects; item %d is not an object", i)
     range_of(groups, move.first, move.last, move.to, "moves")
     local owner = move.from or move.to
     local id = count(move.id, "the id of a move")

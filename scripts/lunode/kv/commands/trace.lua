@@ -27,7 +27,7 @@ end
 command.command("RAFT|TRACE", {
   arity = -2, syntax = "[key seconds]", flags = { "admin", "noscript", "loading", "stale", "no_multi" },
   group = "server", since = "0.1.0", complexity = "O(1)",
-  summary = "Follow the commands on a key, until 0 seconds are given; or tell what they went through here",
+  summary = "Trace the commands on a key (0 seconds stops the trace), or report this member's events for them",
   run = function(ctx, key, text)
     local node = ctx.node
     if not node.cluster then

@@ -163,7 +163,8 @@ end
 local function was_told(self, feed, bytes)
   local what = resp.decode(bytes)
   if type(what) == "table" and what.err then
-    logger.warn("groups: the node at %s does not tell what clients here listen for: %s", feed.link.address, what.err)
+    logger.warn("groups: the node at %s does not forward the events that local clients subscribe to: %s",
+      feed.link.address, what.err)
     feed.link:abort()
   elseif type(what) == "table" and what.ok then -- CLIENT TRACKING: what was read before may have changed
     if feed.asked[KEYS] then

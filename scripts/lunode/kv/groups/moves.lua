@@ -179,7 +179,7 @@ end
 
 command.command("GROUPCOPY", {
   arity = -4, variadic = true, flags = { "admin", "noscript", "no_multi" }, group = "cluster",
-  summary = "What groups tell each other while slots move",
+  summary = "Internal command that groups use during slot migration",
   run = function(ctx, args)
     local groups = ctx.node.groups
     if not groups or not ctx.session then

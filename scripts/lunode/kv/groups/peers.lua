@@ -169,7 +169,7 @@ end
 
 command.command("CLUSTER|LINK", {
   arity = 3, flags = { "no_auth", "noscript", "stale", "loading", "allow_busy" }, group = "cluster", since = "1.0.0",
-  complexity = "O(1)", summary = "Makes another group's node known, which passes on what its clients send",
+  complexity = "O(1)", summary = "Identify a node of another group, which forwards its clients' commands",
   run = function(ctx, bytes)
     return M.answer(ctx.session, bytes)
   end,
