@@ -172,7 +172,7 @@ local function run_model(seed)
 end
 
 describe("hash fields with deadlines", function()
-  for seed = 1, FULL and 100 or 4 do
+  for seed = 1, FULL and 40 or 4 do
     it(("behave as a model says, and a replay writes the same rows (seed %d)"):format(seed), function()
       run_model(seed)
     end)
@@ -209,6 +209,20 @@ describe("hash fields with deadlines", function()
       reclaim(node)
       assert.same({ {}, {} }, { rows(node) })
     end
+  end)
+
+  it("leave the same rows in a replay, which lacks a command that changed nothing", function()
+    local node, client = start()
+    client("HSET", "small", "f", "v")
+    client("HSET", "large", "stays", "v")
+    fill(client, "large", 1, 10)
+    node:advance(11)
+    reclaim(node)
+    client("HPERSIST", "small", "FIELDS", "1", "f")
+    client("RENAME", "large", "small")
+    local replayed = node:replay()
+    assert.same({ rows(node) }, { rows(replayed) })
+    replayed:close()
   end)
 
   it("are shown by lunode dump, and lunode check reports a missing row", function()

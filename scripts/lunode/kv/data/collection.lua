@@ -90,6 +90,7 @@ function M.new(db)
     remembered_bytes = 0, -- what they take, about
     command = 0, -- its number; db.begin counts it
     young = {}, -- keys of collections that were made or opened in this entry and may be small
+    young_commands = {}, -- by which command, for each of them
     grown = -1, -- the last command that gave a small one rows
     lent = 0, -- how many times rows were
     -- what most commands call lies in the object itself, so that no metatable is asked each time
@@ -130,6 +131,11 @@ local function remember(self, c)
   self.opened[n], self.opened_count = c, n
 end
 
+local function add_young(self, key)
+  local n = #self.young + 1
+  self.young[n], self.young_commands[n] = key, self.command
+end
+
 -- Gives an empty collection all that a small one has.
 local function fill(self, c, value)
   local content = self.db.packed[c.type]:unpack(value, keys.payload_start(value))
@@ -158,7 +164,7 @@ local function grow(self, key, value)
   fill(self, c, value)
   c.packed, self.grown = value, self.command
   db.store:put(meta_row(self, c), meta_value(c))
-  self.young[#self.young + 1] = key
+  add_young(self, key)
   remember(self, c)
   self.kept[key] = c
   self.kept_count = self.kept_count + 1
@@ -207,7 +213,9 @@ local function make(self, key, type, more)
   local db = self.db
   local c = new(self.command, false, key, type, nil, db.home or keys.slot(key), db:next_version(), 0, more or 0)
   db.store:fresh(c.prefix)
-  self.young[#self.young + 1] = db.packs and key or nil
+  if db.packs then
+    add_young(self, key)
+  end
   return c
 end
 
@@ -456,6 +464,10 @@ end
 ---It failed: what it wrote is undone.
 function methods:rollback()
   forget_large(self)
+  -- A standalone node does not log the command, so it must not decide the form of a later value of the key.
+  while self.db.format_4 and self.young_commands[#self.young] == self.command do
+    self.young[#self.young] = nil
+  end
   for i = 1, self.opened_count do
     local c = self.opened[i]
     c.count, c.more, c.index = c.was_count, c.was_more, nil
