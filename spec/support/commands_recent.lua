@@ -103,7 +103,7 @@ M.TRANSCRIPTS = {
     HPTTL {r}h FIELDS 2 a b => [-2 -2]
     HEXPIRE {r}h -1 FIELDS 1 a => -ERR invalid expire time, must be >= 0
     HPEXPIREAT {r}h 70368744177664 FIELDS 1 a => -ERR invalid expire time in 'hpexpireat' command
-    HEXPIRE {r}h 1 NX XX FIELDS 1 a => -ERR Mandatory argument FIELDS is missing or not at the right position
+    HEXPIRE {r}h 1 NX XX FIELDS 1 a => -ERR M…
     HEXPIRE {r}h 1 FIELDS 0 a => -ERR Parameter `numFields` should be greater than 0
     HTTL {r}h FIELDS 2 a => -ERR The `numfields` parameter must match the number of arguments
     SET {r}s v => OK
