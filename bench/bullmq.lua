@@ -39,7 +39,7 @@ local function run(name, program)
       assert(is_alive or is_reached, load:stderr())
     until is_reached
     local cpu_before, clock_before = cpu, clock
-    cpu, clock = server:cpu(true), loop.clock()
+    cpu, clock = server:cpu(), loop.clock()
     if part > 0 then
       costs[part] = (cpu - cpu_before) / PART * 1e6
       print(("%-7s %9d %12.1f %8.0f %7.0f"):format(name, part * PART, costs[part], PART / (clock - clock_before),

@@ -21,6 +21,7 @@ local M = {}
 ---@field remove string[]?  removes the elements $old; nil: the churn only adds them again
 ---@field update string[]?  rewrites the elements $new during the churn
 ---@field read string?      reads the whole key, which warms the caches
+---@field lookup string?    reads one element
 ---@field is_flat boolean?  the elements are keys
 ---@field cases (string|bench.scaling.case)[]
 
@@ -60,6 +61,7 @@ local XACK, XDEL = "XACK $key g $old-0", "XDEL $key $old-0"
 M.DATASETS = {
   {
     name = "keyspace", is_flat = true, add = { "MSET [k$new $new]" }, remove = { "DEL [k$old]" }, read = "KEYS *",
+    lookup = "GET k$any",
     cases = {
       "GET k$any", "MGET k$any k$near", "GETEX k$any", "EXISTS k$any", "TOUCH k$any", "TTL k$any", "PTTL k$any",
       "EXPIRETIME k$any", "PEXPIRETIME k$any", "OBJECT REFCOUNT k$any", "OBJECT IDLETIME k$any", "SET k$any $any",
@@ -90,6 +92,7 @@ M.DATASETS = {
   },
   {
     name = "hash", add = { "HSET $key [f$new 1]" }, remove = { "HDEL $key [f$old]" }, read = "HGETALL $key",
+    lookup = "HGET $key f$any",
     cases = with_generic {
       "HGET $key f$any", "HMGET $key f$any f$near", "HEXISTS $key f$any", "HSTRLEN $key f$any", "HLEN $key",
       "HRANDFIELD $key", "HRANDFIELD $key 5 WITHVALUES", "HSCAN $key 0", "HSET $key f$any $any", "HMSET $key f$any 1",
@@ -122,6 +125,7 @@ M.DATASETS = {
   },
   {
     name = "set", add = { "SADD $key [m$new]" }, remove = { "SREM $key [m$old]" }, read = "SMEMBERS $key",
+    lookup = "SISMEMBER $key m$any",
     cases = with_generic {
       "SCARD $key", "SISMEMBER $key m$any", "SMISMEMBER $key m$any m$near", "SRANDMEMBER $key", "SRANDMEMBER $key 5",
       "SSCAN $key 0", sliding(SADD, "SREM $key m$old"), sliding("SREM $key m$old", SADD),
@@ -135,6 +139,7 @@ M.DATASETS = {
   {
     name = "zset", add = { "ZADD $key [$new m$new]" }, remove = { "ZREM $key [m$old]" },
     update = { "ZADD $key [$new.5 m$new]", "ZADD $key [$new m$new]" }, read = "ZRANGE $key 0 -1",
+    lookup = "ZSCORE $key m$any",
     cases = with_generic {
       "ZCARD $key", "ZSCORE $key m$any", "ZMSCORE $key m$any m$near", "ZRANK $key m$any", "ZREVRANK $key m$any",
       "ZCOUNT $key $any +inf", "ZRANGE $key $rank $rank", "ZRANGE $key 0 9", "ZREVRANGE $key 0 9 WITHSCORES",
@@ -161,6 +166,7 @@ M.DATASETS = {
   },
   {
     name = "geo", add = { "GEOADD $key [$place m$new]" }, remove = { "ZREM $key [m$old]" }, read = "ZRANGE $key 0 -1",
+    lookup = "ZSCORE $key m$any",
     cases = {
       "GEOPOS $key m$any", "GEOHASH $key m$any", "GEODIST $key m$any m$near",
       "GEOSEARCH $key FROMMEMBER m$any BYRADIUS 200 m ASC", "GEORADIUS $key $place 200 m",

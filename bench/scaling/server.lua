@@ -17,7 +17,7 @@ local PIPELINE = 100 -- commands
 ---@field words string[]  its command line
 ---@field process lunode.test.process
 ---@field client lunode.redis.client
----@field threads string[]  the ids of its threads
+---@field threads string[]  their directories in /proc
 local methods = {}
 local metatable = { __index = methods, __name = "bench.scaling.server" }
 
@@ -61,33 +61,51 @@ local function read(self, name)
   return tmp.read(("/proc/%d/%s"):format(self.process.pid, name)) or ""
 end
 
----The CPU time of all its threads.
----@param is_busy? boolean  it is under load, so an error of a scheduler tick is accepted
----@return number seconds
-function methods:cpu(is_busy)
-  while not is_busy and read(self, "stat"):find "%) R" do -- the kernel accounts for a running thread late
-    task.sleep(0.0002)
-  end
+local function list_threads(self)
   if tonumber(read(self, "status"):match "Threads:%s*(%d+)") ~= #self.threads then
     local _, out = process.run { "ls", ("/proc/%d/task"):format(self.process.pid) }
     self.threads = {}
     for id in out:gmatch "%d+" do
-      self.threads[#self.threads + 1] = id
+      self.threads[#self.threads + 1] = "task/" .. id
     end
   end
+  return self.threads
+end
+
+---The CPU time of all its threads. The kernel accounts for a running thread only at its next tick.
+---@return number seconds
+function methods:cpu()
   local nanoseconds = 0
-  for _, id in ipairs(self.threads) do
-    nanoseconds = nanoseconds + (tonumber(read(self, "task/" .. id .. "/schedstat"):match "^%d+") or 0)
+  for _, thread in ipairs(list_threads(self)) do
+    nanoseconds = nanoseconds + (tonumber(read(self, thread .. "/schedstat"):match "^%d+") or 0)
   end
   return nanoseconds / 1e9
 end
 
----Waits for the end of background work, such as a flush or a compaction.
+local function is_idle(self)
+  for _, thread in ipairs(list_threads(self)) do
+    if read(self, thread .. "/stat"):find "%) R" then
+      return false
+    end
+  end
+  return true
+end
+
+---The same once no thread is running, which includes the flushes and compactions that have begun.
+---@return number seconds
+function methods:idle_cpu()
+  while not is_idle(self) do
+    task.sleep(0.0002)
+  end
+  return self:cpu()
+end
+
+---Waits for the end of background work that comes in steps.
 function methods:settle()
   repeat
-    local before = self:cpu()
+    local before = self:idle_cpu()
     task.sleep(0.01)
-  until self:cpu() - before < 0.0005
+  until self:idle_cpu() - before < 0.0005
 end
 
 ---Its anonymous resident memory, which leaves out the files that the kernel caches.

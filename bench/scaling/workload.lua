@@ -72,12 +72,12 @@ end
 local function measure_bulk(self, work)
   local times = {}
   for i, server in ipairs(self.servers) do
-    times[i] = server:cpu()
+    times[i] = server:idle_cpu()
   end
   work()
   for i, server in ipairs(self.servers) do
     server:settle()
-    times[i] = (server:cpu() - times[i]) / (#self.keys * self.size)
+    times[i] = (server:idle_cpu() - times[i]) / (#self.keys * self.size)
   end
   return times
 end
@@ -107,11 +107,6 @@ function methods:churn()
   end)
 end
 
----Reads each key once.
-function methods:warm()
-  run_for_each(self, self.keys, { self.dataset.read })
-end
-
 -- Runs each template for all elements; an element remembers its last reply.
 local function run_templates(server, texts, elements)
   for _, text in ipairs(texts) do
@@ -133,18 +128,24 @@ local function run_round(self, case, count)
     elements[i + 1] = { key = keys[i % #keys + 1], index = i // #keys, rank = rank, count = 1 }
   end
   for i, server in ipairs(self.servers) do
-    local began = server:cpu()
+    local began = server:idle_cpu()
     run_templates(server, case.before or {}, elements)
-    local before = case.before and server:cpu() or began
+    local before = case.before and server:idle_cpu() or began
     run_templates(server, { case[1] }, elements)
-    local after = server:cpu()
+    local after = server:idle_cpu()
     run_templates(server, case.after or {}, elements)
-    times[i], total = (after - before) / count, total + (case.after and server:cpu() or after) - began
+    times[i], total = (after - before) / count, total + (case.after and server:idle_cpu() or after) - began
   end
   for _, element in ipairs(case.slides and elements or {}) do
     element.key.first = element.key.first + 1
   end
   return times, total
+end
+
+---Reads each key once, and some elements singly: after a restart that has lunode fill its row cache.
+function methods:warm()
+  run_round(self, { self.dataset.lookup or "PING" }, ROUND)
+  run_for_each(self, self.keys, { self.dataset.read })
 end
 
 ---Runs a case in rounds of growing size until the budget is spent.

@@ -2,8 +2,11 @@
  * bytes of its page's first key, so that a search rarely reads a page. */
 #include "range_cache.h"
 
+#include "status.h"
+
 #include <assert.h>
 #include <endian.h>
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -210,6 +213,25 @@ struct ln_range_page *ln_range_cache_find(const struct ln_range_cache *cache, co
 void ln_range_cache_hit(struct ln_range_page *page) {
     page->was_hit = page->is_recent = true;
     page->credit = page->count + SEEK_CREDIT;
+}
+
+int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size_t klen,
+                       char **value, size_t *len) {
+    struct ln_range_page *page = klen ? ln_range_cache_find(cache, key, klen, false, NULL) : NULL;
+    bool found;
+    if (!page)
+        return -EAGAIN;
+    ln_range_cache_hit(page);
+    unsigned at = ln_range_page_search(page, key, klen, &found);
+    if (!found)
+        return -ENOENT;
+    struct ln_overlay_row row = ln_range_page_row(page, at);
+    *value = malloc(row.vlen + 1);
+    if (!*value)
+        return -EAGAIN;
+    memcpy(*value, row.value, row.vlen);
+    *len = row.vlen;
+    return LN_OK;
 }
 
 /* ---- new pages */

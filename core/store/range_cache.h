@@ -38,6 +38,11 @@ struct ln_range_page *ln_range_cache_find(const struct ln_range_cache *cache, co
                                           size_t klen, bool before,
                                           const struct ln_range_page **nearest);
 
+/* LN_OK, and a copy of the row's value that the caller frees; -ENOENT: there is no such row;
+ * -EAGAIN: the cache cannot tell. */
+int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size_t klen,
+                       char **value, size_t *len);
+
 /* The page has saved a read. */
 void ln_range_cache_hit(struct ln_range_page *page);
 

@@ -143,6 +143,21 @@ static void cached_rows_are_counted_by_page_across_writes_and_flushes(void **sta
     ln_store_close(s);
 }
 
+static void rows_that_were_scanned_are_read_without_the_engine(void **state) {
+    (void)state;
+    struct ln_store *s = open_filled(64 << 20);
+    struct ln_engine_ops without_get = *s->ops;
+    char key[48];
+    write_row(s, 7, 0);
+    commit(s);
+    check_count(s, 0, 20);
+    without_get.get = NULL;
+    s->ops = &without_get;
+    assert_value(s, key_of(6, key), "\4\4\4");
+    assert_value(s, key_of(7, key), NULL);
+    ln_store_close(s);
+}
+
 static void pages_that_are_only_written_leave_the_cache(void **state) {
     (void)state;
     struct ln_store *s = open_filled(64 << 20);
@@ -176,6 +191,7 @@ int main(void) {
         TEST(scans_agree_with_an_array_if_all_rows_fit),
         TEST(scans_agree_with_an_array_if_few_rows_fit),
         TEST(cached_rows_are_counted_by_page_across_writes_and_flushes),
+        TEST(rows_that_were_scanned_are_read_without_the_engine),
         TEST(pages_that_are_only_written_leave_the_cache),
         TEST(a_drained_queue_leaves_one_page),
     };

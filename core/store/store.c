@@ -328,16 +328,25 @@ void ln_store_discard(struct ln_store *s) {
 
 /* ---- reading */
 
+/* Reads a row that no layer knows, so a page has it as the engine does. The value is malloc'd. */
+static int get_below(struct ln_store *s, const void *key, size_t klen, struct ln_detail *detail,
+                     char **value, size_t *len) {
+    const char *stored;
+    size_t stored_len;
+    int rc = ln_range_cache_get(&s->ranges, key, klen, value, len);
+    if (rc != -EAGAIN)
+        return rc;
+    rc = ln_stored_key(&s->key, key, klen, &stored, &stored_len);
+    return rc == LN_OK ? s->ops->get(s->engine, NULL, stored, stored_len, detail, value, len) : rc;
+}
+
 static int get_stored(struct ln_store *s, const void *key, size_t klen, struct ln_detail *detail,
                       struct ln_value *value) {
-    const char *stored;
     char *owned = NULL;
-    size_t stored_len, len = 0;
+    size_t len = 0;
     if (!s->engine)
         return ln_detail_set(detail, s->full, "%s", s->failure.text);
-    int rc = ln_stored_key(&s->key, key, klen, &stored, &stored_len);
-    if (rc == LN_OK)
-        rc = s->ops->get(s->engine, NULL, stored, stored_len, detail, &owned, &len);
+    int rc = get_below(s, key, klen, detail, &owned, &len);
     bool free_place = rc == LN_OK && s->ops->durable && ln_row_cache_has_room(s->cache);
     if (free_place || ((rc == LN_OK || rc == -ENOENT) && ln_row_cache_wants(s->cache, key, klen)))
         ln_row_cache_add(s->cache, key, klen, owned, len);

@@ -5,9 +5,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* After the cache has declined a page, so many rows come from the cursor before it is asked again.
- */
-enum { UNCACHED_ROWS = 64 };
+enum {
+    FIRST_ROWS = 32,    /* of a scan's first page: many scans want only one row */
+    UNCACHED_ROWS = 64, /* come from the cursor after the cache has declined a page */
+};
 
 struct ln_scan {
     struct ln_cursor cursor; /* its store is NULL: that was closed before the scan */
@@ -23,7 +24,7 @@ struct ln_scan {
     bool has_left;
     struct ln_range_slice rest; /* of the page that it is in; without a page: it is in none */
     uint64_t version;           /* of the cache, for which `rest` holds */
-    bool is_last_page, ended;
+    bool is_last_page, has_read_ahead, ended;
     unsigned uncached;
     size_t end_len;
     bool has_end;
@@ -216,9 +217,11 @@ static int read_ahead(struct ln_scan *scan, struct bound limit, struct ln_detail
             break;
         }
         count++;
-        if (!ln_range_cache_add(cache, &row, c->reverse))
+        if (!ln_range_cache_add(cache, &row, c->reverse) ||
+            (count == FIRST_ROWS && !scan->has_read_ahead))
             break;
     }
+    scan->has_read_ahead = true;
     if (count == 0 && rc != LN_EOF)
         return rc;
     struct bound start = position(scan);
