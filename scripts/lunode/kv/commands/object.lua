@@ -5,8 +5,10 @@ local help = require "lunode.kv.commands.help"
 local key_use = require "lunode.kv.node.key_use"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
+local packed = require "lunode.kv.data.packed"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
+local zset = require "lunode.kv.data.zset"
 
 local NO_LFU = resp.error("ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that "
   .. "when switching between policies at runtime LRU and LFU data will take some time to adjust.")
@@ -43,41 +45,46 @@ local function limit(ctx, name)
   return parameters.number(ctx:is_logged() and DEFAULTS or ctx.node, name)
 end
 
--- Whether `check` holds for all strings in the rows of a collection that has few.
-local function all_are(db, key, value, most, what, check)
+local HASH_BYTES = 4
+
+-- Whether a collection has at most so many elements, and `check` holds for each name, and each value of a hash.
+local function all_are(db, key, value, most, check, bytes)
   if keys.count(value) > most then
     return false
   end
-  local prefix = db.collections:read(key, keys.type(value)).prefix
-  local hash_bytes = 4
-  for _, text in ipairs(db.store:collect(prefix, keys.past(prefix), what, nil, #prefix + hash_bytes)) do
-    if not check(text) then
+  local type = keys.type(value)
+  local strings = packed.entries(db, key, type, type == keys.HASH)
+  if not strings then
+    local c = db.collections:read(key, type)
+    local prefix = type == keys.ZSET and zset.members(c) or c.prefix
+    local what = type == keys.HASH and "both" or "keys"
+    strings = db.store:collect(prefix, keys.past(prefix), what, nil, #prefix + HASH_BYTES)
+  end
+  for _, text in ipairs(strings) do
+    if not check(text, bytes) then
       return false
     end
   end
   return true
 end
 
+local function is_short(text, bytes)
+  return #text <= bytes
+end
+
 encodings[keys.HASH] = function(ctx, value, key)
-  local bytes = limit(ctx, "hash-max-listpack-value")
-  return all_are(ctx.db, key, value, limit(ctx, "hash-max-listpack-entries"), "both", function(text)
-    return #text <= bytes
-  end) and (keys.first_deadline(value) and "listpackex" or "listpack") or "hashtable"
+  local most, bytes = limit(ctx, "hash-max-listpack-entries"), limit(ctx, "hash-max-listpack-value")
+  return all_are(ctx.db, key, value, most, is_short, bytes) and (keys.first_deadline(value) and "listpackex"
+    or "listpack") or "hashtable"
 end
 
 encodings[keys.SET] = function(ctx, value, key)
-  return all_are(ctx.db, key, value, limit(ctx, "set-max-intset-entries"), "keys", numbers.parse) and "intset"
-    or "hashtable"
+  return all_are(ctx.db, key, value, limit(ctx, "set-max-intset-entries"), numbers.parse) and "intset" or "hashtable"
 end
 
--- Of a sorted set's three kinds of rows all have the member behind at least the bytes of a hash.
-local BEFORE_MEMBER = 1 + 8 - 4
-
 encodings[keys.ZSET] = function(ctx, value, key)
-  local bytes = limit(ctx, "zset-max-listpack-value") + BEFORE_MEMBER
-  return all_are(ctx.db, key, value, limit(ctx, "zset-max-listpack-entries"), "keys", function(row)
-    return #row <= bytes
-  end) and "listpack" or "skiplist"
+  local most, bytes = limit(ctx, "zset-max-listpack-entries"), limit(ctx, "zset-max-listpack-value")
+  return all_are(ctx.db, key, value, most, is_short, bytes) and "listpack" or "skiplist"
 end
 
 -- A subcommand about a key: nothing where there is none.
