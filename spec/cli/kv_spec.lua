@@ -101,6 +101,22 @@ describe("lunode kv", function()
     assert.same({ "maxclients", "11" }, redis.connect(host, port):call("CONFIG", "GET", "maxclients"))
   end)
 
+  it("caches no rows with --cache 0", function()
+    local function cached(...)
+      local _, host, port = start { "--listen", "127.0.0.1:0", "--data", tmp.dir() .. "/data", ... }
+      local client = redis.connect(host, port)
+      client:call("SET", "a", "1")
+      assert.same({ "a" }, client:call("KEYS", "*"))
+      local stats = client:call("MEMORY", "STATS")
+      for i = 1, #stats, 2 do
+        stats[stats[i]] = stats[i + 1]
+      end
+      return stats["store.cache"]
+    end
+    assert.equal(0, cached("--cache", "0"))
+    assert.is_true(cached() > 0)
+  end)
+
   it("asks for the password that it was given", function()
     local p, host, port = start({ "--listen", "127.0.0.1:0" }, { LUNODE_REQUIREPASS = "secret" })
     assert.is_truthy(p:stdout():find(" --askpass set greeting hello\n", 1, true), p:stdout())

@@ -45,6 +45,14 @@ local OWN = {
     parse = kinds.parse_bytes,
   },
   {
+    name = "cache",
+    value = "BYTES",
+    help = "size of the store's row cache; its other caches grow in proportion",
+    default = "64mb",
+    accepts = "a size such as 64mb or 1gb",
+    parse = kinds.parse_bytes,
+  },
+  {
     name = "protected",
     value = "yes|no",
     help = "refuse clients from other machines if no password is set",
@@ -254,7 +262,7 @@ local function start(settings)
   local node, err, code, reason = kv.start {
     host = settings.listen.host, port = settings.listen.port, dir = settings.data, sync = settings.sync,
     engine = settings.engine, requirepass = settings.requirepass, maxclients = settings.maxclients,
-    maxmemory_clients = settings.maxmemory_clients, protected = settings.protected,
+    maxmemory_clients = settings.maxmemory_clients, cache = settings.cache, protected = settings.protected,
     aclfile = node_options.aclfile(settings.aclfile), users = users_of(settings),
     id = settings.cluster and settings.id, cluster = settings.cluster, tls = settings.tls,
   }
