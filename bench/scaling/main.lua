@@ -16,7 +16,7 @@ usage: bench/run scaling [options]
   --budget SECONDS    CPU time of the servers for one command at one size and state (default 0.02)
   --rows N            rows of the table, the worst first (default 60)
   --redis PROGRAM     the server to compare with (default redis-server)
-  --lunode PROGRAM    the build to measure (default: this one)
+  --cache BYTES       lunode's option (default 256 bytes for each element of a key, at least 64mb)
 ]]
 
 local STATES = { "fresh", "churned", "restarted" }
@@ -36,7 +36,7 @@ end
 
 local options = {
   sizes = "10,10000,1000000", states = table.concat(STATES, ","), types = table.concat(TYPES, ","), commands = "",
-  budget = "0.02", rows = "60", redis = "redis-server", lunode = arg[-2],
+  budget = "0.02", rows = "60", redis = "redis-server", cache = "",
 }
 for i = 1, #arg, 2 do
   local name = arg[i]:match "^%-%-(.*)"
@@ -51,7 +51,10 @@ end
 
 local function number(name, text, least)
   local value = tonumber(text)
-  return value and value >= least and value or refuse(("--%s takes numbers from %s on"):format(name, least))
+  if not value or value < least then
+    refuse(("--%s takes numbers from %s on"):format(name, least))
+  end
+  return value --[[@as number]]
 end
 
 local function choice(name, known)
@@ -113,7 +116,8 @@ local function measure_state(workload, state, list)
 end
 
 local function measure_dataset(dataset, size, list)
-  local lunode, redis = servers.start("lunode", options.lunode), servers.start("redis", options.redis)
+  local cache = options.cache ~= "" and options.cache or tostring(math.max(64 << 20, size * 256))
+  local lunode, redis = servers.start("lunode", arg[-2], cache), servers.start("redis", options.redis)
   local workload = workloads.new(dataset, size, { lunode, redis })
   record(bulk, workload, "fresh", "load", workload:load())
   for _, state in ipairs(STATES) do

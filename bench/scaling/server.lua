@@ -34,10 +34,12 @@ end
 ---Starts a server with an empty directory. Both kinds sync their log every second.
 ---@param name "lunode"|"redis"
 ---@param program string
+---@param cache? string  lunode's option of that name
 ---@return bench.scaling.server
-function M.start(name, program)
+function M.start(name, program, cache)
   local port, dir = ports.free(), tmp.dir()
-  local words = name == "lunode" and { program, "kv", "--listen", "127.0.0.1:" .. port, "--data", dir, "--no-console" }
+  local words = name == "lunode"
+    and { program, "kv", "--listen", "127.0.0.1:" .. port, "--data", dir, "--no-console", cache and "--cache", cache }
     or { program, "--bind", "127.0.0.1", "--port", tostring(port), "--dir", dir, "--save", "", "--appendonly", "yes",
       "--auto-aof-rewrite-percentage", "0" }
   local self = setmetatable({ name = name, port = port, words = words }, metatable)

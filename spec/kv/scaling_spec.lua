@@ -1,8 +1,15 @@
 -- The cost of a command must not grow with its key's size or age. The specs count the rows that scans visit;
 -- `./dev bench scaling` measures time.
+local cases = require "bench.scaling.cases"
 local fake_node = require "spec.kv.fake_node"
 
 local SIZE, BATCH, CALLS = 8000, 500, 40
+
+describe("the scaling benchmark", function()
+  it("has a case for every data command", function()
+    assert.same({}, cases.missing())
+  end)
+end)
 
 describe("the rows that a command visits", function()
   local node, client
