@@ -171,9 +171,12 @@ local function zrange(ctx, args, fixed_by, fixed_reverse)
   return scores and type(reply) == "table" and zsets.reply(ctx, reply) or reply
 end
 
--- Members by rank: ZRANGE and ZREVRANGE as they are asked for most.
-local function by_rank(reverse)
+-- The handler for views. Without options, ZRANGE and ZREVRANGE need no string.
+local function short_form(by, reverse)
   return function(ctx, key, first, last)
+    if not last or by and by ~= "RANK" then
+      return zrange(ctx, { words(key, first, last) }, by, reverse)
+    end
     local low, high, db = numbers.integer(first), numbers.integer(last), ctx.db
     local reply = db.reply_packed(db.zsets, db.now, key, low, high, "keys", reverse)
     if reply then
@@ -200,7 +203,8 @@ command.command("ZRANGE", {
   run = function(ctx, args)
     return zrange(ctx, args)
   end,
-  views = by_rank(false),
+  long = true,
+  views = short_form(),
 })
 
 for name, entry in pairs {
@@ -223,7 +227,8 @@ for name, entry in pairs {
     run = function(ctx, args)
       return zrange(ctx, args, by, reverse)
     end,
-    views = by == "RANK" and by_rank(true) or nil,
+    long = true,
+    views = short_form(by, reverse),
   })
 end
 
