@@ -33,6 +33,7 @@ local M = {}
 ---@field short? fun(ctx: lunode.kv.ctx, key: string, ...): any  as views, but the first argument is a string
 ---@field member? integer  with `short`: the argument that names a member, whose row is fetched ahead
 ---@field list? fun(ctx: lunode.kv.ctx, args: any): any  as views, of 63 arguments at most: all are one view of a list
+---@field listed? boolean  calls with up to 63 arguments reach `run` on the short request path
 ---@field flags? string[]         Redis's: "write", "readonly", "fast", "admin", "no_auth", …
 ---@field effect? "write"|"readonly"  what it does to keys, where Redis has no flag for that; "write" of a command that
 ---   has the flag "readonly": it keeps what it has found out, where it can do so at once
@@ -69,7 +70,7 @@ local FIELDS = {
   keyword = "table", behind = "table",
   more_keys = "table", getkeys = "function", arrive = "function", immediate = "boolean", may_replicate = "boolean",
   effect = "string", views = "function", short = "function", list = "function", member = "number", refused = "function",
-  touches = "boolean", long = "boolean", gated = "boolean",
+  touches = "boolean", long = "boolean", listed = "boolean", gated = "boolean",
 }
 
 local FLAGS = {
@@ -171,7 +172,7 @@ end
 ---@param entry lunode.kv.entry
 function M.bind(names, name, entry)
   local options = entry.options
-  if options.list then
+  if options.list or options.listed then
     return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "list")
   elseif options.long then
     return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "long")

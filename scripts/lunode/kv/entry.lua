@@ -96,6 +96,11 @@ local function short_form(options)
   local own = options.views or options.short or options.list
   if own then
     return for_three(own)
+  elseif options.listed then
+    local run, words = list_form(options, false), resp.words
+    return function(ctx, args)
+      return run(ctx, { words(args) })
+    end
   end
   return options.run and not options.variadic and for_three(options.run) or nil
 end

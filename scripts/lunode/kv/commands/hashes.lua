@@ -132,6 +132,7 @@ command.command("HMSET", {
   complexity = "O(N) where N is the number of fields being set.",
   summary = "Set multiple hash fields to multiple values",
   deprecated = { since = "4.0.0", replaced_by = "`HSET` with multiple field-value pairs" },
+  listed = true,
   run = function(ctx, args)
     check_pairs("hmset", args)
     set_fields(ctx, args)
@@ -159,6 +160,7 @@ command.command("HMGET", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the number of fields being requested.",
   summary = "Get the values of all the given hash fields",
+  listed = true,
   run = function(ctx, args)
     local db, list = ctx.db, {}
     local find = members.finder(db, args[1], HASH)
@@ -197,6 +199,7 @@ command.command("HDEL", {
   arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
   since = "2.0.0", complexity = "O(N) where N is the number of fields to be removed.",
   summary = "Delete one or more hash fields",
+  listed = true,
   run = function(ctx, args)
     local db, key = ctx.db, args[1]
     local deleted = small.remove(ctx, "h", "hdel", db.hashes, args)
@@ -316,6 +319,7 @@ command.command("HSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate hash fields and associated values",
+  listed = true,
   run = function(ctx, args)
     local rest, has_novalues = without_novalues(args)
     if has_novalues and ctx:is_7_4() then

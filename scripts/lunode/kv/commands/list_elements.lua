@@ -229,6 +229,7 @@ command.command("LINSERT", {
     .. "inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the "
     .. "right end (tail) is O(N).",
   summary = "Insert an element before or after another element in a list",
+  listed = true,
   run = function(ctx, key, where, pivot, value)
     local side = where:upper()
     if side ~= "BEFORE" and side ~= "AFTER" then
@@ -318,6 +319,7 @@ command.command("LPOS", {
     .. "near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant "
     .. "time.",
   summary = "Return the index of matching elements on a list",
+  listed = true,
   run = function(ctx, args)
     local rank, count, most = lpos_options(args)
     local limit = count == nil and 1 or count == 0 and -1 or count

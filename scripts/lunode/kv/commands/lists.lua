@@ -108,7 +108,7 @@ for name, about in pairs {
   local at_left = about.at_left
   command.command(name, {
     arity = -3, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
-    since = "2.2.0", complexity = PUSH_COMPLEXITY, summary = about.summary,
+    since = "2.2.0", complexity = PUSH_COMPLEXITY, summary = about.summary, listed = true,
     run = function(ctx, args)
       return list.exists(ctx.db, args[1]) and push(ctx, at_left, args) or 0
     end,
@@ -266,6 +266,7 @@ local MOVE_ACCESS = { "RW access delete", "RW insert" }
 command.command("LMOVE", {
   arity = 5, flags = WRITE, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "6.2.0",
   complexity = "O(1)", summary = "Pop an element from a list, push it to another list and return it",
+  listed = true,
   run = function(ctx, source, target, from, to)
     local from_left, to_left = M.side(from), M.side(to)
     return M.move(ctx, source, target, from_left, to_left)

@@ -104,6 +104,7 @@ command.command("SREM", {
   arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "set",
   since = "1.0.0", complexity = "O(N) where N is the number of members to be removed.",
   summary = "Remove one or more members from a set",
+  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local deleted = small.remove(ctx, "s", "srem", db.sets, args)
@@ -177,6 +178,7 @@ command.command("SMISMEMBER", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "set", since = "6.2.0",
   complexity = "O(N) where N is the number of elements being checked for membership",
   summary = "Returns the membership associated with the given elements for a set",
+  listed = true,
   run = function(ctx, args)
     local is_one, list = members.finder(ctx.db, args[1], SET), {}
     for i = 2, #args do
@@ -218,6 +220,7 @@ command.command("SSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate Set elements",
+  listed = true,
   run = function(ctx, args)
     return members.scan(ctx, args, SET, "")
   end,

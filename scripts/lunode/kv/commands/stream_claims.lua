@@ -115,6 +115,7 @@ command.command("XCLAIM", {
   complexity = "O(log N) with N being the number of messages in the PEL of the consumer group.",
   summary = "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the "
     .. "specified consumer.",
+  listed = true,
   run = function(ctx, args)
     local db, list = ctx.db, {}
     local c, group = open(db, args[1], args[2])
@@ -171,6 +172,7 @@ command.command("XAUTOCLAIM", {
   since = "6.2.0", tips = { "nondeterministic_output" }, touches = false, complexity = "O(1) if COUNT is small.",
   summary = "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered to the "
     .. "specified consumer.",
+  listed = true,
   run = function(ctx, args)
     local db, list, gone = ctx.db, {}, {}
     local how, from, most = read_search(ctx, args)

@@ -255,6 +255,7 @@ command.command("XPENDING", {
     .. "additional O(N) time for iterating every consumer.",
   summary = "Return information and entries from a stream consumer group pending entries list, that are messages "
     .. "fetched but never acknowledged.",
+  listed = true,
   run = function(ctx, args)
     local db, key, name = ctx.db, args[1], args[2]
     local range = args[3] and read_range(args)

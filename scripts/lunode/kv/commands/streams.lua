@@ -225,6 +225,7 @@ command.command("XRANGE", {
   arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = GROUP, since = SINCE,
   complexity = ABOUT_RANGE:format "being returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval",
+  listed = true,
   run = function(ctx, args)
     return range(ctx, args, 2, false)
   end,
@@ -235,6 +236,7 @@ command.command("XREVRANGE", {
   complexity = ABOUT_RANGE:format "returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order "
     .. "(from greater to smaller IDs) compared to XRANGE",
+  listed = true,
   run = function(ctx, args)
     return range(ctx, args, 3, true)
   end,
@@ -247,6 +249,7 @@ command.command("XDEL", {
   since = SINCE, complexity = "O(1) for each single item to delete in the stream, regardless of the stream size.",
   summary = "Removes the specified entries from the stream. Returns the number of items actually deleted, that may be "
     .. "different from the number of IDs passed in case certain IDs do not exist.",
+  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local c = stream.open(db, args[1])
@@ -268,6 +271,7 @@ command.command("XTRIM", {
   complexity = "O(N), with N being the number of evicted entries. Constant times are very small however, since entries "
     .. "are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
   summary = "Trims the stream to (approximately if '~' is passed) a certain size",
+  listed = true,
   run = function(ctx, args)
     local trim, given = read_options(args, false)
     trim = check_trim(trim, given, false) --[[@as lunode.kv.stream_trim]]
@@ -313,6 +317,7 @@ end
 command.command("XSETID", {
   arity = -3, variadic = true, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update", group = GROUP,
   since = SINCE, complexity = "O(1)", summary = "An internal command for replicating stream values",
+  listed = true,
   run = function(ctx, args)
     local db, id = ctx.db, ids.parse(args[2])
     local added, deleted = read_state(args, id)

@@ -247,6 +247,7 @@ command.command("ZREM", {
   complexity = "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be "
     .. "removed.",
   summary = "Remove one or more members from a sorted set",
+  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local removed = small.remove(ctx, "z", "zrem", db.zsets, args)
@@ -310,6 +311,7 @@ command.command("ZMSCORE", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set",
   since = "6.2.0", complexity = "O(N) where N is the number of members being requested.",
   summary = "Get the score associated with the given members in a sorted set",
+  listed = true,
   run = function(ctx, args)
     local find, list = members.finder(ctx.db, args[1], ZSET), {}
     for i = 2, #args do
@@ -398,6 +400,7 @@ command.command("ZSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate sorted sets elements and associated scores",
+  listed = true,
   run = function(ctx, args)
     return members.scan(ctx, args, ZSET, "m", score_text)
   end,

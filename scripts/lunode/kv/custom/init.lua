@@ -206,7 +206,8 @@ function M.command(name, options)
     for field, value in pairs(options) do
       own[field] = value
     end
-    own.views, own.short, own.list, own.long = nil, nil, nil, nil -- these forms would bypass the recording
+    -- These forms would bypass the recording.
+    own.views, own.short, own.list, own.long, own.listed = nil, nil, nil, nil, nil
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
     entry.custom = { run = entry.run, replaced = command.built_in(replaced) }
     entry.run, entry.short = entry.run and runner(entry.name, entry.run), nil
