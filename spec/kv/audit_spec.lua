@@ -158,4 +158,16 @@ describe("a logged script", function()
     assert.equal(1, client("EVAL", SCRIPT, "0", "2", "PUBLISH", "news", "hi"))
     node:close()
   end)
+
+  it("gets the replies of release 0.1.0 from MEMORY USAGE and LOLWUT before keys format 4", function()
+    local node = fake_node.new()
+    local client = node:client()
+    node.db.format_4, node.db.use_format_4 = false, function() end
+    for i = 1, 200 do
+      client("HSET", "h", "f" .. i, ("v"):rep(i % 50))
+    end
+    assert.equal(8675, client("EVAL", SCRIPT, "0", "2", "MEMORY", "USAGE", "h"))
+    assert.matches("7.0.15, as lunode 0.1.0 has it", client("EVAL", SCRIPT, "0", "2", "LOLWUT"), 1, true)
+    node:close()
+  end)
 end)

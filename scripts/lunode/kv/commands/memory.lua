@@ -22,18 +22,18 @@ command.command("MEMORY", {
   summary = "A container for memory diagnostics commands",
 })
 
--- The size of `count` elements, from that of the first ones. The largest of these may be an outlier, so it counts once.
-local function extrapolate(sizes, count)
-  local sum, largest = 0, 0
+-- The size of `count` elements, from the mean of the first ones. A script can store the result, so it must stay the
+-- same as in earlier releases.
+local function by_mean(sizes, count)
+  local sum = 0
   for _, size in ipairs(sizes) do
-    sum, largest = sum + size, math.max(largest, size)
+    sum = sum + size
   end
-  local typical = #sizes > 1 and (sum - largest) / (#sizes - 1) or sum
-  return sum + math.floor(math.max(count - #sizes, 0) * typical)
+  return sum * math.max(count, #sizes) // math.max(#sizes, 1)
 end
 
 -- As of `elements`; several lie in a row. The list is not opened, because that would count as a use of it.
-local function list_elements(db, value, samples)
+local function list_elements(db, value, samples, extrapolate)
   local home, version, count, more = keys.collection(value)
   local c, sizes = { prefix = keys.element_prefix(home, version), count = count, more = more }, {}
   for i, element in ipairs(list.range(db, c, 0, (samples > 0 and math.min(samples, count) or count) - 1)) do
@@ -43,10 +43,10 @@ local function list_elements(db, value, samples)
 end
 
 -- The rows of a collection's elements: from the first few, what all of them take.
-local function elements(db, value, samples)
+local function elements(db, value, samples, extrapolate)
   local home, version, count = keys.collection(value)
   if keys.type(value) == keys.LIST then
-    return list_elements(db, value, samples)
+    return list_elements(db, value, samples, extrapolate)
   elseif keys.type(value) == keys.STRING then
     return math.min(count * keys.STRING_CHUNK, keys.string_length(value))
   end
@@ -65,10 +65,11 @@ end
 ---@param db lunode.kv.db
 ---@param row string    its row, and what that says
 ---@param value string
----@param samples? integer  elements that are looked at; 0: all (default 5)
+---@param samples integer  elements that are looked at; 0: all
+---@param extrapolate fun(sizes: integer[], count: integer): integer  the size of all elements, from the samples
 ---@return integer bytes
-function M.size(db, row, value, samples)
-  return #row + #value + (keys.is_collection(value) and elements(db, value, samples or SAMPLES) or 0)
+function M.size(db, row, value, samples, extrapolate)
+  return #row + #value + (keys.is_collection(value) and elements(db, value, samples, extrapolate) or 0)
 end
 
 command.command("MEMORY|USAGE", {
@@ -86,7 +87,7 @@ command.command("MEMORY|USAGE", {
       end
     end
     local row, value = ctx.db:find(key)
-    return value and M.size(ctx.db, row, value, samples)
+    return value and M.size(ctx.db, row, value, samples, by_mean)
   end,
 })
 

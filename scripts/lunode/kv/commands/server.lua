@@ -214,7 +214,7 @@ command.command("LOLWUT", {
       lines[row] = (table.concat(cells):gsub(" +$", ""))
     end
     local name = ctx:is_logged() and "lunode" or "lunode " .. version -- members can have different versions
-    return resp.verbatim(("%s\nRedis ver. %s, as %s has it\n"):format(table.concat(lines, "\n"),
-      ctx:is_7_4() and info.REDIS_VERSION or "7.0.15", name))
+    local signature = ctx:is_7_4() and ("%s, as %s"):format(info.REDIS_VERSION, name) or "7.0.15, as lunode 0.1.0"
+    return resp.verbatim(("%s\nRedis ver. %s has it\n"):format(table.concat(lines, "\n"), signature))
   end,
 })

@@ -58,6 +58,16 @@ function methods:note(row, bytes)
   self.large[row], self.unswept[row] = large, nil
 end
 
+-- The size of `count` elements, from that of the first ones. The largest of these may be an outlier, so it counts once.
+local function extrapolate(sizes, count)
+  local sum, largest = 0, 0
+  for _, size in ipairs(sizes) do
+    sum, largest = sum + size, math.max(largest, size)
+  end
+  local typical = #sizes > 1 and (sum - largest) / (#sizes - 1) or sum
+  return sum + math.floor(math.max(count - #sizes, 0) * typical)
+end
+
 ---The size of a key of the selected database.
 ---@param row string
 ---@param value string
@@ -65,7 +75,7 @@ end
 function methods:measure(row, value)
   local db, bytes = self.db, #row + #value
   if keys.is_collection(value) then
-    bytes = memory.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS)
+    bytes = memory.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS, extrapolate)
   end
   if bytes > self.threshold or self.large[row] then
     self:note(row, bytes)
