@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(lunode VERSION 0.2.0 LANGUAGES C CXX DESCRIPTION "The Lua-scriptable network node")
+project(lunode VERSION 0.2.0 LANGUAGES C DESCRIPTION "The Lua-scriptable network node")
 
 option(LUNODE_WERROR "Treat warnings as errors" OFF)
 option(LUNODE_SANITIZE "Build with ASan and UBSan" OFF)
@@ -56,7 +56,7 @@ require_archive(LUA51_BITOP_LIBRARY BITOP51 liblua5.1-bitop.a)
 require_module(MPACK mpack)
 require_module(XXHASH libxxhash)
 require_module(OPENSSL libssl)
-require_module(SIMDJSON simdjson>=3)
+require_module(JSON yyjson>=0.10 yajl)
 require_module(ZLIB zlib)
 require_module(EDIT libedit)
 require_module(SODIUM libsodium)
@@ -102,8 +102,7 @@ endif()
 
 add_library(lunode_options INTERFACE)
 target_compile_definitions(lunode_options INTERFACE _GNU_SOURCE)
-target_compile_options(lunode_options INTERFACE -Wall -Wextra -Wconversion -Wshadow
-                                                $<$<COMPILE_LANGUAGE:C>:-Wstrict-prototypes>
+target_compile_options(lunode_options INTERFACE -Wall -Wextra -Wconversion -Wshadow -Wstrict-prototypes
                                                 $<$<BOOL:${LUNODE_WERROR}>:-Werror>)
 if(LUNODE_TSAN)
   set(SANITIZERS -fsanitize=thread -fno-omit-frame-pointer)
@@ -351,6 +350,7 @@ set(BINDING_SOURCES
     bindings/hll.c
     bindings/http_parser.c
     bindings/json.c
+    bindings/json_reader.c
     bindings/lcs.c
     bindings/limit.c
     bindings/log.c
@@ -430,11 +430,9 @@ add_custom_command(
 add_custom_target(script_object DEPENDS ${SCRIPT_OBJECT})
 set_source_files_properties(${SCRIPT_OBJECT} PROPERTIES EXTERNAL_OBJECT ON GENERATED ON)
 
-# The only C++: a C interface to simdjson. Lua reports errors with longjmp, so it uses no exceptions.
-add_library(lunode_json_reader STATIC bindings/json_reader.cpp)
-target_compile_features(lunode_json_reader PRIVATE cxx_std_17)
-target_compile_options(lunode_json_reader PRIVATE -fno-exceptions)
-target_link_libraries(lunode_json_reader PRIVATE lunode_options PkgConfig::SIMDJSON)
+if("yyjson" IN_LIST JSON_LIBRARIES)
+  set_source_files_properties(bindings/json_reader.c PROPERTIES COMPILE_DEFINITIONS LUNODE_YYJSON)
+endif()
 
 # Lenient parsing would allow request smuggling. Since version 9, llhttp is strict without being asked.
 if(LLHTTP_FOUND)
@@ -448,7 +446,7 @@ endif()
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${LUA_INCLUDE_DIRS})
-target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH lunode_json_reader
+target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::JSON
                       PkgConfig::ZLIB llhttp)
 
 add_executable(lunode bindings/lunode.c)
@@ -476,7 +474,7 @@ add_dependencies(lunode lunode_mac)
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.
 add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_module script_object)
-target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH lunode_json_reader
+target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::JSON
                       PkgConfig::ZLIB llhttp)
 target_include_directories(lunode_module PRIVATE ${LUA_INCLUDE_DIRS})
 set_target_properties(lunode_module PROPERTIES PREFIX "" OUTPUT_NAME lunode

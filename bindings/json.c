@@ -17,7 +17,7 @@
 #define STATE_TYPE "lunode.json.state"
 
 enum {
-    MAX_DEPTH = 100,
+    MAX_DEPTH = LN_JSON_MAX_DEPTH,
     BUFFER_KEPT = 64 << 10,
     LONGEST_SHORT_NUMBER = 64,
     FEW_KEYS = 8, /* that an object can have without an allocation for sorting them */
@@ -29,29 +29,25 @@ static const lua_Integer DEFAULT_MAX_BYTES = 64 << 20;
 struct state {
     struct ln_buffer output;
     const char *indent; /* NULL: the output is one line */
-    struct ln_json_reader *reader;
-    size_t input_size;
+    struct ln_json_reader reader;
     const struct ln_msgpack_types *types; /* the upvalue of every function */
 };
 
 static const char idle_state_key;
 
-static void free_state(struct state *state) {
-    ln_buffer_free(&state->output);
-    ln_json_reader_free(state->reader);
-    *state = (struct state){0};
-}
-
 static int state_gc(lua_State *L) {
-    free_state(lua_touserdata(L, 1));
+    struct state *state = lua_touserdata(L, 1);
+    ln_buffer_free(&state->output);
+    ln_json_reader_free(&state->reader);
     return 0;
 }
 
-/* Keeps the state for the next call, without its memory if the document was large. */
+/* Keeps the state for the next call, with its output buffer unless that is large. */
 static int state_close(lua_State *L) {
     struct state *state = lua_touserdata(L, 1);
-    if (state->input_size > BUFFER_KEPT || ln_buffer_len(&state->output) > BUFFER_KEPT)
-        free_state(state);
+    ln_json_reader_free(&state->reader);
+    if (ln_buffer_len(&state->output) > BUFFER_KEPT)
+        ln_buffer_free(&state->output);
     ln_buffer_truncate(&state->output, 0);
     lua_settop(L, 1);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &idle_state_key);
@@ -120,8 +116,8 @@ static enum surrogate surrogate_at(const char *text) {
 }
 
 /* Returns text, or a copy on the stack in which U+FFFD replaces each escaped surrogate that has no
- * partner, which the parser would reject. The copy has the same length, so the positions in errors
- * stay right. */
+ * partner, which yyjson would reject and yajl would merge with the next escape. The copy has the
+ * same length, so the positions in errors stay right. */
 static const char *replace_lone_surrogates(lua_State *L, const char *text, size_t len) {
     char *copy = NULL;
     const char *escape = NULL;
@@ -425,103 +421,11 @@ static int json_encode(lua_State *L) {
     return 1;
 }
 
-/* ---- decoding. The containers that are open lie on the stack, and above one of objects its key.
- */
+/* ---- decoding */
 
-struct builder {
-    lua_State *L;
-    int depth;
-    lua_Integer counts[MAX_DEPTH + 1]; /* values in the array that is open so deep; -1: an object */
-};
-
-/* Puts the value on top of the stack where it belongs. */
-static void put_value(struct builder *b) {
-    if (b->depth == 0)
-        return;
-    if (b->counts[b->depth] < 0)
-        lua_rawset(b->L, -3);
-    else
-        lua_rawseti(b->L, -2, ++b->counts[b->depth]);
-}
-
-static void on_null(void *arg) {
-    struct builder *b = arg;
-    lua_getiuservalue(b->L, lua_upvalueindex(1), LN_MSGPACK_USER_NULL);
-    put_value(b);
-}
-
-static void on_boolean(void *arg, bool value) {
-    struct builder *b = arg;
-    lua_pushboolean(b->L, value);
-    put_value(b);
-}
-
-static void on_integer(void *arg, int64_t value) {
-    struct builder *b = arg;
-    lua_pushinteger(b->L, value);
-    put_value(b);
-}
-
-static void on_float(void *arg, double value) {
-    struct builder *b = arg;
-    lua_pushnumber(b->L, value);
-    put_value(b);
-}
-
-static void on_string(void *arg, const char *text, size_t len) {
-    struct builder *b = arg;
-    lua_pushlstring(b->L, text, len);
-    put_value(b);
-}
-
-static void on_key(void *arg, const char *text, size_t len) {
-    struct builder *b = arg;
-    lua_pushlstring(b->L, text, len);
-}
-
-static void on_open(void *arg, bool is_object) {
-    struct builder *b = arg;
-    b->counts[++b->depth] = is_object ? -1 : 0;
-    /* A table that grows is rebuilt at each power of two. There is only one outermost value, so it
-     * may waste more. */
-    lua_createtable(b->L, is_object ? 0 : 2, !is_object ? 0 : b->depth == 1 ? 8 : 2);
-}
-
-static void on_close(void *arg) {
-    struct builder *b = arg;
-    /* Without the tag, an object that is emptied would become an array. */
-    if (b->counts[b->depth--] < 0) {
-        lua_getiuservalue(b->L, lua_upvalueindex(1), LN_MSGPACK_USER_MAP);
-        lua_setmetatable(b->L, -2);
-    }
-    put_value(b);
-}
-
-static const struct ln_json_callbacks callbacks = {
-    on_null, on_boolean, on_integer, on_float, on_string, on_key, on_open, on_close,
-};
-
-/* Pushes the failure for the byte at offset, with its line and its position in that line. */
-static int push_error(lua_State *L, enum ln_json_status status, const char *text, size_t len,
-                      size_t offset, int max_depth) {
-    static const char *const reasons[] = {
-        [LN_JSON_NOT_UTF8] = "lexical error: invalid bytes in UTF8 string.",
-        [LN_JSON_TRUNCATED] = "parse error: premature EOF",
-        [LN_JSON_TRAILING] = "parse error: trailing garbage",
-        [LN_JSON_TOO_DEEP] = "more than %d arrays and objects in each other",
-        [LN_JSON_NUMBER_RANGE] = "a number that is too large",
-        [LN_JSON_BAD_NUMBER] = "lexical error: malformed number",
-        [LN_JSON_BAD_LITERAL] = "lexical error: invalid string in json text.",
-        [LN_JSON_BAD_ESCAPE] = "lexical error: invalid escape sequence inside string.",
-        [LN_JSON_CONTROL_CHARACTER] = "lexical error: invalid character inside string.",
-        [LN_JSON_BAD_VALUE] = "lexical error: invalid char in json text.",
-        [LN_JSON_BAD_STRUCTURE] = "parse error: unexpected token",
-    };
-    if (status == LN_JSON_NO_MEMORY)
-        return luaL_error(L, "%s", ln_status_text(-ENOMEM));
-    if (status == LN_JSON_NOT_UTF8)
-        offset = utf8_prefix(text, len);
-    size_t consumed = offset < len ? offset + 1 : len, line = 1, start = 0;
+/* Pushes the failure, with the line and the position in that line of the last byte consumed. */
+static int push_error(lua_State *L, const char *reason, const char *text, size_t consumed) {
+    size_t line = 1, start = 0;
     for (size_t i = 0; i < consumed; i++) {
         if (text[i] == '\n') {
             line++;
@@ -529,8 +433,7 @@ static int push_error(lua_State *L, enum ln_json_status status, const char *text
         }
     }
     struct ln_detail detail;
-    ln_detail_set(&detail, -EPROTO, "%s (line %zu, byte %zu)",
-                  lua_pushfstring(L, reasons[status], max_depth), line, consumed - start);
+    ln_detail_set(&detail, -EPROTO, "%s (line %zu, byte %zu)", reason, line, consumed - start);
     return ln_push_failure(L, -EPROTO, &detail);
 }
 
@@ -556,26 +459,20 @@ static int json_decode(lua_State *L) {
     const char *text = luaL_checklstring(L, 1, &len);
     struct decode_options o = {DEFAULT_MAX_BYTES, MAX_DEPTH};
     check_decode_options(L, 2, &o);
-    if ((size_t)o.max_bytes > LN_JSON_MAX_BYTES)
-        o.max_bytes = (lua_Integer)LN_JSON_MAX_BYTES;
     if (len > (size_t)o.max_bytes) {
         struct ln_detail detail;
         ln_detail_set(&detail, -EMSGSIZE, "%zu bytes, and max_bytes is %lld", len,
                       (long long)o.max_bytes);
         return ln_push_failure(L, -EMSGSIZE, &detail);
     }
-    luaL_checkstack(L, 2 * MAX_DEPTH + LUA_MINSTACK, NULL);
+    size_t valid = utf8_prefix(text, len);
+    if (valid < len)
+        return push_error(L, "lexical error: invalid bytes in UTF8 string.", text, valid + 1);
     text = replace_lone_surrogates(L, text, len);
-    struct state *state = take_state(L);
-    state->input_size = len;
-    int max_depth = (int)o.max_depth;
-    if (!state->reader && !(state->reader = ln_json_reader_new()))
-        return luaL_error(L, "%s", ln_status_text(-ENOMEM));
-    struct builder b = {.L = L};
-    size_t offset = 0;
-    enum ln_json_status status =
-        ln_json_read(state->reader, text, len, max_depth, &callbacks, &b, &offset);
-    return status == LN_JSON_OK ? 1 : push_error(L, status, text, len, offset, max_depth);
+    struct ln_json_reader *reader = &take_state(L)->reader;
+    if (!ln_json_read(L, reader, lua_upvalueindex(1), text, len, (int)o.max_depth))
+        return push_error(L, reader->error, text, reader->consumed);
+    return 1;
 }
 
 /* ---- the module */

@@ -44,10 +44,10 @@ describe("./dev", function()
     assert.same({ 1, "" }, { code, out })
     -- All that a build needs, but cmake, which is "installed" above.
     local packages = assert(tmp.read("dev"):match("\nbuild_packages='([^']*)'")):gsub("%s+", " "):gsub("cmake ", "")
-    local llhttp = assert(err:match " (node%-llhttp)\n$" or err:match " (libllhttp%-dev)\n$", err)
+    local by_release = err:match " (libyajl%-dev node%-llhttp)\n$" or err:match " (libyyjson%-dev libllhttp%-dev)\n$"
     assert.equal(
       "dev: there is no apt-get here; install these Debian packages (or your system's own) by hand, then set "
-        .. ("LUNODE_NO_INSTALL=1: %s %s\n"):format(packages, llhttp),
+        .. ("LUNODE_NO_INSTALL=1: %s %s\n"):format(packages, assert(by_release, err)),
       err
     )
   end)
@@ -55,8 +55,8 @@ describe("./dev", function()
   it("names only the missing programs on a system without dpkg", function()
     os.remove(bin .. "/dpkg-query")
     program("cmake", "exit 1")
-    assert.same({ 1, "", "dev: install these programs with your system's package manager: cc c++ ninja pkg-config\n" },
-      { process.run { "./dev", "build", env = { PATH = bin, LUNODE_NO_INSTALL = false, CC = false, CXX = false } } })
+    assert.same({ 1, "", "dev: install these programs with your system's package manager: cc ninja pkg-config\n" },
+      { process.run { "./dev", "build", env = { PATH = bin, LUNODE_NO_INSTALL = false, CC = false } } })
   end)
 
   it("names all missing libraries at once", function()

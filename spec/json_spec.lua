@@ -5,6 +5,9 @@ local misuse = require "spec.support.misuse"
 local msgpack = require "lunode.msgpack"
 local prng = require "spec.support.prng"
 
+-- The two parser libraries word their syntax errors differently.
+local YAJL = select(2, json.decode "1 2"):find "trailing garbage" ~= nil
+
 local function same_again(text)
   local value, err = json.decode(text)
   assert.is_nil(err)
@@ -135,17 +138,39 @@ describe("json", function()
     for text, message in pairs {
       ["[1, 2"] = "premature EOF (line 1, byte 5)", ['["a'] = "premature EOF (line 1, byte 3)",
       ["[[1]"] = "premature EOF (line 1, byte 4)", ['{"a":'] = "premature EOF (line 1, byte 5)",
-      ["1,2"] = "trailing garbage (line 1, byte 2)", ["1] [2"] = "trailing garbage (line 1, byte 2)",
-      ["] [1"] = "unexpected token (line 1, byte 1)", ["[1 2]"] = "unexpected token (line 1, byte 4)",
-      ['{"a" 1}'] = "unexpected token (line 1, byte 6)", ["[1,]"] = "unexpected token (line 1, byte 4)",
-      ["[truer]"] = "in json text. (line 1, byte 2)", ["[nul]"] = "in json text. (line 1, byte 2)",
-      ["[1.]"] = "malformed number (line 1, byte 2)", ["-Infinity"] = "malformed number (line 1, byte 1)",
-      ['{"\\q":1}'] = "escape sequence inside string. (line 1, byte 2)",
-      ['[\t"\\"\t"]'] = "invalid character inside string. (line 1, byte 6)",
-      ['"a\xff"'] = "UTF8 string. (line 1, byte 3)",
+      [""] = "premature EOF (line 1, byte 0)", ['"a\xff"'] = "UTF8 string. (line 1, byte 3)",
+      ["[1e400,1]"] = "too large (line 1, byte 6)", [("["):rep(200)] = "in each other (line 1, byte 101)",
+      ['["a\nb"]'] = "string" .. (YAJL and "." or "") .. " (line 1, byte 3)",
     } do
       assert.equal("EPROTO", refused(message, text))
     end
+    for text, messages in pairs { -- yajl's, then yyjson's
+      ["1,2"] = { "trailing garbage (line 1, byte 2)", "after document (line 1, byte 2)" },
+      ["1] [2"] = { "trailing garbage (line 1, byte 2)", "after document (line 1, byte 2)" },
+      ["] [1"] = { "in JSON text (line 1, byte 1)", "root value (line 1, byte 1)" },
+      ["[1 2]"] = { "',' or ']' (line 1, byte 4)", "closing bracket (line 1, byte 4)" },
+      ['{"a" 1}'] = { "by a colon  (line 1, byte 6)", "after object key (line 1, byte 6)" },
+      ["[1,]"] = { "in JSON text (line 1, byte 4)", "comma is not allowed (line 1, byte 3)" },
+      ["[truer]"] = { "in json text. (line 1, byte 6)", "closing bracket (line 1, byte 6)" },
+      ["[nul]"] = { "in json text. (line 1, byte 4)", "such as 'null' (line 1, byte 2)" },
+      ["[1.]"] = { "required after the  (line 1, byte 3)", "(line 1, byte 4)" },
+      ["-Infinity"] = { "required after the  (line 1, byte 1)", "after minus sign (line 1, byte 2)" },
+      ['{"\\q":1}'] = { "before a character w (line 1, byte 3)", "escaped character in string (line 1, byte 4)" },
+      ['[\t"\\"\t"]'] = { "inside string. (line 1, byte 5)", "control character in string (line 1, byte 6)" },
+    } do
+      assert.equal("EPROTO", refused(messages[YAJL and 1 or 2], text))
+    end
+  end)
+
+  it("accepts the same unusual documents with either library", function()
+    assert.same({ 1, 2 }, json.decode "\f[1,\v2]\f")
+    refused("string", '["\f"]')
+    refused("string", '["\v"]')
+    assert.equal("[0.0,0.0,0,1e+19]",
+      json.encode((json.decode "[0e99999999999999999999999,1e-99999999999999999999999,-0,10000000000000000000]")))
+    assert.same({ ["a\0b"] = 2 }, json.decode '{"a\\u0000b":1,"a\\u0000b":2}')
+    assert.same({ '"[{', "\\", "[" }, json.decode('["\\"[{","\\\\","["]', { max_depth = 1 }))
+    assert.same({ {}, {} }, json.decode("[{},[]]", { max_depth = 2 }))
   end)
 
   it("can be used by a finalizer that runs during another call", function()

@@ -1,0 +1,251 @@
+#include "json_reader.h"
+
+#include "decoder.h"
+#include "msgpack_value.h"
+
+#include <errno.h>
+#include <math.h>
+#include <stdio.h>
+#include <string.h>
+
+/* ---- building values. The functions have the signatures of yajl's callbacks: 0 stops parsing. */
+
+/* The open containers are on the stack, each object with its pending key above it. */
+struct builder {
+    lua_State *L;
+    struct ln_json_reader *reader;
+    int types;
+    int depth, max_depth;
+    lua_Integer counts[LN_JSON_MAX_DEPTH + 1]; /* values in each open array; -1 for an object */
+};
+
+static int refuse(struct builder *b, const char *reason) {
+    (void)snprintf(b->reader->error, sizeof b->reader->error, "%s", reason);
+    return 0;
+}
+
+static int refuse_depth(struct builder *b) {
+    return refuse(
+        b, lua_pushfstring(b->L, "more than %d arrays and objects in each other", b->max_depth));
+}
+
+/* Moves the value on top of the stack into the innermost open container. */
+static int put_value(struct builder *b) {
+    if (b->depth == 0)
+        return 1;
+    if (b->counts[b->depth] < 0)
+        lua_rawset(b->L, -3);
+    else
+        lua_rawseti(b->L, -2, ++b->counts[b->depth]);
+    return 1;
+}
+
+static int on_null(void *arg) {
+    struct builder *b = arg;
+    lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_NULL);
+    return put_value(b);
+}
+
+static int on_boolean(void *arg, int value) {
+    struct builder *b = arg;
+    lua_pushboolean(b->L, value);
+    return put_value(b);
+}
+
+/* Lua converts the digits, so a number's type and rounding do not depend on the library. */
+static int on_number(void *arg, const char *text, size_t len) {
+    struct builder *b = arg;
+    char digits[64];
+    if (len < sizeof digits) {
+        memcpy(digits, text, len);
+        digits[len] = '\0';
+        (void)lua_stringtonumber(b->L, digits);
+    } else {
+        (void)lua_stringtonumber(b->L, lua_pushlstring(b->L, text, len));
+        lua_remove(b->L, -2);
+    }
+    if (!isfinite(lua_tonumber(b->L, -1)))
+        return refuse(b, "a number that is too large");
+    return put_value(b);
+}
+
+static int on_key(void *arg, const unsigned char *text, size_t len) {
+    struct builder *b = arg;
+    lua_pushlstring(b->L, (const char *)text, len);
+    return 1;
+}
+
+static int on_string(void *arg, const unsigned char *text, size_t len) {
+    return on_key(arg, text, len) && put_value(arg);
+}
+
+static int open_container(struct builder *b, bool is_object) {
+    if (b->depth == b->max_depth)
+        return refuse_depth(b);
+    b->counts[++b->depth] = is_object ? -1 : 0;
+    /* A table that grows is rebuilt at each power of two. There is only one outermost value, so it
+     * may waste more. */
+    lua_createtable(b->L, is_object ? 0 : 2, !is_object ? 0 : b->depth == 1 ? 8 : 2);
+    return 1;
+}
+
+static int on_end(void *arg) {
+    struct builder *b = arg;
+    /* Without the tag, an object that is emptied would become an array. */
+    if (b->counts[b->depth--] < 0) {
+        lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_MAP);
+        lua_setmetatable(b->L, -2);
+    }
+    return put_value(b);
+}
+
+#ifdef LUNODE_YYJSON
+#include <yyjson.h>
+
+/* yyjson has no depth limit, and would allocate 16 bytes for each bracket before the builder sees
+ * the first. Returns the offset of the first bracket that is too deep, or len. */
+static size_t find_too_deep(const char *text, size_t len, int max_depth) {
+    ptrdiff_t depth = 0;
+    for (size_t i = 0; i < len; i++) {
+        if (text[i] == '"') {
+            for (i++; i < len && text[i] != '"'; i++)
+                if (text[i] == '\\')
+                    i++;
+        } else if (text[i] == ']' || text[i] == '}') {
+            depth--;
+        } else if ((text[i] == '[' || text[i] == '{') && ++depth > max_depth) {
+            return i;
+        }
+    }
+    return len;
+}
+
+/* yajl takes form feeds and vertical tabs as white space. Returns text, or a copy on the stack with
+ * tabs in their place, which are just as invalid inside a string. */
+static const char *replace_rare_spaces(lua_State *L, const char *text, size_t len) {
+    if (!memchr(text, '\f', len) && !memchr(text, '\v', len))
+        return text;
+    char *copy = lua_newuserdatauv(L, len, 0);
+    for (size_t i = 0; i < len; i++)
+        copy[i] = text[i] == '\f' || text[i] == '\v' ? '\t' : text[i];
+    return copy;
+}
+
+static const unsigned char *string_of(yyjson_val *value) {
+    return (const unsigned char *)yyjson_get_str(value);
+}
+
+/* input is the document's copy of the text, into which its numbers point. */
+static int build(struct builder *b, yyjson_val *value, const char *input) {
+    size_t i = 0, count = 0, len = yyjson_get_len(value);
+    yyjson_val *key = NULL, *member = NULL;
+    switch (yyjson_get_type(value)) {
+    case YYJSON_TYPE_NULL:
+        return on_null(b);
+    case YYJSON_TYPE_BOOL:
+        return on_boolean(b, yyjson_get_bool(value));
+    case YYJSON_TYPE_STR:
+        return on_string(b, string_of(value), len);
+    case YYJSON_TYPE_RAW:
+        b->reader->consumed = (size_t)(yyjson_get_raw(value) - input) + len;
+        return on_number(b, yyjson_get_raw(value), len);
+    default:
+        if (!open_container(b, yyjson_is_obj(value)))
+            return 0;
+        yyjson_arr_foreach(value, i, count, member) {
+            if (!build(b, member, input))
+                return 0;
+        }
+        yyjson_obj_foreach(value, i, count, key, member) {
+            if (!on_key(b, string_of(key), yyjson_get_len(key)) || !build(b, member, input))
+                return 0;
+        }
+        return on_end(b);
+    }
+}
+
+static bool parse(struct builder *b, const char *text, size_t len) {
+    b->reader->consumed = find_too_deep(text, len, b->max_depth) + 1;
+    if (b->reader->consumed <= len)
+        return refuse_depth(b);
+    yyjson_read_err error;
+    yyjson_doc *doc = yyjson_read_opts((char *)replace_rare_spaces(b->L, text, len), len,
+                                       YYJSON_READ_NUMBER_AS_RAW, NULL, &error);
+    b->reader->memory = doc;
+    if (doc)
+        return build(b, yyjson_doc_get_root(doc), doc->str_pool);
+    if (error.code == YYJSON_READ_ERROR_MEMORY_ALLOCATION)
+        luaL_error(b->L, "%s", ln_status_text(-ENOMEM));
+    bool truncated = len == 0 || error.code == YYJSON_READ_ERROR_EMPTY_CONTENT ||
+                     error.code == YYJSON_READ_ERROR_UNEXPECTED_END;
+    if (truncated || error.pos >= len)
+        b->reader->consumed = len;
+    else /* an offending line break belongs to the line that it ends */
+        b->reader->consumed = error.pos + (text[error.pos] != '\n');
+    return refuse(b, truncated ? "parse error: premature EOF" : error.msg);
+}
+
+void ln_json_reader_free(struct ln_json_reader *reader) {
+    yyjson_doc_free(reader->memory);
+    *reader = (struct ln_json_reader){0};
+}
+
+#else
+#include <yajl/yajl_parse.h>
+
+static int on_array(void *arg) {
+    return open_container(arg, false);
+}
+
+static int on_object(void *arg) {
+    return open_container(arg, true);
+}
+
+static const yajl_callbacks callbacks = {
+    .yajl_null = on_null,
+    .yajl_boolean = on_boolean,
+    .yajl_number = on_number,
+    .yajl_string = on_string,
+    .yajl_start_map = on_object,
+    .yajl_map_key = on_key,
+    .yajl_end_map = on_end,
+    .yajl_start_array = on_array,
+    .yajl_end_array = on_end,
+};
+
+static bool parse(struct builder *b, const char *text, size_t len) {
+    struct ln_json_reader *reader = b->reader;
+    yajl_handle parser = reader->memory = yajl_alloc(&callbacks, NULL, b);
+    if (!parser)
+        luaL_error(b->L, "%s", ln_status_text(-ENOMEM));
+    (void)yajl_config(parser, yajl_dont_validate_strings, 1); /* the caller has done that */
+    yajl_status status = yajl_parse(parser, (const unsigned char *)text, len);
+    size_t at = status == yajl_status_ok ? len : yajl_get_bytes_consumed(parser);
+    reader->consumed = at < len ? at : len;
+    if (status == yajl_status_ok)
+        status = yajl_complete_parse(parser);
+    if (status == yajl_status_ok) /* yajl overlooks an unterminated string after the value */
+        status = yajl_parse(parser, (const unsigned char *)"\n", 1);
+    if (status != yajl_status_ok && !reader->error[0]) {
+        unsigned char *why = yajl_get_error(parser, 0, NULL, 0);
+        (void)refuse(b, why ? (const char *)why : "malformed");
+        reader->error[strcspn(reader->error, "\n")] = '\0';
+        if (why)
+            yajl_free_error(parser, why);
+    }
+    return status == yajl_status_ok;
+}
+
+void ln_json_reader_free(struct ln_json_reader *reader) {
+    if (reader->memory)
+        yajl_free(reader->memory);
+    *reader = (struct ln_json_reader){0};
+}
+#endif
+
+bool ln_json_read(lua_State *L, struct ln_json_reader *reader, int types, const char *text,
+                  size_t len, int max_depth) {
+    luaL_checkstack(L, 2 * max_depth + LUA_MINSTACK, NULL);
+    struct builder b = {.L = L, .reader = reader, .types = types, .max_depth = max_depth};
+    return parse(&b, text, len);
+}
