@@ -353,7 +353,7 @@ static void after_deletion(struct ln_range_cache *c, struct ln_range_page *page)
 }
 
 void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_row *row) {
-    const char *key = row->klen ? row->key : "";
+    const char *key = row->key;
     struct ln_range_page *page = ln_range_cache_find(cache, key, row->klen, false, NULL);
     bool found;
     if (!page)

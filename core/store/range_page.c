@@ -109,6 +109,13 @@ static size_t slice_size(const struct ln_range_slice *slice, unsigned shared) {
     return size;
 }
 
+static void append_slice(struct ln_range_page *page, const struct ln_range_slice *slice) {
+    for (unsigned i = slice->first; i < slice->end; i++) {
+        struct ln_overlay_row row = ln_range_page_row(slice->page, i);
+        (void)insert(page, page->count, slice->page->range.from, slice->page->shared, &row);
+    }
+}
+
 struct ln_range_page *ln_range_page_new(const struct ln_range *range,
                                         const struct ln_range_slice *slices, size_t count,
                                         size_t spare) {
@@ -128,10 +135,7 @@ struct ln_range_page *ln_range_page_new(const struct ln_range *range,
                                     .from_len = range->from_len,
                                     .to = range->to ? to : NULL,
                                     .to_len = to_len};
-    for (const struct ln_range_slice *s = slices; s < slices + count; s++)
-        for (unsigned i = s->first; i < s->end; i++) {
-            struct ln_overlay_row row = ln_range_page_row(s->page, i);
-            (void)insert(page, page->count, s->page->range.from, s->page->shared, &row);
-        }
+    for (size_t i = 0; i < count; i++)
+        append_slice(page, &slices[i]);
     return page;
 }

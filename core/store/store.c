@@ -514,9 +514,10 @@ uint64_t ln_store_digest(struct ln_store *s) {
 }
 
 /* Before the overlay's write, which may overwrite the memory that the row is borrowed from. */
-static void write_through(struct ln_store *s, const struct ln_overlay_row *row) {
+static void write_through(struct ln_store *s, struct ln_overlay_row row) {
+    row.key = row.klen > 0 ? row.key : "";
     if (s->ranges.bytes > 0)
-        ln_range_cache_write(&s->ranges, row);
+        ln_range_cache_write(&s->ranges, &row);
 }
 
 typedef int put_fn(struct ln_overlay *o, uint64_t hash, const void *key, size_t klen,
@@ -536,7 +537,7 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
         ln_gaps_remove_key(&s->gaps, key, klen);
     ln_row_cache_fetch_slot(s->cache, hash); /* it comes while the overlay has work */
     uint64_t digest = next_digest(s, PUT, key, klen, value, vlen);
-    write_through(s, &(struct ln_overlay_row){key, klen, value, vlen, false});
+    write_through(s, (struct ln_overlay_row){key, klen, value, vlen, false});
     rc = fn(&s->active->rows, hash, key, klen, value, vlen);
     if (rc != LN_OK)
         ln_range_cache_forget_key(&s->ranges, key, klen);
@@ -570,7 +571,7 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
     uint64_t digest = next_digest(s, DELETE, key, klen, "", 0);
     if (++s->deletions % PROBE_INTERVAL == 0)
         ln_store_probe_gap(s, key, klen); /* first: the key may be borrowed from the overlay */
-    write_through(s, &(struct ln_overlay_row){key, klen, "", 0, true});
+    write_through(s, (struct ln_overlay_row){key, klen, "", 0, true});
     rc = ln_overlay_delete_hashed(&s->active->rows, hash, key, klen);
     if (rc == LN_OK)
         ln_row_cache_drop(s->cache, hash, key, klen);
