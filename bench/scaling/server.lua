@@ -1,4 +1,5 @@
 -- A server under measurement, lunode or redis-server: its process, a connection, its CPU time and its memory.
+local connections = require "bench.scaling.connection"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local redis = require "lunode.redis"
@@ -16,7 +17,7 @@ local PIPELINE = 100 -- commands
 ---@field port integer
 ---@field words string[]  its command line
 ---@field process lunode.test.process
----@field client lunode.redis.client
+---@field client bench.scaling.connection
 ---@field threads string[]  their directories in /proc
 local methods = {}
 local metatable = { __index = methods, __name = "bench.scaling.server" }
@@ -28,7 +29,7 @@ local function launch(self)
     local probe <close> = redis.connect("127.0.0.1:" .. self.port, { timeout = 1 })
     return probe:call "PING" == "PONG"
   end, TIMEOUT, self.name .. " to start")
-  self.client = redis.connect("127.0.0.1:" .. self.port, { timeout = TIMEOUT })
+  self.client = connections.open(self.port)
 end
 
 ---Starts a server with an empty directory. Both kinds sync their log every second.
@@ -123,7 +124,7 @@ function methods:run(commands)
   local all = {}
   for first = 1, #commands, PIPELINE do
     local part = table.move(commands, first, math.min(first + PIPELINE - 1, #commands), 1, {})
-    for i, reply in ipairs(assert(self.client:pipeline(part))) do
+    for i, reply in ipairs(self.client:pipeline(part)) do
       if type(reply) == "table" and reply.err then
         error(("%s: %s: %s"):format(self.name, table.concat(part[i], " "):sub(1, 80), reply.err), 0)
       end
