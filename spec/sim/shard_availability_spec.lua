@@ -129,6 +129,20 @@ describe("when another group's leader freezes", function()
     assert_received(sent, messages)
   end)
 
+  sim_it("a write that got UNKNOWN does not overwrite a later one when it resumes", { seeds = 1, full = 20 },
+    function(world)
+      local moving = kit.start(world, { g1 = 3, g2 = 1 })
+      local leader, client = moving.groups.g1:leader(), session.open(world, at "g2-1")
+      client:call { "SET", KEY, "first" }
+      client:send { "SET", KEY, "old" }
+      world:pause(leader)
+      assert.matches("^UNKNOWN", client:reply().err)
+      assert.same(OK, client:call { "SET", KEY, "new" })
+      world:resume(leader)
+      world:run(2)
+      assert.equal("new", client:call { "GET", KEY })
+    end)
+
   for _, frozen in ipairs { "g1", "g2" } do
     sim_it(("a handover from g1 to g2 ends within seconds (%s)"):format(frozen), { seeds = 1, full = 20 },
       function(world)

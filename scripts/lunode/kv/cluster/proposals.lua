@@ -182,9 +182,24 @@ local function propose(self, payload, previous, frees)
   return true
 end
 
+-- Whether another group's node has sent one of its commands, and has closed the link since. That node has reported
+-- UNKNOWN to its client and continued with the new leader, so the command would overwrite the client's later writes.
+local function is_abandoned(proposal)
+  for _, request in ipairs(proposal.requests) do
+    if request.session and request.session.is_node and request.session.closed then
+      return true
+    end
+  end
+  return false
+end
+
 -- Sends the next proposal. False: not now.
 local function send_next(self)
-  local proposal = self.list[self.sent + 1]
+  local proposal, core = self.list[self.sent + 1], self.driver.core
+  if core and core.role ~= "leader" and is_abandoned(proposal) then
+    proposal.refusal, self.flows = errors.DOWN, false
+    return false
+  end
   local last = in_flight(self) > 0 and self.list[self.sent].number or 0
   local left, err, code = propose(self, proposal.payload, last, proposal.frees)
   if left then
