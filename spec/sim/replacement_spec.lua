@@ -160,6 +160,10 @@ describe("a second cluster with the name of a group", function()
     await_slot(copy, BOB)
     assert.is_nil(node_of(g2).groups.ownership.served[tonumber(BOB)])
     assert.equal("b", ask(g1, "GET", "bob"))
+    local dbsize, flushall = ask(g2, "DBSIZE"), ask(g2, "FLUSHALL")
+    assert.equal(1, node_of(g2).db.keys)
+    assert.matches("^CLUSTERDOWN another cluster has replaced this one", dbsize.err)
+    assert.same(dbsize, flushall)
     for _, name in ipairs(store.etcd.nodes) do
       world:kill(name)
     end

@@ -11,6 +11,7 @@ local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local ownerships = require "lunode.groups.ownership"
+local place = require "lunode.groups.place"
 local resp = require "lunode.resp"
 local slot = require "lunode.slot"
 local sorted = require "lunode.sorted"
@@ -119,6 +120,9 @@ end
 ---@param way lunode.kv.way
 ---@param call lunode.kv.group_call
 function M.begin(router, way, call)
+  if router.groups.is_replaced then -- its rows are no longer the group's: they must be neither counted nor flushed
+    return router:finish(call, resp.encode(resp.error("CLUSTERDOWN " .. place.REPLACED:format(router.groups.name))))
+  end
   call.asked = call.asked or {}
   for _, name in ipairs(router.groups.holders) do
     call.asked[name] = true
