@@ -52,6 +52,17 @@ describe("a blocking pop over several groups", function()
     end
   end)
 
+  sim_it("is served although an earlier client waits for another type", { seeds = 1 }, function(world)
+    local _, first, pusher, open = start(world)
+    local second = open(1)
+    block(world, first, { "BZPOPMIN", HIGH, LOW, "0" })
+    block(world, second, { "BLPOP", HIGH, LOW, "0.5" })
+    pusher:call { "RPUSH", HIGH, "a" }
+    assert.same({ HIGH, "a" }, second:reply())
+    pusher:call { "ZADD", HIGH, "1", "b" }
+    assert.same({ HIGH, "b", "1" }, first:reply())
+  end)
+
   sim_it("keeps waiting through a move and a failover, until CLIENT UNBLOCK", { seeds = 1 }, function(world)
     local moving, client, _, open = start(world, { g1 = 1, g2 = 3 })
     local other = open(1)

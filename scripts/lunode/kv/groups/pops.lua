@@ -166,14 +166,27 @@ function look(self, pop, confirms)
   end
 end
 
----A key may have elements: the client that has waited longest looks.
+-- For lists and for sorted sets, the client that has waited longest for a key.
+local function heads_of(self, key)
+  local heads, has_head = {}, {}
+  for _, pop in ipairs(self.queues[key] or {}) do
+    local wanted = M.TYPES[pop.call.entry.name]
+    if not has_head[wanted] then
+      heads[#heads + 1], has_head[wanted] = pop, true
+    end
+  end
+  return heads
+end
+
+---A key may have elements: the clients that have waited longest look.
 ---@param key string
 function methods:wake(key)
-  local pop = self.queues[key] and self.queues[key][1]
-  if pop and pop.state == "sleeping" then
-    look(self, pop)
-  elseif pop then
-    pop.is_woken = true
+  for _, pop in ipairs(heads_of(self, key)) do
+    if pop.state == "sleeping" then
+      look(self, pop)
+    else
+      pop.is_woken = true
+    end
   end
 end
 
@@ -214,8 +227,9 @@ function methods:tick()
   end
   self.poll_at = loop.now() + POLL
   for _, key in ipairs(sorted.keys(self.queues)) do
-    for i, pop in ipairs(self.queues[key] or {}) do
-      if pop.state == "sleeping" and (i == 1 or is_gone(pop)) then
+    local heads = heads_of(self, key)
+    for _, pop in ipairs(self.queues[key] or {}) do
+      if pop.state == "sleeping" and (pop == heads[1] or pop == heads[2] or is_gone(pop)) then
         look(self, pop)
       end
     end
