@@ -25,7 +25,8 @@ time that the backup does not cover is refused; `lunode check BACKUP` prints the
 When run as root, the command makes DATA belong to the first non-root owner of DATA itself, its parent, or BACKUP.
 
 To restore a cluster, start the first member with a --cluster-init that lists only that member. It bootstraps a cluster
-from DATA, and the other members use --join with empty directories.
+from DATA, and the other members use --join with empty directories. From the output of `lunode cluster backup OUT`,
+restore each OUT/GROUP in this way.
 
 options:
   --to MOMENT  "2026-12-18 14:03", optionally with seconds and a fraction, in this machine's time zone or followed by Z,
@@ -53,6 +54,16 @@ local function describe(target)
   return ("the data is as of %s%s"):format(readable.time(target.time), written)
 end
 
+-- Explains the mistake if a directory that is no backup holds backups, as the output of `lunode cluster backup` does.
+local function of_several_groups(dir)
+  local names = {}
+  for name in (files.shell("LC_ALL=C ls -- " .. files.quote(dir) .. " 2>/dev/null") or ""):gmatch "[^\n]+" do
+    names[#names + 1] = files.exists(("%s/%s/FORMAT"):format(dir, name)) and name or nil
+  end
+  return names[1] and ("%s is not a backup itself. If it holds one backup for each group (%s), restore each into its "
+    .. "own directory, as in `lunode restore %s/%s DATA`"):format(dir, table.concat(names, ", "), dir, names[1])
+end
+
 local function run(from, to, on_interrupt, given)
   to = to or "./data"
   local moment, target, err
@@ -65,7 +76,8 @@ local function run(from, to, on_interrupt, given)
   if moment or history.is_one(from) then
     target, err = history.find(from, moment)
   else
-    err = select(2, store.inspect(from))
+    local _, why, code = store.inspect(from)
+    err = code == "EFOREIGN" and of_several_groups(from) or why
   end
   if err then
     return fail(err)
