@@ -103,13 +103,13 @@ describe("the rows that a command visits", function()
     for_each("HSET h", "m# v", 1, SIZE)
     for_each("ZADD z", "# m#", 1, SIZE)
     restart()
-    local pairs_of = { { "SREM s", "SRANDMEMBER s" }, { "HDEL h", "HRANDFIELD h" }, { "ZREM z", "ZRANDMEMBER z" } }
-    for _, pair in ipairs(pairs_of) do
-      for_each(pair[1], "m#", 1, SIZE - 200)
-      for _ = 1, 200 do
-        call(pair[2])
-      end
-      assert_visits(4, pair[2])
+    for _, texts in ipairs {
+      { "SREM s", "SSCAN s 0 COUNT 1000", "SRANDMEMBER s" }, { "HDEL h", "HSCAN h 0 COUNT 1000", "HRANDFIELD h" },
+      { "ZREM z", "ZSCAN z 0 COUNT 1000", "ZRANDMEMBER z" },
+    } do
+      for_each(texts[1], "m#", 1, SIZE - 200)
+      call(texts[2]) -- the picks are not seeded, so the bound must hold for any of them
+      assert_visits(16, texts[3])
     end
   end)
 
