@@ -317,6 +317,21 @@ describe("lunode import is complete, or it fails:", function()
     assert.same({ "of database 0", "1" }, target:call("MGET", "a", "{a}n"))
   end)
 
+  it("it brings strings that are longer than a cluster's log entry", function()
+    local node = groups.start(1).nodes[1]
+    local target = redis.connect(node.host, node.port)
+    wait.till(function()
+      return target:call "DBSIZE" == 0
+    end)
+    local long = ("0123456"):rep((17 << 20) // 7)
+    source:call("SET", "dumped", long, "EX", 1000)
+    local import = until_following(start_import(server, node, "--verify"))
+    source:call("SET", "replicated", long, "EX", 1000)
+    import:kill "INT"
+    succeeds(import)
+    assert.same({ #long, #long }, target:pipeline { { "STRLEN", "dumped" }, { "STRLEN", "replicated" } })
+  end)
+
   it("it takes all shards of a Redis Cluster, unless keys move between them", function()
     local servers, node = redis_cluster.start(2), lunode.kv()
     local first, second = servers[1]:client(), servers[2]:client()

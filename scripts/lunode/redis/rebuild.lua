@@ -5,6 +5,7 @@ local id_text = require("lunode.stream").text
 local M = {}
 
 local MOST, MOST_BYTES = 1000, 1 << 20 -- of a command: words, and about how many bytes
+local MAX_STRING_PART = 4 << 20 -- bytes; a cluster's log takes no command above 16 MiB
 
 local MAKES = { list = "RPUSH", set = "SADD", hash = "HSET", zset = "ZADD" }
 
@@ -95,17 +96,32 @@ local function add_stream(commands, key, value)
   commands[#commands + 1] = words
 end
 
+---The commands that set a string of any length.
+---@param key string
+---@param text string
+---@param ... string|integer|nil  options of SET
+---@return (string|integer)[][]
+function M.string(key, text, ...)
+  local commands = { { "SET", key, #text > MAX_STRING_PART and text:sub(1, MAX_STRING_PART) or text, ... } }
+  for offset = MAX_STRING_PART, #text - 1, MAX_STRING_PART do
+    commands[#commands + 1] = { "APPEND", key, text:sub(offset + 1, offset + MAX_STRING_PART) }
+  end
+  return commands
+end
+
 ---The expiry times of a hash's fields are left to the caller.
 ---@param key string  there is none of that name
 ---@param expiry integer?  milliseconds since the epoch
 ---@param value lunode.redis.value
 ---@return (string|integer)[][]
 function M.commands(key, expiry, value)
-  if value.type == "string" then
+  if value.type == "string" and #value.text <= MAX_STRING_PART then
     return { { "SET", key, value.text, expiry and "PXAT", expiry } }
   end
   local commands = {}
-  if value.type == "stream" then
+  if value.type == "string" then
+    commands = M.string(key, value.text)
+  elseif value.type == "stream" then
     add_stream(commands, key, value)
   else
     add_items(commands, value.type, key, value.items)

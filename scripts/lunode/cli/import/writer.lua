@@ -119,26 +119,32 @@ for _, rules in ipairs { require "lunode.cli.import.hash_rules", (require "lunod
   end
 end
 
+local function set_string(writer, database, ...)
+  for _, command in ipairs(rebuild.string(...)) do
+    writer.target:add(database, command)
+  end
+end
+
 function RULES.SET(writer, database, command)
   local key, time, i = command[2], nil, 4
   while command[i] do
     local option = command[i]:upper()
     if option == "KEEPTTL" then
-      return { "SET", key, command[3], option }
+      return set_string(writer, database, key, command[3], option)
     elseif UNITS[option] then
       time = absolute(writer, option, command[i + 1])
     end
     i = i + (option:find "^IF" and 2 or 1)
   end
   time = writer.expiries:set(database, key, time)
-  return { "SET", key, command[3], time and "PXAT", time }
+  set_string(writer, database, key, command[3], time and "PXAT", time)
 end
 
 function RULES.MSETEX(writer, database, command)
   local last = 2 + 2 * assert(math.tointeger(command[2]))
   for i = 3, last, 2 do
     local set = table.move(command, last + 1, #command, 4, { "SET", command[i], command[i + 1] })
-    writer.target:add(database, RULES.SET(writer, database, set))
+    RULES.SET(writer, database, set)
   end
 end
 
