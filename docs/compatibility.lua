@@ -149,7 +149,7 @@ local GENERAL = [[
   `INFO keyspace` has no `subexpiry`.
 - **Eviction.** Values lie on disk, memory holds caches. `maxmemory` bounds what the keys take on disk, about, where
   `maxmemory-policy` lets some go; with `noeviction`, the default, it bounds nothing. The `lfu` policies go by the last
-  use, as `lru`. In a cluster the leader chooses, by what it was asked itself.
+  use, as `lru`. In a cluster the leader chooses, and takes the reads on other members into account.
 - **Transactions** are one command in the log. At 512 MiB of queued commands the connection is closed; in a cluster an
   entry has 16 MiB at most.
 - **WATCH** looks at what commands may change by their keys: a command that names a key to write it, and does change

@@ -4,7 +4,7 @@
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local kit = require "spec.sim.kv_kit"
 
-local TOO_FAR = "^ERR the offset is too far behind the string's end"
+local TOO_FAR = "^ERR the offset is too far past the string's end"
 
 describe("a command with an offset far behind the string's end", function()
   sim_it("is refused by a cluster, alone and in a transaction", { seeds = 1 }, function(world)

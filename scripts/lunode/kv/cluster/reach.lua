@@ -7,7 +7,8 @@ local M = {}
 
 local LONGEST = 16 << 20 -- bytes that a command may add: as many as one can bring
 
-local TOO_FAR = resp.error "ERR the offset is too far behind the string's end: one command adds 16 MiB at most"
+local TOO_FAR = resp.error("ERR the offset is too far past the string's end: in a cluster, one command can add at most "
+  .. "16 MiB; extend the string in several steps")
 
 local function bits_to_bytes(offset, width)
   return offset and offset >= 0 and offset < 1 << 32 and (offset + width + 7) // 8 or 0
