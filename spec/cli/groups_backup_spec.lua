@@ -7,6 +7,8 @@ local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local redis = require "lunode.redis"
 local task = require "lunode.task"
+local tcp_client = require "lunode.tcp_client"
+local tcp_server = require "lunode.tcp_server"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -37,6 +39,25 @@ local function start(server, group, dir)
     "--cross-slot", "yes" }
 end
 
+-- Forwards connections to a port, and calls `inspect` with the bytes before it forwards them.
+local function start_proxy(port, inspect)
+  local back = {
+    on_read = function(conn, bytes)
+      inspect(bytes)
+      conn.data:write(bytes)
+    end,
+    on_end = function(conn) conn:close() end,
+    on_close = function(conn) conn.data:close() end,
+  }
+  return assert(tcp_server.listen("127.0.0.1", 0, {
+    on_read = back.on_read, on_end = back.on_end, on_close = back.on_close,
+    on_connect = function(conn)
+      conn.data = tcp_client.connect("127.0.0.1", port, back)
+      conn.data.data = conn
+    end,
+  }))
+end
+
 describe("lunode cluster backup", function()
   it("writes every group's data through one node, and overwrites nothing", function()
     local nodes, out = groups.start(2).nodes, tmp.dir() .. "/out"
@@ -53,6 +74,28 @@ describe("lunode cluster backup", function()
     assert.same({ 1, "one backup for each group (g1, g2)" }, { code, output:match "one backup for each group %b()" })
     code, output = cluster(nodes[2], "backup", out)
     assert.same({ 1, "is not empty" }, { code, output:match "is not empty" })
+  end)
+
+  it("leaves nothing after SIGINT, and does not block the next backup", function()
+    local node, out = groups.start(2).nodes[1], tmp.dir() .. "/out"
+    local client <close> = redis.connect("127.0.0.1:" .. node.port, { timeout = 60 })
+    wait.till(function()
+      return select(2, pcall(client.call, client, "MSET", "alice", "a", "bob", "b")) == "OK"
+    end, 60)
+    local child, was_signalled
+    local proxy = start_proxy(node.port, function(bytes) -- several round trips remain after this request
+      if bytes:find "SNAPSHOT" and not was_signalled then
+        was_signalled = true
+        child:kill "INT"
+      end
+    end)
+    child = process.start { lunode.bin, "cluster", "backup", out, "--node", ("%s:%d"):format(proxy:sock()) }
+    local code = child:wait(120)
+    proxy:close()
+    assert.same({ 130, "no backup was made: interrupted" }, { code, child:stderr():match "no backup was made: %a+" })
+    local output
+    code, output = cluster(node, "backup", out)
+    assert.equal(0, code, output)
   end)
 
   full_it("keeps a bank's total during transfers and a move, and is restored with an empty etcd", function()

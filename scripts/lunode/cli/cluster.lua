@@ -400,7 +400,7 @@ end
 
 local function run(names, given)
   local signals = {}
-  for _, name in ipairs { "INT", "TERM" } do
+  for _, name in ipairs(names[1] == "backup" and {} or { "INT", "TERM" }) do -- a backup cleans up first
     signals[#signals + 1] = loop.signal(name, function()
       os.exit(files.EXIT_INTERRUPTED)
     end)

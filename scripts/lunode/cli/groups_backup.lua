@@ -198,9 +198,30 @@ end
 ---@param timeout number
 ---@return integer code
 function M.run(out, ask, timeout)
-  local started = loop.now()
-  local jobs, name = M.make(out, ask, timeout)
-  if not jobs then
+  local started, is_interrupted, signals = loop.now(), false, {}
+  local function restore_signals()
+    for _, signal in ipairs(signals) do
+      signal:close()
+    end
+    signals = {}
+  end
+  for i, name in ipairs { "INT", "TERM" } do
+    signals[i] = loop.signal(name, function()
+      is_interrupted = true
+      restore_signals() -- a second signal ends the process, in case a node does not answer
+    end)
+  end
+  -- An interrupted backup fails like any other: it removes its files, and lets the groups drop their snapshots.
+  local jobs, name = M.make(out, function(...)
+    if is_interrupted and select(3, ...) ~= "CLOSE" then
+      return nil, "interrupted"
+    end
+    return ask(...)
+  end, timeout)
+  restore_signals()
+  if not jobs and is_interrupted then
+    return files.complain("no backup was made: interrupted", files.EXIT_INTERRUPTED)
+  elseif not jobs then
     return files.complain("no backup was made: " .. files.without_option(name))
   end
   for _, job in ipairs(jobs) do
