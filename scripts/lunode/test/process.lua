@@ -47,7 +47,7 @@ local function command(options, dir)
   if options.stdin then
     stdin = tmp.write(dir .. "/in", options.stdin)
   end
-  return ("echo $$ >%s && cd %s && exec setsid setpriv --pdeathsig KILL %s <%s >%s 2>%s"):format(
+  local script = ("echo $$ >%s && cd %s && exec %s <%s >%s 2>%s"):format(
     tmp.quote(dir .. "/pid"),
     tmp.quote(options.cwd or "."),
     table.concat(words, " "),
@@ -55,6 +55,8 @@ local function command(options, dir)
     tmp.quote(dir .. "/out"),
     tmp.quote(dir .. "/err")
   )
+  -- The pid is written last, so a process that counts as started never outlives its runner.
+  return "exec setsid setpriv --pdeathsig KILL sh -c " .. tmp.quote(script)
 end
 
 ---@param options table  words; env, cwd, stdin as above
