@@ -12,6 +12,7 @@ local M = {}
 local END = 0xFF
 local MAX_ITEMS = 1 << 28 -- of a list, whose slots then take 4 GiB
 
+---@return any  never returns
 local function malformed(what)
   error(("it is corrupt: a %s is malformed"):format(what), 0)
 end
