@@ -60,7 +60,7 @@ static void look(struct ln_log *log, int rc) {
         ln_log_cursor_open(log, 1, 2, &c);
         assert_int_equal(ln_log_cursor_next(&c, &e), status);
         ln_log_cursor_close(&c);
-        assert_non_null(strstr(ln_log_detail(log), "has ended"));
+        assert_non_null(strstr(ln_log_detail(log), "the log is closed"));
     }
 }
 

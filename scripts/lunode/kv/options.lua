@@ -114,7 +114,7 @@ end
 local function cluster_fault(options)
   local given = options.cluster
   if not given then
-    return options.id and "kv.start: id applies only to a cluster member; also give cluster = { listen = …, init = … }"
+    return options.id and "kv.start: id applies only to cluster members; also give cluster = { listen = …, init = … }"
   elseif not options.id then
     return "kv.start: a member of a cluster needs an id"
   end
