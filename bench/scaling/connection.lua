@@ -1,5 +1,5 @@
--- Sends pipelines, and decodes their replies once all have arrived. lunode.redis decodes an array again whenever a
--- part of it arrives, which takes too long for a million elements.
+-- Sends pipelines, and decodes their replies once all have arrived, so that the client does little while a server
+-- is measured.
 local resp = require "lunode.resp"
 local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"

@@ -51,16 +51,15 @@ local function is_error(value)
   return type(value) == "table" and value.err
 end
 
--- A long string says how long it is, so that it is not looked at again before it is there.
+-- Decodes a reply only once it is complete. Until then `split` gives its minimum size, so that a large one is not
+-- scanned again at each read.
 local function take_reply(bytes, position)
-  local value, next_position = resp.decode(bytes, position)
-  if value ~= nil then
-    return { value }, next_position -- in a table: null and false are replies, too
-  elseif type(next_position) == "string" then
-    return nil, next_position
+  local reply, size_or_error = resp.split(bytes, position)
+  if not reply then
+    return nil, size_or_error
   end
-  local length, start = bytes:match("^%$(%d+)\r\n()", position)
-  return nil, length and start - position + tonumber(length) + 2 or nil
+  local value, next_position = resp.decode(bytes, position)
+  return value ~= nil and { value } or nil, next_position -- in a table: null and false are replies, too
 end
 
 ---Formats a float with as few digits as read back as the same number. Whole numbers look like integers.
