@@ -73,6 +73,9 @@ local function bit_length(a)
   if top == nil then
     return 0
   end
+  while top >= 0x40 do
+    n, top = n + 6, top >> 6
+  end
   while top ~= 0 do
     n, top = n + 1, top >> 1
   end
@@ -150,19 +153,23 @@ local function rounded_shift(a, bits, sticky)
   return r, false
 end
 
+local function divide(a, divisor) -- in place; divisor < 2^38. Returns the remainder.
+  local rest = 0
+  for i = #a, 1, -1 do
+    local x = rest << LIMB | a[i]
+    a[i] = x // divisor
+    rest = x % divisor
+  end
+  while a[#a] == 0 do
+    a[#a] = nil
+  end
+  return rest
+end
+
 local function to_digits(a)
   local chunks = {}
   while #a > 0 do
-    local rest = 0
-    for i = #a, 1, -1 do
-      local x = rest << LIMB | a[i]
-      a[i] = x // 10000000
-      rest = x % 10000000
-    end
-    while a[#a] == 0 do
-      a[#a] = nil
-    end
-    table.insert(chunks, 1, ("%07d"):format(rest))
+    table.insert(chunks, 1, ("%07d"):format(divide(a, 10000000)))
   end
   return (table.concat(chunks):gsub("^0+", ""))
 end
@@ -186,38 +193,14 @@ local function round(negative, a, q, sticky)
   return { negative = negative, m = m, q = q }
 end
 
--- n / d with 67 or more significant bits: (quotient, its exponent, whether there is a rest).
-local function divide(n, d)
-  local shift = 67 + bit_length(d) - bit_length(n)
-  if shift > 0 then
-    n = shift_left(n, shift)
-  else
-    shift = 0
+-- n / 10^power with 67 or more significant bits: (quotient, its exponent, whether there is a rest).
+local function divide_power10(n, power)
+  local shift, has_rest = math.max(68 + power * 10 // 3 - bit_length(n), 0), false -- 10 < 2^(10/3)
+  n = shift_left(n, shift)
+  for left = power, 1, -9 do
+    has_rest = divide(n, math.tointeger(10 ^ math.min(left, 9))) ~= 0 or has_rest
   end
-  local quotient, bits = {}, bit_length(n) - bit_length(d)
-  local rest = n
-  local step = shift_left(d, bits)
-  for bit = bits, 0, -1 do
-    if compare(rest, step) >= 0 then
-      subtract(rest, step)
-      local i = bit // LIMB + 1
-      quotient[i] = (quotient[i] or 0) | 1 << bit % LIMB
-    end
-    for i = bit // LIMB + 1, 1, -1 do
-      quotient[i] = quotient[i] or 0
-    end
-    -- halve the step: the bits that fall out are zeros, for it is d shifted left
-    for i = 1, #step do
-      step[i] = step[i] >> 1 | ((step[i + 1] or 0) & 1) << (LIMB - 1)
-    end
-    if step[#step] == 0 then
-      step[#step] = nil
-    end
-  end
-  while quotient[#quotient] == 0 do
-    quotient[#quotient] = nil
-  end
-  return quotient, -shift, #rest > 0
+  return n, -shift, has_rest
 end
 
 local function parse_decimal(negative, whole, fraction, exponent)
@@ -235,7 +218,7 @@ local function parse_decimal(negative, whole, fraction, exponent)
   if e >= 0 then
     return round(negative, multiply_power10(from_digits(digits), e), 0)
   end
-  local quotient, q, rest = divide(from_digits(digits), multiply_power10({ 1 }, -e))
+  local quotient, q, rest = divide_power10(from_digits(digits), -e)
   return round(negative, quotient, q, rest)
 end
 
@@ -258,6 +241,8 @@ end
 function M.parse(text)
   if #text == 0 or #text >= MAX_TEXT then
     return nil
+  elseif #text <= 18 and text:find("^%d+$") then -- the common case needs no big number
+    return { negative = false, m = tonumber(text), q = 0 }
   end
   local sign, body = text:match("^([+-]?)(.*)$")
   local negative = sign == "-"
