@@ -994,6 +994,22 @@ function handle:take_all(prefix, ends, width, skip) end
 ---@param value string
 function handle:put_all(prefix, ends, width, value) end
 
+---Reads part of a value without copying the rest. Raises if the row cannot be read.
+---@param key string
+---@param offset integer  from 0
+---@param length integer
+---@return string? bytes  fewer than `length` if the value ends before; nothing if there is no such row
+---@return integer? size  the length of the whole value
+function handle:get_part(key, offset, length) end
+
+---Overwrites part of a value, which is created or padded with zeros as needed. Raises if the row cannot be read or
+---written, or if the value would be longer than 32 KiB.
+---@param key string
+---@param offset integer  from 0
+---@param bytes string
+---@return integer size  the new length of the value
+function handle:put_part(key, offset, bytes) end
+
 ---Reads part of a byte string that is stored in rows of `size` bytes, whose keys are `prefix` and a 32-bit big-endian
 ---index. Bytes that no row has are zeros. Raises if a row cannot be read.
 ---@param prefix string   at most 32 bytes

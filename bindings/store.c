@@ -142,6 +142,15 @@ static int store_take_all(lua_State *L) {
     return ln_store_take_all(L, check_store(L)->store);
 }
 
+static int store_get_part(lua_State *L) {
+    struct store_box *box = check_store(L);
+    return ln_store_get_part(L, box->store, &box->value);
+}
+
+static int store_put_part(lua_State *L) {
+    return ln_store_put_part(L, check_store(L)->store);
+}
+
 static int store_read_span(lua_State *L) {
     return ln_store_read_span(L, check_store(L)->store);
 }
@@ -847,6 +856,8 @@ static const luaL_Reg store_methods[] = {
     {"delete_range", store_delete_range},
     {"take_all", store_take_all},
     {"put_all", store_put_all},
+    {"get_part", store_get_part},
+    {"put_part", store_put_part},
     {"read_span", store_read_span},
     {"write_span", store_write_span},
     {"begin", store_begin},

@@ -6,7 +6,7 @@
 #include <errno.h>
 #include <string.h>
 
-enum { MAX_PREFIX = 32, MAX_ROW_SIZE = 16 << 10 };
+enum { MAX_PREFIX = 32, MAX_ROW_SIZE = 16 << 10, MAX_PATCHED = 32 << 10 };
 
 /* The part of a span that is in one row; `advance` moves it to the next row. */
 struct cursor {
@@ -50,12 +50,12 @@ static struct cursor check_span(lua_State *L, size_t len) {
 }
 
 /* The caller releases the value, which is empty if there is no such row. */
-static bool get_row(lua_State *L, struct ln_store *store, const struct cursor *c,
+static bool get_row(lua_State *L, struct ln_store *store, const char *key, size_t key_len,
                     struct ln_value *value) {
     struct ln_detail detail;
     detail.text[0] = '\0';
     *value = (struct ln_value){.data = ""};
-    int rc = ln_store_get(store, c->key, c->key_len, &detail, value);
+    int rc = ln_store_get(store, key, key_len, &detail, value);
     if (rc != LN_OK && rc != -ENOENT)
         luaL_error(L, "the store failed: %s", detail.text[0] ? detail.text : ln_status_text(rc));
     return rc == LN_OK;
@@ -76,7 +76,7 @@ int ln_store_read_span(lua_State *L, struct ln_store *store) {
     char *out = luaL_buffinitsize(L, &buffer, len);
     for (; advance(&c); out += c.len) {
         struct ln_value value;
-        (void)get_row(L, store, &c, &value);
+        (void)get_row(L, store, c.key, c.key_len, &value);
         copy_padded(out, c.len, &value, c.start);
         ln_value_release(&value);
     }
@@ -84,9 +84,9 @@ int ln_store_read_span(lua_State *L, struct ln_store *store) {
     return 1;
 }
 
-static void put_row(lua_State *L, struct ln_store *store, const struct cursor *c, const char *bytes,
-                    size_t len) {
-    int rc = ln_store_put(store, c->key, c->key_len, bytes, len);
+static void put_row(lua_State *L, struct ln_store *store, const char *key, size_t key_len,
+                    const char *bytes, size_t len) {
+    int rc = ln_store_put(store, key, key_len, bytes, len);
     if (rc != LN_OK)
         luaL_error(L, "cannot write: %s", ln_status_text(rc));
 }
@@ -96,13 +96,13 @@ static bool patch_row(lua_State *L, struct ln_store *store, const struct cursor 
                       const char *bytes) {
     char row[MAX_ROW_SIZE];
     struct ln_value value;
-    bool found = get_row(L, store, c, &value);
+    bool found = get_row(L, store, c->key, c->key_len, &value);
     size_t kept = value.len < c->row_size ? value.len : c->row_size;
     size_t len = kept > c->start + c->len ? kept : c->start + c->len;
     copy_padded(row, len, &value, 0);
     ln_value_release(&value);
     memcpy(row + c->start, bytes, c->len);
-    put_row(L, store, c, row, len);
+    put_row(L, store, c->key, c->key_len, row, len);
     return !found;
 }
 
@@ -115,9 +115,43 @@ int ln_store_write_span(lua_State *L, struct ln_store *store) {
     lua_Integer created = 0;
     for (; advance(&c); bytes += c.len) {
         if (replaces)
-            put_row(L, store, &c, bytes, c.len);
+            put_row(L, store, c.key, c.key_len, bytes, c.len);
         created += replaces || patch_row(L, store, &c, bytes);
     }
     lua_pushinteger(L, created);
+    return 1;
+}
+
+int ln_store_get_part(lua_State *L, struct ln_store *store, struct ln_value *value) {
+    size_t key_len;
+    const char *key = luaL_checklstring(L, 2, &key_len);
+    size_t offset = check_size(L, 3), len = check_size(L, 4);
+    ln_value_release(value);
+    if (!get_row(L, store, key, key_len, value))
+        return 0;
+    offset = offset < value->len ? offset : value->len;
+    lua_pushlstring(L, value->data + offset, len < value->len - offset ? len : value->len - offset);
+    lua_pushinteger(L, (lua_Integer)value->len);
+    ln_value_release(value);
+    return 2;
+}
+
+int ln_store_put_part(lua_State *L, struct ln_store *store) {
+    char row[MAX_PATCHED];
+    size_t key_len, len;
+    const char *key = luaL_checklstring(L, 2, &key_len);
+    size_t offset = check_size(L, 3);
+    const char *bytes = luaL_checklstring(L, 4, &len);
+    struct ln_value value;
+    (void)get_row(L, store, key, key_len, &value);
+    size_t size = value.len > offset + len ? value.len : offset + len;
+    if (size <= sizeof row)
+        copy_padded(row, size, &value, 0);
+    ln_value_release(&value);
+    if (size > sizeof row)
+        return luaL_error(L, "put_part: the value would be longer than 32 KiB; use put");
+    memcpy(row + offset, bytes, len);
+    put_row(L, store, key, key_len, row, size);
+    lua_pushinteger(L, (lua_Integer)size);
     return 1;
 }

@@ -13,4 +13,9 @@
 int ln_store_read_span(lua_State *L, struct ln_store *store);
 int ln_store_write_span(lua_State *L, struct ln_store *store);
 
+/* store:get_part and store:put_part: a part of one row. `value` belongs to the handle, which frees
+ * it if the call raises. */
+int ln_store_get_part(lua_State *L, struct ln_store *store, struct ln_value *value);
+int ln_store_put_part(lua_State *L, struct ln_store *store);
+
 #endif

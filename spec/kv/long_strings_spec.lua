@@ -137,6 +137,34 @@ describe("long strings", function()
   end
 end)
 
+describe("an inline string", function()
+  it("is not copied into Lua's heap by a command that touches a part of it", function()
+    local node = fake_node.new()
+    local client, length = node:client(), INLINE - 100
+    local _ <close> = setmetatable({}, { __close = function()
+      collectgarbage "restart"
+      node:close()
+    end })
+    client("SET", "a", ("x"):rep(length), "PXAT", FUTURE)
+    collectgarbage "stop"
+    for _, words in ipairs {
+      { "GETBIT", "a", "9000" }, { "SETBIT", "a", "9000", "1" }, { "APPEND", "a", "x" }, { "STRLEN", "a" },
+      { "GETRANGE", "a", "900", "910" }, { "SETRANGE", "a", "900", "y" }, { "BITPOS", "a", "1" }, { "TYPE", "a" },
+      { "BITFIELD", "a", "INCRBY", "u8", "9000", "1" }, { "OBJECT", "ENCODING", "a" }, { "MEMORY", "USAGE", "a" },
+    } do
+      local before = collectgarbage "count"
+      local reply = client(table.unpack(words))
+      assert.is_true((collectgarbage "count" - before) * 1024 < length, words[1])
+      assert.is_nil(type(reply) == "table" and reply.err or nil)
+    end
+    assert.equal(tonumber(FUTURE), client("PEXPIRETIME", "a"))
+    assert.equal(#keys.row "a" + 9 + length + 1, client("MEMORY", "USAGE", "a"))
+    node.db.store:put(keys.row "a", keys.string_value(("x"):rep(length), 1))
+    assert.equal(0, client("STRLEN", "a"))
+    assert.equal(1, client("APPEND", "a", "x"))
+  end)
+end)
+
 describe("a long string", function()
   local LENGTH = 500 * CHUNK
   local node, client

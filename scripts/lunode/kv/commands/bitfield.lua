@@ -22,7 +22,7 @@ local MAX_RUN = 1024 -- bytes of a patch, which grows by concatenation
 -- A string and the bytes that have changed, so that a change does not cost a copy of all.
 ---@class lunode.kv.bitfield
 ---@field db lunode.kv.db
----@field value string?  of the meta row
+---@field value lunode.kv.string_value?  of the meta row
 ---@field length integer  of the stored string
 ---@field stored table<integer, integer>  position → byte, of those that have been read
 ---@field changed table<integer, integer>  position → byte
@@ -232,7 +232,7 @@ command.command("BITFIELD", {
   run = function(ctx, args)
     local operations = parse(args)
     local db = ctx.db
-    local row, old = db:find(args[1])
+    local row, old = strings.find(db, args[1])
     local field = new_field(db, old)
     field.size = size_for(operations, field.size)
     local replies = perform_all(field, operations)
@@ -256,6 +256,6 @@ command.command("BITFIELD_RO", {
     if writes then
       return ONLY_GET
     end
-    return perform_all(new_field(ctx.db, ctx.db:lookup(args[1])), operations)
+    return perform_all(new_field(ctx.db, strings.lookup(ctx.db, args[1])), operations)
   end,
 })

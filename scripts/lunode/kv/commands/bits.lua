@@ -44,7 +44,7 @@ command.command("SETBIT", {
     if bit ~= "0" and bit ~= "1" then
       return BAD_BIT
     end
-    local row, old = db:find(key)
+    local row, old = strings.find(db, key)
     local stored = strings.read(db, old, offset >> 3, 1):byte()
     local byte, mask = stored or 0, 0x80 >> (offset & 7)
     local changed = bit == "1" and byte | mask or byte & ~mask
@@ -62,7 +62,7 @@ command.command("GETBIT", {
   complexity = "O(1)", summary = "Returns the bit value at offset in the string value stored at key",
   run = function(ctx, key, at)
     local offset = M.offset(at)
-    local byte = strings.read(ctx.db, ctx.db:lookup(key), offset >> 3, 1):byte() or 0
+    local byte = strings.read(ctx.db, strings.lookup(ctx.db, key), offset >> 3, 1):byte() or 0
     return byte >> (7 - (offset & 7)) & 1
   end,
 })
@@ -108,7 +108,7 @@ command.command("BITCOUNT", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.6.0",
   complexity = "O(N)", summary = "Count set bits in a string",
   run = function(ctx, key, from, to, unit, ...)
-    local value = ctx.db:lookup(key)
+    local value = strings.lookup(ctx.db, key)
     local length = strings.length(value)
     if value == nil then
       return 0
@@ -133,7 +133,7 @@ command.command("BITPOS", {
     if bit ~= 0 and bit ~= 1 then
       return NOT_A_BIT
     end
-    local value = ctx.db:lookup(key)
+    local value = strings.lookup(ctx.db, key)
     local length = strings.length(value)
     if value == nil then
       return -bit

@@ -93,7 +93,7 @@ command.command("TYPE", {
   arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO", group = "generic", since = "1.0.0",
   complexity = "O(1)", summary = "Determine the type stored at key",
   run = function(ctx, key)
-    local _, value = ctx.db:find(key)
+    local _, value = ctx.db:find_prefix(key)
     return value and TYPES[keys.type(value)] or NONE
   end,
 })
@@ -167,9 +167,10 @@ command.command("KEYS", {
   summary = "Find all keys matching the given pattern",
   run = function(ctx, pattern)
     local list, all = {}, pattern == "*"
+    local literal, find = pattern:match "^[^*?[\\]*":sub(1, 64), string.find -- a quick test that rules out most keys
     ctx.db:walk(0, 0, function(row)
-      local key = keys.key(row)
-      if all or glob.match(pattern, key) then
+      local key = find(row, literal, 1, true) and keys.key(row)
+      if key and (all or glob.match(pattern, key)) then
         list[#list + 1] = key
       end
     end)

@@ -86,8 +86,8 @@ command.command("MEMORY|USAGE", {
         return errors.SYNTAX
       end
     end
-    local row, value = ctx.db:find(key)
-    return value and M.size(ctx.db, row, value, samples, by_mean)
+    local row, value, size = ctx.db:find_prefix(key)
+    return size and #row + size or value and M.size(ctx.db, row, value, samples, by_mean)
   end,
 })
 

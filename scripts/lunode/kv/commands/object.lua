@@ -95,7 +95,7 @@ local function about_key(name, options)
     run = function(ctx, key)
       local idle = name == "IDLETIME" and not ctx.db.writing and key_use.idle_seconds(ctx.db, key)
       local _ <close> = key_use.preserve(ctx.db, { key })
-      local value = select(2, ctx.db:find(key))
+      local value = select(2, ctx.db:find_prefix(key))
       return value and (idle or options.run(ctx, value, key))
     end,
   })

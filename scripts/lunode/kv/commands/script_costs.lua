@@ -94,8 +94,8 @@ end
 
 -- The meta row is copied, which may hold a whole string. What else it touches, `after` tells.
 local function measured(db, entry, args)
-  local _, value = db:find(args[entry.name == "object|encoding" and 2 or 1] or "")
-  return value and keys.type(value) == keys.STRING and #value // COPIED_A_STEP or 0
+  local _, value, size = db:find_prefix(args[entry.name == "object|encoding" and 2 or 1] or "")
+  return value and keys.type(value) == keys.STRING and (size or #value) // COPIED_A_STEP or 0
 end
 
 for names, cost in pairs { -- in any order

@@ -342,7 +342,7 @@ command.command("MSETNX", {
 local length = strings.length
 
 local function length_of(ctx, key)
-  return length(ctx.db:lookup((words(key))))
+  return length(strings.lookup(ctx.db, (words(key))))
 end
 
 command.command("STRLEN", {
@@ -360,7 +360,7 @@ command.command("APPEND", {
   summary = "Append a value to a key",
   run = function(ctx, key, text)
     local db = ctx.db
-    local row, old = db:find(key)
+    local row, old = strings.find(db, key)
     local size = length(old) + #text
     if old and size > LONGEST then
       return errors.TOO_LONG
@@ -373,7 +373,7 @@ command.command("APPEND", {
 
 local function get_range(ctx, key, from, to)
   local first, last = integer(from), integer(to)
-  local _, value = ctx.db:find(key)
+  local _, value = strings.find(ctx.db, key)
   local size = length(value)
   if first < 0 and last < 0 and first > last then
     return ""
@@ -413,7 +413,7 @@ command.command("SETRANGE", {
     if offset < 0 then
       return BAD_OFFSET
     end
-    local row, old = db:find(key)
+    local row, old = strings.find(db, key)
     local size = length(old)
     if #text == 0 then
       return size

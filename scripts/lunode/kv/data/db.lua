@@ -25,6 +25,7 @@ local LONG_TEXT = 0x100 -- lunode.rows leaves a text of more than MAX_INLINE byt
 local HAS_DEADLINES = keys.HAS_DEADLINES
 local NOT_PLAIN = keys.HAS_EXPIRY | IS_COLLECTION | LONG_TEXT
 local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
+local PREFIX_BYTES = 256 -- that `find_prefix` reads
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
 
 local M = {}
@@ -239,6 +240,22 @@ local function count_key(self, key)
   end
 end
 
+-- The current value of a key that has an expiry or is a collection; nil if it has expired.
+local function current(self, key, row, value)
+  local expiry = expiry_of(value)
+  if expiry and expiry < self.now then
+    self:meet_expired(row, value)
+    return nil
+  elseif byte(value) & IS_COLLECTION ~= 0 then
+    value = self.collections:current(key, value)
+    if byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(key, value) then
+      self:meet_expired(row, value)
+      return nil
+    end
+  end
+  return value
+end
+
 -- The key's row, and its value unless it is missing or expired.
 ---@param key string
 ---@return string row, string? value
@@ -248,17 +265,28 @@ function methods:find(key)
   if value == nil then
     check(err)
   elseif byte(value) >= 0x10 then
-    local expiry = expiry_of(value)
-    if expiry and expiry < self.now then
-      self:meet_expired(row, value)
-      return row, nil
-    elseif byte(value) & IS_COLLECTION ~= 0 then
-      value = self.collections:current(key, value)
-      if byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(key, value) then
-        self:meet_expired(row, value)
-        return row, nil
-      end
+    value = current(self, key, row, value)
+  end
+  return row, value
+end
+
+---Like `find`, but returns only the first 256 bytes of an inline string's value: garbage collection makes a copy in
+---Lua's heap cost about 1 µs per KB.
+---@param key string
+---@return string row, string? value
+---@return integer? size  the length of the whole value, if `value` is only a prefix
+function methods:find_prefix(key)
+  local row = make_row(self.kind, key)
+  local value, size = self.store:get_part(row, 0, PREFIX_BYTES)
+  if value == nil then
+    return row, nil
+  elseif size > PREFIX_BYTES then
+    if size > MAX_INLINE or keys.type(value) ~= keys.STRING or (expiry_of(value) or self.now) < self.now then
+      return self:find(key)
     end
+    return row, value, size
+  elseif byte(value) >= 0x10 then
+    value = current(self, key, row, value)
   end
   return row, value
 end
@@ -576,19 +604,6 @@ function methods:get(key)
   return nil
 end
 
----The value of a key's meta row: a lookup that counts.
----@param key string
----@return string?
-function methods:lookup(key)
-  local _, value = self:find(key)
-  if value then
-    self.hits = self.hits + 1
-  else
-    self:miss(key)
-  end
-  return value
-end
-
 ---Counts a lookup that found nothing.
 ---@param key string
 function methods:miss(key)
@@ -815,7 +830,7 @@ function methods:walk(first, hash, visit)
         break
       end
       self.walked = self.walked + #value + KEY_BYTES
-      if is_due(self, row, value) then
+      if byte(value) >= 0x10 and is_due(self, row, value) then
         self:meet_expired(row, value)
       elseif visit(row, value) then
         return

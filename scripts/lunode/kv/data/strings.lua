@@ -1,7 +1,7 @@
 -- Reads and writes parts of strings, whether they are stored in their meta row or in chunks (kv.keys).
 --
--- Functions take the value of the meta row, as db:find returns it. For a chunked string it is the only state: nothing
--- is cached, so a rollback of the store undoes everything.
+-- Functions take the value of the meta row, as db:find or `find` returns it. For a chunked string it is the only state:
+-- nothing is cached, so a rollback of the store undoes everything.
 local bits = require "lunode.bits"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
@@ -14,10 +14,48 @@ local MAX_BLOCK = 16 * CHUNK -- bytes that `blocks` reads at once
 
 local M = {}
 
+---A reference to an inline string that was not copied out of the store. It is valid until the key is written.
+---@class lunode.kv.string_reference
+---@field row string
+---@field start integer  offset of the text in the row's value
+---@field size integer   length of the row's value
+
+---@alias lunode.kv.string_value string|lunode.kv.string_reference
+
+---Like db:find, for a command that reads or writes only a part of a string.
+---@param db lunode.kv.db
+---@param key string
+---@return string row, lunode.kv.string_value? value
+function M.find(db, key)
+  local row, value, size = db:find_prefix(key)
+  if value and size then
+    return row, { row = row, start = payload_start(value) - 1, size = size }
+  end
+  return row, value
+end
+
+---Like `find`, but counts a hit or a miss.
+---@param db lunode.kv.db
+---@param key string
+---@return lunode.kv.string_value?
+function M.lookup(db, key)
+  local _, value = M.find(db, key)
+  if value then
+    db.hits = db.hits + 1
+  else
+    db:miss(key)
+  end
+  return value
+end
+
 ---The length of a string; 0 if there is none. Raises WRONGTYPE.
----@param value string?
+---@param value lunode.kv.string_value?
 ---@return integer
 function M.length(value)
+  if type(value) == "table" then
+    return value.size - value.start
+  end
+  ---@cast value string?
   if value and keys.type(value) ~= keys.STRING then
     error(errors.WRONGTYPE, 0)
   end
@@ -26,7 +64,7 @@ end
 
 ---Up to `count` bytes from `offset` on; fewer if the string ends before. Raises WRONGTYPE.
 ---@param db lunode.kv.db
----@param value string?
+---@param value lunode.kv.string_value?
 ---@param offset integer  from 0
 ---@param count integer
 ---@return string
@@ -36,6 +74,10 @@ function M.read(db, value, offset, count)
     return ""
   end
   db.touched = db.touched + count
+  if type(value) == "table" then
+    return (assert(db.store:get_part(value.row, value.start + offset, count)))
+  end
+  ---@cast value string
   if is_chunked(value) then
     return db.store:read_span(keys.element_prefix(keys.collection(value)), CHUNK, offset, count)
   end
@@ -45,7 +87,7 @@ end
 
 ---Iterates over the bytes from `offset` up to `past` in growing blocks, so that a search that ends early reads little.
 ---@param db lunode.kv.db
----@param value string
+---@param value lunode.kv.string_value
 ---@param offset integer
 ---@param past integer  at most the length
 ---@return fun(): integer?, string?  the offset of a block and its bytes
@@ -130,9 +172,19 @@ end
 ---Overwrites parts of a string, which is created or padded with zeros as needed. REQUIRES: `old` is a string or nil.
 ---@param db lunode.kv.db
 ---@param row string
----@param old string?
+---@param old lunode.kv.string_value?
 ---@param patches (integer|string)[]  offset, bytes, offset, bytes, …; the last one reaches furthest
 function M.write(db, row, old, patches)
+  if type(old) == "table" then
+    -- With several patches, several writes would change the store's digest, which members compare.
+    if #patches == 2 and old.start + patches[1] + #patches[2] <= MAX_INLINE then
+      db:count_change()
+      db.touched = db.touched + db.store:put_part(row, old.start + patches[1], patches[2] --[[@as string]])
+      return
+    end
+    old = assert(db.store:get_part(row, 0, old.size))
+  end
+  ---@cast old string?
   local value = old or keys.string_value ""
   if not is_chunked(value) then
     local start = payload_start(value)

@@ -58,29 +58,39 @@ function M.idle_seconds(db, key)
   return known.current // MARKS - math.max(db.store:last_use(keys.row(key, db.kind)), known.first) // MARKS
 end
 
+-- A list of key, row, mark, is_used for each key.
+local preserved_mt = {
+  __close = function(self)
+    local store = self.store
+    for i = 1, #self, 4 do
+      store:mark_use(self[i + 2], true)
+      store:get_part(self[i + 1], 0, 0)
+      local c = self.collections.kept[self[i]]
+      if c then
+        c.is_used = self[i + 3]
+      end
+    end
+    store:mark_use(self.known.current, true)
+  end,
+}
+
 ---Returns a value that, when it is closed, gives keys of the selected database the last use that they have now.
 ---@param db lunode.kv.db
 ---@param names string[]
 ---@return table? closable
 function M.preserve(db, names)
-  local store, collections, known, before = db.store, db.collections, marks[db.store], {}
+  local store, collections, known = db.store, db.collections, marks[db.store]
   if not known then
     return nil
   end
-  for i, key in ipairs(names) do
+  local uses = { nil, nil, nil, nil, store = store, collections = collections, known = known }
+  for i = 1, #names do
+    local key = names[i]
     local row, c = keys.row(key, db.kind), collections.kept[key]
-    before[i] = { row = row, mark = math.max(store:last_use(row), known.first), is_used = c and c.is_used or false }
+    uses[4 * i - 3], uses[4 * i - 2] = key, row
+    uses[4 * i - 1], uses[4 * i] = math.max(store:last_use(row), known.first), c and c.is_used or false
   end
-  return setmetatable({}, { __close = function()
-    for i, key in ipairs(names) do
-      store:mark_use(before[i].mark, true)
-      store:get(before[i].row)
-      if collections.kept[key] then
-        collections.kept[key].is_used = before[i].is_used
-      end
-    end
-    store:mark_use(known.current, true)
-  end })
+  return setmetatable(uses, preserved_mt)
 end
 
 return M
