@@ -93,7 +93,7 @@ local function write_stream(output, db, c)
   }
   for _, group in ipairs(all) do
     output:stream_group(group, groups.consumers(db, c, group), function(consumer)
-      return groups.walk(db, c, group, ids.ZERO, ids.LAST, consumer)
+      return groups.walk(db, c, group, ids.ZERO, ids.LAST, consumer, nil, consumer ~= nil)
     end)
   end
 end

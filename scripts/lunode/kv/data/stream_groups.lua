@@ -61,7 +61,7 @@ local function count_rows(c, by)
   c.count, c.more = c.count + by, c.more + by
 end
 
--- Deletes the rows that begin so.
+-- Deletes the rows that begin so, and returns their number.
 local function delete_all(db, c, start)
   local past = keys.past(start)
   local rows = db.store:collect(start, past, "keys", FEW_ROWS)
@@ -75,6 +75,7 @@ local function delete_all(db, c, start)
     end
   end
   count_rows(c, -count)
+  return count
 end
 
 -- ---- groups
@@ -118,8 +119,10 @@ end
 ---@param c lunode.kv.collection
 ---@param group lunode.kv.stream_group
 function M.destroy(db, c, group)
-  for _, kind in ipairs { CONSUMER, PENDING, OWNED } do
-    delete_all(db, c, c.prefix .. kind .. group.key)
+  -- Each pending entry has a consumer, and a row in both lists. A scan costs a seek even if it finds nothing.
+  if delete_all(db, c, c.prefix .. CONSUMER .. group.key) > 0
+    and delete_all(db, c, c.prefix .. PENDING .. group.key) > 0 then
+    delete_all(db, c, c.prefix .. OWNED .. group.key)
   end
   db.store:delete(c.prefix .. GROUP .. group.name)
   count_rows(c, -1)
@@ -376,8 +379,9 @@ end
 ---@param to string
 ---@param name? string  of the consumer whose entries are wanted (default: all)
 ---@param expected? integer  how many entries the caller is likely to take
+---@param ids_only? boolean  yield only the ids, which saves a read for each entry of a consumer
 ---@return fun(): string?, string?, integer?, integer?
-function M.walk(db, c, group, from, to, name, expected)
+function M.walk(db, c, group, from, to, name, expected, ids_only)
   local start = name and c.prefix .. OWNED .. group.key .. pack(">s4", name) or pending_row(c, group, "")
   local past, batch = start .. to .. "\0", math.min(expected or BATCH, BATCH)
   local rows, at = db.store:collect(start .. from, past, "both", batch, #start), -1
@@ -387,8 +391,8 @@ function M.walk(db, c, group, from, to, name, expected)
       rows, at, batch = db.store:collect(start .. rows[at - 2] .. "\0", past, "both", BATCH, #start), 1, BATCH
     end
     local id = rows[at]
-    if not id then
-      return nil
+    if not id or ids_only then
+      return id
     elseif name then
       return id, M.pending(db, c, group, id)
     end

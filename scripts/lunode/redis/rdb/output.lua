@@ -171,7 +171,7 @@ end
 ---@param group { name: string, last: string, read: integer }
 ---@param consumers { name: string, seen: integer, pending: integer }[]
 ---@param walk fun(consumer: string?): fun(): string?, any, integer?, integer?  returns an iterator over a consumer's or
----  the group's pending entries, which yields id, owner, delivery time and delivery count
+---  the group's pending entries, which yields the id; for the group also owner, delivery time and delivery count
 function methods:stream_group(group, consumers, walk)
   local emit, total = self.emit, 0
   for _, consumer in ipairs(consumers) do
