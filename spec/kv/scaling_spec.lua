@@ -105,7 +105,7 @@ describe("the rows that a command visits", function()
     restart()
     for _, texts in ipairs {
       { "SREM s", "SSCAN s 0 COUNT 1000", "SRANDMEMBER s" }, { "HDEL h", "HSCAN h 0 COUNT 1000", "HRANDFIELD h" },
-      { "ZREM z", "ZSCAN z 0 COUNT 1000", "ZRANDMEMBER z" },
+      { "ZREM z", "ZRANGEBYSCORE z -inf +inf", "ZRANDMEMBER z" },
     } do
       for_each(texts[1], "m#", 1, SIZE - 200)
       call(texts[2]) -- the picks are not seeded, so the bound must hold for any of them

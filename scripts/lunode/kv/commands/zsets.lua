@@ -471,7 +471,10 @@ command.command("ZRANDMEMBER", {
       return option and M.reply(ctx, few) or few
     end
     local c = ctx.db.collections:read(key, ZSET)
-    if not count then
+    if c and not count and not ctx.db.writing then -- a logged command has to choose as earlier releases do
+      local rank = ctx:random(0, c.count - 1)
+      return zset.by_rank(ctx.db, c, rank, rank)[1] -- these rows are cached for ranges and ranks as well
+    elseif not count then
       return c and (members.pick(ctx, zset.members(c), c.count, "keys"))
     elseif not c then
       return {}
@@ -588,6 +591,7 @@ command.command("ZMPOP", {
   complexity = "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the "
     .. "sorted set, and M being the number of elements popped.",
   summary = "Remove and return members with scores in a sorted set",
+  listed = true,
   run = function(ctx, args)
     local count, highest, limit = M.zmpop_options(args, 1)
     for i = 2, count + 1 do
