@@ -150,6 +150,7 @@ command.command("GEOHASH", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   complexity = "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
   summary = "Returns members of a geospatial index as standard geohash strings",
+  listed = true,
   run = function(ctx, args)
     return each(ctx, args, geo.hash, null)
   end,
@@ -159,6 +160,7 @@ command.command("GEOPOS", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   complexity = "O(N) where N is the number of members requested.",
   summary = "Returns longitude and latitude of members of a geospatial index",
+  listed = true,
   run = function(ctx, args)
     return each(ctx, args, M.position, resp.null_array)
   end,

@@ -225,10 +225,7 @@ command.command("GEOSEARCH", {
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCH", args[1], args, 2)
   end,
-  list = function(ctx, args)
-    args = { resp.words(args) }
-    return search_by_options(ctx, "GEOSEARCH", args[1], args, 2)
-  end,
+  listed = true,
 })
 
 command.command("GEOSEARCHSTORE", {
@@ -236,6 +233,7 @@ command.command("GEOSEARCHSTORE", {
   access = { "OW update", "RO access" }, group = "geo", since = "6.2.0", complexity = OF_SEARCH,
   summary = "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, "
     .. "and store the result in another key.",
+  listed = true,
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCHSTORE", args[2], args, 3, args[1])
   end,
@@ -281,12 +279,15 @@ for name, about in pairs {
     arity = arity, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, access = "RO access",
     behind = { { "STORE", -arity, "OW update" }, { "STOREDIST", -arity, "OW update" } }, group = "geo",
     since = since, complexity = OF_RADIUS, summary = summary,
-    deprecated = { since = "6.2.0", replaced_by = replaced_by }, run = search_around(place, RADIUS_AND_STORE),
+    deprecated = { since = "6.2.0", replaced_by = replaced_by },
+    listed = true,
+    run = search_around(place, RADIUS_AND_STORE),
   })
   command.command(name .. "_RO", {
     arity = arity, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access", group = "geo",
     since = "3.2.10", complexity = OF_RADIUS, summary = "A read-only variant for " .. name,
     deprecated = { since = "6.2.0", replaced_by = (replaced_by:gsub(" and `GEOSEARCHSTORE`", "")) },
+    listed = true,
     run = search_around(place, COMMON),
   })
 end

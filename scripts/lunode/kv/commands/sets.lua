@@ -312,6 +312,10 @@ command.command("SPOP", {
 
 -- ---- several sets
 
+local function is_smaller(a, b)
+  return a.count < b.count
+end
+
 -- Those at args[first … last] as the store walks over them: {prefix, count, …}; nil: the result is empty. And
 -- how many members it has at most. Raises WRONGTYPE.
 local function open_all(db, how, args, first, last)
@@ -326,9 +330,7 @@ local function open_all(db, how, args, first, last)
     end
   end
   if how == "intersection" then -- the smallest set is walked over, and the others are asked
-    table.sort(sets, function(a, b)
-      return a.count < b.count
-    end)
+    table.sort(sets, is_smaller)
   end
   local list, most = {}, 0
   for i, set in ipairs(sets) do
@@ -391,6 +393,7 @@ for name, entry in pairs {
   command.command("S" .. name, {
     arity = -2, variadic = true, flags = { "readonly" }, keys = ALL, access = "RO access", group = "set",
     since = "1.0.0", complexity = complexity, summary = summary, tips = UNORDERED,
+    listed = true,
     run = function(ctx, args)
       local db = ctx.db
       local sets = open_all(db, how, args, 1, #args)
@@ -401,6 +404,7 @@ for name, entry in pairs {
     arity = -3, variadic = true, flags = { "write", "denyoom" }, keys = ALL, access = { access, "RO access" },
     group = "set", since = "1.0.0", complexity = complexity,
     summary = summary .. " and store the resulting set in a key",
+    listed = true,
     run = function(ctx, args)
       return store(ctx, args[1], how, event, open_all(ctx.db, how, args, 2, #args))
     end,
@@ -410,6 +414,7 @@ end
 command.command("SINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, "RO access" }, group = "set", since = "7.0.0",
   complexity = WORST, summary = "Intersect multiple sets and return the cardinality of the result",
+  listed = true,
   run = function(ctx, args)
     local count, limit = numbers.parse(args[1]), 0
     if not count or count < 1 then

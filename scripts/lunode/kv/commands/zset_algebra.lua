@@ -32,15 +32,17 @@ local function open(db, key, place)
   return { set = set, count = set and set.count or 0, weight = 1.0, place = place }
 end
 
+local function precedes(a, b)
+  return a.count < b.count or a.count == b.count and a.place < b.place
+end
+
 -- ---- operations
 
 -- What comes of them, in memory; the caller closes it.
 local function combine(db, how, inputs, aggregate)
   local result = db.store:scored()
   if how ~= "difference" then -- the smallest first, as sums of doubles depend on their order
-    table.sort(inputs, function(a, b)
-      return a.count < b.count or a.count == b.count and a.place < b.place
-    end)
+    table.sort(inputs, precedes)
   end
   local sets = {}
   for i, input in ipairs(inputs) do
@@ -131,6 +133,7 @@ for name, entry in pairs {
   command.command(name, {
     arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set",
     since = "6.2.0", complexity = complexity, summary = verb .. " multiple sorted sets",
+    listed = true,
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower, args, 1)
       local aggregate, with_scores = parse_options(inputs, args, first, allowed_read)
@@ -142,6 +145,7 @@ for name, entry in pairs {
     arity = -4, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, numkeys = { 2, READ },
     access = "OW update", group = "sorted-set", since = since, complexity = store_complexity,
     summary = verb .. " multiple sorted sets and store the resulting sorted set in a new key",
+    listed = true,
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower .. "store", args, 2)
       local result <close> = combine(ctx.db, how, inputs, (parse_options(inputs, args, first, allowed)))
@@ -154,13 +158,12 @@ command.command("ZINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set", since = "7.0.0",
   complexity = "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
   summary = "Intersect multiple sorted sets and return the cardinality of the result",
+  listed = true,
   run = function(ctx, args)
     local inputs, first = parse_inputs(ctx.db, "zintercard", args, 1)
     local _, _, limit = parse_options(inputs, args, first, { LIMIT = true })
     local sets = {}
-    table.sort(inputs, function(a, b)
-      return a.count < b.count
-    end)
+    table.sort(inputs, precedes)
     for _, input in ipairs(inputs) do
       local set, n = input.set, #sets
       if not set then

@@ -237,6 +237,7 @@ command.command("ZRANGESTORE", {
   access = { "OW update", "RO access" }, group = "sorted-set", since = "6.2.0",
   complexity = MANY .. "stored into the destination key.",
   summary = "Store a range of members from sorted set into another key",
+  listed = true,
   run = function(ctx, args)
     local by, reverse, offset, limit = parse_options(args, 5, nil, nil, true)
     local from, to = parse_range(by, args[3], args[4], reverse)
