@@ -160,12 +160,13 @@ function methods:measure(case, budget)
     local times, total = run_round(self, case, count)
     rounds, spent = rounds + 1, spent + total
     for i, time in ipairs(times) do
-      best[i] = math.min(best[i] or time, time)
+      best[i] = time > 0 and math.min(best[i] or time, time) or best[i] -- the kernel may not have counted it yet
     end
     if count < largest and total * 10 < 2 * budget then
       count, rounds, spent, best = math.min(count * 10, largest), 0, 0, {}
     end
-  until spent >= budget and (rounds > 1 or total > SLOW) -- the first round may have paid for filling a cache
+    -- One round may have paid for filling a cache, or for a flush.
+  until spent >= budget and (rounds > 1 or count == 1 and total > SLOW) and best[1] and best[2]
   return best
 end
 
