@@ -5,8 +5,8 @@ local kit = require "spec.sim.kv_kit"
 local resp = require "lunode.resp"
 local sim = require "lunode.sim"
 
-local SEEDS = { seeds = 10, full = 500 }
-local FEWER = { seeds = 5, full = 500 }
+local SEEDS = { seeds = 20, full = 500 }
+local FEWER = { seeds = 8, full = 500 }
 local FEWEST = { seeds = 3, full = 500 }
 
 local OF_SERVER = { "kill", "kill", "crash", "crash", "disk_latency", "disk_stall", "disk_eio", "disk_enospc",
