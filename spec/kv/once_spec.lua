@@ -26,6 +26,16 @@ describe("ONCE", function()
     assert.equal("3", client("GET", "n"))
   end)
 
+  it("does not let a script run a command that scripts may not call", function()
+    client("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)")
+    for _, inner in ipairs { "'EVAL', 'return 1', 0", "'FCALL', 'f', 0", "'FUNCTION', 'FLUSH'" } do
+      local reply = client("EVAL", ("return redis.pcall('ONCE', 'a', %s).err"):format(inner), "0")
+      assert.equal("ERR This Redis command is not allowed from script", reply)
+    end
+    assert.equal(1, client("FCALL", "f", "0"))
+    assert.equal(1, client("EVAL", "return redis.call('ONCE', 'a', 'INCR', 'n')", "0"))
+  end)
+
   it("remembers across a restart, and FLUSHALL", function()
     client("ONCE", "a", "RPUSH", "l", "x", "y")
     client("FLUSHALL")

@@ -131,6 +131,10 @@ function M.new(node)
     elseif not (entry.scripted or may_call(entry)) or entry.blocks and not ctx:is_7_4() then
       return NOT_ALLOWED -- otherwise a blocking command returns at once, as in a transaction
     end
+    local inner = entry.inner and ctx:is_7_4() and entry.inner(a, true) -- release 0.1.0 does not check it
+    if inner and not may_call(inner) then
+      return NOT_ALLOWED
+    end
     local refusal = ctx.as and node.acl:refusal_in_script(ctx.as, entry, list(a, b, c))
     if refusal then
       return refusal
