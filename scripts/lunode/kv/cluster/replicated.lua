@@ -22,6 +22,7 @@
 --
 -- Commands that read wait in kv.cluster.reads. Where a proposal that was closed after they came is applied sooner, they
 -- run just before it: that is late enough, too.
+local acl = require "lunode.kv.acl"
 local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
@@ -222,7 +223,7 @@ local function join(proposal, request)
 end
 
 local function take_write(self, request)
-  local session, entry, args = request.session, committed.logged(request)
+  local session, entry, args = request.session, acl.encode(request.entry, request.args)
   local is_freeing = frees(entry, args or NO_ARGS)
   local refusal = self:log_refusal(entry, args) or not is_freeing and is_full(self)
     or session and self.driver:is_behind() and BEHIND

@@ -579,10 +579,9 @@ end
 
 -- Whether a key's time has come.
 local function is_gone(self, key, value)
-  local expiry = expiry_of(value)
-  if expiry and expiry < self.now
-    or byte(value) >= HAS_DEADLINES and self.collections:has_only_expired_fields(words(key), value) then
-    self:meet_expired(make_row(self.kind, (words(key))), value)
+  local row = make_row(self.kind, (words(key)))
+  if is_due(self, row, value) then
+    self:meet_expired(row, value)
     return true
   end
   return false

@@ -3,7 +3,7 @@
 -- A link carries plain RESP, in which an error's code is the only sign that a command did not run. A script can write
 -- and then fail with any code, so such an error travels with a space in front of the code. A node of an earlier release
 -- does not retry it either, and gives it to its client with the space.
-local committed = require "lunode.kv.path.committed"
+local acl = require "lunode.kv.acl"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
 
@@ -15,7 +15,7 @@ local MINUS, PUSH, SPACE = ("-> "):byte(1, 3)
 ---@param request lunode.kv.request
 ---@return string
 function M.encode_request(request)
-  local entry, args = committed.logged(request)
+  local entry, args = acl.encode(request.entry, request.args)
   if #args <= MAX_ARGUMENTS then
     return resp.command(entry.log_name, table.unpack(args))
   end

@@ -20,13 +20,6 @@ local M = {}
 
 local MAX_UNPAUSED = 16 -- short commands that a member applies before it checks the time
 
----A request's command as the log and other shards get it: a script's user is encoded in it.
----@param request lunode.kv.request
----@return lunode.kv.entry entry, string[] args
-function M.logged(request)
-  return acl.encode(request.entry, request.args)
-end
-
 ---The next `count` commands of a request have these replies.
 ---@param node lunode.kv.node
 ---@param request lunode.kv.request

@@ -9,6 +9,7 @@
 --
 -- What a client sends behind a command that waits, waits with it, so that replies keep the order of the commands.
 -- With sync "always" replies leave behind the sync (lunode.replica), whatever the state.
+local acl = require "lunode.kv.acl"
 local batch = require "lunode.batch"
 local committed = require "lunode.kv.path.committed"
 local custom = require "lunode.kv.custom"
@@ -192,7 +193,7 @@ end
 -- Into this turn's batch. Without room: (nil, err, code).
 local function add_to_batch(self, request)
   local room = self.node.executor.room
-  local entry, args = committed.logged(request)
+  local entry, args = acl.encode(request.entry, request.args)
   local bytes = self.batch:add_list(log_commands.name_in(request.database or 0, entry.log_name), args)
   if bytes <= room then
     return true
