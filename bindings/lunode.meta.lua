@@ -118,7 +118,7 @@ function hook:close() end
 ---@class lunode.signal
 local signal = {}
 
----Removes the hook.
+---Removes the signal handler.
 function signal:close() end
 
 -- ---------------------------------------------------------------- lunode.tcp_client, lunode.tcp_server
@@ -143,7 +143,8 @@ function conn:close() end
 ---Closes immediately and discards the queued output.
 function conn:abort() end
 
----As `abort`, but a TCP peer gets "ECONNRESET" instead of an orderly end. Use it if the end of the stream would look like the end of a message.
+---Like `abort`, but a TCP peer gets "ECONNRESET" instead of an orderly shutdown. Use it if the end of the stream would
+---look like the end of a message.
 function conn:reset() end
 
 ---Sends the queued output, then shuts down the sending side (FIN). The peer can continue to send.
@@ -152,7 +153,7 @@ function conn:shutdown() end
 ---Stops reading, even within a batch of decoded messages. Input that has already arrived is kept.
 function conn:pause() end
 
----Reads again.
+---Resumes reading.
 function conn:resume() end
 
 ---@class lunode.conn_options
@@ -244,11 +245,13 @@ function conn:tls() end
 ---the end of the stream it is dropped without reaching `on_message`, but it is still visible in `on_end`. Input that
 ---the decoder rejects goes to `on_bad_message`, and the connection then closes with EPROTO.
 ---
----* `"line"`: `(conn, line)`, ended by LF or CRLF, which are taken off. Returned: a string, which is written with "\n" behind it.
----* `{length = …}`: `(conn, payload)`. Returned: a string, which is written as a frame.
----* `"msgpack"`: `(conn, value)` for each top-level value, decoded as `msgpack.decode` does. Returned: a value, which is encoded (`msgpack.null` for nil).
----* `"resp"`: `(conn, name, arg, …)` for each command. Returned: the reply, nil included (see lunode.resp).
----* a function: `(conn, value)`. Returned: a string, which is written as it is.
+---* `"line"`: `(conn, line)`, without its LF or CRLF. A returned string is written with "\n" appended.
+---* `{length = …}`: `(conn, payload)`. A returned string is written as a frame.
+---* `"msgpack"`: `(conn, value)` for each top-level value, decoded as by `msgpack.decode`. A returned value is encoded
+---  (use `msgpack.null` for nil).
+---* `"resp"`: `(conn, name, arg, …)` for each command. The returned value, including nil, is the reply (see
+---  lunode.resp).
+---* a function: `(conn, value)`. A returned string is written unchanged.
 ---
 ---Except with "resp", returning nothing or nil writes nothing.
 ---
@@ -278,7 +281,7 @@ function conn:tls() end
 ---  more than 4096 arguments; without it the decoder rejects them
 ---@field on_short_message? fun(conn: lunode.conn, value: any, a: any, b: any, c: any): any  like on_message, for
 ---  commands of up to three arguments whose name is bound in `names`; receives the bound value
----@field names? lunode.resp.names  decoder "resp"
+---@field names? lunode.resp.names  decoder "resp": the commands that go to `on_short_message`
 ---@field ahead? lunode.rows  with `names`: the rows whose keys are the first arguments of commands that take views. The
 ---  keys of pipelined commands, and the members of one collection, are prefetched into the CPU cache together
 ---@field on_error? fun(conn: lunode.conn, err: any): any  called when on_message raises `err` (a string includes its
@@ -357,7 +360,7 @@ function server:sock() end
 ---@return integer count  open connections of this server
 function server:connections() end
 
----Returns the total unsent output and the total unconsumed input of the server's connections.
+---Returns the total size of the unsent output and unconsumed input of the server's connections.
 ---@return integer bytes  as of the end of the last loop iteration
 function server:queued() end
 
@@ -440,6 +443,7 @@ local decoder = {}
 ---@field max_message? integer
 ---@field max_values? integer
 
+---Creates a decoder.
 ---@param options lunode.decoder_options
 ---@return lunode.decoder_object
 function decoder.new(options) end
@@ -489,7 +493,7 @@ function decoder_object:close() end
 ---nil or `null` as null, a boolean as `#t` (RESP3) or `:1` (RESP2), a float as a double (a bulk string in RESP2), and a
 ---list as an array, which may be nested. The tagged values below give the other types.
 ---@class lunode.resp
----@field null userdata        null inside of arrays (`$-1`, RESP3 `_`)
+---@field null userdata  null inside an array (`$-1`, RESP3 `_`)
 ---@field null_array userdata  the null array (`*-1`, RESP3 `_`)
 ---@field OK lunode.resp.raw   `+OK`
 local resp = {}
@@ -499,7 +503,7 @@ local resp = {}
 ---@class lunode.resp.names
 local names = {}
 
----An empty one.
+---Creates an empty table of names.
 ---@return lunode.resp.names
 function resp.names() end
 
@@ -510,19 +514,21 @@ function resp.names() end
 ---than three arguments.
 ---@param name string  at most 64 bytes, case-insensitive
 ---@param value any
----@param min integer  arguments, from 0 to 3, with "list" and "long" to 255
----@param max integer
----@param views? boolean|integer|"list"|"long"  true: all arguments; a number: from that one on
----@param member? integer  the argument, from 1 on, that names a member of the key's collection: see the connections' option `ahead`
+---@param min integer  minimum number of arguments: 0 to 3, or up to 255 with "list" and "long"
+---@param max integer  maximum number of arguments
+---@param views? boolean|integer|"list"|"long"  true: all arguments are views; a number: that argument and the following
+---  ones
+---@param member? integer  position (from 1) of the argument that names a member of the key's collection; see the
+---  connection option `ahead`
 function names:bind(name, value, min, max, views, member) end
 
 ---@param name string
 function names:unbind(name) end
 
 ---@param name string
----@param count integer  arguments
+---@param count integer  number of arguments
 ---@return any value  nil if the name is not bound for this number of arguments
----@return boolean? listed  its arguments come as a list
+---@return boolean? listed  true if the arguments arrive as a list
 function names:find(name, count) end
 
 ---Converts views to strings; strings are returned unchanged.
@@ -545,13 +551,13 @@ function resp.integer(text) end
 ---A pre-encoded value, or one whose RESP type has no Lua equivalent.
 ---@class lunode.resp.raw
 
----`+text`.
+---Creates a status reply, `+text`.
 ---@param text string
 ---@return lunode.resp.raw
 function resp.status(text) end
 
----`-text`. Line breaks become spaces.
----@param text string  "ERR …", with its code in front
+---Creates an error reply, `-text`. Line breaks become spaces.
+---@param text string  starts with the error code, as in "ERR …"
 ---@return lunode.resp.raw
 function resp.error(text) end
 
@@ -561,22 +567,22 @@ function resp.error(text) end
 ---@return lunode.resp.raw
 function resp.raw(bytes) end
 
----RESP3 map from a flat list {key, value, …}; RESP2: the flat array.
+---Creates a RESP3 map from a flat list {key, value, …}. In RESP2 it is a flat array.
 ---@param list any[]
 ---@return table
 function resp.map(list) end
 
----RESP3 set; RESP2: array.
+---Creates a RESP3 set. In RESP2 it is an array.
 ---@param list any[]
 ---@return table
 function resp.set(list) end
 
----RESP3 push; RESP2: array.
+---Creates a RESP3 push message. In RESP2 it is an array.
 ---@param list any[]
 ---@return table
 function resp.push(list) end
 
----RESP3 verbatim string ("txt"); RESP2: bulk.
+---Creates a RESP3 verbatim string ("txt"). In RESP2 it is a bulk string.
 ---@param text string
 ---@return table
 function resp.verbatim(text) end
@@ -775,7 +781,7 @@ function gzip.decoder() end
 ---@class lunode.gzip.decoder
 local gzip_decoder = {}
 
----Gives it more input. Call `next` until it returns nil before feeding again.
+---Appends input. Call `next` until it returns nil before feeding again.
 ---@param bytes string
 function gzip_decoder:feed(bytes) end
 
@@ -784,21 +790,21 @@ function gzip_decoder:feed(bytes) end
 ---@return string? err, lunode.code? code  "EPROTO": the input is not gzip, or is corrupt
 function gzip_decoder:next() end
 
----Whether the input so far ends with a complete member whose checksum is correct.
+---Returns whether the input so far ends with a complete gzip member whose checksum is correct.
 ---@return boolean
 function gzip_decoder:is_complete() end
 
----Frees its memory at once.
+---Frees the decoder's memory immediately.
 function gzip_decoder:close() end
 
 -- ---------------------------------------------------------------- lunode.file_io
 
----Files as a whole, read and written by a thread in the order of the calls: what lunode.file is made on.
+---Reads and writes whole files on a background thread, in the order of the calls. lunode.file is built on it.
 ---@class lunode.file_io
 local file_io = {}
 
 ---@param path string
----@param max integer  bytes of the longest file
+---@param max integer  maximum file size in bytes
 ---@param callback fun(text: string?, err: string?, code: lunode.code?)
 function file_io.read(path, max, callback) end
 
@@ -810,16 +816,16 @@ function file_io.write(path, data, mode, callback) end
 
 -- ---------------------------------------------------------------- lunode.program
 
----Programs that run beside this one: what lunode.process is made on.
+---Runs subprocesses. lunode.process is built on it.
 ---@class lunode.program
 local program = {}
 
----Starts one. Its callback is called with "output" or "errors" and what it writes there, or alone at the end of that; and with "exit" and its
----code, or "signal" and the name of the one that ended it.
----@param words string[]  the program, found in the PATH of its own environment, and its arguments
----@param env string[]    "NAME=value": beside our own environment, or in place of variables there
----@param dir string?     where it runs (default: where we do)
----@param input string    what it can read
+---Starts a program. The callback receives "output" or "errors" with each chunk of that stream, and without a chunk at
+---its end. It receives "exit" with the exit code, or "signal" with the name of the terminating signal.
+---@param words string[]  the program, which is searched in the PATH of its own environment, and its arguments
+---@param env string[]  environment variables to add or override, as "NAME=value"
+---@param dir string?  working directory (default: this process's)
+---@param input string  standard input
 ---@param callback fun(what: "output"|"errors"|"exit"|"signal", value: string|integer|nil)
 ---@return lunode.program.object? program
 ---@return string? err, lunode.code? code
@@ -828,14 +834,14 @@ function program.start(words, env, dir, input, callback) end
 ---@class lunode.program.object
 local program_object = {}
 
----Sends a signal to it, and to all that it has started.
+---Sends a signal to the program and its descendants.
 ---@param signal? "TERM"|"KILL"|"INT"|"HUP"|"USR1"|"USR2"  (default "TERM")
 function program_object:kill(signal) end
 
----Reads nothing more of what it writes; then it has to wait.
+---Stops reading the program's output, so the program blocks when the pipe is full.
 function program_object:pause() end
 
----Reads again.
+---Resumes reading.
 function program_object:resume() end
 
 ---Closes its input, output and standard error, which a descendant may hold open. Only "exit" or "signal" is reported afterwards.
@@ -843,13 +849,14 @@ function program_object:close_pipes() end
 
 -- ---------------------------------------------------------------- lunode.http_parser
 
----HTTP/1.1 messages out of bytes, however these were cut: what lunode.http is made on. A pure function of bytes. Strict: what others could
----read in another way (a length given twice, a field that goes on in the next line, a lone CR or LF) is refused.
+---An incremental HTTP/1.1 parser without I/O; lunode.http is built on it. It is strict: it rejects input that other
+---parsers could interpret differently, such as a repeated length, a folded header line, or a bare CR or LF.
 ---@class lunode.http_parser
 local http_parser = {}
 
----@param kind "request"|"response"  what it reads
----@param max_head? integer  bytes of a head (default 16 KiB); what comes beside the data of a body has as many
+---@param kind "request"|"response"  the kind of message to parse
+---@param max_head? integer  maximum bytes of a head (default 16 KiB); the same limit applies to a body's chunk framing
+---  and trailers
 ---@return lunode.http_parser.object
 function http_parser.new(kind, max_head) end
 
@@ -857,31 +864,31 @@ function http_parser.new(kind, max_head) end
 local http_parser_object = {}
 
 ---@class lunode.http_parser.head
----@field method? string   of a request
----@field target? string   of a request: as it was sent
----@field status? integer  of a response
----@field reason? string   of a response
----@field minor integer    of the version: 1 for HTTP/1.1
+---@field method? string  requests only
+---@field target? string  requests only: the target as it was sent
+---@field status? integer  responses only
+---@field reason? string  responses only
+---@field minor integer  minor version: 1 for HTTP/1.1
 ---@field keep_alive boolean  another message may follow
----@field length? integer  of the body, where the head tells it
----@field headers table<string, string|string[]>  by names in lower case; of a name that comes again the values are joined by ", " (cookies by
----  "; "), but for `set-cookie`, which is a list
+---@field length? integer  body length, if the head specifies it
+---@field headers table<string, string|string[]>  by lower-case name. Repeated headers are joined with ", " (cookies
+---  with "; "), except `set-cookie`, which is a list
 
----Gives it bytes that have come.
+---Appends input.
 ---@param bytes string
 function http_parser_object:feed(bytes) end
 
----What comes next: a message is one "head", any number of "body", one "end".
----@return "head"|"body"|"end"|nil what  nil alone: more bytes are needed
----@return lunode.http_parser.head|string|nil value  of "head" and "body"; or what is wrong
+---Returns the next event. A message is one "head", any number of "body" events, and one "end".
+---@return "head"|"body"|"end"|nil what  nil without an error if more input is needed
+---@return lunode.http_parser.head|string|nil value  the head, a chunk of the body, or an error message
 ---@return lunode.code? code  "EPROTO": malformed; "EMSGSIZE": longer than max_head
 function http_parser_object:next() end
 
----Whether bytes have been fed that `next` has not consumed yet.
+---Returns whether there is input that `next` has not consumed yet.
 ---@return boolean
 function http_parser_object:has_input() end
 
----As `feed`. If the bytes begin with a whole ordinary request, it is consumed and returned, which takes much less time
+---Like `feed`, but if the input begins with a complete ordinary request, consumes and returns it, which is much faster
 ---than `next`. Ordinary means HTTP/1.1 with keep-alive, a path and one valid Host, without Transfer-Encoding, Expect or
 ---an upgrade.
 ---@param bytes string
@@ -894,13 +901,13 @@ function http_parser_object:take_request(bytes, max_body) end
 ---@return string
 function http_parser_object:take_input() end
 
----Tells it that no more bytes come: the end of some responses.
+---Signals the end of the input, which ends a response that has no length.
 function http_parser_object:finish() end
 
----The next response has no body, as it answers HEAD.
+---Declares that the next response has no body, because it answers a HEAD request.
 function http_parser_object:skip_body() end
 
----Gives its memory back at once.
+---Frees the parser's memory immediately.
 function http_parser_object:close() end
 
 -- ---------------------------------------------------------------- lunode.store
@@ -979,15 +986,15 @@ function handle:delete(key) end
 ---@param to? string   end, exclusive (default: no end)
 function handle:delete_range(from, to) end
 
----Deletes rows whose keys begin alike.
+---Deletes several rows that share a key prefix.
 ---@param prefix string
----@param ends string     how they end, in a row
----@param width integer   of each end: up to 64 bytes
----@param skip? integer   bytes that the values are wanted without (default: they are not wanted)
----@return (string|false)[]? values  false: there was no such row
+---@param ends string  the key suffixes, concatenated
+---@param width integer  length of each suffix, at most 64 bytes
+---@param skip? integer  return the values, without this many leading bytes (default: return no values)
+---@return (string|false)[]? values  false for each row that did not exist
 function handle:take_all(prefix, ends, width, skip) end
 
----Puts one value into rows whose keys begin alike.
+---Stores one value in several rows that share a key prefix. The keys are given as for `take_all`.
 ---@param prefix string
 ---@param ends string
 ---@param width integer
@@ -998,7 +1005,7 @@ function handle:put_all(prefix, ends, width, value) end
 ---@param key string
 ---@param offset integer  from 0
 ---@param length integer
----@return string? bytes  fewer than `length` if the value ends before; nothing if there is no such row
+---@return string? bytes  fewer than `length` if the value ends first; nothing if there is no such row
 ---@return integer? size  the length of the whole value
 function handle:get_part(key, offset, length) end
 
@@ -1019,7 +1026,7 @@ function handle:put_part(key, offset, bytes) end
 ---@return string
 function handle:read_span(prefix, size, offset, length) end
 
----Writes part of such a byte string.
+---Writes part of a byte string that is stored as described for `read_span`.
 ---@param prefix string
 ---@param size integer
 ---@param offset integer
@@ -1047,60 +1054,62 @@ function handle:scan(from, to, options) end
 ---@param from string    first key, inclusive
 ---@param to? string     end, exclusive (default: no end)
 ---@param what? string   "keys", "values", or "both": key, value, key, value … (default "both")
----@param limit? integer at most so many rows (default: all)
----@param skip? integer  bytes left out at the start of each key (default 0)
+---@param limit? integer  maximum number of rows (default: all)
+---@param skip? integer  leading bytes to omit from each key (default 0)
 ---@param reverse? boolean  from the last row to the first (default false)
----@param offset? integer  rows left out before the first one (default 0)
+---@param offset? integer  number of rows to skip (default 0)
 ---@return string[]
 function handle:collect(from, to, what, limit, skip, reverse, offset) end
 
----Tells that parts of a range are asked for again and again. If they are not too many, its rows are brought into memory, at the second
----time, and stay there up to the next flush but one: what then asks for a part of it asks the disk no more.
+---Hints that parts of a range are read repeatedly. On the second call, the range is loaded into memory unless it is too
+---large. It stays there until the second flush after that, and reads within it do not access the disk.
 ---@param from string    first key, inclusive
 ---@param to string      end, exclusive
----@param count integer  rows of it, about
----@return boolean loaded  memory has them all
+---@param count integer  approximate number of rows in the range
+---@return boolean loaded  true if the whole range is in memory
 function handle:load(from, to, count) end
 
----Tells that there are no rows with this prefix but those that will be written from now on: reads of such rows and walks over
----them do without the engine as long as memory has them all, up to some flushes later.
----@param prefix string  of 16 bytes at most, else nothing is remembered
+---Declares that no rows with this prefix exist yet. Reads and scans of such rows then skip the engine for as long as
+---all of them are in memory, which can last several flushes.
+---@param prefix string  ignored if longer than 16 bytes
 function handle:fresh(prefix) end
 
----For who reads, and needs rows that are none: what is put from now on is lent, until a call without a prefix. Reads see it until the next write,
----`begin` or `snapshot`, and at the latest until the next `lend` in another turn of the loop; it never reaches the disk. Sets the mark of `rollback`.
----@param prefix? string  that all lent rows have, and no other row; at most 16 bytes
+---Makes the following puts temporary, until a call without a prefix. Use it for read commands that need scratch rows.
+---Temporary rows never reach the disk. They are visible until the next write, `begin` or `snapshot`, and at most until
+---a `lend` in a later loop iteration. Sets the savepoint for `rollback`.
+---@param prefix? string  shared by all temporary rows and by no other row; at most 16 bytes
 function handle:lend(prefix) end
 
----Small collections of users, each as a whole in its key's row: see core/types/packed.h.
----@param kind string     one byte, as of `rows`
----@param type integer    1 a list, 2 a set, 3 a sorted set, 4 a hash
+---Returns an accessor for small collections, each packed into its key's row; see core/types/packed.h.
+---@param kind string  one byte, as for `rows`
+---@param type integer  1: list, 2: set, 3: sorted set, 4: hash
 ---@return lunode.packed
 function handle:packed(kind, type) end
 
----The rows of a range as the reply to a command, as a view: it is for one reply, and ends with the next one that is made. What is in
----it is what `collect` gives, without a string of Lua's for each.
+---Encodes the rows that `collect` would return as a Redis reply, without creating a Lua string for each. The result is
+---a view that serves one reply and is valid until the next reply is built.
 ---@param from string      first key, inclusive
 ---@param to? string       end, exclusive (default: no end)
----@param what? string     "keys", "values", "both"; or "scores": of keys that are a score and a member, both (default "both")
----@param kind? string     "array", "set", or "map": what it is in RESP3 (default "array")
----@param known? integer   how many rows the range has: where memory has them all, the disk is not asked (default: nobody knows)
----@param skip? integer    bytes left out at the start of each key (default 0)
+---@param what? string  "keys", "values", "both" (default), or "scores": members and scores, from keys that consist of a
+---  score and a member
+---@param kind? string  the RESP3 type: "array" (default), "set" or "map"
+---@param known? integer  number of rows in the range, if known; if all are in memory, the disk is not read
+---@param skip? integer  leading bytes to omit from each key (default 0)
 ---@param reverse? boolean from the last row to the first (default false)
----@param limit? integer   at most so many rows (default: all)
----@param offset? integer  rows left out before the first one (default 0)
----@param protocol? 2|3    of scores (default 2)
+---@param limit? integer  maximum number of rows (default: all)
+---@param offset? integer  number of rows to skip (default 0)
+---@param protocol? 2|3  RESP version for encoding scores (default 2)
 ---@return any view
 function handle:reply(from, to, what, kind, known, skip, reverse, limit, offset, protocol) end
 
----The rows of a range as one string: keys, values or both, each with its length in front, u32be.
+---Packs the keys, values or both of a range into one string, each preceded by its length as u32be.
 ---@param from string    first key, inclusive
 ---@param to string      end, exclusive
 ---@param what string    as in `collect`
----@param skip integer   bytes left out at the start of each key
----@param most integer   bytes of the string, at most
----@param head string    what it begins with, which does not count
----@return string? packed  nothing: it would be longer
+---@param skip integer  leading bytes to omit from each key
+---@param most integer  maximum size in bytes, excluding `head`
+---@param head string  prepended to the result
+---@return string? packed  nothing if it would exceed the maximum
 function handle:pack(from, to, what, skip, most, head) end
 
 ---Counts the rows of a range by iterating over them.
@@ -1113,7 +1122,8 @@ function handle:count(from, to, limit) end
 ---Returns a snapshot of the current rows, which later writes do not affect. It uses memory until the next flush, then
 ---disk space until it is closed or collected.
 ---@return lunode.snapshot? snapshot
----@return string? err, lunode.code? code  "EINVAL" in the middle of an entry; "EAGAIN" too many were taken while the flush was behind
+---@return string? err, lunode.code? code  "EINVAL": in the middle of a log entry; "EAGAIN": too many snapshots were
+---  taken while the flush was behind
 function handle:snapshot() end
 
 ---Starts tracking which rows of a range are written or deleted, for copying a range while it changes.
@@ -1124,69 +1134,75 @@ function handle:snapshot() end
 ---@return string? err, lunode.code? code  "EINVAL" in the middle of an entry
 function handle:track(from, to, limit) end
 
----A sum of hashes of the writes since the first call, which returns 0. Two stores that get the same writes, in any order, advance it by the same amount. Writes that were rolled back do not count. It is not stored.
+---Returns a sum of the hashes of all writes since the first call, which returns 0. Two stores that receive the same
+---writes, in any order, advance it by the same amount. Rolled-back writes do not count. The sum is not persistent.
 ---@return integer
 function handle:digest() end
 
----From now on each row that is read or written remembers this number, until there is another one: for who deletes what was not used for long.
----@param mark integer  up to 2^32 - 1; 0: no more, and all is forgotten
----@param small? boolean  a new table of marks takes 256 KB instead of 8 MB, so more rows share one; it grows at the first call without this
+---Records this mark for each row that is read or written from now on, until the next call. Use it for LRU eviction.
+---@param mark integer  up to 2^32 - 1; 0 stops marking and discards all marks
+---@param small? boolean  allocate a new table of marks with 256 KB instead of 8 MB, so that more rows share a mark; it
+---  grows at the first call without this argument
 ---@return true? ok
 ---@return string? err, lunode.code? code
 function handle:mark_use(mark, small) end
 
----The number that a row remembers. Rows may share it: they seem to be used when one of them is.
+---Returns a row's mark. Several rows may share a mark, so using one of them marks them all.
 ---@param key string
----@return integer mark  0: it was not used since
+---@return integer mark  0 if the row was not used since marking began
 function handle:last_use(key) end
 
----The users' keys of one kind, for the hot paths: each key's row is the one that `slot.row(kind, key)` gives, and its value begins with
----a head of one byte, so that neither has to be made in Lua.
----@param kind string  as of `slot.row`
+---Returns a fast accessor for user keys of one kind. A key's row is `slot.row(kind, key)`, and its value begins with a
+---one-byte header (`head`); the accessor builds both in C.
+---@param kind string  as for `slot.row`
 ---@return lunode.rows
 function handle:rows(kind) end
 
----The rows of numbered elements, for the hot paths: each is `prefix index:u64be`, put together without a string of Lua's.
+---Returns a fast accessor for numbered elements. It builds their row keys, `prefix index:u64be`, in C.
 ---@return lunode.elements
 function handle:elements() end
 
----The elements of long lists under a prefix, by number: as `elements`, but many in a row.
+---Returns an accessor for the elements of long lists. It is like `elements`, but stores many elements per row.
 ---@return lunode.chunks
 function handle:chunks() end
 
----The rows of members, for the hot paths: each is `prefix hash:u32be member`, with hash = XXH32(member, 0), put together without a
----string of Lua's.
+---Returns a fast accessor for collection members. It builds their row keys, `prefix hash:u32be member` with hash =
+---XXH32(member, 0), in C.
 ---@return lunode.members
 function handle:members() end
 
----Puts the rows of one prefix under another, too, which has none. Prefixes have a byte other than FF. Raises where a row cannot be read
----or written.
+---Copies the rows under one prefix to another prefix, which must have no rows. Each prefix must contain a byte other
+---than 0xFF. Raises if a row cannot be read or written.
 ---@param from string  a prefix
 ---@param to string    a prefix
 function handle:copy(from, to) end
 
----What comes of several sets, which are rows `prefix hash:u32be member`. Raises where a row cannot be read or written.
----@param how "union"|"intersection"|"difference"  the last one: what the first set has, and no other
----@param sets any[]  a flat list: a prefix, and how many rows there are, about. The first one of an intersection or a difference is walked over, so it
----  had better be the smallest. A small set or sorted set (lunode.packed) is given as its row's value, and false
----@param into? string|false  a prefix that has no rows: there the result is put, each row without a value; false: it is only counted
----@param limit? integer  of members (default: none)
----@return any result  how many; without `into`, a reply, as a view (see `reply`), in the order of the hashes
+---Computes the union, intersection or difference of sets that are stored as rows `prefix hash:u32be member`. Raises if
+---a row cannot be read or written.
+---@param how "union"|"intersection"|"difference"  "difference": the members that only the first set has
+---@param sets any[]  a flat list with each set's prefix and approximate size; for a packed set or sorted set
+---  (lunode.packed), its row's value and false. An intersection or a difference iterates over the first set, so that
+---  should be the smallest
+---@param into? string|false  a prefix without rows, under which the result is stored, as rows without values; false
+---  only counts it
+---@param limit? integer  maximum number of members (default: no limit)
+---@return any result  the number of members; without `into`, a reply view (see `reply`) in hash order
 function handle:combine(how, sets, into, limit) end
 
----What lies in a shape of a set whose rows are `prefix score member` (lunode.score). Raises where a row cannot be read.
----@param prefix string  of 32 bytes at most
+---Finds the members of a geospatial index that are within a shape. The index's rows are `prefix score member` (see
+---lunode.score). Raises if a row cannot be read.
+---@param prefix string  at most 32 bytes
 ---@param shape lunode.geo_shape
----@param most? integer  as soon as there are so many
----@return any[] found   as geo_shape:find has it
+---@param most? integer  stop after this many matches
+---@return any[] found  as for `geo_shape:find`
 function handle:places(prefix, shape, most) end
 
----Members with scores in memory, none yet: on their way into a sorted set, or into a reply.
+---Creates an empty in-memory buffer of members with scores, for building a sorted set or a reply.
 ---@return lunode.scored
 function handle:scored() end
 
 ---Returns the amount of data that is waiting for `commit` or a flush.
----@return integer count  writes in memory only
+---@return integer count  number of writes that are only in memory
 function handle:pending() end
 
 ---Writes all pending changes as one atomic batch and waits for it; with `sync`, until it and all earlier batches are on
@@ -1220,248 +1236,261 @@ function handle:room() end
 ---@param fn? fun(err?: string, code?: lunode.code, index: integer)  called once; with "ECANCELED" if the store was
 ---  closed first
 ---@return boolean? ok
----@return string? err, lunode.code? code  and fn is not called
+---@return string? err, lunode.code? code  after an error, `fn` is not called
 function handle:flush(fn) end
 
 ---@class lunode.store_stats
----@field pending integer        rows and ranges in memory only
----@field pending_bytes integer  of their keys and values
----@field overlay_bytes integer  of memory that they take
----@field frozen integer         overlays that are being flushed, or wait for it
----@field batches integer        flushed or committed since open
+---@field pending integer  rows and deleted ranges that are only in memory
+---@field pending_bytes integer  size of their keys and values
+---@field overlay_bytes integer  memory that they use
+---@field frozen integer  overlays that are being flushed or waiting for a flush
+---@field batches integer  batches flushed or committed since `open`
 ---@field applied integer        index of the last `advance`
----@field durable integer        index up to which all is on disk
----@field flushed_bytes integer  keys and values, since open
+---@field durable integer  index up to which everything is on disk
+---@field flushed_bytes integer  bytes of keys and values flushed since `open`
 ---@field flush_time number      seconds that the last flush took
----@field purged integer         rows that deleted ranges took out of the engine
----@field skipped integer        deleted rows in memory that scans have stepped over, since open
+---@field purged integer  rows that range deletions have removed from the engine
+---@field skipped integer  in-memory tombstones that scans have skipped since `open`
 ---@field visited integer        rows that scans have read one by one, deleted ones included
 ---@field cache_hits integer
 ---@field cache_misses integer
 ---@field cache_rows integer
----@field cache_bytes integer  of rows, of ranges that are read again, and of the pieces of replies made of them
----@field disk_bytes integer     about; the engine's own log is not counted
+---@field cache_bytes integer  size of the cached rows, ranges and reply fragments
+---@field disk_bytes integer  approximate size on disk, excluding the engine's own log
 ---@field engine string
----@field full boolean           it waits for disk space
+---@field full boolean  true while the store waits for disk space
 
----Counters of the store and of its engine.
+---Returns the counters of the store and its engine.
 ---@return lunode.store_stats
 function handle:stats() end
 
----Closes the store. What is neither flushed nor committed is dropped.
+---Closes the store. Writes that are neither flushed nor committed are discarded.
 function handle:close() end
 
----Of an open store; once that is closed, its methods raise.
+---An accessor for small collections that are packed into one row. Its methods raise after the store is closed. In all
+---of them, `now` is in milliseconds since the epoch, and `key` and other string arguments may be views. They return
+---false if the key does not exist, and nothing if its row is not a packed collection of this type or has expired; the
+---caller must then handle the key.
 ---@class lunode.packed
 local packed = {}
 
----A member's score, a field's value; true for a member that has none.
----@param now integer  milliseconds since the epoch: a key whose time has come before is another's, here and below
----@param key any      a string or a view, as all words here
+---Returns a member's score or a field's value, or true for a set member.
+---@param now integer
+---@param key any
 ---@param name any
----@return boolean? there  false: there is no such key; nothing: it has no such row, here and below
----@return any value       nothing: there is no such member; of a view, perhaps a view
+---@return boolean? there
+---@return any value  nothing if there is no such member; may be a view if the argument is one
 function packed:get(now, key, name) end
 
+---Returns the number of entries.
 ---@param now integer
 ---@param key any
 ---@return integer|false|nil count
 function packed:count(now, key) end
 
----The entries of a range as the reply to a command: a view, as `handle:reply` makes one.
+---Encodes a range of entries as a reply view; see `handle:reply`.
 ---@param now integer
 ---@param key any
----@param first? integer  from 0, negative from the end (default 0)
+---@param first? integer  from 0; negative values count from the end (default 0)
 ---@param last? integer   (default -1)
----@param what? "keys"|"values"|"both"|"scores" (default "keys") keys: members, fields, elements; "scores": members and scores
----@param reverse? boolean  from the end, where first and last count, too
----@param protocol? 2|3   of scores (default 2)
+---@param what? "keys"|"values"|"both"|"scores"  "keys" (default): members, fields or elements; "scores": members and
+---  scores
+---@param reverse? boolean  reverse the order; `first` and `last` then also count from the end
+---@param protocol? 2|3  RESP version for encoding scores (default 2)
 ---@return any view
 function packed:reply(now, key, first, last, what, reverse, protocol) end
 
----The name of one entry.
+---Returns the name of the entry at an index.
 ---@param now integer
 ---@param key any
----@param index integer   from 0, negative from the end
+---@param index integer  from 0; negative values count from the end
 ---@return boolean? there
----@return string? name   nothing: there are not so many
+---@return string? name  nothing if the index is out of range
 function packed:at(now, key, index) end
 
----The name that is so many behind the first one from a hash on, in the order of the hashes of names: XXH32, seed 0.
+---Returns the name that is `offset` positions after the first name whose hash is at least `hash`, in hash order (XXH32,
+---seed 0).
 ---@param now integer
 ---@param key any
 ---@param hash integer
 ---@param offset integer
----@return string|false|nil name  nothing, too: there are not so many
+---@return string|false|nil name  also nothing if there are too few names
 function packed:pick(now, key, hash, offset) end
 
----Where a name is.
+---Returns the index of a name.
 ---@param now integer
 ---@param key any
 ---@param name any
----@param from integer     the first entry that is looked at, from 0
+---@param from integer  index at which the search starts, from 0
 ---@return boolean? there
----@return integer? index  nothing: nowhere
+---@return integer? index  nothing if the name is not found
 function packed:find(now, key, name, from) end
 
----Where a range of a sorted set lies.
+---Returns the ranks of a sorted set range.
 ---@param now integer
 ---@param key any
----@param from string     a score (lunode.score) and perhaps a member
+---@param from string  an encoded score (lunode.score), optionally followed by a member
 ---@param to string
----@return integer|false|nil first  how many entries come before `from`
----@return integer? past  … before `to`
+---@return integer|false|nil first  number of entries before `from`
+---@return integer? past  number of entries before `to`
 function packed:ranks(now, key, from, to) end
 
----Puts members of a set, fields and their values, or scores (lunode.score) and their members; makes the row where there is none.
+---Adds set members, fields and their values, or scores (lunode.score) and their members. Creates the row if needed.
+---Like the other write methods, it changes and returns nothing if the result would be too large to pack.
 ---@param now integer
 ---@param key any
----@param ... any         words; or one list, whose first word is passed over
----@return integer? added    nothing, here and below: there is another's row, or it would be too large for this form; nothing has changed
+---@param ... any  strings, or one list whose first element is skipped
+---@return integer? added
 ---@return integer? changed
----@return boolean? created  there was no such key
+---@return boolean? created  true if the key did not exist
 function packed:put(now, key, ...) end
 
----Pushes a list's elements, one after the other.
+---Pushes elements onto a list, one at a time.
 ---@param now integer
 ---@param key any
----@param first boolean   to the beginning
----@param ... any         words; or one list, whose first word is passed over
+---@param first boolean  true pushes onto the head
+---@param ... any  strings, or one list whose first element is skipped
 ---@return integer? count
 ---@return boolean? created
 function packed:push(now, key, first, ...) end
 
----Takes members or fields out. With the last one the row goes; of a key that expires that is left to others: nothing.
+---Removes members or fields, and deletes the row when it becomes empty. If that would delete a key with an expiry, it
+---returns nothing and leaves the key to the caller.
 ---@param now integer
 ---@param key any
----@param ... any         words; or one list, whose first word is passed over
+---@param ... any  strings, or one list whose first element is skipped
 ---@return integer|false|nil removed
 ---@return integer? left
 function packed:remove(now, key, ...) end
 
----Takes entries out, and puts elements of a list in their place. As `remove`.
+---Removes list entries and inserts elements in their place. An emptied row is handled as in `remove`.
 ---@param now integer
 ---@param key any
----@param index integer   of the first entry, from 0
----@param count integer   how many go
----@param ... any         words; or one list, whose first word is passed over
+---@param index integer  index of the first entry, from 0
+---@param count integer  number of entries to remove
+---@param ... any  strings, or one list whose first element is skipped
 ---@return integer|false|nil left
 function packed:splice(now, key, index, count, ...) end
 
----To be called when a key's row may have become one of these: calls for the last key whose row was another's look at no row.
+---Call this when a large collection may have become packed. The accessor remembers the last key that held a large
+---collection, and does not read that key's row again until this call.
 function packed:forget() end
 
----Takes the first entry out, or the last one. As `remove`.
+---Removes the first or last entry. An emptied row is handled as in `remove`.
 ---@param now integer
 ---@param key any
 ---@param last? boolean
----@param view? boolean   the name may be a view
----@return any name       false: there is no such key
+---@param view? boolean  allow the name to be a view
+---@return any name  false if the key does not exist
 ---@return integer? left
----@return any value      as of `get`
+---@return any value  as for `get`
 function packed:pop(now, key, last, view) end
 
----All names in their order, each followed by its value or score if `values` is true.
+---Returns all names in order, each followed by its value or score if `values` is true.
 ---@param now integer
 ---@param key any
 ---@param values? boolean
----@return any[]|false? entries  false: there is no such key; nothing: it is no small collection of this type
+---@return any[]|false? entries
 function packed:entries(now, key, values) end
 
----All of a row's value as `handle:pack` gives rows: names, and where they have some, values.
+---Converts a packed row's value to the format of `handle:pack`: names, each followed by its value if it has one.
 ---@param value string
----@param first integer   of its bytes: behind the head
----@return string? content  nothing: it is damaged
+---@param first integer  position of the first byte after the header
+---@return string? content  nothing if the value is corrupt
 function packed:unpack(value, first) end
 
----The other way round.
+---The inverse of `unpack`.
 ---@param content string
----@param first? integer  of its bytes (default 1)
----@return string? value  without expiry; nothing: it is too large for this form, damaged, or a name is there twice
+---@param first? integer  start position in `content` (default 1)
+---@return string? value  the row's value, without an expiry; nothing if the content is too large to pack, is corrupt or
+---  repeats a name
 function packed:pack(content, first) end
 
----Of an open store; once that is closed, its methods raise. They raise, too, where a row cannot be read or written.
+---A fast accessor for user keys, whose values begin with a one-byte header (`head`). Its methods raise after the store
+---is closed, and if a row cannot be read or written.
 ---@class lunode.rows
 local rows = {}
 
----The value of a key behind its head, where that head is the expected one. Raises where the row cannot be read.
+---Returns a key's value without its header, if the header is the expected one.
 ---@param key string
 ---@param head integer   0 to 255
----@param now? integer   milliseconds since the epoch: a value that expires has another head once that is past (default: never)
----@return string? text   nil: no such row, or another head
----@return string? value  the whole value of one with another head
+---@param now? integer  milliseconds since the epoch; a value that has expired by then counts as having another header
+---  (default: ignore expiry)
+---@return string? text  nil if there is no such row or the header differs
+---@return string? value  the whole value, if the header differs
 function rows:get(key, head, now) end
 
----Stores a key's value, unless there is one whose head has certain bits. Raises where the row cannot be read or written.
+---Stores a key's value, unless the existing value's header has one of the bits in `unless`.
 ---@param key string
 ---@param head integer    0 to 255
 ---@param text string
----@param unless? integer (default 0) bits: where the head there has one of them, nothing is written. With the bit
----  0x100, a text of more than 32 KiB is not written either, and 0x100 is returned; `put_list` and `expire` do likewise
----@return integer? head  of the value that was there; -1 where that was empty; nil: there was no row
+---@param unless? integer  a bit mask (default 0). With the bit 0x100, a string longer than 32 KiB is not written
+---  either, and 0x100 is returned; that bit also applies to `put_list` and `expire`
+---@return integer? head  the previous value's header; -1 if that value was empty; nil if there was no row
 function rows:put(key, head, text, unless) end
 
----`put` for each pair of a list, {key, text, key, text, …}, up to the first key whose value's head has one of the bits.
----@param list any  of strings, or a view of such a list
----@param first integer   the place of the first pair's key
+---Calls `put` for each pair of a list {key, text, key, text, …}, and stops at the first pair that `unless` rejects.
+---@param list any  a list of strings, or a view of one
+---@param first integer  position of the first pair's key
 ---@param head integer    0 to 255
----@param unless? integer (default 0) bits
----@return integer next     the place of the key that it has ended at; past the last pair: all are written
----@return integer created  how many of them had no row
+---@param unless? integer  a bit mask (default 0)
+---@return integer next  position of the key at which it stopped; past the last pair if all were written
+---@return integer created  number of new rows
 function rows:put_list(list, first, head, unless) end
 
----The values of keys behind their heads as the reply to a command: a view, as `handle:reply` makes one; null where there is no row.
----Raises as `get` does.
----@param list any  of strings, or a view of such a list
+---Encodes the values of several keys, without their headers, as a reply view (see `handle:reply`). A missing key is
+---null.
+---@param list any  a list of strings, or a view of one
 ---@param head integer     0 to 255
----@param protocol? 2|3    of the nulls (default 2)
----@param now? integer     as `get` has it
----@return any view  nothing: one of the values has another head
+---@param protocol? 2|3  RESP version for encoding nulls (default 2)
+---@param now? integer  as for `get`
+---@return any view  nothing if one of the values has another header
 function rows:reply(list, head, protocol, now) end
 
----Adds to the integer that a key's value spells behind its head; where there is no row, to 0. Raises as `put` does.
+---Increments the decimal integer that follows the header of a key's value. A missing row counts as 0.
 ---@param key string
 ---@param head integer  0 to 255
 ---@param by integer
----@return integer? sum  nothing: the value has another head, spells no integer, or the sum is past 64 bits; it is as it was
+---@return integer? sum  nothing, without a change, if the header differs, the value is not an integer, or the sum
+---  exceeds 64 bits
 ---@return boolean? created
 function rows:add(key, head, by) end
 
----Adds elements to the HyperLogLog (lunode.hll) behind the head of a key's value; where there is no row, to a new one. Raises as `put`
----does.
----@param list any      the key, and the elements: a list of strings, or a view of one
+---Adds elements to the HyperLogLog (lunode.hll) that follows the header of a key's value. Creates the row if needed.
+---@param list any  the key and then the elements: a list of strings, or a view of one
 ---@param head integer  0 to 255
----@return boolean? changed  nothing: the value has another head, is no HyperLogLog, or is damaged; it is as it was
+---@return boolean? changed  nothing, without a change, if the header differs or the value is not a valid HyperLogLog
 ---@return boolean created
 function rows:hll_add(list, head) end
 
----The estimate of one, which is written into the value where it was not there.
+---Returns a HyperLogLog's estimate, and caches it in the value.
 ---@param key any       a string or a view
 ---@param head integer  0 to 255
----@return integer? count  nothing: as `hll_add` has it; 0: there is no row
+---@return integer? count  nothing in the same cases as for `hll_add`; 0 if there is no row
 ---@return boolean changed
 function rows:hll_count(key, head) end
 
----When a key expires: its value says so, as kv.keys has it.
+---Returns a key's expiry time, which is stored in its value (see kv.keys).
 ---@param key any         a string or a view
 ---@param now integer     milliseconds since the epoch
----@param unless integer  bits: where the head there has one of them, or the key's time has come before `now`, nothing is done
----@return boolean? found    false: there is no such key; nothing: it is left to others
----@return integer? expiry   milliseconds since the epoch; nil: never
+---@param unless integer  a bit mask. If the header has one of these bits, or the key expired before `now`, the call
+---  does nothing
+---@return boolean? found  false if the key does not exist; nothing if the caller must handle the key
+---@return integer? expiry  milliseconds since the epoch; nil if it does not expire
 function rows:expiry(key, now, unless) end
 
----Sets when a key expires, and what it holds. As `expiry`.
+---Sets a key's expiry time and, optionally, its value. `now`, `unless` and `found` are as for `expiry`.
 ---@param key any
 ---@param now integer
 ---@param unless integer
----@param expiry? integer  nil: never
----@param text? any        a string or a view: the key is a string from now on, also where there was none
+---@param expiry? integer  nil removes the expiry
+---@param text? any  a string or a view that replaces the value; the key is created if needed
 ---@return boolean? found
----@return integer? before  when it expired before
----@return string? row      the key's, where it expires earlier now, did not expire before, or does no more
+---@return integer? before  the previous expiry time
+---@return string? row  the key's row, if an expiry was added, removed or moved earlier
 function rows:expire(key, now, unless, expiry, text) end
 
----Deletes a key. As `expire`.
+---Deletes a key. `now`, `unless` and the results are as for `expiry`.
 ---@param key any
 ---@param now integer
 ---@param unless integer
@@ -1469,13 +1498,14 @@ function rows:expire(key, now, unless, expiry, text) end
 ---@return integer? expiry
 function rows:remove(key, now, unless) end
 
----Of an open store; once that is closed, its methods raise. They raise, too, where a row cannot be read or written.
+---A fast accessor for numbered elements. Its methods raise after the store is closed, and if a row cannot be read or
+---written.
 ---@class lunode.elements
 local elements = {}
 
 ---@param prefix string  at most 64 bytes
 ---@param index integer
----@return string? value  nothing: there is no such row
+---@return string? value  nothing if there is no such row
 function elements:get(prefix, index) end
 
 ---@param prefix string
@@ -1483,71 +1513,71 @@ function elements:get(prefix, index) end
 ---@param value any  a string or a view
 function elements:put(prefix, index, value) end
 
----As `put`, of a row that is not there, which the caller has to know: else an older value may come back when it is deleted. One that is deleted
----before the store has flushed it leaves no trace.
+---Like `put`, for a row that does not exist. If it does exist, its old value may reappear after a delete. A row that is
+---added and deleted between two flushes never reaches the engine.
 ---@param prefix string
 ---@param index integer
 ---@param value any  a string or a view
 function elements:add(prefix, index, value) end
 
----As `get`, and deletes the row.
+---Like `get`, but also deletes the row.
 ---@param prefix string
 ---@param index integer
 ---@param view? boolean
----@return any value  a string; with `view`, perhaps a view; nothing: there is no such row
+---@return any value  a string, which may be a view if `view` is true; nothing if there is no such row
 function elements:take(prefix, index, view) end
 
----The values of rows that follow each other, as the reply to a command: a view, as `handle:reply` makes one.
+---Encodes the values of consecutive rows as a reply view; see `handle:reply`.
 ---@param prefix string
 ---@param first integer  at least 0
 ---@param count integer
----@return any view  nothing: not all of them are there
+---@return any view  nothing if a row is missing
 function elements:reply(prefix, first, count) end
 
----Where a value is among rows that follow each other.
+---Searches consecutive rows for a value.
 ---@param prefix string
----@param first integer    the index that is looked at first
----@param count integer    so many are looked at
+---@param first integer  index at which the search starts
+---@param count integer  number of rows to search
 ---@param value string
----@param limit integer    so many are found at most; 0: all
----@param reverse? boolean downwards from `first`
----@return integer[]? indices  in the order in which they were met; nothing: not all rows are there
+---@param limit integer  maximum number of matches; 0: no limit
+---@param reverse? boolean  search downward from `first`
+---@return integer[]? indices  in the order found; nothing if a row is missing
 function elements:find(prefix, first, count, value, limit, reverse) end
 
----Gives rows that follow each other other indices, in place of what is there. Where they were, values stay that are nobody's any more, unless some of
----these have come there.
+---Moves consecutive rows to other indices, overwriting existing rows. Source rows that are not overwritten keep stale
+---values.
 ---@param prefix string
 ---@param first integer
 ---@param count integer
----@param by integer  what is added to each index
----@return boolean moved  false: not all of them are there; and some may have moved
+---@param by integer  added to each index
+---@return boolean moved  false if a row is missing; some rows may have moved
 function elements:move(prefix, first, count, by) end
 
----`add` for each string of a list.
+---Calls `add` for each string of a list.
 ---@param prefix string
----@param index integer  the first one's
+---@param index integer  index of the first element
 ---@param list string[]
 function elements:add_list(prefix, index, list) end
 
----`add` for each string of those that `pack` of the store has made one of.
+---Calls `add` for each string in the output of `handle:pack`.
 ---@param prefix string
----@param index integer   the first one's
+---@param index integer  index of the first element
 ---@param content string
----@param first? integer  where they begin (default 1)
----@return integer? count  nothing: it is damaged, or there is none; and some may have been added
+---@param first? integer  start position in `content` (default 1)
+---@return integer? count  nothing if the content is corrupt or empty; some elements may have been added
 function elements:unpack(prefix, index, content, first) end
 
----The values of rows that follow each other, up to the first one that is not there.
+---Returns the values of consecutive rows, up to the first missing one.
 ---@param prefix string
 ---@param first integer
 ---@param count integer
----@param reverse? boolean  downwards from `first`
+---@param reverse? boolean  read downward from `first`
 ---@return string[]
 function elements:range(prefix, first, count, reverse) end
 
----Of an open store; once that is closed, its methods raise. They raise, too, where a row cannot be read or written, and return nothing where an element
----is missing. The elements of a list have numbers that follow each other. Those of a new one begin near 2^61; or near 2^60, where they have more than 64
----bytes on average.
+---An accessor for long lists. Its methods raise after the store is closed, and if a row cannot be read or written. They
+---return nothing if an element is missing. A list's elements have consecutive numbers. A new list starts near 2^61, or
+---near 2^60 if its elements average more than 64 bytes.
 ---@class lunode.chunks
 local chunks = {}
 
@@ -1562,22 +1592,22 @@ function chunks:get(prefix, number) end
 ---@param element any  a string or a view
 function chunks:put(prefix, number, element) end
 
----Adds elements at an end.
+---Adds elements at either end of a list.
 ---@param prefix string
----@param number integer  the first one's
----@param down boolean    the next ones have lower numbers
+---@param number integer  number of the first new element
+---@param down boolean  true if the following elements have decreasing numbers
 ---@param elements any    a string, a view, or a list
----@param skip? integer   so many of the list's first words are none (default 0)
+---@param skip? integer  leading elements of the list to skip (default 0)
 function chunks:push(prefix, number, down, elements, skip) end
 
----Removes an element at an end.
+---Removes and returns the element at either end of a list.
 ---@param prefix string
 ---@param number integer
 ---@param view? boolean
----@return any element  a string; with `view`, perhaps a view
+---@return any element  a string, which may be a view if `view` is true
 function chunks:take(prefix, number, view) end
 
----Deletes elements up to an end.
+---Deletes a range of elements at either end of a list.
 ---@param prefix string
 ---@param first integer
 ---@param count integer
@@ -1586,11 +1616,11 @@ function chunks:delete(prefix, first, count) end
 ---@param prefix string
 ---@param first integer
 ---@param count integer
----@param reverse? boolean  downwards from `first`
+---@param reverse? boolean  read downward from `first`
 ---@return string[]? elements
 function chunks:range(prefix, first, count, reverse) end
 
----The same as the reply to a command: a view, as `handle:reply` makes one.
+---Like `range`, but returns a reply view; see `handle:reply`.
 ---@param prefix string
 ---@param first integer
 ---@param count integer
@@ -1598,57 +1628,58 @@ function chunks:range(prefix, first, count, reverse) end
 ---@return any view
 function chunks:reply(prefix, first, count, reverse) end
 
----Where a value is.
+---Searches consecutive elements for a value.
 ---@param prefix string
----@param first integer     the number that is looked at first
----@param count integer     so many are looked at
+---@param first integer  number at which the search starts
+---@param count integer  number of elements to search
 ---@param value string
----@param limit integer     so many are found at most; 0: all
----@param reverse? boolean  downwards from `first`
----@return integer[]? numbers  in the order in which they were met
+---@param limit integer  maximum number of matches; 0: no limit
+---@param reverse? boolean  search downward from `first`
+---@return integer[]? numbers  in the order found
 function chunks:find(prefix, first, count, value, limit, reverse) end
 
----Inserts an element; those of the shorter side move.
+---Inserts an element, moving the elements on the shorter side.
 ---@param prefix string
----@param first integer     of the list
+---@param first integer  number of the list's first element
 ---@param count integer
----@param position integer  from 0 up to the count
+---@param position integer  0 to `count`
 ---@param element string
----@return integer? first  of the list from now on
+---@return integer? first  the new number of the first element
 function chunks:insert(prefix, first, count, position, element) end
 
----Removes elements. Those of the first half are closed up from the left, the others from the right.
+---Removes elements. Gaps in the first half of the list are closed from the left, and the others from the right.
 ---@param prefix string
----@param first integer        of the list
+---@param first integer  number of the list's first element
 ---@param count integer
----@param positions integer[]  in order
----@return integer? first  of the list from now on
+---@param positions integer[]  in ascending order
+---@return integer? first  the new number of the first element
 function chunks:remove(prefix, first, count, positions) end
 
----Elements as one string, each with its length in front, as `pack` of the store makes one.
+---Packs elements into one string, in the format of `handle:pack`.
 ---@param prefix string
 ---@param first integer
 ---@param count integer
----@param most integer  bytes of it, without the head
----@param head string   what it begins with
----@return string? packed  nothing, too: it would be longer
+---@param most integer  maximum size in bytes, excluding `head`
+---@param head string  prepended to the result
+---@return string? packed  also nothing if it would exceed the maximum
 function chunks:pack(prefix, first, count, most, head) end
 
----`push` for each string of those that `pack` has made one of.
+---Calls `push` for each string in the output of `pack`.
 ---@param prefix string
----@param number integer  the first one's
+---@param number integer  number of the first element
 ---@param content string
----@param first? integer  where they begin (default 1)
----@return integer? count  nothing: it is damaged, or there is none; and some may have been added
+---@param first? integer  start position in `content` (default 1)
+---@return integer? count  nothing if the content is corrupt or empty; some elements may have been added
 function chunks:unpack(prefix, number, content, first) end
 
----Of an open store; once that is closed, its methods raise. They raise, too, where a row cannot be read or written.
+---A fast accessor for the members of large collections. Its methods raise after the store is closed, and if a row
+---cannot be read or written.
 ---@class lunode.members
 local members = {}
 
 ---@param prefix string
 ---@param member any  a string or a view
----@return string? value  nothing: there is no such member; of a view, perhaps a view
+---@return string? value  nothing if there is no such member; may be a view if `member` is one
 function members:get(prefix, member) end
 
 ---@param prefix string
@@ -1657,7 +1688,7 @@ function members:get(prefix, member) end
 ---@return integer hash
 function members:has(prefix, member) end
 
----Stores a member's value, in place of the one that is there.
+---Stores a member's value, replacing any existing one.
 ---@param prefix string
 ---@param member any  a string or a view
 ---@param value any  a string or a view
@@ -1665,7 +1696,7 @@ function members:has(prefix, member) end
 ---@return integer hash
 function members:put(prefix, member, value) end
 
----As `put`, and gives the value that was there.
+---Like `put`, but returns the previous value.
 ---@param prefix string
 ---@param member any  a string or a view
 ---@param value any  a string or a view
@@ -1673,34 +1704,34 @@ function members:put(prefix, member, value) end
 ---@return integer hash
 function members:swap(prefix, member, value) end
 
----As `swap`, and keeps an index of the members by their values: the row `index value member` takes the place of the one with the old
----value. Values have 64 bytes at most.
+---Like `swap`, but also maintains an index by value: the row `index value member` replaces the one with the old value.
+---Values are at most 64 bytes.
 ---@param prefix string
 ---@param member any  a string or a view
----@param index string  a prefix, too
+---@param index string  the index's prefix
 ---@param value string
 ---@return string? old
 ---@return integer hash
 function members:index(prefix, member, index, value) end
 
----Deletes a member that `index` has put, and its row of the index.
+---Deletes a member that was stored with `index`, and its index row.
 ---@param prefix string
 ---@param member any  a string or a view
----@param index string  a prefix, too
----@return string? old  nil: there is no such member
+---@param index string  the index's prefix
+---@return string? old  nil if there is no such member
 ---@return integer hash
 function members:unindex(prefix, member, index) end
 
----As `unindex`, for who has met the row of the index: nobody looks whether it is there.
+---Like `unindex`, for a caller that has just read the index row. It does not check that the member exists.
 ---@param prefix string
----@param entry string  what follows the index's prefix there: value and member
+---@param entry string  the index row's key after the prefix: the value and the member
 ---@param index string
 ---@param value_bytes integer
 ---@return string member
 ---@return integer hash
 function members:pop(prefix, entry, index, value_bytes) end
 
----Stores a member's value, unless it is there already.
+---Stores a member's value, unless the member exists.
 ---@param prefix string
 ---@param member any  a string or a view
 ---@param value any  a string or a view
@@ -1710,58 +1741,63 @@ function members:add(prefix, member, value) end
 
 ---@param prefix string
 ---@param member any  a string or a view
----@param known? boolean  the caller has met it: nobody looks whether it is there
+---@param known? boolean  true if the member is known to exist, which skips the lookup
 ---@return boolean existed
 ---@return integer hash
 function members:delete(prefix, member, known) end
 
----Deletes the members that rows of an index name, and these rows, as they follow each other: see `index`.
+---Deletes a range of index rows and the members that they refer to; see `index`.
 ---@param prefix string
----@param index string         a prefix, too: that of the range
+---@param index string  the index's prefix
 ---@param from string          first key of the index, inclusive
 ---@param to string            end, exclusive
----@param value_bytes integer  of a value in the index: 64 at most
----@param limit? integer       so many at most (default: all)
----@param offset? integer      rows left out before the first one (default 0)
+---@param value_bytes integer  length of a value in the index, at most 64
+---@param limit? integer  maximum number of members (default: all)
+---@param offset? integer  number of rows to skip (default 0)
 ---@param reverse? boolean     from the last row to the first (default false)
 ---@return integer count
----@return string? lowest, string? highest  what followed the index's prefix in the first row and in the last one
+---@return string? lowest, string? highest  the keys of the lowest and highest deleted index rows, without the prefix
 function members:cut(prefix, index, from, to, value_bytes, limit, offset, reverse) end
 
----Puts members, and perhaps values, that `pack` of the store has made one string of, under a prefix that has no rows.
+---Stores members, and optionally values, from the output of `handle:pack` under a prefix that has no rows.
 ---@param prefix string
 ---@param content string
----@param first? integer   where they begin (default 1)
+---@param first? integer  start position in `content` (default 1)
 ---@param paired? boolean  each member is followed by its value
----@return integer? count  nothing: it is damaged, there is none, or one is there twice; and some may have been put
+---@return integer? count  nothing if the content is corrupt or empty, or repeats a member; some members may have been
+---  stored
 function members:unpack(prefix, content, first, paired) end
 
----Of an open store; once that is closed, its methods raise, but `close`. They raise, too, where a row cannot be read or written.
+---An in-memory buffer of members with scores. Its methods, except `close`, raise after the store is closed, and if a
+---row cannot be read or written.
 ---@class lunode.scored
 local scored = {}
 
----Adds what comes of several sets, as `combine` of the store; a row's value is the member's score, if it has 8 bytes; else that is 1.
----@param how "union"|"intersection"|"difference"  the last one: with the first set's scores
----@param sets any[]  a flat list: a prefix, how many rows there are, about, and the weight, with which scores are multiplied
----@param aggregate? "sum"|"min"|"max"  what becomes of several scores, in the order of the sets (default "sum")
+---Adds the union, intersection or difference of sets; see `handle:combine`. A member's score is its row's value if that
+---has 8 bytes, and 1 otherwise.
+---@param how "union"|"intersection"|"difference"  a difference keeps the first set's scores
+---@param sets any[]  a flat list with each set's prefix, approximate size and weight; scores are multiplied by the
+---  weight
+---@param aggregate? "sum"|"min"|"max"  how a member's scores are combined, in the order of the sets (default "sum")
 function scored:combine(how, sets, aggregate) end
 
----Adds the members of rows whose keys are a score and a member, behind so many bytes.
+---Adds the members of a range of rows whose keys end with a score and a member.
 ---@param from string      first key, inclusive
 ---@param to string        end, exclusive
----@param skip integer     bytes
----@param limit? integer   at most so many rows (default: all)
----@param offset? integer  rows left out before the first one (default 0)
+---@param skip integer  bytes before the score in each key
+---@param limit? integer  maximum number of rows (default: all)
+---@param offset? integer  number of rows to skip (default 0)
 ---@param reverse? boolean from the last row to the first (default false)
 function scored:collect(from, to, skip, limit, offset, reverse) end
 
----Adds the members of a string: each `length:u32be member 8:u32be score`, where the score is as lunode.score has it.
+---Adds members from a string of `length:u32be member 8:u32be score` records, with scores encoded by lunode.score.
 ---@param content string
----@param first? integer  where they begin (default 1)
----@return boolean ok  false: there is none, it is damaged, or a member is there twice. Then who knows what was added
+---@param first? integer  start position in `content` (default 1)
+---@return boolean ok  false if the content is corrupt or empty, or repeats a member; the buffer's contents are then
+---  unspecified
 function scored:unpack(content, first) end
 
----The members in their present order, as `unpack` takes them; or without their scores.
+---Packs the members in their current order: with `scores`, in the format of `unpack`; otherwise without scores.
 ---@param scores? boolean
 ---@return string content
 function scored:pack(scores) end
@@ -1769,34 +1805,34 @@ function scored:pack(scores) end
 ---@return integer
 function scored:count() end
 
----Members in the order of their scores, and where these are the same, in their own; as the reply to a command: a view, as `reply` of the store
----makes one.
----@param scores? boolean  members and scores
+---Encodes the members as a reply view (see `handle:reply`), ordered by score and then by member.
+---@param scores? boolean  include the scores
 ---@param protocol? 2|3    (default 2)
 ---@return any view
 function scored:reply(scores, protocol) end
 
----Puts the rows of a sorted set, of which there are none: `members hash:u32be member` with the score, `scores score member` without a value, and for
----those whose hash ends with a byte 0, `nodes score member` with the number of members from this one to the next of those, u32be.
+---Writes the rows of a new sorted set: `members hash:u32be member` with the score as its value, and `scores score
+---member` without a value. Members whose hash ends in a zero byte are rank nodes (see lunode.ranks), and also get a row
+---`nodes score member` with the number of members up to the next node, as u32be.
 ---@param members string  a prefix
 ---@param scores string   a prefix
 ---@param nodes string    a prefix
----@return integer count  of the last ones
+---@return integer count  number of rank nodes
 function scored:put(members, scores, nodes) end
 
----Forgets all of them, and gives their memory back.
+---Discards all members and frees their memory.
 function scored:close() end
 
 ---@class lunode.snapshot
 local snapshot = {}
 
----As `get` of the store. "ESTALE" where a full disk has taken the snapshot.
+---Like the store's `get`. Fails with "ESTALE" if the snapshot was dropped because the disk was full.
 ---@param key string
 ---@return string? value
 ---@return string? err, lunode.code? code
 function snapshot:get(key) end
 
----As `scan` of the store.
+---Like the store's `scan`.
 ---@param from string  first key, inclusive
 ---@param to? string   end, exclusive (default: no end)
 ---@param options? {reverse?: boolean}
@@ -1813,18 +1849,19 @@ function snapshot:close() end
 ---@class lunode.tracker
 local tracker = {}
 
----The next change that was not told yet; nil alone: there is none for now. Who deletes the ranges and copies each row as it is when it is
----told, in this order, has the same rows by then.
----@return string? key       its row was written or deleted; or, with `to`, all rows from here on were
----@return string? to_or_err  their end, exclusive
----@return lunode.code? code  "EINVAL" in the middle of an entry; "ENOBUFS" there were more changes than the limit takes: track anew; "EBADF"
----  the store is closed
+---Returns the next unreported change, or nil without an error if there is none for now. A caller that deletes each
+---reported range and copies the current value of each reported row, in the order reported, then has the same rows as
+---the store.
+---@return string? key  a row that was written or deleted; with `to`, the start of a deleted range
+---@return string? to_or_err  the range's end, exclusive
+---@return lunode.code? code  "EINVAL": in the middle of a log entry; "ENOBUFS": the changes exceeded the limit, so
+---  start a new tracker; "EBADF": the store is closed
 function tracker:next() end
 
----@return integer count  about how many rows `next` has to tell of
+---@return integer count  approximate number of unreported rows
 function tracker:count() end
 
----Closes the tracker; it goes with its store, too.
+---Closes the tracker. Closing the store also closes it.
 function tracker:close() end
 
 -- ---------------------------------------------------------------- lunode.log
@@ -1846,7 +1883,8 @@ local log = {}
 ---@param dir string
 ---@param options? lunode.log_options
 ---@return lunode.log_handle? log
----@return string? err, lunode.code? code  "ELOCKED"; "ECORRUPT", with segment and offset; "EVERSION" made by a newer lunode; "EINVAL" segment_size; "ENOSPC", "EACCES", …
+---@return string? err, lunode.code? code  "ELOCKED"; "ECORRUPT", with the segment and offset; "EVERSION": created by a
+---  newer lunode; "EINVAL": invalid `segment_size`; "ENOSPC", "EACCES", …
 function log.open(dir, options) end
 
 ---@class lunode.log_report
@@ -1857,14 +1895,14 @@ function log.open(dir, options) end
 ---@field entries integer
 ---@field bytes integer
 ---@field first integer    index of the first entry of the log
----@field last integer     index of the last
+---@field last integer  index of the last entry
 ---@field state_term integer
 ---@field damages lunode.log_finding[]
 
 ---@class lunode.log_finding
 ---@field kind "segment"|"entry"|"state"|"truncate suffix"|"truncate prefix"|"reset"|"close"|"torn"|"unused"|"damage"
 ---@field segment integer   number of the segment: the file's name, in hexadecimal
----@field offset integer    in the segment
+---@field offset integer  byte offset in the segment
 ---@field what? string  a description, for data that is not a record
 ---@field index? integer  this and the following fields describe a record
 ---@field term? integer
@@ -1905,7 +1943,7 @@ function log_handle:room(bytes, wait) end
 ---@return integer index
 function log_handle:first() end
 
----Index of the last entry.
+---Returns the index of the last entry.
 ---@return integer index
 function log_handle:last() end
 
@@ -1913,14 +1951,14 @@ function log_handle:last() end
 ---@return integer index
 function log_handle:synced() end
 
----The term of an entry, or of the one before the first.
+---Returns the term of an entry, or of the entry before the first.
 ---@param index integer
 ---@return integer? term
 ---@return string? err, lunode.code? code  "ERANGE"
 function log_handle:term(index) end
 
 ---Drops the entry `index` and all later ones. Does nothing if there is no such entry.
----@param index integer  not before the first: "EINVAL"
+---@param index integer  an index before the first entry fails with "EINVAL"
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:truncate_suffix(index) end
@@ -1937,7 +1975,7 @@ function log_handle:truncate_prefix(index, term) end
 ---@return integer term, string? vote
 function log_handle:state() end
 
----Sets the hard state. It is durable with the next sync, and in order: if an entry that is appended later is durable, this is, too.
+---Sets the hard state. It becomes durable with the next sync, and no later than any entry that is appended after it.
 ---@param term integer
 ---@param vote? string  at most 128 bytes, defined by the caller (default: none)
 ---@return boolean? ok
@@ -1954,9 +1992,9 @@ function log_handle:flush() end
 ---Calls `fn` once all changes so far are on disk, or with `err` if the log has failed; never within this call.
 ---Callbacks run in the order of the calls. One disk sync serves all requests made during the previous sync (group
 ---commit).
----@param fn fun(err: string?, code: lunode.code?, index: integer)  index: as `synced` says
+---@param fn fun(err: string?, code: lunode.code?, index: integer)  `index` is the value of `synced`
 ---@return boolean? ok
----@return string? err, lunode.code? code  then `fn` is not called
+---@return string? err, lunode.code? code  after an error, `fn` is not called
 function log_handle:sync(fn) end
 
 ---@class lunode.log_entry
@@ -1970,7 +2008,7 @@ function log_handle:sync(fn) end
 ---@param to? integer  inclusive (default: the end)
 ---@param max_bytes? integer  (default 1 MiB)
 ---@return lunode.log_entry[]? entries
----@return string? err, lunode.code? code  "ERANGE" `from` was dropped; "ECORRUPT", "EIO"
+---@return string? err, lunode.code? code  "ERANGE": `from` was dropped; "ECORRUPT", "EIO"
 function log_handle:read(from, to, max_bytes) end
 
 ---Iterates over the entries in order: `for index, payload, type, term in log:entries(from, to) do`. Raises an error if
@@ -1993,35 +2031,40 @@ function log_handle:close() end
 
 -- ---------------------------------------------------------------- lunode.script
 
----Scripts of Lua 5.1, as clients of the key-value node send them, in a sandbox: their commands are functions here. What a script does follows from
----its text, its arguments, the replies to its commands and the seed.
+---The Lua 5.1 sandbox for the key-value node's EVAL scripts and functions. The caller provides the commands as
+---callbacks. A script is deterministic: it depends only on its source, its arguments, the replies to its commands and
+---the seed.
 ---@class lunode.script
 local script = {}
 
 ---@class lunode.script_options
----@field names lunode.resp.names  the commands that come short: see `short`
----@field short fun(value: any, ...: any): any  runs one of them: the value of its name, its arguments as a short message has them; returns the reply
----@field long fun(name: string, args: string[], protocol: 0|2|3): any  runs any other command; with protocol 0 it returns 1 or 0, whether the command is permitted (redis.acl_check_cmd)
----@field failed fun(err: any): any  what one of these has raised, as the reply to the script; nil: the run ends as if `crowded`
----@field traceback fun(err: any): any  the message handler of their calls
+---@field names lunode.resp.names  the commands that are passed to `short`
+---@field short fun(value: any, ...: any): any  runs a command in `names`; receives the bound value and the arguments,
+---  as `on_short_message` does, and returns the reply
+---@field long fun(name: string, args: string[], protocol: 0|2|3): any  runs any other command; with protocol 0, it
+---  returns 1 if the command is permitted and 0 otherwise (redis.acl_check_cmd)
+---@field failed fun(err: any): any  converts an error raised by `short` or `long` to the script's reply; nil ends the
+---  run as "crowded"
+---@field traceback fun(err: any): any  the message handler for calls of `short` and `long`
 ---@field log fun(level: integer, text: string)  redis.log: 0 debug, 1 verbose, 2 notice, 3 warning
 
----A state of Lua 5.1, in which one script runs at a time.
----@param options lunode.script_options  all are needed
----@param is_7_4? boolean  scripts see Redis 7.4.0, and redis.acl_check_cmd asks `long` (default: 7.0.11, and it permits everything)
+---Creates a Lua 5.1 state, which runs one script at a time.
+---@param options lunode.script_options  all fields are required
+---@param is_7_4? boolean  report Redis 7.4.0, and call `long` for redis.acl_check_cmd (default: report 7.0.11 and
+---  permit everything)
 ---@return lunode.script_state
 function script.new(options, is_7_4) end
 
 ---@param text any   a string or a view
----@return string digits  40 in lower case
+---@return string digits  40 lower-case hexadecimal digits
 function script.sha1(text) end
 
----What EVAL and EVALSHA begin with.
+---Parses the first two arguments of EVAL or EVALSHA.
 ---@param words any      a list, or a view of one
 ---@param hashed boolean
----@return string first  the first word, or the SHA1 of it
----@return integer? keys  the second, where it is an integer
----@return integer count  of all words
+---@return string first  the first argument, or its SHA-1 if `hashed` is true
+---@return integer? keys  the second argument, if it is an integer
+---@return integer count  total number of arguments
 function script.head(words, hashed) end
 
 ---@class lunode.script_state
@@ -2029,7 +2072,7 @@ local script_state = {}
 
 ---Compiles a script.
 ---@param text string
----@param library? boolean  it registers functions, by redis.register_function
+---@param library? boolean  true for a library, which calls redis.register_function
 ---@return integer? id
 ---@return string? err
 function script_state:load(text, library) end
@@ -2037,213 +2080,220 @@ function script_state:load(text, library) end
 ---@param id integer
 function script_state:unload(id) end
 
----Runs one.
----@param words any         a list, or a view of one: its keys and arguments are in it
+---Runs a script.
+---@param words any  a list, or a view of one, that contains the keys and arguments
 ---@param id integer
----@param name string       for errors
----@param first integer     how many words come before the keys
----@param keys integer      how many keys there are
----@param protocol 2|3      of the reply
----@param seed integer      of math.random
----@param steps integer     that it may take: instructions, and what else takes as long
----@param plain boolean     commands may come by `short`
----@param call? string      of a library: the function that is called; "": the reply lists all, {name, description, flags} each
----@param brief? boolean    a reply that is a short string comes as a view, one that is an integer as that
----@param slice? integer    steps after which it pauses, with nil and "paused": `go_on` (default: never)
+---@param name string  the script's name in error messages
+---@param first integer  number of elements before the keys
+---@param keys integer  number of keys
+---@param protocol 2|3  RESP version of the reply
+---@param seed integer  seed for math.random
+---@param steps integer  step limit; a step is one instruction or other work of similar cost
+---@param plain boolean  allow commands to use `short`
+---@param call? string  the library function to call; "" lists all functions, each as {name, description, flags}
+---@param brief? boolean  return a short string reply as a view, and an integer reply as an integer
+---@param slice? integer  pause after this many steps and return nil and "paused"; see `go_on` (default: never)
 ---@return any reply        lunode.resp.raw, or nil
----@return boolean|string ended  whether the reply is an error; without one, the bound it has come to: "steps", "memory", or "crowded", where it has to run
----   again in a new state, as too much is left of others
----@return integer? left    steps
+---@return boolean|string ended  whether the reply is an error. Without a reply, the limit that was reached: "steps",
+---  "memory", or "crowded" if earlier scripts left too much in the state and this one must run again in a new state
+---@return integer? left  remaining steps
 function script_state:run(words, id, name, first, keys, protocol, seed, steps, plain, call, brief, slice) end
 
----The same in short, for one whose command came as a short message: with all of its commands plain, and a brief reply.
----@param words any      a view of a list: its name, how many keys there are, the keys, the arguments
+---A fast `run` for a command that arrived as a short message, with `plain` and `brief` set.
+---@param words any  a view of a list: the script's name, the number of keys, the keys and the arguments
 ---@param known table<string, integer>  ids by name
 ---@param protocol 2|3
 ---@param seed integer
 ---@param steps integer
----@param functions? boolean  they are functions of libraries
----@return any reply  as from `run`; nothing at all: it is not known, or the words are wrong, and nothing has run
+---@param functions? boolean  true if the names are library functions
+---@return any reply  as for `run`; nothing if the script is unknown or the arguments are invalid, in which case nothing
+---  has run
 ---@return boolean|string ended
 ---@return integer? left
 function script_state:run_known(words, known, protocol, seed, steps, functions) end
 
----How many commands the script that runs has called so far.
+---Returns the number of commands that the running script has called.
 ---@return integer
 function script_state:calls() end
 
----The script that has paused goes on. Until it has ended, the state does nothing else, and `name` and `call` are kept.
----@param words string[]    as it was begun with
----@param kill? boolean     it ends instead, whatever it catches
----@return any reply        as from `run`
+---Resumes a paused script. Until the script ends, the state can run nothing else and keeps `name` and `call`.
+---@param words string[]  the same as were passed to `run`
+---@param kill? boolean  terminate the script instead; it cannot catch this
+---@return any reply  as for `run`
 ---@return boolean|string ended  also "killed", with an error as the reply
 ---@return integer? left
 function script_state:go_on(words, kill) end
 
----The command that runs for a script takes so many steps beside its own.
+---Charges extra steps to the running script for its current command.
 ---@param steps integer
 function script_state:spend(steps) end
 
----@return integer bytes  that it takes
+---@return integer bytes  memory used by the state
 function script_state:memory() end
 
----Idempotent.
+---Frees the state. Idempotent.
 function script_state:close() end
 
 -- ---------------------------------------------------------------- lunode.stream
 
----Ids and entries of the key-value node's streams: pure functions. An id is 16 bytes, two numbers u64be: milliseconds and a sequence.
+---Pure functions for the ids and entries of Redis streams. An id is 16 bytes: milliseconds and a sequence number, each
+---u64be.
 ---@class lunode.stream
 local stream = {}
 
 ---@param id string
----@return string text  as clients have it: "1526919030474-55"
+---@return string text  the id as clients see it: "1526919030474-55"
 function stream.text(id) end
 
+---Parses ids.
 ---@param words any        a list, or a view of one
----@param first? integer   of them (default 1)
----@return string? ids     in a row; nil: one is not written as two plain numbers below 2^63
+---@param first? integer  position of the first id in the list (default 1)
+---@return string? ids  the ids, concatenated; nil if one is not two plain numbers below 2^63
 function stream.read(words, first) end
 
----The first id at a time that is greater than another one.
+---Returns the first id that is greater than `last` and not earlier than `now`.
 ---@param last string
 ---@param now integer      milliseconds since the epoch
----@return string? id      nil: there is none
+---@return string? id  nil if there is none
 function stream.next(last, now) end
 
----What XADD is sent in its usual form: a key, perhaps MAXLEN, "*", fields and values.
+---Parses the common form of XADD: a key, an optional MAXLEN, "*", and fields and values.
 ---@param words any         a list, or a view of one
----@return string? key      nil: it has another form
----@return string? fields   as a reply has them
----@return integer? most    entries that may stay
+---@return string? key  nil for any other form
+---@return string? fields  encoded as a RESP array
+---@return integer? most  the MAXLEN value
 ---@return boolean? approximate
 function stream.added(words) end
 
----@param list string[]    an id, its fields as a reply has them, the next id, …
----@return string reply    of XRANGE
+---@param list string[]  ids alternating with their RESP-encoded fields
+---@return string reply  an XRANGE reply
 function stream.encode(list) end
 
 -- ---------------------------------------------------------------- lunode.slot
 
----Where a user's key lives: pure functions, no door to the world.
+---Pure functions that map a user key to its slot and its row.
 ---@class lunode.slot
 local slot = {}
 
----Redis Cluster's slot of a key: CRC16 (XMODEM) of the key, or of its hash tag, modulo 16384.
+---Returns a key's Redis Cluster slot: CRC16 (XMODEM) of the key or of its hash tag, modulo 16384.
 ---@param key string
 ---@return integer slot  0 … 16383
 function slot.of(key) end
 
----The store's row of a key: `slot:u16be kind:u8 hash:u32be key`, with hash = XXH32(key, 0).
----@param kind string  one byte; or three: two that stand in place of the slot, from 0x4000 on, and one
+---Returns a key's row in the store: `slot:u16be kind:u8 hash:u32be key`, with hash = XXH32(key, 0).
+---@param kind string  one byte; or three bytes, of which the first two (at least 0x4000) replace the slot
 ---@param key string
 ---@return string
 function slot.row(kind, key) end
 
 -- ---------------------------------------------------------------- lunode.score
 
----Scores of sorted sets, as text, as numbers, and as 8 bytes that are in the order of the numbers: pure functions. There is one zero.
+---Pure functions that convert sorted set scores between strings, numbers and an 8-byte encoding that sorts in numeric
+---order. Negative zero is encoded as zero.
 ---@class lunode.score
 local score = {}
 
----The double that a text spells, as C's strtod reads it, but all of the text and nothing before it.
+---Parses a double as C's strtod does, but allows no leading spaces or trailing characters.
 ---@param text string
----@return number? value  nil where it is something else, NaN, or past a double's range
+---@return number? value  nil if the string is malformed, NaN or out of range
 function score.parse(text) end
 
----As strtod reads it: spaces may come before, a NUL ends it, nothing is 0, and what is past the range infinite.
+---Parses a range bound as strtod does: leading spaces are allowed, a NUL ends the string, an empty string is 0, and an
+---out-of-range value is infinite.
 ---@param text string
----@return number? value  nil where it is something else, or NaN
+---@return number? value  nil if the string is malformed or NaN
 function score.bound(text) end
 
 ---@param value number
 ---@return string bytes
 function score.encode(value) end
 
----As `parse`, then `encode`.
+---Combines `parse` and `encode`.
 ---@param text any  a string or a view
 ---@return string? bytes
 function score.read(text) end
 
----@param bytes string  that begin with a score
+---@param bytes string  a string that begins with an encoded score
 ---@return number
 function score.decode(bytes) end
 
----Parts strings that begin with a score.
+---Splits strings that begin with an encoded score.
 ---@param list string[]
----@return table  what follows the score of the first one, the score, what follows that of the second one …
+---@return table  a flat list with the rest of each string, followed by its score
 function score.split(list) end
 
----Numbers that SORT sorts by, as Redis reads them.
+---Parses the weights for SORT, by Redis's rules.
 ---@param texts any[]  strings; false counts as 0
----@return number[]? numbers  nothing: one is none
+---@return number[]? numbers  nothing if a string is not a number
 function score.weights(texts) end
 
----A list in the order of numbers or strings; where these are the same, in that of its strings.
+---Sorts a list by its weights. Ties are ordered by the list's own strings.
 ---@param list string[]
----@param weights any[]  numbers, or strings; false comes before all of those
+---@param weights any[]  numbers or strings; false sorts first
 ---@param descending? boolean
----@return string[] ordered  another list
+---@return string[] ordered  a new list
 function score.order(list, weights, descending) end
 
 -- ---------------------------------------------------------------- lunode.nearby
 
----Members of a set by their hashes, in memory, as far as they were read: for who chooses some at random. The space of hashes is cut
----into segments of some dozens of members, numbered from 0.
+---An in-memory cache of a set's members in hash order, for picking random members. The hash space is divided into
+---segments of a few dozen members, which are numbered from 0 and loaded on demand.
 ---@class lunode.nearby
 local nearby = {}
 
----@param count integer  of the set's members: none of them is read yet
+---Creates an empty cache.
+---@param count integer  number of members in the set
 ---@return lunode.nearby_members
 function nearby.new(count) end
 
 ---@class lunode.nearby_members
 local nearby_members = {}
 
----The set has so many members now: segments are joined where they have become few.
+---Updates the set's size, and merges segments if it has shrunk.
 ---@param count integer
----@return boolean fits  false: they have become so many that it is time for a new one
+---@return boolean fits  false if the set has outgrown this cache, so that a new one is needed
 function nearby_members:fit(count) end
 
 ---@return integer
 function nearby_members:bytes() end
 
 ---@param segment integer
----@return integer from   the first hash that lies in it
----@return integer? past  the first one behind it; nil: it is the last segment
+---@return integer from  the segment's first hash
+---@return integer? past  the next segment's first hash; nil for the last segment
 function nearby_members:range(segment) end
 
----A segment has been read.
+---Loads a segment.
 ---@param segment integer
----@param rows string[]  all that lie in it, in their order: `hash:u32be member`
+---@param rows string[]  all of its rows in order, as `hash:u32be member`
 function nearby_members:read(segment, rows) end
 
----The member that is `offset` behind the first one from `hash` on.
+---Returns the member that is `offset` positions after the first member whose hash is at least `hash`.
 ---@param hash integer
 ---@param offset integer
----@param view? boolean  perhaps a view
----@return any member  nil: there are not so many, or
----@return integer? segment  … this one is to be read first
+---@param view? boolean  allow the result to be a view
+---@return any member  nil if there are too few members or a segment is missing
+---@return integer? segment  the segment to load first
 function nearby_members:find(hash, offset, view) end
 
----@return string[]? members  in the order of their hashes
----@return integer? segment   that is to be read first
+---@return string[]? members  all members in hash order
+---@return integer? segment  the segment to load first, if one is missing
 function nearby_members:all() end
 
----A member has come. What lies in a segment that was not read is not noted.
+---Records an added member. It is ignored if its segment is not loaded.
 ---@param hash integer
 ---@param member any  a string or a view
 function nearby_members:add(hash, member) end
 
----A member has gone.
+---Records a removed member.
 ---@param hash integer
 ---@param member any  a string or a view
 function nearby_members:remove(hash, member) end
 
 -- ---------------------------------------------------------------- lunode.ranks
 
----Where members of a large sorted set stand: some of them are nodes, each with its span, the number of members from it up to the next
----node. In memory only; a key is a score's bytes and a member. Changes raise where they do not add up.
+---An in-memory rank index for a large sorted set. Some members are nodes, and each node has a span: the number of
+---members from it up to the next node. A key is an encoded score followed by a member. Inconsistent changes raise an
+---error.
 ---@class lunode.ranks
 local ranks = {}
 
@@ -2253,173 +2303,174 @@ function ranks.new() end
 ---@class lunode.ranks_nodes
 local ranks_nodes = {}
 
----The nodes as the store has them.
+---Loads the nodes from their stored rows.
 ---@param rows string[]  key, span:u32be, key …
 function ranks_nodes:load(rows) end
 
----A member that is no node comes, goes or moves.
----@param command integer  who changes that, for `rollback`: what came before this command cannot be undone any more
+---Records that a member that is not a node was added, removed or moved.
+---@param command integer  identifies the command for `rollback`; changes of earlier commands can no longer be undone
 ---@param member any       a string or a view
----@param old string?      its score
----@param new string?
+---@param old string?  the previous score
+---@param new string?  the new score
 function ranks_nodes:move(command, member, old, new) end
 
----Adds to the span that `key` lies in; before all nodes, nothing is to be done.
+---Adds to the span that contains `key`. Does nothing if the key is before all nodes.
 ---@param command integer
 ---@param key string
 ---@param by integer
 function ranks_nodes:add(command, key, by) end
 
 ---@param command integer
----@param key string  of a new node
+---@param key string  the new node's key
 ---@param span integer
 function ranks_nodes:insert(command, key, span) end
 
 ---@param command integer
----@param key string  of a node
+---@param key string  the node's key
 ---@return integer span
 function ranks_nodes:remove(command, key) end
 
----Undoes what this command has changed.
+---Undoes the command's changes.
 ---@param command integer
 function ranks_nodes:rollback(command) end
 
----The last node at or before `key`; nothing: there is none.
+---Returns the last node at or before `key`, or nothing if there is none.
 ---@param key string
----@return string? node, integer before, integer span  before: the spans of all nodes before it, together
+---@return string? node, integer before, integer span  `before` is the sum of the spans of all earlier nodes
 function ranks_nodes:at(key) end
 
----The node whose span has the member of this rank, counted from the first node; nothing: that is past them.
+---Returns the node whose span contains this rank, counted from the first node, or nothing if the rank is too high.
 ---@param rank integer
 ---@return string? node, integer before, integer span
 function ranks_nodes:with(rank) end
 
----The spans of all nodes.
+---Returns the sum of all spans.
 ---@return integer
 function ranks_nodes:sum() end
 
----The nodes that have come or whose spans have changed since `load` or `saved`.
----@param prefix string   what their rows begin with
+---Returns the nodes that were added or changed since `load` or `saved`.
+---@param prefix string  the prefix of their rows
 ---@return string[] rows  row, span:u32be, row …
 function ranks_nodes:unsaved(prefix) end
 
----Puts the rows that `unsaved` lists into a store. They stay unsaved.
----@param members lunode.members  of the store
+---Writes the rows that `unsaved` returns to a store. They remain unsaved until `saved` is called.
+---@param members lunode.members  the store's accessor
 ---@param prefix string
 function ranks_nodes:write(members, prefix) end
 
----The number of members before a key: the spans before its node, and the rows from there on.
----@param members lunode.members  of the store
----@param prefix string  of the rows that are in the order of the keys
----@param count integer  members of the set
+---Returns the number of members before a key, by adding the spans before its node and counting the remaining rows.
+---@param members lunode.members  the store's accessor
+---@param prefix string  the prefix of the rows that are ordered by key
+---@param count integer  number of members in the set
 ---@param key any        a string or a view
----@param member? any    what follows `key`, if that is only a score
+---@param member? any  the member, if `key` is only a score
 ---@return integer
 function ranks_nodes:rank(members, prefix, count, key, member) end
 
----They are in the store.
+---Marks all nodes as saved.
 function ranks_nodes:saved() end
 
 -- ---------------------------------------------------------------- lunode.bits
 
----Bits in strings: pure functions. Bit 0 is the highest one of the first byte.
+---Pure functions for bits in strings. Bit 0 is the most significant bit of the first byte.
 ---@class lunode.bits
 local bits = {}
 
----How many of the bits are set.
+---Counts the set bits in a range.
 ---@param text string
 ---@param first integer
----@param last integer  included; before `first`: none
+---@param last integer  inclusive; the range is empty if it is less than `first`
 ---@return integer
 function bits.count(text, first, last) end
 
----The first of the bits that is so.
+---Finds the first bit with the given value in a range.
 ---@param text string
 ---@param bit 0|1
 ---@param first integer
----@param last integer  included; before `first`: none
----@return integer? at  nil where there is none
+---@param last integer  inclusive; the range is empty if it is less than `first`
+---@return integer? at  nil if there is none
 function bits.find(text, bit, first, last) end
 
----Combines strings bit by bit. All count as followed by zeros, up to the length of the longest one.
+---Combines strings bitwise. Shorter strings are padded with zeros.
 ---@param op "and"|"or"|"xor"
 ---@param text string
 ---@param ... string
 ---@return string
 function bits.combine(op, text, ...) end
 
----The string with all bits turned over.
+---Inverts all bits.
 ---@param text string
 ---@return string
 function bits.invert(text) end
 
----The string with a piece of it replaced, or behind its end; zeros fill what is between.
+---Returns the string with `piece` written at an offset. A gap after the string's end is filled with zeros.
 ---@param text string
----@param at integer  bytes before the piece, at most 1 GiB
+---@param at integer  byte offset from 0, at most 1 GiB
 ---@param piece string
 ---@return string
 function bits.write(text, at, piece) end
 
 -- ---------------------------------------------------------------- lunode.geo
 
----Places on Earth as scores of sorted sets, as Redis has them. Degrees and metres.
+---Geographic positions as sorted set scores, encoded as in Redis. Units are degrees and metres.
 ---@class lunode.geo
 local geo = {}
 
----Raises where that is not on the map: up to 180 and 85.05112878 degrees.
+---Encodes a position. Raises if the longitude is beyond ±180 or the latitude is beyond ±85.05112878.
 ---@param longitude number
 ---@param latitude number
 ---@return integer score
 function geo.encode(longitude, latitude) end
 
----@param score number  any; what is no place becomes one
+---@param score number  any number; a score that encodes no position is mapped to one
 ---@return number longitude
 ---@return number latitude
 function geo.decode(score) end
 
----The geohash, as geohash.org writes it.
+---Returns the standard geohash, as geohash.org uses it.
 ---@param score number
 ---@return string  11 characters
 function geo.hash(score) end
 
----@param a number  a score, as b
----@param b number
----@param exact? boolean  the same to the last digit on each machine; takes some microseconds more
+---@param a number  a score
+---@param b number  a score
+---@param exact? boolean  give bit-identical results on all machines, at a cost of a few microseconds
 ---@return number metres
 function geo.distance(a, b, exact) end
 
----A circle or a box, to search in.
----@param longitude number  of its center, as latitude; raises as `encode` does
+---Creates a circle or a box to search in.
+---@param longitude number  longitude of the center; an invalid position raises, as in `encode`
 ---@param latitude number
----@param exact boolean     of distances: see `distance`
----@param width number      of a circle the radius
----@param height? number    nil: it is a circle
+---@param exact boolean  as for `distance`
+---@param width number  the box's width, or the circle's radius
+---@param height? number  nil for a circle
 ---@return lunode.geo_shape
 function geo.shape(longitude, latitude, exact, width, height) end
 
----What `find` has found, the nearest one first; what is as far away stays in its order.
+---Sorts the result of `find` by distance, nearest first. The sort is stable.
 ---@param found any[]
----@param farthest boolean?  first
+---@param farthest boolean?  put the farthest first
 ---@return any[]
 function geo.sort(found, farthest) end
 
 ---@class lunode.geo_shape
 local geo_shape = {}
 
----What lies in the shape of a small set: a member, its score and its distance each.
----@param content string  of pieces, each with its length in front, u32be: members, and behind each its score (lunode.score)
----@param most? integer   as soon as there are so many
+---Returns the member, score and distance of each member of a small set that is within the shape.
+---@param content string  members alternating with their encoded scores (lunode.score), each preceded by its length as
+---  u32be
+---@param most? integer  stop after this many matches
 ---@return any[] found
 function geo_shape:find(content, most) end
 
 -- ---------------------------------------------------------------- lunode.hll
 
----HyperLogLogs as Redis keeps them in strings: about how many different elements a set has. One lies in a string from a position on; what
----is before that stays as it is. All raise where there is none: see `test`.
+---HyperLogLogs in Redis's string format, which estimate the number of distinct elements. A HyperLogLog starts at
+---position `at` of a string; earlier bytes are preserved. The functions raise if `test` would return false.
 ---@class lunode.hll
 local hll = {}
 
----Whether there is one, as far as its head and its length tell: its registers may still be damaged.
+---Returns whether the header and length are those of a HyperLogLog. The registers are not checked.
 ---@param text string
 ---@param at integer
 ---@return boolean
@@ -2429,46 +2480,46 @@ function hll.test(text, at) end
 ---@param text string
 ---@param at integer
 ---@param elements any  a list of strings, or a view of one
----@param first integer  the place in it from which on they are added
----@return string? changed  nil: they change nothing
----@return boolean damaged  its registers cannot be read: not all elements were added
+---@param first integer  position of the first element to add
+---@return string? changed  the updated string; nil if nothing changed
+---@return boolean damaged  true if the registers are corrupt, so that not all elements were added
 function hll.add(text, at, elements, first) end
 
----The estimate that it has from the last time that it was asked for.
+---Returns the cached estimate.
 ---@param text string
 ---@param at integer
----@return integer? count  nil: it has changed since
+---@return integer? count  nil if the HyperLogLog has changed since it was cached
 function hll.cached(text, at) end
 
----The same with this as its estimate.
+---Returns the string with `count` as its cached estimate.
 ---@param text string
 ---@param at integer
 ---@param count integer
 ---@return string
 function hll.cache(text, at, count) end
 
----Registers of no element.
+---Creates empty registers.
 ---@return lunode.hll_registers
 function hll.registers() end
 
 ---@class lunode.hll_registers
 local hll_registers = {}
 
----Takes up the elements of one.
+---Merges a HyperLogLog into the registers.
 ---@param text string
 ---@param at integer
----@return boolean done  false: it is damaged
+---@return boolean done  false if it is corrupt
 function hll_registers:merge(text, at) end
 
----How many different elements all of them have, about.
+---Estimates the number of distinct elements in all merged HyperLogLogs.
 ---@return integer
 function hll_registers:estimate() end
 
----Adds the elements to one.
+---Merges the registers into a HyperLogLog.
 ---@param text string
 ---@param at integer
----@param dense boolean?  it becomes dense in any case
----@return string? changed  nil: it is damaged
+---@param dense boolean?  always use the dense encoding
+---@return string? changed  the updated string; nil if it is corrupt
 function hll_registers:write(text, at, dense) end
 
 -- ---------------------------------------------------------------- lunode.lcs
@@ -2477,21 +2528,21 @@ function hll_registers:write(text, at, dense) end
 ---@class lunode.lcs
 local lcs = {}
 
----Finds the subsequence that Redis's LCS finds. It is made of runs: bytes that both strings have in a row. Takes a bit of memory for each
----pair of bytes, and as long as it takes to look at each pair. Raises where the strings are past 4 GiB, or there are more than 2^47 pairs.
+---Finds the same subsequence as Redis's LCS, as runs of consecutive bytes that both strings share. It needs time and
+---one bit of memory for each pair of bytes. Raises if a string exceeds 4 GiB or there are more than 2^47 pairs.
 ---@param a string
 ---@param b string
 ---@return integer length
----@return integer[] runs  the last one first, each three numbers: where it begins in a, where in b, how long it is
+---@return integer[] runs  three numbers for each run, last run first: its start in `a`, its start in `b` and its length
 function lcs.of(a, b) end
 
 -- ---------------------------------------------------------------- lunode.hash
 
----Hashes of values, for seeds and traces. Not against people who want collisions.
+---Non-cryptographic hashes of values, for seeds and traces. They do not resist deliberate collisions.
 ---@class lunode.hash
 local hash = {}
 
----XXH3 of the values, one folded into the other, so that their order, their number and their types count.
+---Returns a chained XXH3 hash of the values, which depends on their order, number and types.
 ---@param seed integer
 ---@param ... string|number|boolean|nil
 ---@return integer  64 bits
@@ -2506,7 +2557,7 @@ local rdb_bytes = {}
 ---Continues the CRC-64 of a dump.
 ---@param sum integer  0 at the start
 ---@param text string
----@param length? integer  how many bytes of `text` count (default: all)
+---@param length? integer  number of bytes of `text` to use (default: all)
 ---@return integer sum
 function rdb_bytes.crc64(sum, text, length) end
 
@@ -2523,7 +2574,7 @@ function rdb_bytes.decompress(text, size) end
 ---@param list (string|number)[]
 ---@param scored? boolean  whether a binary double follows each string
 ---@return integer position
----@return integer remaining  how many of the strings were not read
+---@return integer remaining  number of strings that were not read
 function rdb_bytes.read_strings(text, position, count, list, scored) end
 
 ---Encodes strings as RDB strings, and numbers as binary doubles.
@@ -2531,7 +2582,7 @@ function rdb_bytes.read_strings(text, position, count, list, scored) end
 ---@return string
 function rdb_bytes.write_strings(list) end
 
----The same for strings that `frame` has joined.
+---Like `write_strings`, for strings that `frame` has joined.
 ---@param content string
 ---@param scored? boolean  whether every second string is a score, as lunode.score encodes it
 ---@return string
@@ -2550,7 +2601,7 @@ function rdb_bytes.frame(list) end
 function rdb_bytes.read_listpack(text, list, limit) end
 
 ---Encodes entries as the listpack of a stream's node.
----@param rows string[]  ids in turn with their fields and values, which are an array in the Redis protocol
+---@param rows string[]  ids alternating with their fields and values, which are encoded as a RESP array
 ---@param short_trailers? boolean  use the variant of Redis 8.8 and Valkey 9.1, which differs for three element sizes
 ---@return string listpack
 ---@return boolean differs  whether the two variants differ for these entries
@@ -2558,85 +2609,87 @@ function rdb_bytes.write_stream_node(rows, short_trailers) end
 
 -- ---------------------------------------------------------------- lunode.supervisor
 
----Tells systemd how far this process is, where it runs as a unit of Type=notify. `lunode kv` and services do so by themselves.
+---Reports this process's state to systemd, if it runs in a unit with Type=notify. `lunode kv` and services do this
+---automatically.
 ---@class lunode.supervisor
 local supervisor = {}
 
 ---@param text string  lines as in sd_notify(3): "READY=1", "STATUS=loading"
----@return boolean? told  false: nothing has asked for it
+---@return boolean? told  false if NOTIFY_SOCKET is not set
 ---@return string? err, lunode.code? code
 function supervisor.notify(text) end
 
 -- ---------------------------------------------------------------- lunode.mac
 
----Message authentication codes: who knows a secret, without saying it. 
+---Message authentication codes, for proving knowledge of a secret without revealing it.
 ---@class lunode.mac
 local mac = {}
 
----HMAC with SHA-256 (RFC 2104), by libsodium.
----@param secret string  of any length; at least 16 bytes that nobody can guess
+---Computes HMAC-SHA-256 (RFC 2104) with libsodium.
+---@param secret string  any length; use at least 16 unpredictable bytes
 ---@param text string
 ---@return string  32 bytes
 function mac.of(secret, text) end
 
----Whether two strings are the same, in a time that does not tell where they differ (but their lengths may show).
+---Compares two strings in constant time. The timing may still reveal their lengths.
 ---@param a string
 ---@param b string
 ---@return boolean
 function mac.equal(a, b) end
 
----SHA-256 of a text.
+---Computes the SHA-256 hash of a string.
 ---@param text string
----@return string digits  64 of them, hexadecimal
+---@return string digits  64 hexadecimal digits
 function mac.sha256(text) end
 
 -- ---------------------------------------------------------------- lunode.watchdog
 
----Ends Lua code that runs too long, at no cost while it does not. For those who run the code of others: simulators, prompts.
+---Aborts Lua code that runs too long, without slowing other code. The simulator and the REPL use it for user code.
 ---@class lunode.watchdog
 local watchdog = {}
 
----From now on each `call` has a budget of processor time, which is looked at four times in it. Starts are counted: the first one's
----budget holds until the last `stop`. Takes the signal SIGVTALRM.
+---Gives each later `call` a budget of CPU time, which is checked four times per budget. Calls of `start` nest: the
+---first budget applies until the last `stop`. Uses SIGVTALRM.
 ---@param seconds number  0.001 … 1e6
 function watchdog.start(seconds) end
 
----No budgets any more, once it was called as often as `start`.
+---Disables the budget, once it has been called as often as `start`.
 function watchdog.stop() end
 
----Calls a function as xpcall does. Once its budget is spent, an error is raised at each further instruction until it has returned: no
----pcall and no coroutine can swallow that. What runs inside of one C function for ten budgets ends the process, with a line on stderr.
----@param what string  who is called: for that line
+---Calls a function as xpcall does. Once its budget is spent, every instruction raises an error until it returns, so
+---pcall and coroutines cannot suppress the abort. A single C function that runs for ten budgets terminates the process,
+---with a message on stderr.
+---@param what string  the callee's name, for that message
 ---@param handler fun(err: any): any
 ---@param fn function
 ---@param ... any
 ---@return boolean ok
----@return any ...  its results; else what the handler returned, or the reason's text
----@return "budget"|"cancelled"|nil reason  after a text: why it was ended
----@return string? traceback  where it was
+---@return any ...  the function's results, the handler's result, or a message about the abort
+---@return "budget"|"cancelled"|nil reason  the reason for an abort
+---@return string? traceback  the stack at the time of the abort
 function watchdog.call(what, handler, fn, ...) end
 
----Ends the innermost `call` from within, as a spent budget does. Does not return.
+---Aborts the innermost `call` from within, as a spent budget does. Does not return.
 ---@param value any  what `call` returns after false
 function watchdog.cancel(value) end
 
----Whether the innermost `call` is being ended: then a handler of xpcall has to return at once.
+---Returns whether the innermost `call` is being aborted. An xpcall handler must then return immediately.
 ---@return boolean
 function watchdog.ending() end
 
----As coroutine.resume; budgets reach into the coroutine.
+---Like coroutine.resume, but the budget also applies in the coroutine.
 ---@param thread thread
 ---@param ... any
 ---@return boolean ok
 ---@return any ...
 function watchdog.resume(thread, ...) end
 
----As coroutine.wrap; budgets reach into the coroutine.
+---Like coroutine.wrap, but the budget also applies in the coroutine.
 ---@param fn function
 ---@return function
 function watchdog.wrap(fn) end
 
----As coroutine.close; budgets reach into what it closes.
+---Like coroutine.close, but the budget also applies to the `__close` handlers.
 ---@param thread thread
 ---@return boolean ok
 ---@return any? err
@@ -2644,116 +2697,121 @@ function watchdog.close(thread) end
 
 -- ---------------------------------------------------------------- lunode.batch
 
----Commands packed into one string, the payload of a log entry, and read back: pure functions, no door to the world. The grammar is
----in core/codec/batch.h.
+---Pure functions that pack commands into one string, the payload of a log entry, and read them back. The format is
+---defined in core/codec/batch.h.
 ---@class lunode.batch
 local batch = {}
 
 ---@class lunode.batch_builder
 local builder = {}
 
----An empty batch.
+---Creates an empty batch.
 ---@return lunode.batch_builder
 function batch.new() end
 
 ---Reads the command at `position` (default 1).
 ---@param bytes string
 ---@param position? integer
----@return integer? next     where the next command begins; nil alone at the end
----@return string name_or_err  the command's name, or what is wrong
----@return string|string[]|lunode.code? ...  its arguments; those of a command of more than 4096 words as one list. "EPROTO" where the bytes are malformed
+---@return integer? next  position of the next command; nil without an error at the end
+---@return string name_or_err  the command's name, or an error message
+---@return string|string[]|lunode.code? ...  the arguments, as one list if the command has more than 4096 elements;
+---  "EPROTO" if the batch is malformed
 function batch.next(bytes, position) end
 
 ---@class lunode.batch_run_options
 ---@field names lunode.resp.names  the commands that are short messages
 ---@field handler fun(value: any, a: any, b: any, c: any): any
----@field on_error fun(err: any): any  a message handler, as of xpcall
----@field ahead? lunode.rows  as the option of a connection
----@field value? any  what `handler` gets instead of the value of a command's name
+---@field on_error fun(err: any): any  a message handler, as for xpcall
+---@field ahead? lunode.rows  the same as the connection option
+---@field value? any  passed to `handler` instead of the value that is bound to the command's name
 
 ---Calls `handler` with each command from `position` on, as a connection calls `on_short_message`, and encodes its
----results as replies. Stops after `limit` commands, 64 KiB of replies or an error, and before a command that `names`
----does not make a short message or that is malformed. Ends the views that exist.
+---results as replies. Stops after `limit` commands, 64 KiB of replies or an error, and before a command that is
+---malformed or is not a short message according to `names`. Invalidates existing views.
 ---@param bytes string
 ---@param position integer
 ---@param limit integer
 ---@param protocol integer  2 or 3
 ---@param options lunode.batch_run_options
----@return integer next      where the next command begins
----@return integer count     commands that were called
+---@return integer next  position of the next command
+---@return integer count  number of commands that were called
 ---@return string replies
----@return boolean failed    the last of them has raised, and has no reply
----@return any err           what `on_error` has returned then
+---@return boolean failed  true if the last command raised an error and has no reply
+---@return any err  the result of `on_error` in that case
 function batch.run(bytes, position, limit, protocol, options) end
 
 ---Adds a command.
 ---@param name string
----@param ... any  strings and views; a list of strings, or a view of one, for all that are in it; nil at the end: none
----@return integer bytes  of the batch
+---@param ... any  strings, views, lists of strings or views of such lists, which are flattened; a trailing nil is
+---  ignored
+---@return integer bytes  the batch's size
 function builder:add(name, ...) end
 
 ---Adds a command whose arguments are a list.
 ---@param name string
 ---@param args string[]
----@return integer bytes  of the batch
+---@return integer bytes  the batch's size
 function builder:add_list(name, args) end
 
----Takes the command back that was added last.
+---Removes the most recently added command.
 function builder:undo() end
 
 ---@return integer
 function builder:bytes() end
 
----How many it holds.
+---Returns the number of commands.
 ---@return integer
 function builder:commands() end
 
----The batch as a string behind `head` (default ""); it is empty then.
+---Returns the batch as a string with `head` (default "") prepended, and empties the builder.
 ---@param head? string
 ---@return string
 function builder:take(head) end
 
 -- ---------------------------------------------------------------- lunode.budget
 
----Ends code that does not end by itself: for what people type. It cannot look into one long call of C's (`string.rep`), nor
----into the message handler of an `xpcall`.
+---Interrupts runaway code that is typed at the REPL. It cannot interrupt one long C call (such as `string.rep`) or the
+---message handler of an `xpcall`.
 ---@class lunode.budget
 local budget = {}
 
----From here on, code in the calling coroutine, and in those made in it, raises when the loop's turn has taken too long, or at Ctrl-C.
----Code that catches this and goes on is ended all the same. Instructions cost a few times as much.
+---Arms the calling coroutine and those that it creates: they raise an error if the loop iteration takes too long, or on
+---Ctrl-C. Catching the error does not prevent the abort. Armed code runs a few times slower.
 function budget.arm() end
 
----Calls fn(…), armed for as long as that takes: for callbacks, which run in a coroutine that is not theirs. `fn` cannot wait.
+---Calls fn(…) armed for the duration of the call; use it for callbacks, which share their coroutine. `fn` must not
+---yield.
 ---@param fn fun(...): ...
 ---@param ... any
 ---@return boolean ok, any ...  what fn returned; or false, and its error with the traceback
 function budget.call(fn, ...) end
 
----From its next instruction on the coroutine raises, at each one, until it has unwound.
+---Makes the coroutine raise an error at every instruction until it has unwound.
 ---@param thread thread
 function budget.kill(thread) end
 
----What ends it, for the whole state.
----@param seconds? number  of a turn of the loop (default: no limit)
----@param interrupt? boolean  a SIGINT that waits to be delivered does, too (default false)
+---Sets the conditions that interrupt armed code, for the whole Lua state.
+---@param seconds? number  time limit for one loop iteration (default: no limit)
+---@param interrupt? boolean  also interrupt on a pending SIGINT (default false)
 function budget.set(seconds, interrupt) end
 
 -- ---------------------------------------------------------------- lunode.limit
 
----Calls functions that may do so much and no more, by a measure that is the same on every machine: for code that all members
----of a cluster run, and have to end alike.
+---Calls functions under deterministic instruction and memory limits, so that code that all members of a cluster run has
+---the same outcome on each.
 ---@class lunode.limit
 local limit = {}
 
----Calls fn(…), in a coroutine of its own; it cannot wait. One long call of C's (a pattern that backtracks) counts as one instruction.
----Raises where the system has no memory.
----@param instructions integer  of Lua's, from 1000; what is above a multiple of 1000 may pass
----@param bytes integer  of the long strings that it makes, from 33554432; and of any single table or string
+---Calls fn(…) in its own coroutine; it must not yield. One long C call (such as a pattern that backtracks) counts as
+---one instruction. Raises if the system is out of memory.
+---@param instructions integer  limit on Lua instructions, at least 1000; checked every 1000 instructions
+---@param bytes integer  limit on the total size of the long strings that it creates, and on any single table or string;
+---  at least 32 MiB
 ---@param fn fun(...): ...
 ---@param ... any
 ---@return boolean ok
----@return any ...  what fn returned; or its error, the traceback, and "instructions" or "bytes" where it has passed that limit
+---@return any ...  the results of fn; or its error, the traceback, and "instructions" or "bytes" if it exceeded that
+---  limit
 function limit.call(instructions, bytes, fn, ...) end
 
 -- ---------------------------------------------------------------- lunode.probe
@@ -2775,7 +2833,7 @@ function probe.start_sampling() end
 
 ---Stops sampling. Returns nothing if it is not sampling.
 ---@return string samples  one per line, with tabs between its fields: the number of ticks, then the name, source and first line of each function, innermost first
----@return number tick  seconds
+---@return number tick  seconds per tick
 ---@return integer dropped  ticks that are missing, because the samples had reached 32 MiB
 function probe.stop_sampling() end
 
@@ -2812,11 +2870,11 @@ function runner_object:resume() end
 
 ---Sets the limits of the calls that follow.
 ---@param instructions integer  four steps of a guarded function count as one
----@param bytes integer  by which the memory of Lua may grow, after a garbage collection
----@param seconds number  of processor time, checked at the end of each slice
+---@param bytes integer  limit on the growth of Lua's memory, measured after a garbage collection
+---@param seconds number  CPU time limit, checked at the end of each slice
 function runner_object:limit(instructions, bytes, seconds) end
 
----Calls fn(…) under the limits; it cannot wait. Only the body may do that.
+---Calls fn(…) under the limits; it must not yield. Only the body may call this method.
 ---@param fn function
 ---@param ... any
 ---@return boolean ok
@@ -2831,7 +2889,7 @@ function runner_object:call(fn, ...) end
 ---@param on_slow fun(tally: number[], seconds: number, has_failed: boolean)  after a call that took at least that long
 function runner_object:measure(tallies, slow_seconds, on_slow) end
 
----Whether the slice is over, so that the body should return.
+---Returns whether the slice is over, so that the body should return.
 ---@return boolean
 function runner_object:is_due() end
 
@@ -2840,28 +2898,29 @@ function runner_object:close() end
 
 -- ---------------------------------------------------------------- lunode.edit
 
----The terminal, for prompts: lines edited with libedit while the loop goes on. In the binary only, and loaded by the first `require`.
+---Non-blocking line editing with libedit, for the REPL. It is available only in the `lunode` binary, and is loaded by
+---the first `require`.
 ---@class lunode.edit
 local edit = {}
 
----What an editor wants next. "waits": more input, for `feed`. "line": it is complete; beside it, its text. "complete": Tab was pressed, so
----`answer`; beside it, the text and how many of its bytes lie before the cursor. "end": Ctrl-D on an empty line. "idle": no line is being edited,
----so `begin`.
+---The editor's state. "waits": it needs more input from `feed`. "line": a line is complete, and its text follows.
+---"complete": Tab was pressed, and the text and the number of bytes before the cursor follow; call `answer`. "end":
+---Ctrl-D on an empty line. "idle": no line is being edited; call `begin`.
 ---@alias lunode.editor.event "waits"|"line"|"complete"|"cancelled"|"end"|"idle"
 
----Opens the editor on the standard input and output. Until it is closed nothing is echoed but what it draws; Ctrl-C and Ctrl-Z
----are signals. After every end of the process but SIGKILL the terminal is as it was before.
+---Opens the editor on standard input and output. Terminal echo is off until it is closed; Ctrl-C and Ctrl-Z still send
+---signals. The terminal is restored when the process ends, except by SIGKILL.
 ---@return lunode.editor? editor
----@return string? err, lunode.code? code  "ENOTTY"; "EBUSY": there is one already
+---@return string? err, lunode.code? code  "ENOTTY"; "EBUSY": an editor is already open
 function edit.open() end
 
----Calls `fn(bytes)` with what arrives on the standard input, and `fn(nil, err)` once at its end. It keeps the loop alive.
+---Calls `fn(bytes)` with each chunk of standard input, and `fn(nil, err)` once at its end. It keeps the loop alive.
 ---@param fn fun(bytes: string?, err: string?)
 ---@return lunode.watcher? watcher
 ---@return string? err, lunode.code? code
 function edit.watch(fn) end
 
----Of the terminal on the standard output; 80 and 24 where it is none.
+---Returns the size of the terminal on standard output, or 80 and 24 if it is not a terminal.
 ---@return integer columns, integer rows
 function edit.size() end
 
@@ -2869,21 +2928,21 @@ function edit.size() end
 ---@return boolean
 function edit.is_terminal(fd) end
 
----Opens a file to read and to append to, with mode 0600 from its beginning; one that is there gets that mode.
+---Opens a file for reading and appending. A new file is created with mode 0600, and an existing one is changed to it.
 ---@param path string
 ---@return file*? file
----@return string? err, lunode.code? code  "EINVAL": it is no file
+---@return string? err, lunode.code? code  "EINVAL": not a regular file
 function edit.private_file(path) end
 
 ---@class lunode.editor
 local editor = {}
 
 ---Begins a line.
----@param prompt string  bytes between two \1 take no room: colours
+---@param prompt string  bytes between two \1 characters have no width; use them for color codes
 ---@return lunode.editor.event event, string? text, integer? cursor
 function editor:begin(prompt) end
 
----Gives it what was typed. What lies behind the end of the line is for the next one.
+---Passes typed input to the editor. Input after the end of the line is kept for the next line.
 ---@param bytes string
 ---@return lunode.editor.event event, string? text, integer? cursor
 function editor:feed(bytes) end
@@ -2897,35 +2956,35 @@ function editor:answer(text) end
 ---@return lunode.editor.event event
 function editor:cancel() end
 
----Takes the line off the screen, so that whole lines can be printed in its place.
+---Erases the line from the screen, so that other lines can be printed in its place.
 function editor:hide() end
 
 ---Draws the line again.
 function editor:show() end
 
----Tells that the terminal's size has changed (SIGWINCH).
+---Notifies the editor that the terminal's size has changed (SIGWINCH).
 function editor:resize() end
 
----Stops the process as Ctrl-Z does, and returns when it goes on (SIGCONT).
+---Suspends the process as Ctrl-Z does, and returns when it continues (SIGCONT).
 function editor:suspend() end
 
----Adds a line to those that the arrow keys bring back.
+---Adds a line to the history.
 ---@param line string
 function editor:remember(line) end
 
----Gives the terminal back.
+---Closes the editor and restores the terminal.
 function editor:close() end
 
 ---@class lunode.watcher
 local watcher = {}
 
----Reads no more for now.
+---Pauses reading.
 function watcher:pause() end
 
----Reads again.
+---Resumes reading.
 function watcher:resume() end
 
----Reads no more, and keeps the loop alive no longer.
+---Stops reading; the watcher no longer keeps the loop alive.
 function watcher:close() end
 
 return {
