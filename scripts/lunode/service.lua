@@ -77,7 +77,7 @@ local function fault_of_head(given)
   if type(name) ~= "string" or not name:find "^%a[%w_-]*$" or #name > 64 then
     return ("name must consist of at most 64 letters, digits, _ and -, got %s"):format(tostring(name))
   elseif math.type(version) ~= "integer" or version < 1 or version > 255 then
-    return ("version must be an integer from 1 to 255, got %s"):format(tostring(version))
+    return ("version must be an integer from 1 to 255, got %s"):format(suggest.non_number(version))
   end
   for _, names in ipairs(OLDER_NAMES) do
     if given[names[1]] ~= nil and given[names[2]] ~= nil then

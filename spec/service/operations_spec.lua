@@ -203,6 +203,7 @@ describe("service.define", function()
       ["spread is the older name of sharded; give only one of them"] = { name = "x", sharded = true, spread = false },
       ["sharded must be true or false, got a number"] = { name = "x", sharded = 1 },
       ["version must be an integer from 1 to 255, got 0"] = { name = "x", version = 0 },
+      ['version must be an integer from 1 to 255, got the string "2"'] = { name = "x", version = "2" },
       ["write.a must be a function, got a number"] = { name = "x", write = { a = 1 } },
       ["write: an operation name must consist of letters, digits and _, got a.b"] = { name = "x",
         write = { ["a.b"] = noop } },

@@ -125,3 +125,52 @@ describe("MULTI and EXEC", function()
     assert.same({ "ELIMIT" }, errors)
   end)
 end)
+
+describe("an error of an operation", function()
+  local function start_with(world, fields)
+    -- The errors are caught and returned, because an uncaught one fails the simulation.
+    local script = kit.script(fields, [[
+      local function caught(operations)
+        for name, fn in pairs(operations) do
+          operations[name] = function(...) return nil, select(2, pcall(fn, ...)) end
+        end
+        return operations
+      end]])
+    local cluster = kit.start(world, script, { members = 1 })
+    return cluster, (cluster:settle())
+  end
+
+  sim_it("says so if a Redis argument, which is a string, is used as a number", { seeds = 1 }, function(world)
+    local cluster, name = start_with(world, [[
+      effects = { mail = function() end },
+      write = caught {
+        expire = function(ctx, n) ctx.store:put("a", 1, n) end,
+        scan = function(ctx, n) ctx.store:scan_prefix("", { limit = n }) end,
+        random = function(ctx, n) return ctx:random(1, n) end,
+        wait = function(ctx, n) return ctx:wait("a", n) end,
+        after = function(ctx, n) ctx:after(n, "expire", {}) end,
+        attempts = function(ctx, n) ctx:effect("mail", {}, { attempts = n }) end,
+        timeout = function(ctx, n) ctx:effect("mail", {}, { timeout = n }) end,
+      }]])
+    for _, operation in ipairs { "expire", "scan", "random", "wait", "after", "attempts", "timeout" } do
+      assert.matches('the string "10" %(.*tonumber%)$', cluster:redis(name, { operation, "10" })[1])
+    end
+  end)
+
+  sim_it("keeps the code and message of a table that is returned after nil", { seeds = 1 }, function(world)
+    local cluster, name = start_with(world, [[
+      write = {
+        coded = function() return nil, { code = "ENOJOB", message = "no such job" } end,
+        plain = function() return nil, { message = "no such job" } end,
+        both = function() return nil, { code = "EINNER", message = "no such job" }, "EOUTER" end,
+        printable = function() return nil, setmetatable({}, { __tostring = function() return "custom" end }) end,
+      }]])
+    assert.same({ "-ENOJOB no such job", "-EHANDLER no such job", "-EOUTER no such job", "-EHANDLER custom" },
+      cluster:redis(name, { "coded" }, { "plain" }, { "both" }, { "printable" }))
+  end)
+
+  sim_it("says so if the service defines no effects", { seeds = 1 }, function(world)
+    local cluster, name = start_with(world, [[write = caught { send = function(ctx) ctx:effect("mail", {}) end }]])
+    assert.matches("no function mail in `effects`; none is defined$", cluster:redis(name, { "send" })[1])
+  end)
+end)

@@ -62,7 +62,14 @@ function M.hint(word, candidates)
   if near then
     return ("; did you mean %s?"):format(near)
   end
-  return "; expected one of " .. table.concat(candidates, ", ")
+  return candidates[1] and "; expected one of " .. table.concat(candidates, ", ") or "; none is defined"
+end
+
+---Describes a value that was given for a number. A string is marked as one, because "10" would look acceptable.
+---@param value any
+---@return string
+function M.non_number(value)
+  return type(value) == "string" and ('the string "%s"'):format(value) or tostring(value)
 end
 
 ---The keys of a table that is made of names, sorted.

@@ -68,7 +68,8 @@ end
 function methods:random(low, high)
   check(self, "ctx:random")
   if math.type(low) ~= "integer" or math.type(high) ~= "integer" or high < low then
-    error(("ctx:random: expected two integers, the lower one first, got %s and %s"):format(low, high), 2)
+    error(("ctx:random: expected two integers, the lower one first, got %s and %s"):format(
+      suggest.non_number(low), suggest.non_number(high)), 2)
   end
   return loop.random(low, high)
 end
@@ -144,7 +145,7 @@ function methods:wait(prefix, seconds)
       prefixes.MAX_LENGTH) })
   elseif type(seconds) ~= "number" or not (seconds >= 0 and seconds <= wait.MAX_SECONDS) then
     error({ code = "EINVAL", message = ("ctx:wait: the timeout must be from 0 to %d seconds, got %s"):format(
-      wait.MAX_SECONDS, tostring(seconds)) })
+      wait.MAX_SECONDS, suggest.non_number(seconds)) })
   elseif not op.machine.has_write_sets then
     error(wait.UNSUPPORTED)
   end

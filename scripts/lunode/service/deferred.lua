@@ -224,7 +224,7 @@ end
 ---@return string? fault
 function M.after(op, id, seconds, name, args)
   if type(seconds) ~= "number" or not (seconds >= 0 and seconds <= MAX_DELAY) then
-    return ("the delay must be from 0 to %d seconds, got %s"):format(MAX_DELAY, seconds)
+    return ("the delay must be from 0 to %d seconds, got %s"):format(MAX_DELAY, suggest.non_number(seconds))
   end
   local packed, fault = pack(args)
   if not packed then
@@ -256,9 +256,10 @@ function M.effect(op, id, name, args, options)
     return ("there is no function %s in `effects`%s"):format(name,
       suggest.hint(tostring(name), suggest.names(effects)))
   elseif math.type(effect.attempts) ~= "integer" or effect.attempts < 1 then
-    return ("attempts must be a positive integer, got %s"):format(effect.attempts)
+    return ("attempts must be a positive integer, got %s"):format(suggest.non_number(effect.attempts))
   elseif type(effect.timeout) ~= "number" or not (effect.timeout > 0 and effect.timeout <= MAX_DELAY) then
-    return ("timeout must be above 0 and at most %d seconds, got %s"):format(MAX_DELAY, effect.timeout)
+    return ("timeout must be above 0 and at most %d seconds, got %s"):format(MAX_DELAY,
+      suggest.non_number(effect.timeout))
   elseif not packed then
     return fault
   end

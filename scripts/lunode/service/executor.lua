@@ -120,6 +120,8 @@ local function describe(err, message, code)
     code, message = err.code, err.message or "it failed"
   elseif message == nil then
     message = err
+  elseif type(message) == "table" and message.message then -- `return nil, err`, with an error as `error` takes it
+    code, message = code or message.code, message.message
   end
   return type(code) == "string" and code:sub(1, 64) or "EHANDLER", tostring(message):sub(1, MAX_TEXT)
 end

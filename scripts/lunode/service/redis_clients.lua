@@ -74,7 +74,8 @@ local CODES = { EAUTH = "WRONGPASS", ENOAUTH = "NOAUTH", EPERM = "NOPERM" }
 
 local function error_reply(err)
   local known = err.definite and "" or " (it may have been done)"
-  if err.code == "EHANDLER" and err.message:find "attempt to .*string" then
+  if err.code == "EHANDLER" and err.message:find "attempt to .*string"
+    or err.definite and err.message:find 'got .*the string "[%d.-]+"' then
     known = " (the Redis protocol passes arguments as strings; convert them with tonumber)"
   end
   return resp.error(("%s %s%s"):format(CODES[err.code] or err.code, err.message, known))

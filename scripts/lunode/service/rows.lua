@@ -153,7 +153,8 @@ function methods:put(key, value, seconds)
     error("store:put: a row must be smaller than 1 GiB", 2)
   elseif seconds ~= nil then
     if type(seconds) ~= "number" or not (seconds > 0 and seconds < math.huge) then
-      error(("store:put: the expiry time must be a positive number of seconds, got %s"):format(tostring(seconds)), 2)
+      error(("store:put: the expiry time must be a positive number of seconds, got %s"):format(
+        suggest.non_number(seconds)), 2)
     end
     local expiry = op.now + seconds
     bytes = HEAD:pack(EXPIRES, expiry) .. bytes
@@ -190,7 +191,8 @@ local function walk(prefix, from, to, options)
   if options then
     suggest.check("store:scan", options, { "limit", "reverse" }, 2)
     if options.limit ~= nil and not (type(options.limit) == "number" and left >= 0 and math.tointeger(left)) then
-      error(("store:scan: the limit must be a non-negative integer, got %s"):format(tostring(options.limit)), 2)
+      error(("store:scan: the limit must be a non-negative integer, got %s"):format(
+        suggest.non_number(options.limit)), 2)
     end
   end
   local step, first, ctx = op.rows:scan(from, to, options and options.reverse and REVERSE or nil), #prefix + 1, op.ctx
