@@ -90,7 +90,7 @@ static int take_value(lua_State *L, struct function_decoder *d, size_t len, size
                 high = (lua_Integer)d->position + (lua_Integer)len;
     if (!is_integer || next < low || next > high)
         luaL_error(L,
-                   "the decoder must return the next message's position beside its value, an "
+                   "the decoder must return the next message's position as its second result, an "
                    "integer from %I to %I; it returned %s",
                    (LUAI_UACINT)low, (LUAI_UACINT)high, luaL_tolstring(L, -1, NULL));
     size_t n = (size_t)next - d->position;
@@ -113,10 +113,10 @@ static int take_nil(lua_State *L, struct function_decoder *d, size_t len, size_t
         return refuse(d, lua_tostring(L, -1));
     lua_Integer wanted = lua_tointegerx(L, -1, &is_integer);
     if (!lua_isnil(L, -1) && (!is_integer || wanted <= (lua_Integer)len))
-        luaL_error(L,
-                   "the decoder asks for %s bytes and has %I: it must return how many the message "
-                   "takes from its position on",
-                   luaL_tolstring(L, -1, NULL), (LUAI_UACINT)len);
+        luaL_error(
+            L,
+            "the decoder asks for %s bytes and has %I: it must return the message's total size in bytes",
+            luaL_tolstring(L, -1, NULL), (LUAI_UACINT)len);
     d->wanted = is_integer ? (size_t)wanted : len + 1;
     drop_text(L, d);
     return d->wanted > max ? refuse_long(d, max) : 0;

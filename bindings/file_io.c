@@ -116,13 +116,13 @@ static int submit(lua_State *L, struct job given, const char *data, size_t len) 
 static void check_path(lua_State *L) {
     size_t len = 0;
     const char *path = luaL_checklstring(L, 1, &len);
-    luaL_argcheck(L, len > 0 && strlen(path) == len, 1, "the path of a file expected");
+    luaL_argcheck(L, len > 0 && strlen(path) == len, 1, "a file path expected");
 }
 
 static int file_read(lua_State *L) {
     check_path(L);
     lua_Integer max = luaL_checkinteger(L, 2);
-    luaL_argcheck(L, max > 0, 2, "a number of bytes from 1 expected");
+    luaL_argcheck(L, max > 0, 2, "a positive number of bytes expected");
     luaL_checktype(L, 3, LUA_TFUNCTION);
     lua_settop(L, 3);
     return submit(L, (struct job){.max = (size_t)max}, "", 0);
@@ -135,8 +135,7 @@ static int file_write(lua_State *L) {
     mode_t mode = LN_WHOLE_FILE_KEEP_MODE;
     if (!lua_isnil(L, 3)) {
         lua_Integer given = luaL_checkinteger(L, 3);
-        luaL_argcheck(L, given >= 0 && given <= 0777, 3,
-                      "a mode expected, as 0600 in octal digits");
+        luaL_argcheck(L, given >= 0 && given <= 0777, 3, "an octal mode such as 0600 expected");
         mode = (mode_t)given;
     }
     luaL_checktype(L, 4, LUA_TFUNCTION);

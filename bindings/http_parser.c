@@ -367,7 +367,7 @@ static int parser_feed(lua_State *L) {
     luaL_checktype(L, 2, LUA_TSTRING);
     lua_settop(L, 2);
     if (p->piece) /* it lies in the bytes that go */
-        return luaL_error(L, "there is more for `next` to give");
+        return luaL_error(L, "call `next` until it returns nil first");
     size_t len = 0;
     lua_getiuservalue(L, 1, 1);
     const char *rest = lua_tolstring(L, -1, &len);

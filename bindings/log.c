@@ -41,7 +41,7 @@ static struct log_box *check_log(lua_State *L) {
 
 static uint64_t check_index(lua_State *L, int arg) {
     lua_Integer index = luaL_checkinteger(L, arg);
-    luaL_argcheck(L, index >= 0, arg, "an index or term is not negative");
+    luaL_argcheck(L, index >= 0, arg, "an index or term must not be negative");
     return (uint64_t)index;
 }
 
@@ -71,7 +71,7 @@ static int log_append(lua_State *L) {
     size_t len;
     const char *payload = luaL_checklstring(L, 3, &len);
     uint64_t term = 0, index = 0;
-    luaL_argcheck(L, type >= 0 && type <= LN_LOG_MAX_TYPE, 2, "a type is 0 … 127");
+    luaL_argcheck(L, type >= 0 && type <= LN_LOG_MAX_TYPE, 2, "the type must be from 0 to 127");
     if (lua_isnoneornil(L, 4))
         (void)ln_log_term(log, ln_log_last(log), &term);
     else
@@ -122,7 +122,7 @@ static int log_truncate_prefix(lua_State *L) {
     if (!lua_isnoneornil(L, 3))
         term = check_index(L, 3);
     else if (ln_log_term(log, index, &term) != LN_OK && index > ln_log_last(log))
-        return luaL_argerror(L, 3, "the term of an index that the log does not have is needed");
+        return luaL_argerror(L, 3, "a term is required if the index is not in the log");
     return push_done(L, log, ln_log_truncate_prefix(log, index, term));
 }
 
@@ -142,7 +142,7 @@ static int log_set_state(lua_State *L) {
     uint64_t term = check_index(L, 2);
     size_t len = 0;
     const char *vote = luaL_optlstring(L, 3, "", &len);
-    luaL_argcheck(L, len <= LN_LOG_MAX_VOTE, 3, "a vote has at most 128 bytes");
+    luaL_argcheck(L, len <= LN_LOG_MAX_VOTE, 3, "a vote must be at most 128 bytes");
     return push_done(L, log, ln_log_set_state(log, term, vote, len));
 }
 

@@ -498,7 +498,7 @@ static int loop_trim(lua_State *L) {
 
 static void check_run(lua_State *L, const char *name, int rc) {
     if (rc == -EBUSY)
-        luaL_error(L, "loop.%s inside of a callback", name);
+        luaL_error(L, "loop.%s cannot be called inside a callback", name);
     if (rc != LN_OK)
         luaL_error(L, "loop.%s: %s", name, ln_status_text(rc));
 }

@@ -129,7 +129,7 @@ static void pass(int signum) {
 /* SA_RESETHAND and SA_NODEFER: it ends the process as it would have. */
 static void tell_and_end(int signum) {
     char line[64];
-    int length = snprintf(line, sizeof line, "lunode: ended by SIG%s\n", sigabbrev_np(signum));
+    int length = snprintf(line, sizeof line, "lunode: terminated by SIG%s\n", sigabbrev_np(signum));
     (void)!write(STDERR_FILENO, line, (size_t)length);
     (void)raise(signum);
 }

@@ -207,7 +207,7 @@ static char **push_strings(lua_State *L, int index, const char *what, size_t mor
     char **strings = lua_newuserdatauv(L, ((size_t)n + more + 1) * sizeof *strings, 0);
     for (lua_Integer i = 1; i <= n; i++) {
         if (lua_rawgeti(L, index, i) != LUA_TSTRING)
-            luaL_error(L, "%s are strings, got a %s", what, luaL_typename(L, -1));
+            luaL_error(L, "%s must be strings, got a %s", what, luaL_typename(L, -1));
         strings[i - 1] = (char *)(uintptr_t)lua_tostring(L, -1); /* the list keeps it */
         lua_pop(L, 1);
     }
@@ -337,7 +337,7 @@ static int program_start(lua_State *L) {
     luaL_checktype(L, 4, LUA_TSTRING);
     luaL_checktype(L, 5, LUA_TFUNCTION);
     lua_settop(L, 5);
-    char **words = push_strings(L, 1, "the words of a command", 0);
+    char **words = push_strings(L, 1, "the arguments of a command", 0);
     luaL_argcheck(L, words[0] && words[0][0], 1, "the name of a program expected");
     char **env = push_env(L, 2);
     struct program *p = lua_newuserdatauv(L, sizeof *p, USER_VALUES);

@@ -36,7 +36,7 @@ static int check_protocol(lua_State *L, int index, int fallback) {
     if (lua_isnoneornil(L, index))
         return fallback;
     lua_Integer protocol = luaL_checkinteger(L, index);
-    luaL_argcheck(L, protocol == 2 || protocol == 3, index, "protocol is 2 or 3");
+    luaL_argcheck(L, protocol == 2 || protocol == 3, index, "the protocol must be 2 or 3");
     return (int)protocol;
 }
 

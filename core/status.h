@@ -18,9 +18,9 @@ extern "C" {
     X(EOF, "EOF", LN_STATUS_OWN - 1, "end of stream")                                              \
     X(ENOTFOUND, "ENOTFOUND", LN_STATUS_OWN - 2, "name not found")                                 \
     X(ECORRUPT, "ECORRUPT", LN_STATUS_OWN - 3, "data is damaged")                                  \
-    X(EVERSION, "EVERSION", LN_STATUS_OWN - 4, "format is of a newer version")                     \
+    X(EVERSION, "EVERSION", LN_STATUS_OWN - 4, "format is too new")                                \
     X(ELOCKED, "ELOCKED", LN_STATUS_OWN - 5, "locked by another process")                          \
-    X(EFOREIGN, "EFOREIGN", LN_STATUS_OWN - 6, "not made by lunode")                               \
+    X(EFOREIGN, "EFOREIGN", LN_STATUS_OWN - 6, "not created by lunode")                            \
     X(ECALLBACK, "ECALLBACK", LN_STATUS_OWN - 7, "a callback raised an error")                     \
     X(ECONNECT_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 8, "connect timeout: no address answered")    \
     X(EIDLE_TIMEOUT, "ETIMEDOUT", LN_STATUS_OWN - 9, "idle timeout: nothing was sent or received") \
@@ -49,10 +49,10 @@ extern "C" {
       "the peer's certificate is for another name: see tls.server_name")                           \
     X(ETLS_TIME, "ETLS", LN_STATUS_OWN - 26,                                                       \
       "the peer's certificate has expired or is not valid yet")                                    \
-    X(ETLS_NONE, "ETLS", LN_STATUS_OWN - 27, "the peer has no certificate, and needs one")         \
+    X(ETLS_NONE, "ETLS", LN_STATUS_OWN - 27, "the peer did not present the required certificate")  \
     X(ETLS_REFUSED, "ETLS", LN_STATUS_OWN - 28,                                                    \
       "the peer does not accept our certificate, or asks for one: see tls.cert")                   \
-    X(EENGINE, "EENGINE", LN_STATUS_OWN - 40, "made with another storage engine")
+    X(EENGINE, "EENGINE", LN_STATUS_OWN - 40, "created by another storage engine")
 
 enum ln_status {
 #define LN_STATUS_ENUM(id, name, value, text) LN_##id = (value),

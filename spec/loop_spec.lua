@@ -571,7 +571,7 @@ describe("loop.signal", function()
     for name, number in pairs { HUP = 1, TERM = 15, USR1 = 10, USR2 = 12 } do
       local code, _, err = run(('os.execute "kill -s %s $PPID" loop.timer(20, print)'):format(name))
       assert.equal(128 + number, code)
-      assert.equal(("lunode: ended by SIG%s\n"):format(name), err)
+      assert.equal(("lunode: terminated by SIG%s\n"):format(name), err)
     end
     local code, out = lunode.run {
       "run", "-", stdin = 'os.execute "kill -s HUP $PPID" print "goes on"',
@@ -755,8 +755,8 @@ describe("loop.step, loop.run and loop.stop", function()
       return #errors == 2
     end)
     local both = table.concat(errors)
-    assert.matches("loop_spec.lua:%d+: loop.run inside of a callback", both)
-    assert.matches("loop_spec.lua:%d+: loop.step inside of a callback", both)
+    assert.matches("loop_spec.lua:%d+: loop.run cannot be called inside a callback", both)
+    assert.matches("loop_spec.lua:%d+: loop.step cannot be called inside a callback", both)
   end)
 
   it("can be driven from a coroutine, whose end the callbacks survive", function()

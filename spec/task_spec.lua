@@ -968,6 +968,6 @@ describe("task.run", function()
       loop.defer(function() print(pcall(task.run, function() end)) end)
     ]]
     assert.equal(0, code)
-    assert.matches("false.*loop.run inside of a callback", out)
+    assert.matches("false.*loop.run cannot be called inside a callback", out)
   end)
 end)

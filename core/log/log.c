@@ -17,7 +17,8 @@ static const uint32_t smallest_segment = 4096, largest_segment = 1U << 30;
 static int fail_open(struct ln_detail *detail, const char *dir, int status) {
     if (status == LN_ELOCKED)
         return ln_detail_set(detail, status,
-                             "the log in %s is in use by another process; stop that first", dir);
+                             "the log in %s is in use by another process; stop that process first",
+                             dir);
     if (status == -ENOENT)
         return ln_detail_set(detail, status,
                              "cannot open the log in %s: there is no such directory; create it, or "
@@ -69,7 +70,7 @@ int ln_log_open(struct ln_loop *loop, const char *dir, const struct ln_log_optio
                 struct ln_detail *detail, struct ln_log **out) {
     uint32_t size = options->segment_size ? options->segment_size : DEFAULT_SEGMENT;
     if (size < smallest_segment || size > largest_segment)
-        return ln_detail_set(detail, -EINVAL, "a segment of the log has 4 KiB … 1 GiB");
+        return ln_detail_set(detail, -EINVAL, "the log segment size must be from 4 KiB to 1 GiB");
     struct ln_log *log = allocate(loop, dir, options);
     if (!log)
         return fail_open(detail, dir, -ENOMEM);

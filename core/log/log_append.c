@@ -169,9 +169,9 @@ int ln_log_append(struct ln_log *log, uint64_t term, uint8_t type, const char *p
     if (r.index > LN_LOG_MAX_INDEX)
         return ln_log_refuse(log, -EOVERFLOW, "adding to the log");
     if (len > LN_LOG_MAX_PAYLOAD)
-        return ln_detail_set(&log->detail, -EMSGSIZE, "an entry has at most 1 GiB");
+        return ln_detail_set(&log->detail, -EMSGSIZE, "an entry must be at most 1 GiB");
     if (type > LN_LOG_MAX_TYPE)
-        return ln_detail_set(&log->detail, -EINVAL, "the type of an entry is 0 … 127");
+        return ln_detail_set(&log->detail, -EINVAL, "the entry type must be from 0 to 127");
     if (term < log->facts.last_term)
         return ln_detail_set(&log->detail, -EINVAL, "the term of an entry must not decrease");
     int rc = ln_log_index_reserve(&log->index);
@@ -192,7 +192,7 @@ int ln_log_room(struct ln_log *log, size_t len, bool wait) {
     if (log->status != LN_OK)
         return log->status;
     if (len > LN_LOG_MAX_PAYLOAD)
-        return ln_detail_set(&log->detail, -EMSGSIZE, "an entry has at most 1 GiB");
+        return ln_detail_set(&log->detail, -EMSGSIZE, "an entry must be at most 1 GiB");
     return log->end + need <= log->capacity ? LN_OK
                                             : take_next(log, LN_LOG_HEADER + need, wait, &capacity);
 }

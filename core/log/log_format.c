@@ -125,9 +125,9 @@ bool ln_log_record_intact(const char *in, size_t size, uint64_t number) {
 
 static const char *apply_entry(struct ln_log_facts *f, const struct ln_log_record *r) {
     if (r->index != f->last + 1)
-        return "the index does not follow the one before";
+        return "the index is not consecutive";
     if (r->term < f->last_term)
-        return "the term goes back";
+        return "the term decreases";
     f->last = r->index;
     f->last_term = r->term;
     return NULL;
@@ -135,7 +135,7 @@ static const char *apply_entry(struct ln_log_facts *f, const struct ln_log_recor
 
 static const char *apply_prefix(struct ln_log_facts *f, const struct ln_log_record *r) {
     if (r->index + 1 < f->first || r->index > f->last)
-        return "it drops entries that are not there";
+        return "it truncates entries that do not exist";
     if (r->index == f->last && r->term != f->last_term)
         return "its term is not the last entry's";
     f->first = r->index + 1;
@@ -145,7 +145,7 @@ static const char *apply_prefix(struct ln_log_facts *f, const struct ln_log_reco
 
 static const char *apply_suffix(struct ln_log_facts *f, const struct ln_log_record *r) {
     if (r->index + 1 < f->first || r->index > f->last)
-        return "it drops entries that are not there";
+        return "it truncates entries that do not exist";
     if (r->index + 1 == f->first && r->term != f->base_term)
         return "its term is not that of the entry before the first";
     f->last = r->index;

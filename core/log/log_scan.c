@@ -241,7 +241,7 @@ static int follows(struct ln_log_scan *s, uint64_t number, const struct ln_log_h
     if (!*joined || skipped || !s->anchored || s->report.damages > 0 ||
         ln_log_facts_equal(&header->facts, &s->facts))
         return LN_OK;
-    int rc = damage(s, number, 0, "the header does not agree with the segment before");
+    int rc = damage(s, number, 0, "the header does not match the previous segment");
     return rc == LN_ECORRUPT && s->go_on ? LN_OK : rc;
 }
 
@@ -300,7 +300,7 @@ static int grown(struct ln_log_scan *s, bool *more) {
 static int tell_unused(struct ln_log_scan *s) {
     int rc = LN_OK;
     for (size_t i = s->at + 1; rc == LN_OK && i < s->count; i++)
-        rc = tell(s, LN_LOG_FOUND_UNUSED, s->numbers[i], 0, "nothing of the log is in it");
+        rc = tell(s, LN_LOG_FOUND_UNUSED, s->numbers[i], 0, "it contains no log records");
     return rc;
 }
 

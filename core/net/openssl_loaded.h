@@ -48,10 +48,10 @@ static int load_openssl(struct ln_detail *detail) {
     /* It finds libcrypto, which it is linked to. */
     void *library = dlopen(LUNODE_LIBSSL, RTLD_NOW | RTLD_LOCAL);
     if (!library)
-        return ln_detail_set(detail, -ENOSYS,
-                             "TLS needs OpenSSL, which cannot be loaded: %s; install the package "
-                             "that has it",
-                             dlerror());
+        return ln_detail_set(
+            detail, -ENOSYS,
+            "TLS needs OpenSSL, which cannot be loaded: %s; install OpenSSL's shared library",
+            dlerror());
 #define OPENSSL_LOAD(name)                                                                         \
     *(void **)&openssl.name = dlsym(library, #name);                                               \
     if (!openssl.name)                                                                             \

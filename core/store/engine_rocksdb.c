@@ -7,9 +7,9 @@
 #ifndef LUNODE_ROCKSDB
 
 static int engine_check(struct ln_detail *detail) {
-    return ln_detail_set(detail, -ENOSYS,
-                         "this lunode was built without RocksDB: install librocksdb-dev and build "
-                         "again, or ask for another engine");
+    return ln_detail_set(
+        detail, -ENOSYS,
+        "this lunode was built without RocksDB: install librocksdb-dev and build again, or choose another engine");
 }
 
 /* An existing directory names its engine itself, so open is reached without a check. */
@@ -97,10 +97,10 @@ static int engine_check(struct ln_detail *detail) {
         return LN_OK;
     void *library = dlopen(LUNODE_ROCKSDB, RTLD_NOW | RTLD_LOCAL);
     if (!library)
-        return ln_detail_set(detail, -ENOSYS,
-                             "RocksDB cannot be loaded: %s; install the package that has "
-                             "it, or ask for another engine",
-                             dlerror());
+        return ln_detail_set(
+            detail, -ENOSYS,
+            "RocksDB cannot be loaded: %s; install its shared library, or choose another engine",
+            dlerror());
 #define API_LOAD(name)                                                                             \
     *(void **)&api.name = dlsym(library, "rocksdb_" #name);                                        \
     if (!api.name)                                                                                 \

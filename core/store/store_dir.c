@@ -39,7 +39,7 @@ static const char *remedy(int status) {
         return "restore it from a backup, or give another --data";
     case -EACCES:
     case -EPERM:
-        return "give this user the right to read and write it, or give another --data";
+        return "give this user read and write permission, or give another --data";
     case -ENOSPC:
     case -EDQUOT:
         return "free some space, or give another --data";
@@ -48,7 +48,7 @@ static const char *remedy(int status) {
     case LN_ELOCKED:
         return "stop that process, or give another --data";
     case -ENOSYS:
-        return "do that, or ask for another engine";
+        return "do that, or choose another engine";
     case -EIO:
         return "have the disk checked, and restore a backup, or give another --data";
     case -EMFILE:
@@ -114,7 +114,7 @@ static ssize_t read_whole(int fd, char *out, size_t size) {
 
 static int fail_foreign(struct dir *d) {
     return ln_detail_set(d->detail, LN_EFOREIGN,
-                         "data directory %s is not lunode's (its FORMAT says something else); "
+                         "data directory %s is not lunode's (its FORMAT file is not recognized); "
                          "give another --data",
                          d->path);
 }
@@ -128,7 +128,7 @@ static int parse_format(struct dir *d, char *text) {
         return fail_foreign(d);
     if (d->format > FORMAT_NUMBER)
         return ln_detail_set(d->detail, LN_EVERSION,
-                             "data directory %s has format %ld, and this lunode knows up to %d; "
+                             "data directory %s has format %ld, but this lunode supports up to %d; "
                              "run a newer lunode, or give another --data",
                              d->path, d->format, FORMAT_NUMBER);
     char *line = end + 1;
@@ -142,10 +142,10 @@ static int parse_format(struct dir *d, char *text) {
     line[len] = 0;
     set_name(d->engine, line + strlen(ENGINE_PREFIX));
     if (!ln_engine_find(d->engine))
-        return ln_detail_set(d->detail, LN_EVERSION,
-                             "data directory %s holds data of the engine %s, which this lunode "
-                             "does not know; run a newer lunode, or give another --data",
-                             d->path, d->engine);
+        return ln_detail_set(
+            d->detail, LN_EVERSION,
+            "data directory %s holds data of the engine %s, which this lunode does not support; run a newer lunode, or give another --data",
+            d->path, d->engine);
     return LN_OK;
 }
 
@@ -167,7 +167,7 @@ static int check_engine(struct dir *d, const char *wanted) {
         return LN_OK;
     return ln_detail_set(
         d->detail, LN_EENGINE,
-        "data directory %s holds data of the engine %s, not %s; ask for %s, or give "
+        "data directory %s holds data of the engine %s, not %s; choose the engine %s, or give "
         "another --data",
         d->path, d->engine, wanted, d->engine);
 }
@@ -340,7 +340,7 @@ int ln_store_inspect(const char *path, struct ln_detail *detail, struct ln_store
     if (rc == LN_OK)
         rc = check_owner(&d, &finished);
     if (rc == LN_OK && !finished)
-        rc = ln_detail_set(detail, -ENOENT, "directory %s is empty: there is no data in it", path);
+        rc = ln_detail_set(detail, -ENOENT, "directory %s is empty: it contains no data", path);
     if (rc == LN_OK) {
         d.lock = openat(d.fd, "LOCK", O_RDONLY | O_CLOEXEC);
         if (d.lock >= 0 && fcntl(d.lock, F_OFD_GETLK, &whole) == 0)

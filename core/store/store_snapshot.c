@@ -20,8 +20,9 @@ int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_sn
         rc = ln_detail_set(detail, -ENOMEM, "no memory for a snapshot");
     else if (!ln_layer_empty(s->active) && (rc = ln_store_seal(s)) != LN_OK)
         ln_detail_set(detail, rc,
-                      rc == -EAGAIN ? "too many snapshots while the flush is behind: wait for one"
-                                    : "no memory for a snapshot");
+                      rc == -EAGAIN
+                          ? "too many snapshots while the flush is behind: wait for a flush"
+                          : "no memory for a snapshot");
     if (rc != LN_OK) {
         if (snapshot->engine)
             s->ops->release(s->engine, snapshot->engine);

@@ -113,7 +113,7 @@ function writer_methods:put(name, kind, help, value, labels, suffix)
   labels = type(labels) == "table" and label_text(labels) or clean(labels or "")
   local family = self.families[name] or add_family(self, name, kind, help)
   if family.kind ~= kind then
-    error(("%s is a %s already"):format(name, family.kind), 0)
+    error(("%s is already a %s"):format(name, family.kind), 0)
   end
   local series = name .. (suffix or "") .. (labels ~= "" and "{" .. labels .. "}" or "")
   if self.values[series] then -- a series may appear only once, and different labels can be equal after `clean`
@@ -162,7 +162,7 @@ local function define(name, kind, help, what)
   help = help and tostring(help):gsub("\n", " ") or name:gsub("_", " ")
   local known = metrics[name]
   if known and known.kind ~= kind then
-    error(("%s: %s is a %s already"):format(what, name, known.kind), 3)
+    error(("%s: %s is already a %s"):format(what, name, known.kind), 3)
   elseif not known then
     known = setmetatable({ name = name, kind = kind, help = help, series = {}, count = 0 }, metatable)
     metrics[name] = known

@@ -201,7 +201,8 @@ describe("lunode kv, as a member of a cluster", function()
     assert.truthy(run({ "kv", "--data", of_n1 }):find "belongs to a member of a cluster: give its %-%-id")
     assert.truthy(run({ "kv", "--data", of_n1, "--id=n2", listens }):find "belongs to n1 of the cluster")
     err = run { "kv", "--data", of_n1, "--id=n1", listens, "--cluster-init=n1=127.0.0.1:1" }
-    assert.truthy(err:find(("founded by n1=127.0.0.1:%d, and not by n1=127.0.0.1:1"):format(cluster.ports.n1), 1, true),
+    assert.truthy(err:find(("bootstrapped by n1=127.0.0.1:%d, and not by n1=127.0.0.1:1"):format(cluster.ports.n1), 1,
+      true),
       err)
   end)
 end)
@@ -291,7 +292,7 @@ describe("lunode cluster, beside three members with a secret and a password", fu
     for _, case in ipairs {
       { "n9 is not a member; add it first", "promote", "n9" }, { "n9 is not a member", "remove", "n9" },
       { "n4 was removed; a server that comes back needs another id", "add", "n4", "127.0.0.1:1" },
-      { "n1 is a member already", "add", "n1", "127.0.0.1:1" }, { "n9 is not a voter", "transfer", "n9" },
+      { "n1 is already a member", "add", "n1", "127.0.0.1:1" }, { "n9 is not a voter", "transfer", "n9" },
     } do
       code, out, err = c:run("n1", table.unpack(case, 2))
       assert.same({ 1, "" }, { code, out })

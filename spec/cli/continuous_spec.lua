@@ -124,7 +124,8 @@ describe("a continuous backup", function()
     node:start()
     set "another"
     wait.till(function()
-      return copier:stderr():find "starting a new base backup: the log has entries 1 to 1, and none that follows yours"
+      return copier:stderr()
+        :find "starting a new base backup: the log has entries 1 to 1, which do not continue the backup"
         and select(2, copier:stdout():gsub("following the log", "")) == 2
     end)
     assert.equal("another", restored "n")

@@ -69,7 +69,7 @@ describe("lunode export", function()
     end
     fails("was not written by `lunode cluster backup`", backup .. "/..")
     local code, _, err = lunode.run { "export", backup, dir .. "/dump.rdb" }
-    assert.same({ 1, "exists already" }, { code, err:match "exists already" })
+    assert.same({ 1, "already exists" }, { code, err:match "already exists" })
   end)
 
   it("writes expiring fields and long stream values for the server that is named", function()

@@ -52,7 +52,7 @@ GROUP  NODES  LEADER   SLOTS                                 KEYS  STATE
 g1     n1     n1      12,288  ████████████████████████  1,234,567  ok
 g2     n1     -        4,096  ████████░░░░░░░░░░░░░░░░          1  no leader
 move 2  g1 → g2  8192-16383  ██████░░░░░░  50 %]], text)
-    assert.matches("etcd does not answer", table_of.render(map, {}, "unreachable"))
+    assert.matches("etcd is not responding", table_of.render(map, {}, "unreachable"))
     assert.matches("no answer", table_of.render(map, {}, "ok"))
   end)
 
@@ -108,7 +108,7 @@ g1 → g3  5461 slots  5462-10922
     end, 20)
     assert.matches("shop: 1 group, 0 keys; map 1, from a file", out)
     code, out, err = run("rebalance", "--yes")
-    assert.matches("the map is a file", err)
+    assert.matches("the shard map is a file", err)
     assert.same({ 1, "" }, { code, out })
     code, out, err = run("move", "5")
     assert.matches("move wants SLOTS", err)

@@ -115,7 +115,7 @@ describe("lunode import", function()
     source:pipeline { { "CONFIG", "SET", "repl-backlog-size", "16kb" }, { "MULTI" },
       { "CLIENT", "KILL", "TYPE", "replica" }, { "SET", "text", ("x"):rep(1 << 17) }, { "EXEC" } }
     assert.equal(1, import:wait())
-    assert.matches("does not have any more what has changed meanwhile; begin anew", import:stderr())
+    assert.matches("no longer has the missed changes; raise .* and start again", import:stderr())
   end)
 
   it("brings those of a dump file, into a node without keys or where it is allowed to replace some", function()
@@ -160,13 +160,13 @@ describe("lunode import", function()
     local at = dump:find("of another database", 1, true)
     local ok, err = read(dump:sub(1, at - 1) .. "O" .. dump:sub(at + 1))
     assert.is_nil(ok)
-    assert.matches("its checksum is another one", err)
+    assert.matches("its checksum does not match", err)
     local path = tmp.dir() .. "/words"
     tmp.write(path, "hello world")
     local node = lunode.kv()
     local code, _, message = lunode.run { "import", path, "--node", node.host .. ":" .. node.port }
     assert.equal(1, code)
-    assert.matches("words: it is no dump of Redis", message)
+    assert.matches("words: it is not a Redis dump", message)
   end)
 end)
 

@@ -25,7 +25,7 @@ describe("lunode trace", function()
   it("sends a command, and shows what becomes of it in the order of time", function()
     local code, out, err = lunode.run { "trace", "--node", at, "SET", "key", "-1" }
     assert.same({ 0, "" }, { code, err })
-    assert.is_truthy(out:find "^ +0%.00 ms  n1  taken from 127%.0%.0%.1:%d+: SET key %-1\n")
+    assert.is_truthy(out:find "^ +0%.00 ms  n1  received from 127%.0%.0%.1:%d+: SET key %-1\n")
     local last = 0
     for time in out:gmatch "([%d.]+) ms" do
       assert.is_true(tonumber(time) >= last)

@@ -124,6 +124,6 @@ describe("lunode up", function()
   end)
 
   it("fails with the message of a node that cannot start", function()
-    workspace().refuses(1, "n%d exited with code 2 during the start: %-%-sync", "--", "--sync", "often")
+    workspace().refuses(1, "n%d exited with code 2 during startup: %-%-sync", "--", "--sync", "often")
   end)
 end)

@@ -436,7 +436,7 @@ local function contract(world)
           return "value", position
         end, "x")
         assert.equal("ECALLBACK", code)
-        assert.matches("the decoder must return the next message's position beside its value", err)
+        assert.matches("the decoder must return the next message's position as its second result", err)
         assert.matches("an integer from 2 to 2; it returned ", err, 1, true)
       end
       local code, err = outcome(function()

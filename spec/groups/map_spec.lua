@@ -198,11 +198,11 @@ describe("the map of groups", function()
     assert.same({ { 0, 8191, "g1" }, { 8192, 16383, "g2" } }, map.slots)
     assert.same({ 1, 2, 1 }, { map.version, map.next_group, map.next_move })
     for text, words in pairs {
-      ["{"] = "no JSON",
-      ["[]"] = "the name of a store",
-      ['{"name": "a b"}'] = "the name of a store",
+      ["{"] = "not valid JSON",
+      ["[]"] = "a store name must be",
+      ['{"name": "a b"}'] = "a store name must be",
       ['{"name": "a"}'] = "groups is missing",
-      ['{"name": "a", "groups": {"g1": {}}}'] = 'no number; give each group one of its own, such as "number": 0',
+      ['{"name": "a", "groups": {"g1": {}}}'] = 'no number; give each group a unique one, such as "number": 0',
       ['{"name": "a", "groups": {"g1": {"number": 0, "nodes": {"n1": "x"}}}}'] = "HOST:PORT",
       ['{"name": "a", "groups": {"g1": {"number": 0, "nodes": {"n1": "0.0.0.0:1"}}}}'] = "at which others reach it",
       ['{"name": "a", "groups": {"g1": {"number": 0}, "g2": {"number": 0}}}'] = "the same number 0",

@@ -81,7 +81,8 @@ end)
 
 describe("replace-group", function()
   it("needs a candidate", function()
-    assert.matches("no other cluster waits to replace group g2", select(2, replacement.replace(two_groups(), { "g2" })))
+    assert.matches("no other cluster is waiting to replace group g2",
+      select(2, replacement.replace(two_groups(), { "g2" })))
     assert.matches("there is no group g3", select(2, replacement.replace(two_groups(), { "g3" })))
   end)
 
@@ -93,7 +94,7 @@ g2 is replaced by a restored backup (r at 10.0.1.1:1)
   lost: all keys of 383 slots (16001-16383), which start empty
   deleted from the restored copy: 192 slots (8000-8191) that other groups own now
   move 3 from g1 is cancelled; the slots that it has handed over are lost, unless the backup holds them
-  the old g2 does not answer. It is fenced when it reaches etcd; make sure that it is stopped]],
+  the old g2 is not responding. It is fenced when it reaches etcd; make sure that it is stopped]],
       shown.replacement(before, replacement.replace(before, { "g2" }), { "g2" }, {}))
   end)
 end)

@@ -514,9 +514,9 @@ describe("clients of Redis Cluster", function()
         assert.same(words, client:call("READMODE"))
         assert.equal(id, client:call("GET", "foo"))
       end
-      assert.matches("^ERR the read mode is", client:call("READMODE", "FRESH").err)
-      assert.matches("^ERR the read mode is", client:call("READMODE", "LEADER", "5").err)
-      assert.matches("^ERR the read mode is", client:call("READMODE", "STALE", "-1").err)
+      assert.matches("^ERR the read mode must be", client:call("READMODE", "FRESH").err)
+      assert.matches("^ERR the read mode must be", client:call("READMODE", "LEADER", "5").err)
+      assert.matches("^ERR the read mode must be", client:call("READMODE", "STALE", "-1").err)
     end
   end)
 

@@ -47,7 +47,8 @@ maxmemory_policy = "allkeys-lru"
     local client = node:client()
     assert.same({ "timeout", "77" }, client:call("CONFIG", "GET", "timeout"))
     client:call("CONFIG", "SET", "timeout", "5")
-    assert.equal("ERR Rewriting config file: a line cannot follow what it returns: set values without `return`",
+    assert.equal("ERR Rewriting config file: settings cannot be appended after its `return`: set values without "
+      .. "`return`",
       client:call("CONFIG", "REWRITE").err)
     assert.equal('return { ["log-level"] = "warn" }\n', tmp.read(file))
     node:stop()
@@ -168,12 +169,12 @@ dir %s/
       ["port 1\nreplicaof a 1\n"] = "redis.conf:2: replicaof is not supported: give %-%-id",
       ["port 1\nloadmodule /opt/auth.so\n"] = "redis.conf:2: loadmodule is not supported",
       ["port 1\ntls-auth-clients-user CN\n"] = "redis.conf:2: tls%-auth%-clients%-user is not supported",
-      ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens at one address",
+      ["bind 127.0.0.1 10.0.0.1\n"] = "redis.conf:1: bind: a node listens on one address",
       ["port 1\ntls-protocols TLSv1.3\n"] = "redis.conf:2: tls_protocols: not supported: .*MinProtocol",
       ["port 1\nproto-max-bulk-len 1mb\n"] = "redis.conf:2: proto_max_bulk_len: not supported",
       ["id n1\ncluster-listen 127.0.0.1:1\ntls-replication yes\n"] = "tls%-replication is not supported: use %-%-tls",
       ["id n1\ncluster-listen 127.0.0.1:1\nslave-priority 0\n"] = "slave%-priority is not supported: .*demote",
-      ['port 1\nrequirepass "x\n'] = "redis.conf:2: a quote is open",
+      ['port 1\nrequirepass "x\n'] = "redis.conf:2: unbalanced quotes",
       ["port 1\nslowlog-max-le 1\n"] = "redis.conf:2: unknown key slowlog_max_le",
       ["port 1\nuser ann +nope\n"] = "redis.conf:2: Error in applying operation '%+nope'",
     } do

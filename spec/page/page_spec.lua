@@ -88,7 +88,7 @@ sim_it("the page says what INFO says", { seeds = 1 }, function(world)
       for _, rate in ipairs(line(history, ...)) do sum = sum + rate * history.interval end
       return math.floor(sum + 0.5)
     end
-    assert.same({ 30, 30 }, { last("Keys", "all"), last("Keys", "that expire") })
+    assert.same({ 30, 30 }, { last("Keys", "all"), last("Keys", "with TTL") })
     assert.equal("keys=30,expires=30,avg_ttl=0", info.db0)
     assert.equal(info.connected_clients, last("Clients", "connected"))
     assert.equal(info.log_bytes, last("Disk", "log"))

@@ -34,7 +34,7 @@ describe("a configuration of a cluster", function()
     for _, value in ipairs { false, 7, {} } do
       assert.is_nil((config.decode(value)))
     end
-    assert.matches("from byte 12", select(2, config.decode "voter n1 -\nx"))
+    assert.matches("at byte 12", select(2, config.decode "voter n1 -\nx"))
   end)
 
   it("has a majority of its voters as quorum, and learners count for nothing", function()
@@ -74,17 +74,17 @@ describe("a configuration of a cluster", function()
   it("refuses changes without sense, and says why", function()
     local one = made("vn1", "ln2")
     for _, case in ipairs {
-      { { kind = "add", id = "n1" }, "n1 is a member already" },
-      { { kind = "promote", id = "n1" }, "n1 is a voter already" },
+      { { kind = "add", id = "n1" }, "n1 is already a member" },
+      { { kind = "promote", id = "n1" }, "n1 is already a voter" },
       { { kind = "promote", id = "n3" }, "add it first" },
       { { kind = "demote", id = "n2" }, "n2 is not a voter" },
       { { kind = "demote", id = "n1" }, "n1 is the last voter" },
       { { kind = "remove", id = "n1" }, "n1 is the last voter" },
       { { kind = "remove", id = "n3" }, "n3 is not a member" },
-      { { kind = "grow", id = "n3" }, "there is no change grow" },
-      { { kind = "add", id = "a b" }, "no server by a valid id" },
-      { { kind = "add" }, "no server by a valid id" },
-      { {}, "there is no change nil" },
+      { { kind = "grow", id = "n3" }, "unknown change grow" },
+      { { kind = "add", id = "a b" }, "no valid server id" },
+      { { kind = "add" }, "no valid server id" },
+      { {}, "unknown change nil" },
       { { kind = "add", id = "n3", address = "a b" }, "address of n3" },
       { { kind = "add", id = "n3", address = "" }, "address of n3" },
     } do

@@ -47,7 +47,7 @@ describe("raft.new", function()
       { { clock_drift = 0.5 }, "clock_drift" },
       { { applied = 3 }, "the log holds 1 to 0, and the state machine has applied 3" },
       { { log = memory_log.new(5, 1) }, "the log holds 6 to 5, and the state machine has applied 0" },
-      { { log = memory_log.new(5, 2), applied = 5, hard_state = { term = 1 } }, "the hard state is of term 1" },
+      { { log = memory_log.new(5, 2), applied = 5, hard_state = { term = 1 } }, "the hard state has term 1" },
     } do
       local ok, err = pcall(function()
         core.new(options(case[1]))
@@ -86,9 +86,9 @@ describe("an event", function()
     for _, entries in ipairs { { 7 }, { "a", {} }, { "a", false }, {}, false, "a" } do
       local ok, err = pcall(n.core.step, n.core, { type = "propose", entries = entries })
       assert.is_false(ok)
-      assert.matches("propose wants entries, a list of strings", err)
+      assert.matches("propose needs entries, a list of strings", err)
     end
-    assert.matches("change wants a change", select(2, pcall(n.core.step, n.core, { type = "change" })))
+    assert.matches("change needs a change", select(2, pcall(n.core.step, n.core, { type = "change" })))
     assert.equal(last, n.core.log.last)
   end)
 

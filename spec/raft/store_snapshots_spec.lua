@@ -165,7 +165,7 @@ describe("a copy of a store", function()
     local receiver = copies.new(owner(tmp.dir(), nil))
     assert(receiver:begin { name = "x", index = 9, term = 1, config = CONFIG, time = 0, chunks = 0 })
     receiver:tick(9)
-    assert.matches("the log has brought", select(2, receiver:put(row("a", "1"), false, function() end)))
+    assert.matches("the log has already caught up", select(2, receiver:put(row("a", "1"), false, function() end)))
     receiver:close()
   end)
 

@@ -73,7 +73,7 @@ describe("a member", function()
     ["with a secret, where there is none"] = { { [12] = true }, "it has a cluster secret, but this member has none" },
     ["that looks for another one"] = { { [8] = "n2" }, "it expects to reach n2, but this is n1" },
     ["under its own name"] = { { [7] = "n1" }, "it has the id n1, the same as this member" },
-    ["under a name that is none"] = { { [7] = "../n1" }, "that is no id" },
+    ["under a name that is none"] = { { [7] = "../n1" }, "the id is invalid" },
     ["that speaks something else"] = { { [2] = "lunode.rpc" }, "it does not speak lunode's Raft" },
     ["whose hello is not text"] = { { [9] = 7 }, "its hello cannot be read" },
   }

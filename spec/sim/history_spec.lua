@@ -66,8 +66,8 @@ describe("a history of a register", function()
       { "a", "write", { 2 } },
       { "b", "read", {}, 1 },
     })
-    assert.is_truthy(why:find("read → 1 of b (5 … 6 s) has no place: by then, the completed operations have left 2.", 1,
-      true))
+    assert.is_truthy(why:find("read → 1 of b (5 … 6 s) cannot be linearized: by then, the completed operations have "
+      .. "left 2.", 1, true))
   end)
 
   it("lets a read that overlaps a write see the old value or the new one, and then never the old one again", function()
@@ -219,7 +219,7 @@ describe("a history", function()
     end, "the clock of the history went from 1 to 0.5")
     assert.error_matches(function()
       h:invoke({}, "read", "x")
-    end, "a process is a name or an integer, not a table")
+    end, "a process must be a name or an integer, not a table")
     assert.error_matches(function()
       history.new { now = 7 }
     end, "must be a function")
@@ -319,14 +319,14 @@ describe("a history", function()
     })
     assert.equal([[
 key "x" is not linearizable (5 operations)
-read → 1 of a (9 … 10 s) has no place: by then, the completed operations have left 2.
-These 3 operations have no order, whatever the others did:
+read → 1 of a (9 … 10 s) cannot be linearized: by then, the completed operations have left 2.
+These 3 operations have no valid order, whatever the others did:
 
 a  ├─ write(1) ─┤              ├─ read → 1 ─┤ ✗
 b                ├─ write(2) ─┤
    1                                     10 s
 
-The last order there was, of 3 operations:
+The last valid order, of 3 operations:
   a  write(1)
   b  write(2)
   a  read → 2
@@ -361,7 +361,7 @@ describe("a history of a counter", function()
       { "b", "add", { 5 } },
       { "b", "read", {}, 7 },
     })
-    assert.is_truthy(why:find("it can be 6 at least, and 6 at most", 1, true))
+    assert.is_truthy(why:find("it must be from 6 to 6", 1, true))
   end)
 
   it("takes what an addition returns at its word", function()
@@ -387,7 +387,7 @@ describe("a history of a counter", function()
     h:ok(h:invoke("a", "read"), 1 << 42)
     local _, why, code = h:check("counter", { steps = 1000 })
     assert.equal("EVIOLATED", code)
-    assert.is_truthy(why:find("it can be 0 at least, and 2199023255550 at most", 1, true))
+    assert.is_truthy(why:find("it must be from 0 to 2199023255550", 1, true))
   end)
 end)
 
@@ -460,7 +460,7 @@ describe("a history of a list", function()
       { done = 1 },
       { done = 2 },
     })
-    assert.is_truthy(why:find("These 2 operations have no order", 1, true))
+    assert.is_truthy(why:find("These 2 operations have no valid order", 1, true))
   end)
 
   it("lets appends that overlap come in any order", function()
@@ -634,7 +634,7 @@ describe("the checker", function()
         local ok, why = h:check(kind)
         if not ok then
           explained = explained + 1
-          assert.is_truthy(why:find("have no order", 1, true) or why:find("has no place", 1, true))
+          assert.is_truthy(why:find("have no valid order", 1, true) or why:find("cannot be linearized", 1, true))
         end
       end
       assert.is_true(explained > 20, "too few of them are wrong")

@@ -195,7 +195,7 @@ function methods:agree(seconds)
 end
 
 -- What whoever asks again is told, where nobody could tell the first time.
-local DONE = { add = "is a member already", promote = "is a voter already", remove = "is not a member" }
+local DONE = { add = "is already a member", promote = "is already a voter", remove = "is not a member" }
 
 ---Changes the membership, on whoever leads, until it is done.
 ---@param wanted { kind: string, id: string, address: string? }

@@ -35,7 +35,7 @@ sim_it("a write is followed through all members, and a read to the leader and ba
   ask(world, taker, "SET", "key", "value")
   world:run(0.5)
   local on_taker = events_of(world, taker)
-  assert.same({ "taken from ADDRESS: SET key value", "forwarded to " .. leader }, { on_taker[1], on_taker[2] })
+  assert.same({ "received from ADDRESS: SET key value", "forwarded to " .. leader }, { on_taker[1], on_taker[2] })
   table.sort(on_taker)
   assert.same({ "answered", "applied", "committed", "durable" }, { table.unpack(on_taker, 1, 4) })
   assert.same({ "received from " .. taker, "in the log, entry", "durable", "committed", "applied" },
@@ -45,7 +45,8 @@ sim_it("a write is followed through all members, and a read to the leader and ba
   ask(world, other, "RAFT", "TRACE", "key", 30)
   ask(world, other, "GET", "key")
   assert.same({
-    "taken from ADDRESS: GET key", "asks the leader, " .. leader, "has all that was acknowledged", "answered",
+    "received from ADDRESS: GET key", "requested a read index from " .. leader, "caught up with the read index",
+    "answered",
   }, events_of(world, other))
 end)
 

@@ -3,7 +3,7 @@
 
 local kit = require "spec.sim.kv_cluster_kit"
 
-local YET = "does not know 'double' yet: it is of another version, or lacks a script"
+local YET = "does not know 'double' yet: it runs another version, or lacks a script"
 
 -- In a node, before it starts: adds a command to those whose turn has come.
 local function prepare(state)

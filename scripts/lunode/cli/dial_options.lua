@@ -11,7 +11,7 @@ end
 ---@type lunode.cli.option[]
 M.options = {
   text("user", "NAME", "user to authenticate as (default: the default user)", "a user name"),
-  { name = "tls", value = "", help = "speak TLS", accepts = "yes or no", parse = options.yes_no, flag = true },
+  { name = "tls", value = "", help = "use TLS", accepts = "yes or no", parse = options.yes_no, flag = true },
   text("cacert", "FILE", "use TLS and trust these CA certificates (default: the system's)", "a file name"),
   text("cert", "FILE", "client certificate", "a file name"),
   text("key", "FILE", "private key of the certificate (default: in the certificate file)", "a file name"),

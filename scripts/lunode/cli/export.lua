@@ -16,7 +16,7 @@ M.help = ([[
 usage: lunode export DATA|unix:PATH|HOST:PORT FILE [OPTION…]
 
 Writes the keys of all databases, their expiry times and the function libraries to FILE, in the RDB format that Redis
-and Valkey load (dump.rdb). The file holds the data of one moment, and a running node continues to serve. Users and the
+and Valkey load (dump.rdb). The file is a point-in-time snapshot, and a running node continues to serve. Users and the
 scripts of SCRIPT LOAD are not exported. The source is one of:
 
   DATA       the data directory of a node or of a cluster member, running or not; a backup; or the directory that
@@ -25,7 +25,7 @@ scripts of SCRIPT LOAD are not exported. The source is one of:
   HOST:PORT  any node of a sharded deployment; all shards are exported
 
 FILE must not exist, and appears only when it is complete. Its directory needs free space for the file and for a
-temporary backup. Redis 7.0 loads the file, unless fields of hashes expire, which needs Redis 7.4 or Valkey 9.
+temporary backup. Redis 7.0 loads the file, unless hash fields expire, which needs Redis 7.4 or Valkey 9.
 
 options:
   --for SERVER          the server that will load the file: redis-7 (default; Redis 7.0 to 8.6, Valkey 7 and 8),
@@ -40,8 +40,8 @@ examples:
 
 exit codes:
   0    the file is complete
-  1    no file was written: the message says why
-  2    wrong usage
+  1    no file was written; see the error message
+  2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
 ---@type table<string, any>
@@ -52,8 +52,8 @@ end
 
 local LOADERS = {
   [outputs.BASE_VERSION] = "Redis 5.0 and later, and Valkey", [outputs.VERSION_7] = "Redis 7.0 and later, and Valkey",
-  [outputs.FIELD_EXPIRY_VERSION] = "Redis 7.4 and later, because fields of hashes expire; for Valkey, use --for",
-  [outputs.VALKEY_VERSION] = "Valkey 9 and later, because fields of hashes expire",
+  [outputs.FIELD_EXPIRY_VERSION] = "Redis 7.4 and later, because hash fields expire; for Valkey, use --for",
+  [outputs.VALKEY_VERSION] = "Valkey 9 and later, because hash fields expire",
 }
 
 ---@param job lunode.export.job
@@ -93,7 +93,7 @@ end
 ---@return integer code, boolean? is_done
 local function run(source, path, given, on_interrupt)
   if files.shell(("test -e %s || test -L %s"):format(files.quote(path), files.quote(path))) then
-    return files.complain(path .. " exists already; delete it, or give another name")
+    return files.complain(path .. " already exists; delete it, or give another name")
   end
   local scratch, why = files.shell("mktemp -d -- " .. files.quote(files.absolute(path) .. ".XXXXXX"))
   if not scratch then

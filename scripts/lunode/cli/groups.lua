@@ -16,7 +16,7 @@ local AGAIN = 0.5    -- seconds between two looks
 local SETTLING = 5   -- seconds in which groups that have just been started are there
 local ATTEMPTS = 5   -- to change a map that changes meanwhile
 
-local NOT_CONFIRMED = "not confirmed, so nothing was changed; --yes skips the question"
+local NOT_CONFIRMED = "not confirmed, so nothing was changed; --yes skips the confirmation"
 local NOT_ADDED = "group %s exists and is down, and another cluster waits under its name; nothing was changed. Restart "
   .. "the group's own nodes, or run `lunode cluster replace-group %s`, which shows what would be lost"
 local NOT_IN_TIME = "not finished after %g s; it continues in the background, see `lunode cluster groups`"
@@ -77,7 +77,7 @@ local function inspect(given, ask)
   local map, err = settled_map(given, ask)
   local own = map and state_of_node(given, ask)
   if not own then
-    return nil, err or "the node has stopped answering"
+    return nil, err or "the node has stopped responding"
   end
   return map, survey.run(map, maps.names(map), ask), own
 end

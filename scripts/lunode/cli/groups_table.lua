@@ -75,7 +75,7 @@ local function advice(map, told)
   local lines = {}
   for _, name in ipairs(in_order(maps.names(map))) do
     if map.groups[name].waiting then
-      lines[#lines + 1] = ("%s waits to replace %s: if %s is lost, run `lunode cluster replace-group %s`")
+      lines[#lines + 1] = ("%s is waiting to replace %s: if %s is lost, run `lunode cluster replace-group %s`")
         :format(candidate_of(map.groups[name]), name, name, name)
     elseif not told[name] and not map.groups[name].removing and not map.fixed then
       lines[#lines + 1] = ("if %s is lost, start a node with --group %s, from its backup or empty, and run `lunode "
@@ -107,7 +107,7 @@ function M.problem(map, told, etcd)
   for _, name in ipairs(in_order(maps.names(map))) do
     local group, one = map.groups[name], told[name]
     if group.waiting then
-      return ("a candidate waits to replace %s"):format(name)
+      return ("a candidate is waiting to replace %s"):format(name)
     elseif not (group.removing and counts[name] == 0) and (state_of(one) ~= "ok" or one.trouble) then
       return ("%s: %s"):format(name, one and one.trouble or state_of(one))
     end
@@ -162,7 +162,7 @@ function M.render(map, told, etcd)
   local lines = align(rows, { [4] = true, [6] = true })
   table.insert(lines, 1, ("%s: %s%s; map %d, %s"):format(map.name, files.count(#rows - 1, "group"),
     keys and (keys == 1 and ", 1 key" or (", %s keys"):format(number(keys))) or "", map.version,
-    etcd == "none" and "from a file" or etcd == "ok" and "etcd ok" or "etcd does not answer"))
+    etcd == "none" and "from a file" or etcd == "ok" and "etcd ok" or "etcd is not responding"))
   local moves, count = {}, 0
   for _, move in ipairs(map.moves) do
     count = count + (move.from and 1 or 0)
@@ -279,7 +279,8 @@ function M.replacement(before, after, names, told)
         .. "unless the backup holds them", move.id, move.from)
     end
     add(told[name], "  the old %s is running; it is fenced, and keeps its data", name)
-    add(not told[name], "  the old %s does not answer. It is fenced when it reaches etcd; make sure that it is stopped",
+    add(not told[name],
+      "  the old %s is not responding. It is fenced when it reaches etcd; make sure that it is stopped",
       name)
   end
   return table.concat(lines, "\n")

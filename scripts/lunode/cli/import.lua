@@ -22,11 +22,11 @@ local SOURCE_OPTIONS = {
     accepts = "a user name", parse = options.nonempty },
   { name = "source-tls", value = "", help = "connect to the Redis server with TLS", accepts = "yes or no",
     parse = options.yes_no, flag = true },
-  { name = "source-cacert", value = "FILE", help = "use TLS, and trust these authorities (default: the system's)",
+  { name = "source-cacert", value = "FILE", help = "use TLS, and trust these CA certificates (default: the system's)",
     accepts = "a file name", parse = options.nonempty },
   { name = "source-cert", value = "FILE", help = "use TLS, and present this client certificate",
     accepts = "a file name", parse = options.nonempty },
-  { name = "source-key", value = "FILE", help = "its private key (default: in the certificate's file)",
+  { name = "source-key", value = "FILE", help = "private key of that certificate (default: in the certificate file)",
     accepts = "a file name", parse = options.nonempty },
 }
 

@@ -148,7 +148,7 @@ local function open_http(kind, node, settings)
   local view = kind.view(node)
   local ready = readiness.new(node.cluster or node.driver, function()
     local lacks_map = node.groups and node.groups.map.version == 0
-    return lacks_map and "this node has no shard map yet; check that it reaches etcd" or view.about().problem
+    return lacks_map and "this node has no shard map yet; check that it can reach etcd" or view.about().problem
   end)
   if node.groups then
     function view.shards()

@@ -46,7 +46,7 @@ local HEAD, CLUSTER_HEAD = 16, 17 + 24
 function M.commands(entry, fn)
   local payload, head = entry.payload, entry.term > 0 and CLUSTER_HEAD or HEAD
   if #payload < head then
-    return nil, "it is too short for its head"
+    return nil, "it is too short for its header"
   end
   local time = string.unpack(">i8", payload)
   local commands = payload:sub(head + 1)

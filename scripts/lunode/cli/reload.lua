@@ -95,7 +95,7 @@ function M.main(words)
     local absent = table.concat(result.absent or {}, ", ")
     print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,
       result.group and " of group " .. result.group or "",
-      absent ~= "" and (" but %s, which cannot be reached"):format(absent) or "",
+      absent ~= "" and (" except %s, which cannot be reached"):format(absent) or "",
       result.group and "; reload each of the other groups too" or ""))
     return 0
   end)

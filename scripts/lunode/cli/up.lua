@@ -28,7 +28,7 @@ local OPTIONS = {
   },
   {
     name = "data", value = "DIR", help = "directory for the data of all nodes", default = "./cluster",
-    accepts = "the name of a directory", parse = options.nonempty, instead_of = { "--dir" },
+    accepts = "a directory name", parse = options.nonempty, instead_of = { "--dir" },
   },
   {
     name = "listen", value = "HOST:PORT", instead_of = { "--port", "-p" },
@@ -52,7 +52,7 @@ The next run on the same directory restarts the same cluster with its data; the 
 Options after -- are passed to every node.
 
 To try a failover, kill a node: its process id is in DIR/ID.pid. The other nodes keep running. SIGUSR1 restarts the
-processes that are down; the id of this one is in DIR/up.pid. Ctrl-C or SIGTERM stops all of them.
+processes that are down; send it to the process id in DIR/up.pid. Ctrl-C or SIGTERM stops all of them.
 
 options:
 %s
@@ -64,9 +64,9 @@ examples:
 
 exit codes:
   0    stopped by SIGINT or SIGTERM
-  1    the cluster could not start: the message says why
-  2    wrong usage
-  130  a second SIGINT interrupted the shutdown]]):format(options.help(OPTIONS))
+  1    the cluster could not start; see the error message
+  2    usage error
+  130  a second SIGINT aborted the shutdown]]):format(options.help(OPTIONS))
 
 -- ---------------------------------------------------------------- before the start
 
@@ -169,7 +169,7 @@ local function prepare(request, definition)
   end
   local layout = layout_of(request, definition and definition.name, stored)
   if stored and describe(stored) ~= describe(layout) then
-    return nil, ("%s holds a cluster of %s, not of %s; start it as it is, or choose another --data")
+    return nil, ("%s holds a cluster of %s, not of %s; start it with its original options, or choose another --data")
       :format(request.data, describe(stored), describe(layout))
   elseif layout.members * layout.groups > layouts.MAX_NODES then
     return nil, ("--members times --groups is %d; the limit is %d nodes")
@@ -184,7 +184,7 @@ local function prepare(request, definition)
   end
   err = check_ports(layout)
   if err then
-    return nil, err .. (stored and ". Is this cluster running already?" or ". Choose others with --listen")
+    return nil, err .. (stored and ". Is this cluster running already?" or ". Choose other ports with --listen")
   end
   err = not stored and layouts.create(request.data, layout) or nil
   return not err and layout or nil, err
@@ -281,7 +281,7 @@ local function supervise(request, layout)
   local function on_end(child)
     running[child.name] = nil
     if not is_ready then
-      finish(("%s %s during the start%s"):format(child.name, child.outcome,
+      finish(("%s %s during startup%s"):format(child.name, child.outcome,
         child.last_line and ": " .. child.last_line:gsub("^lunode: ", "") or ""))
     elseif not finished:is_resolved() then
       log("%s %s; restart it with: kill -USR1 %s", child.name, child.outcome, pid)

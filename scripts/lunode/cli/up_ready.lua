@@ -18,7 +18,7 @@ local TIMEOUT = 3 -- seconds for a request
 local function assigned_map(layout, client)
   local err, row = client:get(("/lunode/%s/map"):format(layouts.name(layout)))
   if not row then
-    return nil, err and "etcd: " .. err.message or "etcd has no slot map yet"
+    return nil, err and "etcd: " .. err.message or "etcd has no shard map yet"
   end
   local map, fault = maps.decode(row.value)
   if not map then
@@ -66,7 +66,7 @@ local function lacks_routes(node, map)
     return tonumber(text:match("\nlunode_shard_" .. name .. " (%d+)"))
   end
   if (value "map_version" or 0) < map.version then
-    return ("%s does not have the current slot map"):format(node.id)
+    return ("%s does not have the current shard map"):format(node.id)
   elseif value "slots_unavailable" ~= 0 or value "members_down" ~= 0 then
     return ("%s reports a group without a leader, or a member that is down"):format(node.id)
   end

@@ -42,9 +42,9 @@ local PROBE = { key = "AA==", count_only = true, serializable = true } -- a memb
 
 local REMEDIES = {
   ["etcdserver: user name is empty"] = "give username and password to etcd.connect",
-  ["etcdserver: permission denied"] = "grant the role of this user the key: etcdctl role grant-permission",
+  ["etcdserver: permission denied"] = "grant this user's role access to the key: etcdctl role grant-permission",
   ["etcdserver: mvcc: database space exceeded"] = "compact and defragment it, then `etcdctl alarm disarm`",
-  ["etcdserver: requested lease not found"] = "it has ended, or on_granted was not waited for",
+  ["etcdserver: requested lease not found"] = "the lease has ended, or was used before on_granted",
 }
 
 ---@class lunode.etcd.members

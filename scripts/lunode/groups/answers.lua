@@ -5,7 +5,7 @@ local json = require "lunode.json"
 local M = {}
 
 local NO_MAP = "there is no map of the groups yet; wait until this node reaches etcd"
-local FIXED = "the map is a file, so slots cannot migrate; use etcd (--topology http://…)"
+local FIXED = "the shard map is a file, so slots cannot migrate; use etcd (--topology http://…)"
 
 -- A node that is in no group does without the memory that they take.
 local function encode(map)

@@ -116,7 +116,7 @@ function methods:fetch(from)
     local after = groups:common_items(with_users)
     for name in pairs(changes) do -- in any order
       if after[name] == own[name] then
-        return nil, "its log has not taken the users and functions of the store"
+        return nil, "it has not committed the deployment's users and functions yet"
       end
     end
   end

@@ -135,13 +135,13 @@ local function receive(session)
   end
   local ok, result = session.sender:join()
   if not ok then
-    error(type(result) == "table" and result.message or result or "the backup was given up", 0)
+    error(type(result) == "table" and result.message or result or "the backup was abandoned", 0)
   end
   return nil, result
 end
 
 function steps.SNAPSHOT(_, session)
-  assert(not session.sender, "there is a snapshot already")
+  assert(not session.sender, "a snapshot already exists")
   local chunks, source = task.channel(1), copies.new(function() return session.store end, function() return 0 end)
   local ctx = {} ---@type any  the part of an RPC context that the sender uses
   function ctx.send(_, chunk)

@@ -65,7 +65,7 @@ end
 function M.decode(text)
   local document, err = json.decode(text)
   if document == nil then
-    return nil, "the map of groups is no JSON: " .. err
+    return nil, "the shard map is not valid JSON: " .. err
   end
   return read.map(document)
 end
@@ -264,7 +264,7 @@ end
 function M.bootstrap(map, names)
   local pieces, slots, first = {}, {}, 0
   for i, name in ipairs(names) do
-    local err = #map.slots > 0 and "the slots are assigned already" or unfit(map, name)
+    local err = #map.slots > 0 and "the slots are already assigned" or unfit(map, name)
     if err then
       return nil, err
     end

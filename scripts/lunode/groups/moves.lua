@@ -236,7 +236,7 @@ local LATER = {
       if taken then
         fn(nil, { taken.keys, taken.expires })
       else
-        fn(not transitions.has_ended(copy, number) and "it is not in the log" or nil, {})
+        fn(not transitions.has_ended(copy, number) and "the step was not committed to the log" or nil, {})
       end
     end)
   end,

@@ -96,7 +96,7 @@ local function problems_of(place, topology, overview)
     problems[#problems + 1] = condition and format:format(...) or nil
   end
   add(overview.etcd == "unreachable", "etcd is unreachable")
-  add(overview.version == 0, "this node has no slot map yet")
+  add(overview.version == 0, "this node has no shard map yet")
   add(overview.version > 0 and not overview.slots[1], "no group has slots")
   add(place.is_replaced, "another cluster has replaced this one as group %s", place.name)
   add(topology and topology.admission and topology.admission.trouble, "this cluster is only a candidate for group %s",
@@ -107,7 +107,7 @@ local function problems_of(place, topology, overview)
       add(member.down, "%s of %s is down", member.id, group.name)
     end
     add(group.blocked, "slot migration to %s is blocked: %s", group.name, group.blocked)
-    add(place.map.groups[group.name].waiting, "a candidate waits to replace %s", group.name)
+    add(place.map.groups[group.name].waiting, "a candidate is waiting to replace %s", group.name)
   end
   return problems
 end
@@ -159,18 +159,18 @@ function M.collect(overview, writer)
     moving, blocked = moving + move.last - move.first + 1, blocked + (move.state == "blocked" and 1 or 0)
   end
   put("healthy", "Whether this node knows of no problem in the sharded deployment", overview.problems[1] and 0 or 1)
-  put("map_version", "Version of this node's slot map", overview.version)
-  put("groups", "Groups in the slot map", #overview.groups)
+  put("map_version", "Version of this node's shard map", overview.version)
+  put("groups", "Groups in the shard map", #overview.groups)
   put("groups_without_leader", "Groups that have no leader", leaderless)
   put("members", "Members of all groups", members)
-  put("members_down", "Members that their group's leader does not hear from", down)
+  put("members_down", "Members that their group's leader cannot reach", down)
   put("slots", "Slots of this node's group", own, { group = overview.group })
   put("slots_unavailable", "Slots that are unassigned, or whose group has no leader", overview.unavailable)
   put("slots_migrating", "Slots in unfinished migrations", moving)
   put("migrations", "Unfinished slot migrations", #overview.moves)
   put("migrations_blocked", "Slot migrations that make no progress", blocked)
   if overview.etcd ~= "none" then
-    put("etcd_reachable", "Whether this node reaches etcd", overview.etcd == "ok" and 1 or 0)
+    put("etcd_reachable", "Whether this node can reach etcd", overview.etcd == "ok" and 1 or 0)
   end
 end
 

@@ -13,7 +13,7 @@ local LAST = SLOTS - 1
 ---@return string? err
 function M.name(what, name)
   if type(name) ~= "string" or #name > 64 or not name:find "^[%w_][%w_.-]*$" then
-    return ("the name of a %s has 1 to 64 letters, digits, or _ . - after the first one, got %q")
+    return ("a %s name must be 1 to 64 letters, digits or (except at the start) _ . -, got %q")
       :format(what, tostring(name))
   end
 end
@@ -47,7 +47,8 @@ function M.ranges(text)
     first = math.tointeger(tonumber(first or part:match "^%d+$"))
     last = last and math.tointeger(tonumber(last)) or first
     if not first or first > last or last > LAST then
-      return nil, ("slots are 0 to %d, one, or a range such as 0-100, with commas between, got %q"):format(LAST, part)
+      return nil, ("slots must be numbers from 0 to %d or ranges, separated by commas, as in 0-100,200; got %q")
+        :format(LAST, part)
     end
     ranges[#ranges + 1] = { first, last }
   end
@@ -121,11 +122,11 @@ end
 
 local function group_of(name, given, next_group)
   fail(M.name("group", name))
-  check(type(given) == "table", 'group %s is {"number": %d, "nodes": {"ID": "HOST:PORT"}}', name, next_group)
-  check(given.number ~= nil, 'group %s has no number; give each group one of its own, such as "number": %d', name,
+  check(type(given) == "table", 'group %s must be {"number": %d, "nodes": {"ID": "HOST:PORT"}}', name, next_group)
+  check(given.number ~= nil, 'group %s has no number; give each group a unique one, such as "number": %d', name,
     next_group)
   local nodes = given.nodes or {}
-  check(type(nodes) == "table", 'the nodes of group %s are {"ID": "HOST:PORT", …}', name)
+  check(type(nodes) == "table", 'the nodes of group %s must be {"ID": "HOST:PORT", …}', name)
   local copy = {}
   for id, address in pairs(nodes) do
     fail(M.name("node", id) or M.address(address))
@@ -133,7 +134,7 @@ local function group_of(name, given, next_group)
   end
   fail(M.weight(name, given.weight))
   check(given.waiting == nil or M.is_candidate(given.waiting), "the candidate for group %s cannot be read", name)
-  check(type(given.replacement or "") == "string", "the replacement of group %s is a string", name)
+  check(type(given.replacement or "") == "string", "the replacement of group %s must be a string", name)
   return {
     number = count(given.number, "the number of group " .. name), nodes = copy, weight = given.weight,
     removing = given.removing == true or nil, waiting = given.waiting, replacement = given.replacement,
@@ -142,11 +143,11 @@ end
 
 local function groups_of(document)
   local groups, by_number, highest = {}, {}, -1
-  check(type(document.groups) == "table", 'groups is missing; it is {"g1": {"number": 0, "nodes": {…}}, …}')
+  check(type(document.groups) == "table", 'groups is missing; expected {"g1": {"number": 0, "nodes": {…}}, …}')
   for _, name in ipairs(sorted.keys(document.groups)) do
     local group = group_of(name, document.groups[name], highest + 1)
     local other = by_number[group.number]
-    check(not other, "groups %s and %s have the same number %d; give each its own", other, name, group.number)
+    check(not other, "groups %s and %s have the same number %d; give each a unique number", other, name, group.number)
     groups[name], by_number[group.number] = group, name
     highest = math.max(highest, group.number)
   end
@@ -156,23 +157,24 @@ end
 -- A slot or slots, and the group that they name.
 local function range_of(groups, first, last, name, what)
   check(is_range(first, last),
-    "%s go from a first to a last one of 0 to %d, got %s and %s", what, LAST, tostring(first), tostring(last))
-  check(groups[name], "%s %d to %d are given to group %s, which is not in groups", what, first, last, tostring(name))
+    "%s must be an ascending range within 0 to %d, got %s and %s", what, LAST, tostring(first), tostring(last))
+  check(groups[name], "%s %d to %d are assigned to group %s, which is not in groups", what, first, last, tostring(name))
 end
 
 local function slots_of(document, groups)
   local given, slots = document.slots or {}, {}
-  check(type(given) == "table", 'slots is [[0, %d, "g1"]]', LAST)
+  check(type(given) == "table", 'slots must be a list such as [[0, %d, "g1"]]', LAST)
   for i, range in ipairs(given) do
-    check(type(range) == "table", 'slots is a list of [FIRST, LAST, "GROUP"]; item %d is not', i)
+    check(type(range) == "table", 'slots must be a list of [FIRST, LAST, "GROUP"]; item %d is not', i)
     range_of(groups, range[1], range[2], range[3], "slots")
     slots[i] = { range[1], range[2], range[3] }
   end
   table.sort(slots, function(a, b) return a[1] < b[1] end)
   local next_slot, merged = 0, {}
   for _, range in ipairs(slots) do
-    check(range[1] >= next_slot, "slot %d is given to two groups, the other one is %s", range[1], range[3])
-    check(range[1] == next_slot, "slots %d to %d are given to no group; add them to slots", next_slot, range[1] - 1)
+    check(range[1] >= next_slot, "slot %d is assigned to two groups; the other one is %s", range[1], range[3])
+    check(range[1] == next_slot, "slots %d to %d are not assigned to any group; add them to slots", next_slot,
+      range[1] - 1)
     next_slot = range[2] + 1
     local before = merged[#merged]
     if before and before[3] == range[3] then
@@ -181,23 +183,23 @@ local function slots_of(document, groups)
       merged[#merged + 1] = range
     end
   end
-  check(next_slot == SLOTS or #given == 0, "slots %d to %d are given to no group; add them to slots", next_slot,
+  check(next_slot == SLOTS or #given == 0, "slots %d to %d are not assigned to any group; add them to slots", next_slot,
     LAST)
   return merged
 end
 
 local function moves_of(document, groups, slots)
   local moves, highest = {}, 0
-  check(type(document.moves or {}) == "table", "moves is a list")
+  check(type(document.moves or {}) == "table", "moves must be a list")
   for i, move in ipairs(document.moves or {}) do
     check(type(move) == "table", "moves must be a list of objects; item %d is not an object", i)
     range_of(groups, move.first, move.last, move.to, "moves")
     local owner = move.from or move.to
     local id = count(move.id, "the id of a move")
-    check(id > highest, "the ids of moves go up, got %d after %d", id, highest)
+    check(id > highest, "move ids must increase, got %d after %d", id, highest)
     for _, range in ipairs(slots) do
       check(range[3] == owner or range[2] < move.first or range[1] > move.last,
-        "move %d takes slot %d from group %s, but it is group %s's", id, math.max(range[1], move.first),
+        "move %d takes slot %d from group %s, but it belongs to group %s", id, math.max(range[1], move.first),
         tostring(owner), range[3])
     end
     highest = id
@@ -217,18 +219,18 @@ local function moves_of(document, groups, slots)
 end
 
 local function map_of(document)
-  check(type(document) == "table", 'a map of groups is {"name": …, "groups": {…}, "slots": […]}')
+  check(type(document) == "table", 'expected {"name": …, "groups": {…}, "slots": […]}')
   fail(M.name("store", document.name))
   local groups, highest = groups_of(document)
   local slots = slots_of(document, groups)
   local moves, last_move = moves_of(document, groups, slots)
-  check(type(document.retired or {}) == "table", "retired is a list")
+  check(type(document.retired or {}) == "table", "retired must be a list")
   return {
     version = count(document.version, "version", 1), name = document.name, groups = groups, slots = slots,
     moves = moves, fixed = document.fixed == true or nil, retired = document.retired,
     id = type(document.id) == "string" and document.id or nil,
     restoring = document.restoring ~= nil and count(document.restoring, "restoring") or nil,
-    rate = document.rate ~= nil and count(document.rate, "rate, in bytes a second,") or nil,
+    rate = document.rate ~= nil and count(document.rate, "rate, in bytes per second,") or nil,
     next_group = math.max(count(document.next_group, "next_group", 0), highest + 1),
     next_move = math.max(count(document.next_move, "next_move", 1), last_move + 1),
   }
@@ -242,7 +244,7 @@ function M.map(document)
   if ok then
     return result
   elseif type(result) == "table" then
-    return nil, "the map of groups: " .. result[1]
+    return nil, "shard map: " .. result[1]
   end
   error(result, 0)
 end

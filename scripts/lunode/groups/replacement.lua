@@ -11,8 +11,8 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
-local NO_CANDIDATE = "no other cluster waits to replace group %s; start a node with --group %s, from a restored backup "
-  .. "or with an empty --data, and try again"
+local NO_CANDIDATE = "no other cluster is waiting to replace group %s; start a node with --group %s, from a "
+  .. "restored backup or with an empty --data, and try again"
 
 ---@class lunode.groups.candidate
 ---@field disk string                  the id of its leader's data directory
@@ -105,7 +105,7 @@ function M.replace(map, names)
     elseif not group.waiting then
       return nil, NO_CANDIDATE:format(name, name)
     elseif next_group > maps.MAX_NUMBER then
-      return nil, "all group numbers are used; a new deployment has new ones"
+      return nil, "all group numbers are used; only a new deployment has new ones"
     end
     held[name], retired[#retired + 1] = set_of(group.waiting.backup), read.identity(name, group)
     groups[name] = {

@@ -84,7 +84,7 @@ end
 local function find(self, to, number)
   local session = self.sessions[to]
   if not session or session.number ~= number or session.store ~= self.groups:store() then
-    return nil, "there is no such copy; begin anew"
+    return nil, "there is no such transfer; restart it"
   end
   session.heard = loop.now()
   return session
@@ -104,7 +104,7 @@ function methods:next(to, number, n, most)
   elseif n == session.n then
     return session.piece
   elseif n ~= session.n + 1 then
-    return nil, "pieces are asked for in order"
+    return nil, "chunks must be requested in order"
   end
   local ok, piece = pcall(pieces.make, session.rest, function()
     return session.changes:next()
@@ -137,7 +137,7 @@ function methods:leave(to, number, n, most, fn, tries)
   elseif not session.has_left and has_ended(self, session.move) then
     return fn "the move is cancelled"
   elseif not session.has_left and self.moves.export:is_holding() then
-    return fn "a backup is being made" -- to wait would block the link, which the backup may need
+    return fn "a backup is in progress" -- to wait would block the link, which the backup may need
   end
   self.moves:log("leave", { to, number, session.move, session.first, session.last }, function()
     local leaving = transitions.leaving(self.groups:store(), to)
@@ -148,7 +148,7 @@ function methods:leave(to, number, n, most, fn, tries)
         fn(failure, piece)
       end)
     elseif tries == 0 or not self.groups:has_locks() then
-      return fn "the slots cannot leave now"
+      return fn "the slots cannot be handed over now"
     end
     session.pause = loop.timer(PAUSE, function(timer)
       timer:close()
@@ -172,7 +172,7 @@ function methods:was_taken(to, number, key_count, expires, fn)
     if not waits and self.sessions[to] and self.sessions[to].number == number then -- else the next one has begun
       drop(self, to)
     end
-    fn(waits and "it is not in the log" or nil)
+    fn(waits and "the step was not committed to the log" or nil)
   end)
 end
 

@@ -23,7 +23,7 @@ local DRAWN_BITS = 20 -- of a copy's number
 local LAST_SLOT = 16383
 local OWN_DATA = "group %s has data of its own, which the slots would overwrite: delete them, or start it with an "
   .. "empty --data"
-local NO_LOG = "its log takes no entries: it has a full disk, or no majority"
+local NO_LOG = "its log accepts no entries: it has a full disk, or no majority"
 
 ---@class lunode.groups.moves_target
 local methods = {}
@@ -272,7 +272,7 @@ function methods:bring(part)
   end
   self.slots = next_size(self.slots, part)
   moves:log_and_wait("take", { number, n })
-  return transitions.taken(groups:store(), number) ~= nil or nil, "the copy could not be taken"
+  return transitions.taken(groups:store(), number) ~= nil or nil, "the transferred data could not be stored"
 end
 
 return M

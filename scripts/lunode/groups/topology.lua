@@ -128,7 +128,7 @@ local function reconcile(self, latest)
     return self.host.take(map, self.leaders)
   elseif known.version > 0 then
     known = maps.with(known, { version = math.max(known.version, map and map.version + 1 or 0) })
-    logger.warn("etcd has %s than version %d; it gets that one", map and "an older map" or "no map, which is older",
+    logger.warn("etcd has %s; writing version %d to it", map and "an older map" or "no map",
       known.version)
     while self.host.leads() and self:put_map(known, latest.revision) do -- an error
       task.sleep(PAUSE)
@@ -221,9 +221,10 @@ end
 local function look_for_etcd(self)
   local members = self.client.members
   if self.reachable ~= false and members.reachable == false then
-    logger.warn("etcd cannot be reached: %s. Migrations and new groups wait; clients do not", members.fault.message)
+    logger.warn("etcd cannot be reached: %s. Migrations and new groups are blocked; clients are not affected",
+      members.fault.message)
   elseif self.reachable == false and members.reachable then
-    logger.info "etcd is reached again"
+    logger.info "etcd is reachable again"
     self.polled, self.changes = {}, self.changes + 1
   end
   self.reachable = members.reachable
@@ -401,7 +402,7 @@ function M.change(client, name, version, plan)
   end
   local map, fault = maps.decode(row.value)
   if map and version and map.version ~= version then
-    return nil, ("the map has changed meanwhile, from version %d to %d; look at the plan again")
+    return nil, ("the map has changed from version %d to %d; review the plan again")
       :format(version, map.version)
   end
   local planned
@@ -417,9 +418,9 @@ function M.change(client, name, version, plan)
     success = { { put = row.key, value = maps.encode(planned) } },
   }
   if err then
-    return nil, "it is not known whether the map was changed, look at it again: " .. err.message
+    return nil, "it is not known whether the map was changed; check `lunode cluster groups`: " .. err.message
   elseif not result.succeeded then
-    return nil, "the map has changed meanwhile; look at the plan again"
+    return nil, "the map has changed; review the plan again"
   end
   return planned
 end

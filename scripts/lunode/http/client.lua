@@ -130,7 +130,7 @@ end
 local function prepare(self, method, target, given)
   local request, kind = { method = method, bytes = nil, produce = nil, length = nil }, nil
   if given.form and given.body ~= nil then
-    error("http: a request has a body or a form, not both", 0)
+    error("http: a request can have a body or a form, not both", 0)
   elseif given.form then
     request.bytes, kind = urls.encode_query(given.form), "application/x-www-form-urlencoded"
   elseif type(given.body) == "function" then

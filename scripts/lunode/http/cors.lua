@@ -34,8 +34,8 @@ local function check_origins(given)
     -- An origin that no browser sends would never match, and nothing would say why.
     if type(origin) ~= "string" or not origin:find "^%l[%l%d+.-]*://[%l%d._:%[%]-]+$"
       or origin:find "^http://.*:80$" or origin:find "^https://.*:443$" then
-      error(("%s: an origin is SCHEME://HOST[:PORT] in lower case, without a path, a wildcard or the default port, "
-        .. "got %s"):format(WHAT, tostring(origin)), 0)
+      error(("%s: an origin must be SCHEME://HOST[:PORT] in lower case, without a path, a wildcard or the default "
+        .. "port, got %s"):format(WHAT, tostring(origin)), 0)
     end
     origins[origin] = true
   end

@@ -46,7 +46,7 @@ local function check_options(given, known, what)
   end
   for _, name in ipairs(checked.protocols) do
     if type(name) ~= "string" or not name:find(wire.TOKEN) then
-      error(("%s: a subprotocol is a word such as \"chat.v1\", got %s"):format(what, tostring(name)), 0)
+      error(("%s: a subprotocol must be a token such as \"chat.v1\", got %s"):format(what, tostring(name)), 0)
     end
   end
   return checked

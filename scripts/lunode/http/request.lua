@@ -227,7 +227,7 @@ function methods:form()
     local values, lists = urls.decode_query(self:body())
     return values, lists, {}
   elseif kind ~= "multipart/form-data" then
-    refuse(415, "the Content-Type of a form is application/x-www-form-urlencoded or multipart/form-data")
+    refuse(415, "the Content-Type of a form must be application/x-www-form-urlencoded or multipart/form-data")
   end
   local values, lists, files = multipart.parse(self:body(), content_type)
   if not values then

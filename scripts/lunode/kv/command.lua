@@ -101,7 +101,7 @@ end
 
 local function check(name, options)
   if type(name) ~= "string" or not name:find("^[%w_.-]+|?[%w_.-]*$") or #name > LONGEST_NAME then
-    fail(name, "a name is letters, digits, '_', '-' and '.', at most %d", LONGEST_NAME)
+    fail(name, "a name must consist of at most %d letters, digits, '_', '-' and '.'", LONGEST_NAME)
   elseif type(options) ~= "table" then
     fail(name, "needs a table of options")
   end
@@ -114,7 +114,7 @@ local function check(name, options)
     end
   end
   if math.type(options.arity) ~= "integer" or options.arity == 0 then
-    fail(name, "arity must be an integer other than 0: its arguments and its name, negative for 'at least'")
+    fail(name, "arity must be an integer other than 0: the argument count including the name, negative for 'at least'")
   end
   local understood, fault = pcall(syntax.arguments, options.syntax or "")
   if not understood then
@@ -155,13 +155,13 @@ local function home_of(name, options)
   if container_name and not container then
     fail(name, "there is no command %s to add it to", container_name)
   elseif not options.run and (container_name or options.arity > -2) then
-    fail(name, "needs a function run") -- only a mere container of subcommands has none
+    fail(name, "the option run must be a function") -- only a mere container of subcommands has none
   end
   local home = container and container.subcommands or by_name
   own_name = own_name or name
   local existing = home[own_name:upper()]
   if existing and not (options.replace or existing.options.gated) then -- custom commands may have had gated names first
-    fail(name, "exists already; say replace = true to replace it")
+    fail(name, "already exists; set replace = true to replace it")
   end
   return home, container, own_name
 end

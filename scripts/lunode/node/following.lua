@@ -68,7 +68,7 @@ local function check(source, index, head, time)
   local first, last = source.log():first(), source.last()
   local known = index >= first and index <= last and read(source, index - 1, time)
   if index > last or index < first - 1 or known and head ~= "" and known[1].payload:sub(1, M.HEAD) ~= head then
-    refuse("ESTALE", "the log has entries %d to %d, and none that follows yours", first, last)
+    refuse("ESTALE", "the log has entries %d to %d, which do not continue the backup", first, last)
   end
 end
 
@@ -160,7 +160,7 @@ end
 ---@param head string  the first bytes of that entry; "": it is not known
 function M.follow(source, ctx, index, head)
   if math.type(index) ~= "integer" or type(head) ~= "string" then
-    refuse("EINVAL", "follow: an index and the head of its entry are needed")
+    refuse("EINVAL", "follow: an index and the header of its entry are needed")
   end
   local time = #head == M.HEAD and string.unpack(">i8", head) or 0
   check(source, index, head, time)

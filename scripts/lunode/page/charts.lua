@@ -27,7 +27,7 @@ return {
   { title = "Network", unit = "B/s", lines = {
     { "redis_net_output_bytes_total", "out" }, { "redis_net_input_bytes_total", "in" },
   } },
-  { title = "Keys", unit = "", lines = { { "redis_db_keys", "all" }, { "redis_db_keys_expiring", "that expire" } } },
+  { title = "Keys", unit = "", lines = { { "redis_db_keys", "all" }, { "redis_db_keys_expiring", "with TTL" } } },
   { title = "Lookups", unit = "/s", lines = {
     { "redis_keyspace_hits_total", "found" }, { "redis_keyspace_misses_total", "not found" },
   } },

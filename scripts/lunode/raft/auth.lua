@@ -135,11 +135,11 @@ local function challenge_fault(self, frame)
   end
   for i = 3, 6 do
     if not is_text(frame[i]) then
-      return "its challenge cannot be read"
+      return "its challenge is malformed"
     end
   end
   if not is_version(frame[8]) then
-    return "its challenge cannot be read"
+    return "its challenge is malformed"
   elseif self.to ~= "" and frame[4] ~= self.to then
     return ("it is %s, and not %s"):format(frame[4], self.to)
   end
@@ -162,7 +162,7 @@ function initiator:step(frame)
     self.challenge = table.move(frame, 1, 8, 1, {})
     return "say", { "proof", proof(self.known, "connects", self.hello, self.challenge) }
   elseif kind ~= "welcome" or not self.challenge then
-    return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft"
+    return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft protocol"
   elseif not is_proof(self.known, frame[2], "is connected to", self.hello, self.challenge) then
     return "refuse", WRONG_SECRET
   end
@@ -186,7 +186,7 @@ end
 local function hello_fault(self, frame)
   local known = self.known
   if frame[1] ~= "hello" or frame[2] ~= M.MAGIC then
-    return "it does not speak lunode's Raft"
+    return "it does not speak lunode's Raft protocol"
   elseif not (is_version(frame[3]) and is_version(frame[4])) then
     return "its hello cannot be read"
   elseif frame[4] > known.newest or frame[3] < known.oldest then
@@ -214,7 +214,7 @@ end
 
 function responder:step(frame)
   if type(frame) ~= "table" then
-    return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft"
+    return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft protocol"
   elseif not self.challenge then
     local known, fault = self.known, hello_fault(self, frame)
     if fault then

@@ -57,13 +57,13 @@ function M.new(list)
   local members, removed, ids, voters = {}, {}, {}, {}
   for _, member in ipairs(list) do
     if not M.is_id(member.id) then
-      return nil, ("%q is not an id: letters, digits, _ . and -, at most 64"):format(tostring(member.id))
+      return nil, ("%q is not an id: use at most 64 letters, digits, _ . and -"):format(tostring(member.id))
     elseif members[member.id] or removed[member.id] then
-      return nil, ("%s is there twice"):format(member.id)
+      return nil, ("%s is listed twice"):format(member.id)
     elseif not is_address(member.address) then
       return nil, ("the address of %s is not visible ASCII of at most 255 bytes"):format(member.id)
     elseif not is_disk(member.disk) then
-      return nil, ("the disk of %s is not a number of at most 64 letters and digits"):format(member.id)
+      return nil, ("the disk id of %s must be at most 64 letters and digits"):format(member.id)
     end
     if member.removed then
       removed[member.id] = { id = member.id, address = member.address, removed = true }
@@ -116,13 +116,13 @@ end
 ---@return string? err
 function M.decode(text)
   if type(text) ~= "string" then
-    return nil, "a configuration is text"
+    return nil, "a configuration must be a string"
   end
   local list, at = {}, 1
   while at <= #text do
     local kind, id, address, disk, rest = text:match("^(%l+) (%S+) (%S+) ?(%w*)\n()", at)
     if kind ~= "voter" and kind ~= "learner" and kind ~= "removed" then
-      return nil, ("a configuration that cannot be read, from byte %d"):format(at)
+      return nil, ("malformed configuration at byte %d"):format(at)
     end
     list[#list + 1] = {
       id = id, voter = kind == "voter", removed = kind == "removed", address = address ~= "-" and address or nil,
@@ -144,7 +144,7 @@ end
 local changes = {
   add = function(member, change)
     if member then
-      return nil, ("%s is a member already"):format(change.id)
+      return nil, ("%s is already a member"):format(change.id)
     end
     return { id = change.id, address = change.address, disk = change.disk }
   end,
@@ -152,7 +152,7 @@ local changes = {
     if not member then
       return nil, ("%s is not a member; add it first"):format(change.id)
     elseif member.voter then
-      return nil, ("%s is a voter already"):format(change.id)
+      return nil, ("%s is already a voter"):format(change.id)
     end
     return { id = member.id, voter = true, address = member.address, disk = member.disk or change.disk }
   end,
@@ -179,9 +179,9 @@ local changes = {
 function methods:with(change)
   local make = changes[change.kind]
   if not make then
-    return nil, ("there is no change %s; there are add, promote, demote and remove"):format(tostring(change.kind))
+    return nil, ("unknown change %s; expected add, promote, demote or remove"):format(tostring(change.kind))
   elseif not M.is_id(change.id) then
-    return nil, "the change names no server by a valid id"
+    return nil, "the change has no valid server id"
   elseif self.removed[change.id] then
     return nil, ("%s was removed; a server that comes back needs another id"):format(change.id)
   end

@@ -138,13 +138,13 @@ function M.new(options)
   check(type(o.random) == "function", "random is missing")
   check(type(o.now) == "number", "now is missing")
   check(o.election_timeout > o.heartbeat and o.heartbeat > 0, "election_timeout must exceed heartbeat, both positive")
-  check(o.clock_drift >= 1, "clock_drift is a factor of at least 1")
+  check(o.clock_drift >= 1, "clock_drift must be a factor of at least 1")
   local view = log.new(o.log, o.cache_bytes)
   check(applied >= view.first - 1 and applied <= view.last,
-    "the log holds %d to %d, and the state machine has applied %d: reset the log behind it", view.first, view.last,
-    applied)
+    "the log holds %d to %d, and the state machine has applied %d: reset the log to start after that entry",
+    view.first, view.last, applied)
   check(state.term >= view.last_term,
-    "the log has entries of term %d, and the hard state is of term %d: it is lost or old", view.last_term, state.term)
+    "the log has entries of term %d, but the hard state has term %d: it is lost or stale", view.last_term, state.term)
 
   local self = setmetatable({
     id = o.id,
@@ -388,7 +388,7 @@ local function settle_term(self, m)
     if stale[m.type] then
       stale[m.type](self, m)
     end
-    self:drop(m, ("it is of term %d, and this is %d"):format(m.term, self.term))
+    self:drop(m, ("it has term %d, but the current term is %d"):format(m.term, self.term))
     return true
   elseif (m.type == "vote_request" or m.type == "pre_vote_request") and not m.transfer and self:has_leader() then
     -- 4.2.3: whoever hears from a leader lets nobody disturb it, and does not take the new term either.
@@ -416,7 +416,7 @@ function events:message(event)
     if m.type == "vote_request" or m.type == "pre_vote_request" then
       self:answer_candidate(m)
     elseif not steps[self.role](self, m) then
-      self:drop(m, "it is nothing that a " .. self.role .. " takes")
+      self:drop(m, "a " .. self.role .. " does not accept it")
     end
   end
 end

@@ -87,7 +87,7 @@ local function apply_all(self)
   while entries[count + 1] and (self.applies_on or self.state:has_room()) do -- half an entry cannot be flushed
     local entry = entries[count + 1]
     if entry.index ~= self.applied + 1 then
-      return self:fail(("entry %d was to be applied behind %d"):format(entry.index, self.applied))
+      return self:fail(("entry %d was to be applied after %d"):format(entry.index, self.applied))
     end
     local result = apply(self, entry)
     self.applies_on = result == M.LATER

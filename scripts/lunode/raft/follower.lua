@@ -60,7 +60,7 @@ end
 
 function on:heartbeat(m)
   if m.commit > self.log.last then
-    return self:drop(m, "the leader believes that entries are here which are not: this server has lost its log")
+    return self:drop(m, "entries that the leader has replicated here are missing: this server has lost its log")
   end
   if not self.installing then -- what is committed meanwhile comes with the new log
     commit_to(self, m.commit)
@@ -81,7 +81,7 @@ function on:snapshot(m)
     return self:drop(m, "the state would be ahead of the log after a crash") -- the driver asks again
   elseif in_log and not m.rebuild then
     commit_to(self, m.index)
-    self:drop(m, "all that it holds is here")
+    self:drop(m, "this server already has all of its entries")
     self:send_after("append_response", m.from, { session = m.session, index = m.index })
     return
   end

@@ -74,7 +74,7 @@ function M.start(driver)
     if text ~= self.told then
       self.told = text
       logger.warn("raft: the cluster is not bootstrapped yet: waiting for %s; "
-        .. "all initial members must be running at the same time once",
+        .. "all initial members must be running together for the first start",
         text)
     end
   end, driver.patience)

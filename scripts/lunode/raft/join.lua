@@ -40,7 +40,7 @@ local function change_for(driver, id, address)
   elseif not member then
     return { kind = "add", id = id, address = address }
   elseif member.address ~= address then
-    return nil, "refused", ("%s is a member already, at %s, and not at %s: choose another id"):format(id,
+    return nil, "refused", ("%s is already a member, at %s rather than %s: choose another id"):format(id,
       member.address or "no address", address)
   elseif member.voter then
     return nil, "voter", ""
@@ -56,10 +56,10 @@ end
 function M.answer(driver, id, frame, reply)
   local core, address = driver.core, frame[2]
   if frame[1] ~= "join" or type(address) ~= "string" then
-    return reply { "joined", "refused", "what it asks cannot be read", "" }
+    return reply { "joined", "refused", "its request is malformed", "" }
   elseif not core or core.role ~= "leader" then
     local leader = core and core.leader and core.config.members[core.leader]
-    return reply { "joined", leader and "elsewhere" or "waits", "nobody leads", leader and leader.address or "" }
+    return reply { "joined", leader and "elsewhere" or "waits", "there is no leader", leader and leader.address or "" }
   end
   local change, verdict, text = change_for(driver, id, address)
   if not change then

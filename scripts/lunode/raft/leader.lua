@@ -159,7 +159,7 @@ function M:propose(event)
   local count = type(entries) == "table" and #entries or 0
   for i = 1, math.max(count, 1) do
     if count == 0 or type(entries[i]) ~= "string" then
-      error("raft: propose wants entries, a list of strings", 3)
+      error("raft: propose needs entries, a list of strings", 3)
     end
   end
   if self.role ~= "leader" then
@@ -167,7 +167,7 @@ function M:propose(event)
   elseif self.transferee then
     return self:refuse("propose", event.id, "the leadership is being transferred")
   elseif self.uncommitted_bytes >= self.options.max_uncommitted_bytes then
-    return self:refuse("propose", event.id, "too much is waiting to be committed")
+    return self:refuse("propose", event.id, "too much data is waiting to be committed")
   end
   local first = self.log.last + 1
   for i = 1, count do
@@ -228,11 +228,11 @@ function M:transfer(event)
   if self.role ~= "leader" then
     return self:refuse("transfer", event.id, "not the leader")
   elseif to == self.id then
-    return self:refuse("transfer", event.id, "it is the leader already")
+    return self:refuse("transfer", event.id, "it is already the leader")
   elseif not self.config:is_voter(to) then
     return self:refuse("transfer", event.id, ("%s is not a voter"):format(tostring(to)))
   elseif self.transferee then
-    return self:refuse("transfer", event.id, ("a transfer to %s is under way"):format(self.transferee))
+    return self:refuse("transfer", event.id, ("a transfer to %s is in progress"):format(self.transferee))
   end
   self.transferee, self.transferee_told = to, false
   self.transfer_deadline = self.now + self.options.election_timeout
@@ -262,13 +262,13 @@ function on:append_response(m, p)
     -- Messages may overtake each other. A refusal behind which the follower has acknowledged more, or which answers an
     -- earlier attempt, would send the leader back to where it has been.
     if not (m.hint_index and m.hint_term and m.index > p.match and p:is_current_refusal(m.index)) then
-      return self:drop(m, "it refuses something older than what it has taken")
+      return self:drop(m, "it rejects entries that it has since acknowledged")
     end
     local index = self.log:last_at_most(math.min(m.hint_index, m.index - 1), m.hint_term)
     p:become_probe(index + 1) -- one message until it is taken: what is sent ahead would be refused, too
     return self:replicate(p)
   elseif m.index > self.log.last then
-    return self:drop(m, "it acknowledges entries that there are not")
+    return self:drop(m, "it acknowledges entries that do not exist")
   end
   local advanced = p:acknowledged(m.index)
   -- The logs agree up to there, so entries may be sent ahead of the answers; after a snapshot only if the leader still
@@ -353,7 +353,7 @@ end
 function M:snapshot_sent(event)
   local p = self.role == "leader" and self.peers[event.peer]
   if not (p and p.state == "snapshot" and p.session == event.session) then
-    return self:drop(event, "that transfer does not matter any more")
+    return self:drop(event, "that transfer is obsolete")
   end
   p:become_probe(event.ok and p.snapshot_index + 1 or self.log.first)
   p.paused = true -- until it answers a heartbeat

@@ -78,7 +78,7 @@ local function obstacle(self, change)
     -- correction of 2015 to 4.1.
     return "no entry of this term is committed yet", true
   elseif self.config_index > self.commit then
-    return "the change before is not committed yet", true
+    return "the previous membership change is not committed yet", true
   elseif change.kind == "promote" then
     local p = self.peers[change.id]
     local lag = p and self.log.last - p.match or 0
@@ -92,7 +92,7 @@ end
 ---@param event { change: table, id: any }
 function M:change(event)
   if type(event.change) ~= "table" then
-    error("raft: change wants a change, such as { kind = \"add\", id = \"n4\" }", 3)
+    error("raft: change needs a change, such as { kind = \"add\", id = \"n4\" }", 3)
   end
   local reason, passing = obstacle(self, event.change)
   local changed

@@ -78,13 +78,13 @@ local function entries_fault(message)
   for i = 1, #entries do
     local entry = entries[i]
     if type(entry) ~= "table" or entry.index ~= message.prev_index + i or not index(entry.term) then
-      return ("its entry %d is out of place"):format(i)
+      return ("its entry %d has the wrong index"):format(i)
     elseif entry.term < term or entry.term > message.term then
       return ("the term of its entry %d is out of order"):format(i)
     elseif type(entry.payload) ~= "string" then
       return ("its entry %d has no payload"):format(i)
     elseif entry.type == 3 and not config.decode(entry.payload) then
-      return ("its entry %d is a configuration that cannot be read"):format(i)
+      return ("its entry %d is a malformed configuration"):format(i)
     elseif entry.type ~= 1 and entry.type ~= 2 and entry.type ~= 3 then
       return ("its entry %d is of an unknown type"):format(i)
     end
@@ -116,7 +116,7 @@ function M.fault(message, to)
   if not fields then
     return "its type is unknown"
   elseif not config.is_id(message.from) or message.from == to then
-    return "nobody can have sent it"
+    return "its sender is invalid"
   elseif message.to ~= to then
     return "it is for another server"
   elseif not index(message.term) or message.term == 0 then
@@ -128,7 +128,7 @@ function M.fault(message, to)
     if not fields[name](message[name]) then
       return ("its %s is not valid"):format(name)
     elseif of_an_entry[name] and message[name] > message.term then
-      return "it speaks of an entry of a term that is still to come"
+      return "it refers to an entry of a future term"
     end
   end
   if message.type == "append" then

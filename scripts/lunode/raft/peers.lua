@@ -203,7 +203,7 @@ end
 local function accept(self, who, fn)
   local id, disk = who.id, who.disk
   if not configs.is_id(id) then
-    return fn "that is no id"
+    return fn "the id is invalid"
   elseif self.storage.group == "" and who.group ~= "" then
     return self.storage:adopt(who.group, function(failure)
       if failure and not self.closed then

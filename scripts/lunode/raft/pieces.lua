@@ -29,7 +29,7 @@ local metatable = { __index = methods, __name = "lunode.raft.pieces" }
 function M.open(driver)
   local meta = driver.storage.snapshot
   if meta.data then
-    return nil, ("%s holds the state of a machine that is an ordered store"):format(driver.options.dir), "EFOREIGN"
+    return nil, ("%s contains the data of a state machine that is a store"):format(driver.options.dir), "EFOREIGN"
   end
   local self = setmetatable({ driver = driver, making = nil, grown = 0, received = 0 }, metatable)
   driver:stand_at(meta)
@@ -87,7 +87,7 @@ local function pieces(given)
       elseif type(bytes) == "string" then
         rest = rest .. bytes
       else
-        error("a snapshot gives strings, not " .. type(bytes), 0)
+        error("a snapshot must produce strings, not " .. type(bytes), 0)
       end
     end
     if rest == "" then
@@ -163,7 +163,7 @@ function methods:make()
   if driver.closed then
     return false
   elseif type(given) ~= "string" and type(given) ~= "function" then
-    driver:fail("the state machine's snapshot is neither a string nor a function that gives strings")
+    driver:fail("the state machine's snapshot is neither a string nor a function that returns strings")
     return false
   end
   self.making = { next = pieces(given), meta = driver:describe(storage.new_name(driver)) }
@@ -195,7 +195,7 @@ function methods:source()
     next = function()
       at = at + 1
       local bytes, failure = disk:chunk_of(view, meta, at)
-      return bytes, at == meta.chunks, failure or "a piece is missing"
+      return bytes, at == meta.chunks, failure or "a chunk is missing"
     end,
     close = function()
       view:close()
@@ -246,9 +246,9 @@ function methods:put(bytes, _, fn)
   local disk = self.driver.storage
   local meta, n = disk.receiving, self.received + 1
   if not meta then
-    return nil, "the log has brought all that is in it meanwhile"
+    return nil, "the log has already caught up with the snapshot"
   elseif #bytes > PIECE or n > meta.chunks then
-    return nil, "a piece of a snapshot is too large, or is one too many"
+    return nil, "a snapshot chunk is too large or unexpected"
   end
   self.received = n
   local ok, err = disk:put_chunk(meta.name, n, bytes)

@@ -105,7 +105,7 @@ function M:forwarded_answer(m)
       return self:confirm_read(read.id, m.index)
     end
   end
-  self:drop(m, "nobody waits for it")
+  self:drop(m, "no read is waiting for it")
 end
 
 ---Reads that the leader has not answered within two election timeouts: the question or the answer is lost.

@@ -116,7 +116,7 @@ function methods:propose(payload, fn, context, prefix)
   end
   prefix = prefix or ""
   if #prefix + #payload > self.max_payload then
-    return later(fn, errors.definite("EMSGSIZE", ("a payload has at most %d bytes"):format(self.max_payload)))
+    return later(fn, errors.definite("EMSGSIZE", ("a payload must be at most %d bytes"):format(self.max_payload)))
   end
   local at, bytes = #self.payloads + 1, #prefix + #payload
   self.in_flight = self.in_flight + bytes
@@ -168,7 +168,7 @@ function methods:room(bytes, frees)
   local driver = self.driver
   local ok, err, code = true, nil, nil
   if self.in_flight > IN_FLIGHT then
-    ok, err, code = nil, "too much waits to be committed", "EAGAIN"
+    ok, err, code = nil, "too much data is waiting to be committed", "EAGAIN"
   elseif driver.store and not frees then
     ok, err, code = driver.state:room()
   end
@@ -323,7 +323,7 @@ local function submit_proposals(self)
   end
   local ok, err, code = disk_room(self, bytes)
   if not ok then
-    return call_all(callbacks, nil, errors.definite(code or "ENOSPC", err or "no room on the disk"))
+    return call_all(callbacks, nil, errors.definite(code or "ENOSPC", err or "the disk is full"))
   end
   driver:step { type = "propose", entries = payloads, id = new_batch(self, "propose", callbacks, contexts) }
 end
@@ -404,7 +404,7 @@ function methods:was_applied(entry, result)
   end
   self.placed[entry.index] = nil
   if placed.term ~= entry.term then
-    call(placed.fn, nil, no_leader("ELOST", "another leader's entry took its place"))
+    call(placed.fn, nil, no_leader("ELOST", "another leader's entry replaced it"))
   elseif placed.change then
     call(placed.fn, true)
   else
@@ -431,7 +431,7 @@ end
 ---A snapshot took the place of entries up to an index: what became of them is in it, and nobody can tell.
 ---@param index integer
 function methods:were_skipped(index)
-  end_placed(self, index, unknown "a snapshot took its place")
+  end_placed(self, index, unknown "a snapshot replaced it")
   self:answer_reads(index)
 end
 
@@ -490,7 +490,7 @@ function methods:role_changed(role)
   if transfer and role.leader == transfer.to then
     end_transfer(self, true)
   elseif transfer and role.leader and role.leader ~= self.driver.id then
-    end_transfer(self, nil, no_leader("EREFUSED", "another one was elected", role.leader))
+    end_transfer(self, nil, no_leader("EREFUSED", "another member was elected", role.leader))
   end
   if role.role ~= "leader" then
     end_placed(self, math.maxinteger, unknown "the leadership was lost")

@@ -166,7 +166,7 @@ local function recognize(self, options, bytes)
   if type(known) ~= "table" or type(known.disk) ~= "string" or type(known.group) ~= "string" then
     return nil, ("the identity in %s cannot be read"):format(options.dir), "ECORRUPT"
   elseif known.version ~= VERSION then
-    return nil, ("%s is of version %s, and this lunode knows %d"):format(options.dir, known.version, VERSION),
+    return nil, ("%s has version %s, but this lunode supports %d"):format(options.dir, known.version, VERSION),
       "EVERSION"
   elseif known.cluster ~= options.cluster or known.id ~= options.id then
     return nil, ("%s belongs to %s of the cluster %s, not to %s of %s"):format(options.dir, known.id, known.cluster,
@@ -174,7 +174,7 @@ local function recognize(self, options, bytes)
   elseif #options.founders.ids > 0 and known.founders ~= options.founders:encode() then
     return nil, ("%s was %s, and not by %s; omit --cluster-init, give the original members, "
       .. "or empty the directory if it has no data yet"):format(options.dir,
-      known.founders == "" and "made to join a cluster" or "founded by " .. names_of(config.decode(known.founders)),
+      known.founders == "" and "created with --join" or "bootstrapped by " .. names_of(config.decode(known.founders)),
       names_of(options.founders)), "EFOREIGN", "founders"
   end
   self.identity, self.disk, self.group = known, known.disk, known.group
@@ -330,7 +330,7 @@ function methods:persist(update)
     if not ok then
       break
     elseif ok ~= entry.index then
-      return nil, ("entry %d went to the log's place %d"):format(entry.index, ok)
+      return nil, ("entry %d was appended at log index %d"):format(entry.index, ok)
     end
     update.written = i
   end
@@ -458,7 +458,7 @@ function methods:chunks(meta)
   return function()
     if n < meta.chunks then
       n = n + 1
-      return assert(self.store:get(chunk_key(meta.name, n)), "a piece of the snapshot is missing")
+      return assert(self.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing")
     end
   end
 end

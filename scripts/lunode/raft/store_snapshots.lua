@@ -189,7 +189,7 @@ local function write_piece(receiving, bytes)
     end
     local key = bytes:sub(key_at, value_at - 1)
     if last and key <= last then
-      error("rows of a copy are out of order", 0)
+      error("the snapshot's rows are out of order", 0)
     end
     at = value_at + value_len
     store:put(key, bytes:sub(value_at, at - 1))
@@ -273,13 +273,13 @@ end
 function methods:put(bytes, last, fn)
   local receiving = self.receiving
   if not receiving then
-    return nil, "the log has brought all that is in it meanwhile"
+    return nil, "the log has already caught up with the snapshot"
   elseif receiving.complete or #bytes > PIECE then
-    return nil, "a piece of a copy is too large, or is one too many"
+    return nil, "a snapshot chunk is too large or unexpected"
   end
   local ok, err = pcall(write_piece, receiving, bytes)
   if ok and last and receiving.have > 0 then
-    ok, err = false, "the last row of a copy is cut off"
+    ok, err = false, "the snapshot's last row is truncated"
   end
   if not ok then
     self:drop()

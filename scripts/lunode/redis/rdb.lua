@@ -28,7 +28,7 @@ local function read_head(input)
   local redis, valkey = head:match "^REDIS(%d%d%d%d)$", head:match "^VALKEY(%d%d%d)$"
   local version, newest = math.tointeger(redis or valkey), redis and NEWEST_REDIS or VALKEY
   if not version then
-    error("it is no dump of Redis: those begin with REDIS or VALKEY and a version", 0)
+    error("it is not a Redis dump: it does not begin with REDIS or VALKEY and a version", 0)
   elseif version > newest then
     error(("it has RDB version %d, and %d is the newest supported one"):format(version, newest), 0)
   end
@@ -40,7 +40,7 @@ local function check_sum(input)
   local sum = input:checksum()
   local expected = input:fixed "<i8"
   if expected ~= 0 and expected ~= sum then -- 0: Redis was told to write none
-    error("it is damaged: its checksum is another one", 0)
+    error("it is damaged: its checksum does not match", 0)
   end
 end
 

@@ -112,7 +112,7 @@ function methods:read_dump(on_key, on_library, on_module)
   local line, err = next_line(stream)
   local left = math.tointeger(line and line:match "^%$(%d+)$")
   if not left then
-    return nil, err or line and "it sends no dump, but " .. line or "it has failed to write a dump; see its log", true
+    return nil, err or line and "it sent no dump, but " .. line or "it has failed to write a dump; see its log", true
   end
   local rest
   rest, err = rdb.read(function()
@@ -172,8 +172,8 @@ local function resume(self)
       return nil
     elseif line then
       self.stream:close()
-      return "it does not have any more what has changed meanwhile; begin anew, with an empty node (with a larger "
-        .. "repl-backlog-size it has more)"
+      return "its replication backlog no longer has the missed changes; raise its repl-backlog-size, and start "
+        .. "again with an empty node"
     elseif self.is_closed or loop.now() > deadline then
       return err
     end

@@ -86,7 +86,7 @@ local function format_tasks(tasks)
       group.first.waits_for and not group.first.has_timeout and ", without a timeout" or "",
       group.stack ~= "" and "\n    " .. group.stack or "")
   end
-  lines[#lines + 1] = #groups > MAX_GROUPS and "… and more, which the returned table has" or nil
+  lines[#lines + 1] = #groups > MAX_GROUPS and "… and more in the returned table" or nil
   lines[#lines + 1] = ("%d task%s"):format(#tasks, #tasks == 1 and "" or "s")
   return table.concat(lines, "\n")
 end

@@ -102,7 +102,7 @@ end
 -- ---------------------------------------------------------------- what clients call
 
 local function client_of(self, ctx)
-  return self.clients[ctx.conn] or error { code = "EPROTO", message = "console.hello comes first" }
+  return self.clients[ctx.conn] or error { code = "EPROTO", message = "console.hello must be called first" }
 end
 
 local function check_format(format)
@@ -118,7 +118,7 @@ end
 local function eval(self, ctx, code, wanted)
   local client = client_of(self, ctx)
   if type(code) ~= "string" then
-    error { code = "EINVAL", message = "eval: code is a string" }
+    error { code = "EINVAL", message = "eval: code must be a string" }
   end
   local loop = require "lunode.loop"
   local format, seconds = check_format(wanted)
@@ -140,7 +140,7 @@ local function methods_of(self)
     ["console.hello"] = function(ctx)
       if not self.clients[ctx.conn] then
         self.clients[ctx.conn] = new_client(self, ctx.conn)
-        logger.info("console: %s has come", self.clients[ctx.conn].who)
+        logger.info("console: %s attached", self.clients[ctx.conn].who)
       end
       return {
         version = M.VERSION, lunode = require "lunode.version", name = self.options.name or "node",
@@ -182,7 +182,7 @@ local function load_rest(self)
       if client then
         self.clients[connection] = nil
         client.peers:close()
-        logger.info("console: %s has left", client.who)
+        logger.info("console: %s detached", client.who)
       end
     end,
   })

@@ -13,7 +13,7 @@ local COMMANDS = {
   { "watch", "watch(code, seconds?, times?)", "evaluates an expression or a function repeatedly" },
   { "tasks", "tasks()", "the tasks of this process: what each waits for, and its stack trace" },
   { "connections", "connections()", "the connections of this process: addresses, state, bytes" },
-  { "profile", "profile(seconds?, file?)", "the functions that use the processor; writes folded stacks to the file" },
+  { "profile", "profile(seconds?, file?)", "profiles CPU time by function; writes folded stacks to the file" },
   { "redis", 'redis "HOST:PORT"', "connects to a Redis server; its commands are methods" },
   { "peer", 'peer "HOST:PORT"', "connects to a MessagePack-RPC server: n:call(method, …)" },
   { "tcp", 'tcp "HOST:PORT"', "opens a raw connection: t:send(bytes), t:read(), t:line()" },

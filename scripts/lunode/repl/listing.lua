@@ -44,7 +44,7 @@ function M.columns(records, header, cells_of)
     lines[i] = table.concat(row, "  "):gsub(" +$", "")
   end
   if #records > MAX_ROWS then
-    lines[#lines + 1] = ("… and %d more, which the returned table has"):format(#records - MAX_ROWS)
+    lines[#lines + 1] = ("… and %d more in the returned table"):format(#records - MAX_ROWS)
   end
   return table.concat(lines, "\n")
 end

@@ -80,7 +80,7 @@ end
 
 ---@param profile lunode.repl.profile
 local function format(profile)
-  local head = ("%.2f s of processor time in %g s%s"):format(profile.cpu, profile.seconds,
+  local head = ("%.2f s of CPU time in %g s%s"):format(profile.cpu, profile.seconds,
     profile.dropped > 0 and ("; %.2f s more were dropped, so take a shorter profile"):format(profile.dropped) or "")
   local top = table.move(profile.functions, 1, SHOWN, 1, {})
   return head .. "\n" .. listing.columns(top, { "SELF", "TOTAL", "FUNCTION" }, function(record)

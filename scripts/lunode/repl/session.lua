@@ -205,7 +205,7 @@ end
 
 local function show(self, value, limits)
   if limits ~= nil and type(limits) ~= "table" then
-    error("show(value, { depth = 9, items = 1000, bytes = 100000 }): the limits are a table", 3)
+    error("show(value, { depth = 9, items = 1000, bytes = 100000 }): the limits must be a table", 3)
   end
   local all = { depth = 8, items = 1000, bytes = 100000, size = 1000000 }
   for name, limit in pairs(limits or {}) do

@@ -43,7 +43,7 @@ end
 
 local kinds = {
   seconds = { is_seconds, "a positive, finite number of seconds" },
-  count = { is_count, "an integer from 1" },
+  count = { is_count, "a positive integer" },
   callback = { function(value) return type(value) == "function" end, "a function" },
   table = { function(value) return type(value) == "table" end, "a table" },
   boolean = { function(value) return type(value) == "boolean" end, "true or false" },

@@ -252,7 +252,7 @@ function methods:collect(writer)
   local function put(name, kind, help, value)
     writer:put("lunode_service_" .. name, kind, help, value)
   end
-  put("scheduled_calls_total", "counter", "Scheduled calls, and done calls of effects, run here", self.count.calls)
+  put("scheduled_calls_total", "counter", "Scheduled calls and effect completions run on this member", self.count.calls)
   put("scheduled_calls_pending", "gauge", "Scheduled calls that have not run yet", self.pending.calls:take())
   put("effects_pending", "gauge", "Effects that have neither completed nor failed", self.pending.effects:take())
   put("effect_attempts_total", "counter", "Attempts of effects started here", tried.started)

@@ -108,9 +108,9 @@ end
 ---@return lunode.sim.history.operation op
 function methods:invoke(process, name, key, ...)
   if type(process) ~= "string" and math.type(process) ~= "integer" then
-    error("a process is a name or an integer, not a " .. type(process), 2)
+    error("a process must be a name or an integer, not a " .. type(process), 2)
   elseif type(name) ~= "string" then
-    error("the name of an operation is a string, not a " .. type(name), 2)
+    error("an operation name must be a string, not a " .. type(name), 2)
   end
   local busy = self.busy[process]
   if busy then

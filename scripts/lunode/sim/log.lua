@@ -45,7 +45,7 @@ local function check_integer(value, position, name)
   if not integer then
     expected(3, position, name, "number", value)
   elseif integer < 0 then
-    misuse(3, position, name, "an index or term is not negative")
+    misuse(3, position, name, "an index or term must not be negative")
   end
   return integer
 end
@@ -187,7 +187,7 @@ function methods:append(kind, payload, term)
   if not number then
     expected(2, 2, "append", "number", kind)
   elseif number < 0 or number > 127 then
-    misuse(2, 2, "append", "a type is 0 … 127")
+    misuse(2, 2, "append", "the type must be from 0 to 127")
   end
   payload = check_string(payload, 3, "append")
   local last_term = journals.term(facts, facts.last)
@@ -195,7 +195,7 @@ function methods:append(kind, payload, term)
   if self.code then
     return failure(self)
   elseif #payload > MAX_PAYLOAD then
-    return nil, "an entry has at most 1 GiB", "EMSGSIZE"
+    return nil, "an entry must be at most 1 GiB", "EMSGSIZE"
   elseif term < last_term then
     return nil, "the term of an entry must not decrease", "EINVAL"
   elseif self.disk:is_full() and #payload > self.promised then
@@ -217,7 +217,7 @@ function methods:room(bytes)
   if self.code then
     return failure(self)
   elseif bytes > MAX_PAYLOAD then
-    return nil, "an entry has at most 1 GiB", "EMSGSIZE"
+    return nil, "an entry must be at most 1 GiB", "EMSGSIZE"
   elseif not self.disk:is_full() then
     self.promised = math.max(self.promised, bytes)
   elseif bytes > self.promised then
@@ -255,7 +255,7 @@ function methods:truncate_prefix(index, term)
   if term ~= nil then
     term = check_integer(term, 3, "truncate_prefix")
   elseif index > facts.last then
-    error("bad argument #3 to 'truncate_prefix' (the term of an index that the log does not have is needed)", 2)
+    error("bad argument #3 to 'truncate_prefix' (a term is required if the index is not in the log)", 2)
   else
     term = known
   end
@@ -276,7 +276,7 @@ function methods:set_state(term, vote)
   term = check_integer(term, 2, "set_state")
   vote = vote ~= nil and check_string(vote, 3, "set_state") or ""
   if #vote > 128 then
-    misuse(2, 3, "set_state", "a vote has at most 128 bytes")
+    misuse(2, 3, "set_state", "a vote must be at most 128 bytes")
   end
   if self.code then
     return failure(self)
@@ -505,12 +505,12 @@ function M.module(node)
     options = check_options(options)
     local size = options.segment_size
     if size and size ~= 0 and size < 4096 then
-      return nil, "a segment of the log has 4 KiB … 1 GiB", "EINVAL"
+      return nil, "the log segment size must be from 4 KiB to 1 GiB", "EINVAL"
     end
     local name = dir .. " (log)"
     local journal = disk:find(name)
     if journal and journal.holder then
-      return nil, ("the log in %s is in use by another process; stop that first"):format(dir), "ELOCKED"
+      return nil, ("the log in %s is in use by another process; stop that process first"):format(dir), "ELOCKED"
     elseif not journal and options.create == false then
       return refuse(dir, "ENOENT")
     end

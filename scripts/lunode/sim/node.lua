@@ -202,7 +202,7 @@ function methods:wait(kind, seconds)
     return drive(self, kind, seconds)
   elseif current ~= self or coroutine.running() ~= self.main then
     local where = self.in_main and current == self and "a coroutine of the main chunk" or "a callback"
-    error(("loop.%s inside of %s"):format(kind, where), 3)
+    error(("loop.%s cannot be called inside %s"):format(kind, where), 3)
   end
   local loop = self.loop
   if kind == "run" and (loop.stopping or not loop:alive()) then

@@ -83,7 +83,7 @@ function M.lock(node, dir, engine, may_create, holder)
   elseif self.holder then
     return nil, M.in_use(node, dir)
   elseif engine and engine ~= self.engine then
-    local text = "data directory %s holds data of the engine %s, not %s; ask for %s, or give another --data"
+    local text = "data directory %s holds data of the engine %s, not %s; choose the engine %s, or give another --data"
     return nil, text:format(dir, self.engine, engine, self.engine), "EENGINE"
   end
   self.holder = holder

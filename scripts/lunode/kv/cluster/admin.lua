@@ -36,12 +36,12 @@ end
 
 command.command("RAFT", {
   arity = -2, group = "server", since = VERSION, complexity = "Depends on subcommand.",
-  summary = "A container for commands that look after the cluster",
+  summary = "A container for cluster management commands",
 })
 
 local KINDS = {
-  { "PROMOTE", "Make a learner that has caught up a voter" },
-  { "DEMOTE", "Make a voter a learner, which receives the data but does not vote" },
+  { "PROMOTE", "Promote a learner that has caught up to voter" },
+  { "DEMOTE", "Demote a voter to learner, which receives the data but does not vote" },
   { "REMOVE", "Remove a member permanently; its id cannot be reused" },
   { "TRANSFER", "Transfer leadership to another voter" },
 }
@@ -66,7 +66,8 @@ end
 
 local TOO_MANY = resp.error("ERR syntax error")
 
-subcommand("VERIFY", -2, "[run]", "Begin to compare the data of all members, or report on that run", "O(N), of rows",
+subcommand("VERIFY", -2, "[run]", "Start comparing the data of all members, or report the progress",
+  "O(N) where N is the number of rows",
   function(ctx, run, extra)
     return extra and TOO_MANY or later(ctx, function(admin, finish)
       admin:verify(run, function(report, refusal)
@@ -75,14 +76,16 @@ subcommand("VERIFY", -2, "[run]", "Begin to compare the data of all members, or 
     end)
   end)
 
-subcommand("REBUILD", -3, "id [leader]", "Begin to replace a follower's data with the leader's", "O(N), of rows",
+subcommand("REBUILD", -3, "id [leader]", "Start replacing a follower's data with the leader's",
+  "O(N) where N is the number of rows",
   function(ctx, id, leader, extra)
     return extra and TOO_MANY or later(ctx, change, { kind = "rebuild", id = id, address = leader })
   end)
 
 local STARTING = resp.error("LOADING this member is reading its log")
 
-subcommand("STATUS", 2, "", "Report the status of the cluster's reachable members", "O(N), of members",
+subcommand("STATUS", 2, "", "Report the status of the cluster's reachable members",
+  "O(N) where N is the number of members",
   function(ctx)
     return later(ctx, function(admin, finish)
       admin:status(function(status)

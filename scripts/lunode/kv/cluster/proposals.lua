@@ -294,7 +294,7 @@ function methods:was_told(from, what, answer)
   if not driver.core or driver.core.role ~= "leader" or driver.core.term ~= term then
     return refuse("not the leader of that term", "ENOTLEADER")
   elseif previous ~= 0 and self.taken[from] ~= previous then
-    return refuse("the one before it is missing", "EAGAIN")
+    return refuse("the previous request is missing", "EAGAIN")
   end
   local known, fault = self.knows(payload, TAG_BYTES + 1)
   if not known then

@@ -35,7 +35,7 @@ command.command("ASKING", {
   end),
 })
 
-local BAD_MODE = resp.error("ERR the read mode is LINEARIZABLE, LEADER, or STALE [milliseconds]")
+local BAD_MODE = resp.error("ERR the read mode must be LINEARIZABLE, LEADER, or STALE [milliseconds]")
 
 local function mode_of(session)
   if session.read_mode == "stale" and session.max_age < math.huge then
@@ -47,7 +47,7 @@ end
 -- On a node by itself all three are the same.
 command.command("READMODE", {
   arity = -1, flags = HANDSHAKE, group = "cluster", since = "1.0.0", complexity = "O(1)", acl = { "connection" },
-  summary = "Says which state is good enough for what this connection reads",
+  summary = "Set the read consistency level of this connection",
   syntax = "[LINEARIZABLE|LEADER|STALE [milliseconds]]",
   run = function(ctx, mode, age, ...)
     local session = ctx.session

@@ -55,8 +55,8 @@ local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single comman
 local MOST_BYTES = 64 << 20 -- of proposals that are not done: past it, clients send no more before they have replies
 
 local BEHIND = errors.refusal("CLUSTERDOWN",
-  "This member is behind the others: ask another one; the command was not executed")
-local TOO_LARGE = resp.error("ERR the command is too large for an entry of the cluster's log, of 16 MiB")
+  "This member is behind the others: try another one; the command was not executed")
+local TOO_LARGE = resp.error("ERR the command is too large for an entry of the cluster's log (the limit is 16 MiB)")
 
 ---It is also the member's `node.replica`.
 ---@class lunode.kv.replicated: lunode.kv.log

@@ -136,7 +136,7 @@ function methods:refusal(entry, writes)
   for _, id in ipairs(self.member.core and self.member.core.config.ids or {}) do
     local set = commands_of(self, id)
     if set and not set[name] then
-      return resp.error(("ERR the member %s does not know '%s' yet: it is of another version, or lacks a script")
+      return resp.error(("ERR the member %s does not know '%s' yet: it runs another version, or lacks a script")
         :format(id, entry.name))
     elseif not set and id ~= self.member.id and not command.built_in(entry) and not writes:has_current_format() then
       return errors.refusal("TRYAGAIN", ("the member %s has not reported whether it knows '%s': start it, or remove it")

@@ -11,7 +11,7 @@ local rewrite = require "lunode.kv.node.rewrite"
 local parameters, names = parameters_module.parameters, parameters_module.names
 
 local NO_FILE = resp.error("ERR The server is running without a config file")
-local NO_CLIENT = resp.error("ERR CONFIG REWRITE is for a client that waits")
+local NO_CLIENT = resp.error("ERR CONFIG REWRITE needs a client connection that can wait for the reply")
 
 command.command("CONFIG", {
   arity = -2, group = "server", since = "2.0.0", complexity = "Depends on subcommand.",

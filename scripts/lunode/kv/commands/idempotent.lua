@@ -130,7 +130,8 @@ end
 
 command.command("ONCE", {
   arity = -3, variadic = true, flags = { "write", "denyoom" }, getkeys = keys_of, group = "generic", since = "1.0.0",
-  complexity = "that of the command", summary = "Applies a command once, however often it is sent with this id",
+  complexity = "Depends on the command that is executed.",
+  summary = "Execute a command exactly once, even if it is retried with the same id",
   syntax = "id command [arg...]",
   run = once,
 })

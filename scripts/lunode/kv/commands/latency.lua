@@ -92,8 +92,8 @@ command.command("LATENCY|GRAPH", {
   end,
 })
 
-local OFF = "The latency monitor is off. CONFIG SET latency-monitor-threshold N has it keep what takes N milliseconds "
-  .. "and more.\n"
+local OFF = "The latency monitor is off. CONFIG SET latency-monitor-threshold N records events that take at least N "
+  .. "milliseconds.\n"
 
 command.command("LATENCY|DOCTOR", {
   arity = 2, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)", tips = TIPS,
@@ -111,7 +111,7 @@ command.command("LATENCY|DOCTOR", {
       lines[#lines + 1] = ("%s: %d spikes, %d ms on average, %d ms at worst. SLOWLOG GET shows the commands.")
         :format(name, #event.samples, sum // #event.samples, event.most)
     end
-    lines[#lines + 1] = #lines == 0 and "Nothing has taken as long as the threshold." or nil
+    lines[#lines + 1] = #lines == 0 and "No event has reached the threshold." or nil
     return resp.verbatim(table.concat(lines, "\n") .. "\n")
   end,
 })

@@ -122,15 +122,15 @@ command.command("MEMORY|DOCTOR", {
     local of, store = M.parts(ctx.node), ctx.db.store:stats()
     local lines = {}
     if of.queued > of.total // 2 and of.queued > 64 << 20 then
-      lines[#lines + 1] = ("Clients have left %d bytes unread: CLIENT LIST shows them, omem=."):format(of.queued)
+      lines[#lines + 1] = ("Clients have left %d bytes unread: see omem in CLIENT LIST."):format(of.queued)
     end
     if store.full then
       lines[#lines + 1] = "The disk is full: writes wait in memory."
     end
     if of.overlay > 64 << 20 then
-      lines[#lines + 1] = ("%d bytes of writes wait to be flushed: the disk is behind."):format(of.overlay)
+      lines[#lines + 1] = ("%d bytes of writes are waiting to be flushed: the disk is too slow."):format(of.overlay)
     end
-    lines[#lines + 1] = #lines == 0 and "Nothing is out of the ordinary." or nil
+    lines[#lines + 1] = #lines == 0 and "No memory problems were detected." or nil
     return resp.verbatim(table.concat(lines, "\n") .. "\n")
   end,
 })

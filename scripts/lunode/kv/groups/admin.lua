@@ -27,25 +27,26 @@ end
 
 command.command("GROUPS", {
   arity = -2, group = "cluster", since = VERSION, complexity = "Depends on subcommand.",
-  summary = "A container for commands about the groups that share the slots",
+  summary = "A container for sharding commands",
 })
 
-subcommand("MAP", 2, "", "The map of the groups: members, slots and moves, as JSON", "O(N), of groups",
+subcommand("MAP", 2, "", "Return the shard map as JSON: members, slots and migrations",
+  "O(N) where N is the number of groups",
   function(ctx, groups)
     return reply(answers.map(groups, ctx.node.topology))
   end)
 
-subcommand("SELF", 2, "", "How this node's own group is, as JSON", "O(1)", function(ctx, groups)
+subcommand("SELF", 2, "", "Return the state of this node's group as JSON", "O(1)", function(ctx, groups)
   return answers.own(groups, ctx.node.cluster, ctx.node.topology, ctx.node.db.keys)
 end)
 
-subcommand("PLAN", -3, "order [arg [arg ...]]", "The map as an order would make it, which changes nothing",
-  "O(N), of slots", function(ctx, groups, ...)
+subcommand("PLAN", -3, "order [arg [arg ...]]", "Return the shard map that a change would produce, without applying it",
+  "O(N) where N is the number of slots", function(ctx, groups, ...)
     return reply(answers.plan(groups, { ... }, ctx.node.topology))
   end)
 
 subcommand("CHANGE", -4, "version order [arg [arg ...]]",
-  "Carry an order out, if the map still has that version; 0: whatever it has", "O(N), of slots",
+  "Apply a change if the shard map still has the given version (0: any version)", "O(N) where N is the number of slots",
   function(ctx, _, version, ...)
     local words = { ... }
     local finish = later.begin(ctx)
@@ -60,7 +61,7 @@ subcommand("CHANGE", -4, "version order [arg [arg ...]]",
   end)
 
 subcommand("EXPORT", 5, "group step id", "A step of `lunode cluster backup`; the reply is MessagePack",
-  "O(N), of rows", function(ctx, groups, ...)
+  "O(N) where N is the number of rows", function(ctx, groups, ...)
     local words = { ... }
     local finish = later.begin(ctx)
     if not finish then

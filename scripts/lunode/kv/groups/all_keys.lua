@@ -19,8 +19,8 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local LAST = keys.SLOTS - 1
-local UNSTEADY = resp.encode(resp.error("CLUSTERDOWN The command has not reached all slots: some are changing hands, "
-  .. "or have no owner"))
+local UNSTEADY = resp.encode(resp.error("CLUSTERDOWN The command has not reached all slots: some are being handed "
+  .. "over, or have no owner"))
 
 -- ---------------------------------------------------------------- in a group
 

@@ -90,7 +90,7 @@ function M.failure(entry, replies, has_effect)
   end
   local code = failure and failure:match "^%-(%u*)"
   if entry.write and has_effect and NOT_EXECUTED[code] then
-    return ("-%s Only some shards have executed the command, because another one %s; send it again\r\n")
+    return ("-%s Only some shards have executed the command, because another one %s; retry it\r\n")
       :format(code, NOT_EXECUTED[code])
   end
   return failure

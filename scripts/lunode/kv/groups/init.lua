@@ -31,7 +31,7 @@ local M = {}
 
 local LEAP = 1 << 28 -- more collections than there were since a backup
 
-local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is just changing hands; the command was not executed")
+local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is being handed over; the command was not executed")
 
 ---@class lunode.kv.groups: lunode.groups.place
 ---@field router lunode.kv.shard_router
@@ -56,7 +56,7 @@ end
 log_commands.add("map", function(ctx, name, text)
   local self = ctx.node.groups
   if not self then
-    error("the log holds a map of groups; start this node with --topology and --group " .. name, 0)
+    error("the log contains a shard map; start this node with --topology and --group " .. name, 0)
   end
   local number, was_restored = self:take_map(ctx.db, name, text)
   if number then

@@ -27,7 +27,7 @@ for name, run in pairs(transitions.entries) do -- in any order
   log_commands.add(name, function(ctx, ...)
     local groups = ctx.node.groups
     if not groups then
-      error("the log moves slots; start this node with --topology and --group", 0)
+      error("the log contains slot migrations; start this node with --topology and --group", 0)
     end
     run(groups, ctx.db, ...)
     if name == "gone" then
@@ -106,7 +106,7 @@ function M.are_at_home(groups)
   if groups:leads() and status ~= "ready" and status ~= "running" and status ~= "waiting" then
     groups.homing = task.spawn(homes.find, groups)
   end
-  return false, "the elements of collections are brought into the slots of their keys first"
+  return false, "collection elements are still being moved into the slots of their keys"
 end
 
 -- ---------------------------------------------------------------- clients

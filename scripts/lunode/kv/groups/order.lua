@@ -19,7 +19,8 @@ local M = {}
 
 -- ---------------------------------------------------------------- the node that is asked
 
-local FENCED = errors.refusal("TRYAGAIN", "One before it for the same slot was refused; the command was not executed")
+local FENCED = errors.refusal("TRYAGAIN",
+  "An earlier command for the same slot was refused; the command was not executed")
 
 M.RESUME = entries.new("resume", {
   counted_as = false, log_name = "\0resume", flags = { "admin" },

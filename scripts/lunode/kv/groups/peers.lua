@@ -88,7 +88,7 @@ function methods:step(reply)
     if self.handshake then
       self.handshake:step { "refused", value.err } -- the next link may use the alternate secret
     end
-    logger.warn("groups: the node at %s does not take what clients send here: %s", self.address, value.err:sub(1, 500))
+    logger.warn("groups: the node at %s does not accept forwarded commands: %s", self.address, value.err:sub(1, 500))
   elseif self.stage == "password" then
     return say_hello(self)
   elseif self.stage == "protocol" then
@@ -111,8 +111,8 @@ end
 
 -- ---------------------------------------------------------------- who is connected to
 
-local REFUSED = resp.error("NOPERM another group's node has to know the secret of this one, or the password of a user "
-  .. "who may do everything: give all groups the same --cluster-secret-file")
+local REFUSED = resp.error("NOPERM a node of another group needs this group's secret, or the password of a user "
+  .. "with all permissions: give all groups the same --cluster-secret-file")
 
 local LINK_COMMANDS = {}
 

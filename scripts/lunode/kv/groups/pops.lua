@@ -108,7 +108,7 @@ end
 local function put_back(self, pop, bytes)
   run(self, undoing(pop, resp.decode(bytes)), 2, function(reply)
     if reply:byte() == MINUS then
-      logger.warn("groups: what was popped for a client that has left may be lost: %s", reply:sub(2, -3))
+      logger.warn("groups: an element popped for a disconnected client may be lost: %s", reply:sub(2, -3))
     end
   end)
 end

@@ -151,7 +151,7 @@ local function is_for_leader(self, session, entry)
 end
 
 local function not_in_transaction(code, entry, about)
-  return resp.error(("%s %s is about %s, and a transaction is about keys: send it before MULTI, or after EXEC")
+  return resp.error(("%s %s applies to %s, but a transaction applies to keys: send it before MULTI, or after EXEC")
     :format(code, entry.name:upper():gsub("|", " "), about))
 end
 

@@ -42,8 +42,9 @@ end
 
 -- What would make another node of it than the file says.
 local REFUSED = {
-  ["cluster-enabled"] = "give --id and --cluster-listen for a member of a cluster", include = "put its lines here",
-  loadmodule = "--load FILE takes scripts that add commands", unixsocket = "clients come by TCP",
+  ["cluster-enabled"] = "give --id and --cluster-listen for a member of a cluster",
+  include = "copy the included lines into this file",
+  loadmodule = "--load FILE takes scripts that add commands", unixsocket = "clients can connect only over TCP",
   replicaof = "give --id and --cluster-listen for a member of a cluster",
 }
 REFUSED.slaveof, REFUSED["rdma-port"] = REFUSED.replicaof, REFUSED.unixsocket
@@ -85,7 +86,8 @@ end
 
 -- Several lines of these are one value.
 local TOGETHER = { ["client-output-buffer-limit"] = true, save = true }
-local SEVERAL = "a node listens at one address; 0.0.0.0 is all of this machine, and a - before one makes it optional"
+local SEVERAL = "a node listens on one address; 0.0.0.0 covers all interfaces, and a leading - makes an address "
+  .. "optional"
 
 -- What stands on several lines, or depends on others.
 local function read_lines(text, path)
@@ -97,7 +99,7 @@ local function read_lines(text, path)
     local name = (words[1] or ""):lower()
     users[number] = name == "user" and line or ""
     if not words[1] and line:find "^%s*[^#%s]" then
-      return nil, where .. ": a quote is open"
+      return nil, where .. ": unbalanced quotes"
     elseif is_refused(name, words[2] or "?") then
       return nil, ("%s: %s is not supported: %s"):format(where, name, REFUSED[name])
     elseif name ~= "" and name ~= "user" then

@@ -105,7 +105,7 @@ function M.apply(text, changed, users)
   end
   text = table.concat(lines, "\n") .. "\n"
   local chunk, err = load(text, "=it", "t", {})
-  return chunk and text, err and "a line cannot follow what it returns: set values without `return`"
+  return chunk and text, err and "settings cannot be appended after its `return`: set values without `return`"
 end
 
 ---@param node lunode.kv.node

@@ -18,7 +18,7 @@ local M = {}
 
 local STARTED = resp.status("Background saving started")
 local IN_PROGRESS = resp.error("ERR Background save already in progress")
-local NO_CLIENT = resp.error("ERR SAVE is for a client that waits; use BGSAVE")
+local NO_CLIENT = resp.error("ERR SAVE needs a client connection that can wait for the reply; use BGSAVE")
 
 ---@class lunode.kv.save
 ---@field copies lunode.node.copies
@@ -107,7 +107,7 @@ function methods:bgsave(on_end)
     else
       self.ok, self.last = true, started
       self.slot = 3 - self.slot
-      logger.info("a backup is in %s: %d rows, up to entry %d", job.dir, job.rows, job.index)
+      logger.info("wrote a backup to %s: %d rows, up to entry %d", job.dir, job.rows, job.index)
     end
     if on_end then
       on_end(err)

@@ -119,7 +119,7 @@ local function describe(session, entry, args)
     host, port = session.conn:peer()
   end
   local text = logger.escape((entry.name:upper():gsub("|", " ") .. " " .. table.concat(args, " ")):sub(1, MOST_TEXT))
-  return ("taken from %s: %s"):format(host and port and options.join(host, port) or "the node itself", text)
+  return ("received from %s: %s"):format(host and port and options.join(host, port) or "the node itself", text)
 end
 
 local function uses_key(self, entry, args)
@@ -149,7 +149,7 @@ local function on_submit(self, submit, writes, request)
       on_done(...)
     end
   else
-    add(seen, "answered from what is here", loop.time())
+    add(seen, "answered from local state", loop.time())
   end
   if proposal then
     seen.proposal = proposal
@@ -166,11 +166,11 @@ local function on_read(self, read, driver, fn)
   local reads = self.reads
   self.reads = {}
   for _, seen in ipairs(reads) do
-    add(seen, "asks the leader, " .. (driver.core.leader or "whom nobody knows"), loop.time())
+    add(seen, "requested a read index from " .. (driver.core.leader or "an unknown leader"), loop.time())
   end
   return read(driver, function(ok, err)
     for _, seen in ipairs(reads) do
-      add(seen, ok and "has all that was acknowledged" or "no leader has answered", loop.time())
+      add(seen, ok and "caught up with the read index" or "no leader has answered", loop.time())
     end
     fn(ok, err)
   end)

@@ -152,7 +152,7 @@ end
 local function sentence_of(failure)
   local blocked = failure.blocked
   local op = blocked.op
-  local text = ("%s of %s (%s … %s s) has no place"):format(
+  local text = ("%s of %s (%s … %s s) cannot be linearized"):format(
     diagram.label(op),
     values.name(op.process),
     diagram.time(op.called_at),
@@ -172,7 +172,7 @@ local function last_order(failure)
   if #order == 0 then
     return ""
   end
-  local lines = { ("The last order there was, of %s:"):format(count(#order, "operation")) }
+  local lines = { ("The last valid order, of %s:"):format(count(#order, "operation")) }
   if #order > MOST_STEPS then
     lines[2] = ("  … %d before these"):format(#order - MOST_STEPS)
   end
@@ -247,9 +247,9 @@ local function introduce(failure, core, level, roots)
   local others = #failure.entries - #core - level
   local whatever = others > 0 and ", whatever the others did" or ""
   if #core == 1 then
-    return text .. ("%s operation has no place%s:\n"):format((these:gsub("hese$", "his")), whatever)
+    return text .. ("%s operation cannot be linearized%s:\n"):format((these:gsub("hese$", "his")), whatever)
   end
-  text = text .. ("%s %d operations have no order%s:\n"):format(these, #core, whatever)
+  text = text .. ("%s %d operations have no valid order%s:\n"):format(these, #core, whatever)
   if #core > MOST_DRAWN then
     text = text .. ("(The last %d of them are drawn.)\n"):format(MOST_DRAWN)
   end

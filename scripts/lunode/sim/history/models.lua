@@ -164,7 +164,7 @@ function M.counter(options, ops)
 
   function instance.refute()
     local op, low, high = out_of_bounds(ops, initial)
-    return op, op and ("it can be %d at least, and %d at most"):format(low, high)
+    return op, op and ("it must be from %d to %d"):format(low, high)
   end
 
   return instance

@@ -29,15 +29,15 @@ function facts(pairs) {
 
 function fateOf(m) {
   if (m.deliver !== null) {
-    return (m.lost.length ? "lost, sent again, and " : "") + "delivered at " + seconds(R[m.deliver].t)
+    return (m.lost.length ? "lost, retransmitted, and " : "") + "delivered at " + seconds(R[m.deliver].t)
       + (m.took !== undefined ? ", after " + span(m.took) + (m.slow ? " (slow)" : "") : "");
   }
-  return m.lost.length ? "lost at " + seconds(R[m.lost[m.lost.length - 1]].t) : "on its way when the trace ends";
+  return m.lost.length ? "lost at " + seconds(R[m.lost[m.lost.length - 1]].t) : "in flight when the trace ends";
 }
 
 const HELP = [["↓ ↑ j k", "next, previous event"], ["] [", "the same, of this connection"],
   ["Enter", "the other end of a message"], ["+ - 0", "zoom"], ["t", "distances: order or time"], ["/", "filter"],
-  ["Esc", "choose nothing"], ["Home End", "first, last"]];
+  ["Esc", "clear the selection"], ["Home End", "first, last"]];
 
 function aboutKeys(box) {
   const list = element("ul");
@@ -56,10 +56,10 @@ function about() {
   if (selected < 0) return aboutKeys(box);
   const r = R[selected], m = r.m;
   box.append(element("h2", nameOf(r.n) + "  " + describe(r)));
-  box.append(facts([["time", seconds(r.t)], ["what", r.k], ["connection", r.c],
+  box.append(facts([["time", seconds(r.t)], ["event", r.k], ["connection", r.c],
     ["from", r.f !== undefined ? nameOf(r.f) : undefined], ["to", r.o !== undefined ? nameOf(r.o) : undefined],
     ["bytes", r.b],
-    ["sent", m && m.send !== null ? seconds(R[m.send].t) : undefined], ["fate", m ? fateOf(m) : undefined],
+    ["sent", m && m.send !== null ? seconds(R[m.send].t) : undefined], ["outcome", m ? fateOf(m) : undefined],
     ["nodes", r.N ? r.N.map(nameOf).join(", ") : undefined]]));
   if (r.x) box.append(element("pre", readable(r.x)));
   if (r.d) {

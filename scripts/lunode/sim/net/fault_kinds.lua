@@ -62,7 +62,7 @@ end
 
 local function needs_groups(fault)
   if #fault.groups < 2 then
-    return "two groups of nodes at least"
+    return "at least two groups of nodes"
   end
 end
 
@@ -134,7 +134,7 @@ kinds.flapping = {
   check = function(fault)
     local period = fault.period or 1
     if type(period) ~= "number" or not (period >= 1e-3 and period < math.huge) then
-      return "a period: seconds, 0.001 at least"
+      return "a period of at least 0.001 seconds"
     end
     fault.period = period
     return needs_groups(fault)

@@ -43,7 +43,7 @@ end
 ---@param level integer
 function M.check_bandwidth(bandwidth, what, level)
   if bandwidth and not (type(bandwidth) == "number" and bandwidth > 0) then
-    error(what .. ": bandwidth must be a positive number of bytes a second, or false", level + 1)
+    error(what .. ": bandwidth must be a positive number of bytes per second, or false", level + 1)
   end
 end
 

@@ -41,7 +41,7 @@ local own = {
   },
   TLS = { "ETLS", "the TLS handshake failed" },
   TLS_PLAIN = { "ETLS", "the peer does not speak TLS" },
-  TLS_NONE = { "ETLS", "the peer has no certificate, and needs one" },
+  TLS_NONE = { "ETLS", "the peer did not present the required certificate" },
   TLS_REFUSED = { "ETLS", "the peer does not accept our certificate, or asks for one: see tls.cert" },
   UNIX_LONG = { "ENAMETOOLONG", "the path of a Unix socket is too long: 107 bytes at most" },
   UNIX_EMPTY = { "EINVAL", "unix: needs a path, as in unix:/run/node.sock" },

@@ -19,7 +19,7 @@ local MINUS, STAR = ("-*"):byte(1, 2)
 local LOCKED, CHANGED = resp.encode(resp.status "LOCKED"), resp.encode(resp.status "CHANGED")
 local BUSY = resp.encode(resp.status "BUSY")
 local NO_REPLIES = resp.encode(resp.error
-  "UNKNOWN the transaction was executed, or is about to be, but a group has not told its replies")
+  "UNKNOWN the transaction was executed, or is about to be, but a group has not returned its replies")
 
 ---@class lunode.kv.commit_attempt
 ---@field router lunode.kv.shard_router

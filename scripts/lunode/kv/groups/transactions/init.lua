@@ -31,11 +31,11 @@ local MINUS = ("-"):byte()
 local CHANGED = resp.encode(resp.status "CHANGED")
 
 local TOO_LARGE = resp.encode(resp.error(
-  ("ERR the transaction is too large for several groups: it may have keys in %d slots, and %d MiB"):format(
+  ("ERR the transaction is too large for several groups: the limits are %d slots and %d MiB"):format(
     MOST_SLOTS, MOST_BYTES >> 20)))
 local TOO_MANY = resp.encode(resp.error(
   ("ERR %d cross-group transactions are in progress on this node; it was not executed"):format(MOST_AT_ONCE)))
-local BUSY = resp.encode(resp.error("TRYAGAIN Others were using its keys all the time; it was not executed"))
+local BUSY = resp.encode(resp.error("TRYAGAIN Other transactions kept its keys locked; it was not executed"))
 local NOT_SERVED = resp.encode(resp.error "CLUSTERDOWN Hash slot not served")
 local CHANGES_PROTOCOL = resp.encode(resp.error("ERR HELLO cannot change the protocol in the middle of a transaction "
   .. "over several groups; it was not executed. Send HELLO before MULTI"))

@@ -10,7 +10,7 @@ local slot = require "lunode.slot"
 local M = {}
 
 local NOT_SPLIT = resp.error(
-  "CROSSSLOT Keys of this command have to be in one slot, in a transaction over several groups, too")
+  "CROSSSLOT Keys of this command must be in one slot, even in a cross-group transaction")
 
 local EXEC, WATCH, WATCHED_EXEC = log_commands.find_own "exec", log_commands.find_own "watch",
   log_commands.find_own "watched_exec"
