@@ -47,7 +47,7 @@ local FIELDS = {
   ["lunode.sim.net"] = "",
   ["lunode.sim.node"] = "name number address state boot exit_code",
   ["lunode.sim.world"] = "now seed nodes net schedule failures",
-  ["lunode.http.request"] = "read chunks body form json",
+  ["lunode.http.request"] = "method path query query_lists params headers peer",
   ["lunode.http.websocket"] = "protocol close_code close_reason",
   ["lunode.kv.db"] = "now",
   ["lunode.kv.node"] = "host port dir replica cluster save copies admin requirepass maxclients watches channels "
@@ -109,7 +109,7 @@ end
 -- What the main file takes over from the others: `M.command = command.command`, or `event = sync.event` in its table.
 local function exports(text)
   local found = {}
-  for name, file, member in text:gmatch("\n%s*M?%.?([%w_]+) = ([%w_]+)%.([%w_]+),?%f[\n]") do
+  for name, file, member in text:gmatch("\n ? ?M?%.?([%w_]+) = ([%w_]+)%.([%w_]+),?%f[\n]") do
     found[file .. "." .. member] = name
   end
   return found
@@ -285,7 +285,7 @@ end
 
 local function put_fields(fields)
   if #fields > 0 then
-    local rows = { { "field", "type", "" } }
+    local rows = { { "field", "type", "description" } }
     for i, field in ipairs(fields) do
       local name = field.name .. (field.optional and "?" or "")
       rows[i + 1] = { "`" .. name .. "`", show_type(annotations.bare(field.type)), field.text }
@@ -321,12 +321,18 @@ local function put_returns(returns)
   local count, shown, texts = #returns, {}, {}
   local err, code = returns[count - 1], returns[count]
   local fails = count > 2 and err.name == "err" and code.name == "code"
-  for i = 1, fails and count - 2 or count do
+  local last = fails and count - 2 or count
+  local needs_names = false -- a description that follows the whole list reads as that of its last value
+  for i = 1, last do
     local value = returns[i]
     shown[i] = show_value(value, fails and i == 1 and annotations.bare(value.type) or value.type)
-    texts[#texts + 1] = value.text ~= "" and value.text or nil
+    if value.text ~= "" then
+      needs_names = needs_names or i < last
+      texts[#texts + 1] = needs_names and value.name and ("`%s`: %s"):format(value.name, value.text) or value.text
+    end
   end
-  local line = "- → " .. table.concat(shown, ", ") .. (#texts > 0 and ": " .. table.concat(texts, "; ") or "")
+  local notes = #texts > 0 and (needs_names and " (%s)" or ": %s"):format(table.concat(texts, "; ")) or ""
+  local line = "- → " .. table.concat(shown, ", ") .. notes
   if fails then
     local why = err.text ~= "" and code.text ~= "" and err.text .. "; " .. code.text or err.text .. code.text
     line = line .. "; or `nil, err, code`" .. (why ~= "" and ": " .. why or "")
@@ -367,7 +373,7 @@ local function put_entry(entry, chapter)
   end
   put_fields(item.fields)
   if item.parent then
-    put("And all of [`%s`](%s).", item.parent, anchor(item.parent))
+    put("It also has the fields of [`%s`](%s).", item.parent, anchor(item.parent))
     put ""
   end
   for _, member in ipairs(entry.members) do
@@ -406,7 +412,7 @@ for _, chapter in ipairs(chapters) do
   if chapter.title == "Conventions" then
     put("%s", header[2])
     put ""
-    put "`name?` is optional, or may be nil. `→` is what a function returns."
+    put "`name?` marks a value that is optional or may be nil. `→` introduces a function's results."
     put ""
   end
   paragraphs(chapter.text)

@@ -9,7 +9,7 @@ local FIRST = { "Conventions", "lunode.service", "lunode.tcp_server", "lunode.tc
   "lunode.rpc", "lunode.http", "lunode.sim", "lunode.test", "lunode.json", "lunode.msgpack", "lunode.kv" }
 -- Modules that mainly serve lunode's own scripts get a section of their own, at the end.
 local LOW_LEVEL = [[ batch bits budget edit file_io geo gzip hll http_parser lcs limit mac nearby probe program ranks
-  runner score script slot sorted stream supervisor watchdog ]]
+  rdb_bytes runner score script slot sorted stream supervisor watchdog ]]
 local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
 
 ---@param text string
@@ -132,7 +132,7 @@ local function publish(name, origin, text)
   end))
 end
 
-local sections = { Guides = {}, Concepts = CONCEPTS, Reference = {}, ["Low-level modules"] = {} }
+local sections = { ["How-to guides"] = {}, Concepts = CONCEPTS, Reference = {}, ["Low-level modules"] = {} }
 publish("index.md", "../README.md", sources["../README.md"])
 for _, chapter in ipairs(chapters) do
   publish(chapter.name, "reference.md", chapter.text)
@@ -143,19 +143,31 @@ for _, name in ipairs(names) do
   if name ~= "reference.md" then
     publish(name, name, sources[name])
     if name:find "^guide/" or name == "testing.md" then
-      table.insert(sections.Guides, name)
+      table.insert(sections["How-to guides"], name)
     elseif not table.concat(CONCEPTS, " "):find(name, 1, true) then
       table.insert(sections.Reference, name)
     end
   end
 end
 
+-- The guides follow the order of their index page, which comes first.
+local index = "(README.md)" .. (sources["guide/README.md"] or "")
+
+---@param name string
+---@return integer
+local function position(name)
+  return index:find("[(/]" .. name:match "([^/]+)%.md$" .. "%.md%)") or #index
+end
+table.sort(sections["How-to guides"], function(a, b)
+  return position(a) < position(b) or position(a) == position(b) and a < b
+end)
+
 local config = {
   "site_name: lunode", "docs_dir: pages", "use_directory_urls: false",
   "theme: { name: readthedocs, highlightjs: false }", -- it would be loaded from another host
   "nav:", "  - Tutorial: index.md",
 }
-for _, title in ipairs { "Guides", "Concepts", "Reference", "Low-level modules" } do
+for _, title in ipairs { "How-to guides", "Concepts", "Reference", "Low-level modules" } do
   config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
 end
 write("mkdocs.yml", table.concat(config, "\n") .. "\n")
