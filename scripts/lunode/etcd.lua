@@ -1,12 +1,12 @@
--- A client of etcd: reads, transactions, leases and watches, over the JSON gateway of its v3 API (etcd 3.4 and later).
+-- An etcd client: reads, transactions, leases and watches, over the JSON gateway of the v3 API (etcd 3.4 and later).
 -- Guide: docs/guide/etcd.md.
 --
--- * `fn` is called with an error first, and never within the call. Inside of a task it may be left out: then the call
---   waits, and returns what `fn` would be given.
--- * An error is a table with `code`, `message` and `definite`: where that is false, a write may have happened all the
---   same, as its answer was lost. Read, and see.
--- * Members are asked in turn. While none answers, calls fail after their timeout; leases and watches go on by
---   themselves once one does.
+-- * The callback `fn` receives the error first, and is never called within the call. In a task, omit it to wait for the
+--   same values as results.
+-- * An error is a table with `code`, `message` and `definite`. If `definite` is false, the response was lost and a
+--   write may have been applied; read the key to find out.
+-- * The client tries the members in turn. While none responds, calls fail after their timeout; leases and watches
+--   resume automatically.
 
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http.client"

@@ -1,5 +1,5 @@
--- Reads and writes small files as a whole, while the loop goes on: configuration, secrets, reports. Data that changes
--- is for lunode.store. Guide: docs/guide/outside.md.
+-- Reads and writes small whole files, such as configuration, secrets and reports, without blocking the event loop. Use
+-- lunode.store for data that changes. Guide: docs/guide/outside.md.
 
 local file_io = require "lunode.file_io"
 local options = require "lunode.rpc.options"

@@ -1,5 +1,5 @@
--- Glob patterns as KEYS, SCAN and CONFIG GET match them (Redis's stringmatchlen): ? * [a-c] [^x] \x.
--- It remembers only the last star, so that a*a*a*a*b costs at most pattern × string, never exponentially.
+-- Redis's glob patterns, as used by KEYS, SCAN and CONFIG GET: `?`, `*`, `[a-c]`, `[^x]` and `\x`. Matching backtracks
+-- only to the last star, so its cost is at most the pattern's length times the string's.
 local byte = string.byte
 
 local M = {}

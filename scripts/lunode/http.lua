@@ -1,9 +1,10 @@
 -- HTTP/1.1 and WebSocket: a server with routes, and a client. Guide: docs/guide/http.md.
 --
--- * A handler returns the answer: `return body, status, headers`. A table is written as JSON; a function is called with
---   `write`, for bodies that come piece by piece; nothing at all is 204.
--- * A handler that raises is answered with 500, and its traceback goes to loop.on_error.
--- * What is too long, takes too long or is no HTTP is refused with the status for it, and a line that names the limit.
+-- * A handler returns the response: `return body, status, headers`. A table is sent as JSON. A function is called with
+--   `write`, to stream the body. Returning nothing sends 204.
+-- * If a handler raises an error, the client receives 500 and the traceback goes to loop.on_error.
+-- * A request that is too large, too slow or malformed is refused with the corresponding status and a line that names
+--   the limit.
 
 local client = require "lunode.http.client"
 local handshake = require "lunode.http.handshake"
@@ -64,7 +65,8 @@ end
 ---@field query? lunode.http.fields  appended to the URL
 ---@field headers? table<string, string|string[]>  with Accept-Encoding or Range, the body is not decompressed
 ---@field max_body? integer  bytes (default: the client's)
----@field timeout? number   seconds; with `stream`, for the head and again for each piece (default: the client's)
+---@field timeout? number  seconds; with `stream`, it applies to the head and again to each chunk (default: the
+---  client's)
 ---@field stream? boolean   leave the body to `response:read()` (default false)
 ---@field callback? fun(response: lunode.http.response?, err: string?, code: lunode.code?)  receives the outcome; the
 ---  call then returns immediately and can be made outside a task
@@ -150,7 +152,7 @@ function M.request(method, url, options)
   return response, err, code
 end
 
----As `request` with "GET".
+---Calls `request` with "GET".
 ---@param url string
 ---@param options? lunode.http.request_options|{ redirects: integer? }
 ---@return lunode.http.response? response
@@ -192,7 +194,7 @@ end
 
 ---Decodes a query or a form.
 ---@param text string
----@return table<string, string> values  of a repeated name, the last value
+---@return table<string, string> values  the last value of each name
 ---@return table<string, string[]> lists  all values of each name, in order
 function M.decode_query(text)
   return urls.decode_query(text)

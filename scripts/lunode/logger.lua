@@ -1,4 +1,4 @@
--- Log messages by level, for any script. Does not decide where they go: `sink` does, and the command line sets it.
+-- Leveled logging for scripts. Messages go to `sink`, which the `lunode` command sets.
 --
 --   local logger = require "lunode.logger"
 --   logger.info("%s:%d listens", host, port)     -- formatted only when there are arguments

@@ -1,5 +1,5 @@
--- The page that shows a node, for people: at `/`, beside /metrics. Its files are in the folder beside this one; what it
--- shows, it asks for under /api. Guide: docs/guide/monitoring.md.
+-- A node's status page, served at `/` next to /metrics. Its static files are in `page/`, and it loads its data from
+-- /api. Guide: docs/guide/monitoring.md.
 --
 -- What a node has beside its metrics (members, tables, keys), its view tells. Reads only.
 
@@ -22,9 +22,9 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---The data that a node shows on its status page. All fields are optional, and the functions run in a task, so they may
 ---wait.
 ---@class lunode.page.view
----@field about? fun(): table  name, kind, address, role
----@field cluster? fun(): table?  as raft/admin's status
----@field shards? fun(): table  of a node in a sharded deployment: a lunode.groups.overview
+---@field about? fun(): table  returns the node's name, kind, address and role
+---@field cluster? fun(): table?  returns the cluster status; see `page.cluster`
+---@field shards? fun(): table  in a sharded deployment, returns a lunode.groups.overview
 ---@field tables? fun(): lunode.page.table[]
 ---@field keys? fun(query: table<string, string>): table
 ---@field has_password? fun(): boolean

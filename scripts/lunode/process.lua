@@ -1,4 +1,4 @@
--- Runs other programs while the loop goes on. They are ended when their time is over, with all that they have started.
+-- Runs subprocesses without blocking the event loop. A program and its descendants are killed when its timeout expires.
 -- Guide: docs/guide/outside.md.
 
 local loop = require "lunode.loop"
@@ -174,7 +174,7 @@ function M.start(command)
 end
 
 ---Waits for the next chunk of the program's output.
----@return string? piece  nil at its end
+---@return string? piece  nil at the end of the output
 function methods:read()
   while self.first > self.last do
     if self.output_over then
@@ -227,7 +227,7 @@ end
 
 ---Runs a program to completion.
 ---@param command lunode.process.command|string[]
----@return { code: integer, output: string, errors: string }? result  whatever its exit code
+---@return { code: integer, output: string, errors: string }? result  returned for any exit code
 ---@return string? err, lunode.code? code  "ENOENT", "ETIMEDOUT", "EINTR" (terminated by a signal), "EMSGSIZE"
 function M.run(command)
   local running <close>, err, code = M.start(command)

@@ -1,10 +1,10 @@
--- A client for Redis servers, `lunode kv` among them: for tasks, and the same in a simulated world.
--- Guide: docs/guide/redis.md.
+-- A task-based client for Redis servers, including `lunode kv`. It also works in a deterministic simulation. Guide:
+-- docs/guide/redis.md.
 --
--- * A command is a method: `r:get "key"`. It waits for the reply, and gives it in Lua's own terms: nil for null. An
---   error is `nil, message, code`; the code of one that the server sends is its first word ("WRONGTYPE").
--- * A lost connection is made anew. What was under way has failed then, and whether it was carried out is not known.
---   The new connection has the user, database, settings and subscriptions of the old one; an open transaction aborts.
+-- * Each command is a method: `r:get "key"`. It waits for the reply and returns it as a Lua value, with nil for null.
+--   Errors are returned as `nil, message, code`; a server error's code is its first word ("WRONGTYPE").
+-- * The client reconnects automatically. Commands that were in flight fail with an unknown outcome. The new connection
+--   has the user, database, settings and subscriptions of the old one; an open transaction aborts.
 
 local addresses = require "lunode.rpc.options"
 local clusters = require "lunode.redis.cluster"

@@ -1,11 +1,11 @@
--- The prompt's doors for scripts: a prompt of their own in the process they run in, and a console for `lunode attach`.
--- Loads what they need when it is needed, so that a node pays for neither before somebody comes.
+-- The REPL for scripts: a prompt in the script's own process, and a console for `lunode attach`. Both are loaded on
+-- first use, so they cost nothing until then.
 
 local M = {}
 
 ---Opens a console: a Unix socket through which `lunode attach` gets a prompt inside this process. Only this user can
 ---access the socket (mode 0600), and each evaluation is logged. The console keeps the loop alive until it is closed.
----@param path string  of the socket
+---@param path string  the socket's path
 ---@param objects? table  values by name that are available at the prompt, in addition to the globals
 ---@param options? lunode.repl.console_options
 ---@return lunode.repl.console? console

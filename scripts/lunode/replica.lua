@@ -1,6 +1,6 @@
--- A state machine behind a durable log: what is proposed is appended, and once it is committed, applied; a restart
--- replays what the store does not hold yet. Today one member: an entry is committed at once, or when it is on disk. It
--- knows no commands.
+-- The write-ahead log of a standalone node, applied to a state machine. A proposal is appended, and applied once it is
+-- committed: immediately, or when it is on disk. A restart replays the entries that are not yet in the store. Payloads
+-- are not interpreted.
 --
 --   local r = assert(replica.open {
 --     dir = "data", sync = "always",
@@ -181,7 +181,7 @@ end
 
 ---Applies the log entries that are not yet in the store, and starts accepting proposals. Raises an error if an entry
 ---cannot be read or `apply` raises one.
----@return integer entries  how many
+---@return integer entries  number of entries applied
 function methods:recover()
   local count = 0
   for index, payload in self.log:entries(self.applied + 1) do

@@ -1,6 +1,5 @@
--- Remote procedure calls between nodes, and with anything else that speaks MessagePack-RPC. Guide: docs/guide/rpc.md;
--- on the wire: docs/rpc-wire.md. Knows nothing of who should be called, or called again: that is for those who know
--- what is called.
+-- Remote procedure calls between nodes, and with any other MessagePack-RPC implementation. Choosing a node and retrying
+-- are left to the caller. Guide: docs/guide/rpc.md; wire protocol: docs/rpc-wire.md.
 
 local peer = require "lunode.rpc.peer"
 local server = require "lunode.rpc.server"

@@ -1,5 +1,5 @@
--- A replicated service of one's own: you write its operations, and `lunode run` makes a node of them, alone or as a
--- member of a cluster.
+-- Replicated services: a script defines the operations, and `lunode run` serves them, standalone or as a cluster
+-- member. Guide: docs/guide/service.md.
 
 local client = require "lunode.service.client"
 local member = require "lunode.service.member"

@@ -1,5 +1,5 @@
--- Worlds of virtual time, in which unmodified node scripts run, fail and recover as the seed has it. Not for real
--- sockets.
+-- Deterministic simulation and fault injection. A world runs unmodified node scripts in virtual time, on a simulated
+-- network and disks; its seed determines all faults and recoveries. Guide: docs/testing.md.
 --
 --   local sim = require "lunode.sim"
 --   local world = sim.new { seed = 7 }

@@ -1,4 +1,4 @@
--- The keys of a table in their order: what `pairs` gives has none that two nodes, or two runs, have in common.
+-- Sorted table keys, for deterministic iteration: the order of `pairs` differs between nodes and between runs.
 local M = {}
 
 ---@generic K

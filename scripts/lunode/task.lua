@@ -1,10 +1,10 @@
--- Tasks: coroutines that wait for time, for each other and for connections while the loop turns.
--- Not threads: one task runs at a time, until it waits. Guide: docs/guide/tasks.md.
+-- Tasks are coroutines that wait for timers, connections and each other without blocking the event loop. They are not
+-- threads: one task runs at a time, until it waits. Guide: docs/guide/tasks.md.
 --
--- * A task starts, and goes on after a wait, in a callback of the loop's own: never within the call that caused it.
--- * Every wait ends: by what it waits for, by its own `seconds`, by a deadline around it (`with_timeout`), by `cancel`.
---   The first two return, `nil, "timed out", "ETIMEDOUT"` for the second; the last two raise, and so unwind the task.
--- * The error of a task goes to those who join it, otherwise to loop.on_error.
+-- * A task starts and resumes in a callback of the event loop, never within the call that caused it.
+-- * A wait returns when its event occurs, or with `nil, "timed out", "ETIMEDOUT"` after its own `seconds`. An enclosing
+--   deadline (`with_timeout`) or `cancel` raises an error instead, which unwinds the task.
+-- * A task's error goes to the tasks that join it, or otherwise to loop.on_error.
 
 local endpoint = require "lunode.task.endpoint"
 local list = require "lunode.task.list"
@@ -256,7 +256,7 @@ end
 ---in the list.
 ---@param objects (lunode.task|lunode.task.event)[]
 ---@param seconds? number
----@return integer? index  nil, "timed out", "ETIMEDOUT"
+---@return integer? index  on a timeout, the results are nil, "timed out", "ETIMEDOUT"
 ---@return any ...  the results of its `join` or `wait`, whose error is raised
 function M.wait_any(objects, seconds)
   check_objects(objects, "task.wait_any")
@@ -290,7 +290,7 @@ end
 ---@param objects (lunode.task|lunode.task.event)[]
 ---@param seconds? number
 ---@return table[]? results  the results of each one's `join` or `wait`, packed by table.pack
----@return string? err, lunode.code? code  nil, "timed out", "ETIMEDOUT"
+---@return string? err, lunode.code? code  "ETIMEDOUT"
 function M.wait_all(objects, seconds)
   check_objects(objects, "task.wait_all")
   if seconds then

@@ -1,5 +1,5 @@
--- What specs use under `lunode test`: helpers that clean up after themselves, and the two ways into the simulator.
--- `expect`, `describe_both` and `sim_it` are global in spec files. Not the runner: that is lunode/test/runner.lua.
+-- Helpers for specs that run under `lunode test`: resources with automatic cleanup, and two ways to use the simulator.
+-- `expect`, `describe_both` and `sim_it` are global in spec files. Guide: docs/testing.md.
 --
 --   local test = require "lunode.test"
 --   it("answers", function()
@@ -38,7 +38,7 @@ end
 
 ---Compares a string with a golden file in testdata/ next to the spec. `lunode test --rewrite` updates the file; review
 ---the change before you commit it.
----@param name string  of the file
+---@param name string  the file's name
 ---@param text string
 function M.golden(name, text)
   return require "lunode.test.golden"(name, text)

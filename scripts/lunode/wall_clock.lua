@@ -1,5 +1,5 @@
--- Timers for a time of day: `loop.timer` counts seconds that pass, these heed the clock on the wall, which people and
--- time servers set. Knows no calendar: times are seconds since the Unix epoch, as loop.time() gives them.
+-- Timers for a time of day. Unlike `loop.timer`, which counts elapsed seconds, they follow adjustments of the system
+-- clock. There is no calendar: times are seconds since the Unix epoch, as loop.time() returns them.
 
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
@@ -33,7 +33,7 @@ local function check_time(time, what)
   end
 end
 
----Calls fn() once, at that time; in the next turn where it has passed.
+---Calls fn() once at the given time, or in the next loop iteration if that time has passed.
 ---@param time number
 ---@param fn fun()
 ---@return lunode.wall_clock.timer
@@ -47,7 +47,7 @@ function M.at(time, fn)
   return self
 end
 
----Waits until that time, in a task.
+---Suspends the current task until the given time.
 ---@param time number
 function M.sleep_until(time)
   check_time(time, "wall_clock.sleep_until")
@@ -58,7 +58,7 @@ function M.sleep_until(time)
   end
 end
 
----Is not called any more.
+---Cancels the timer.
 function methods:close()
   if self.timer then
     self.timer:close()

@@ -14,7 +14,7 @@ local LASTING = 1 -- seconds after which a stream that breaks is asked for anew 
 ---@class lunode.etcd.event
 ---@field type "put"|"delete"
 ---@field key string
----@field value string?        of "put"
+---@field value string?  the new value, for "put"
 ---@field mod_revision integer
 
 ---@class lunode.etcd.watch_options

@@ -129,7 +129,8 @@ function M.read_body(response)
   return true
 end
 
----Waits for the next piece of the body, for at most the request's `timeout`. After an error, every call returns it.
+---Waits for the next chunk of the body, for at most the request's `timeout`. After an error, every call returns that
+---error.
 ---@return string? piece  nil, without an error, at the end of a complete body
 ---@return string? err, lunode.code? code
 function methods:read()

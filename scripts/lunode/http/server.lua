@@ -46,7 +46,7 @@ local LINGER = 1 -- seconds in which a client that goes on sending may read why 
 ---@field private accepted integer  connections so far
 ---@field private grace lunode.timer?  drops the connections that remain after `close`
 ---@field private closing boolean
----@field on_close fun()?  is called once, when it stops listening
+---@field on_close fun()?  called once, when the server stops listening
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.server" }
 

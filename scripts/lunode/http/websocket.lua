@@ -214,8 +214,8 @@ local function leave_receive(task)
 end
 
 ---Waits for the next message. Messages that arrived before it closed are still returned.
----@return string? message  nil alone after a close with the code 1000, 1001 or none, or after `close`
----@return string? kind  "text" or "binary"; or the error
+---@return string? message  nil without an error after `close`, or after a close with the code 1000, 1001 or none
+---@return string? kind  "text" or "binary", or the error message
 ---@return lunode.code? code  "ECONNRESET", "ETIMEDOUT", "EMSGSIZE", "EPROTO", "ENOBUFS"; "EBUSY": another task waits
 function methods:receive()
   local task = scheduler.waiter "websocket:receive"
@@ -263,7 +263,8 @@ end
 ---@param message string|table  a table is sent as JSON
 ---@param kind? "text"|"binary"  text must be UTF-8 (default "text")
 ---@return boolean? queued
----@return string? err, lunode.code? code  "EMSGSIZE": longer than `max_queue`, and it stays open; else it has closed
+---@return string? err, lunode.code? code  "EMSGSIZE": longer than `max_queue`, and the WebSocket stays open; after any
+---  other error it is closed
 function methods:send(message, kind)
   if kind ~= nil and kind ~= "text" and kind ~= "binary" then
     error(('websocket:send: the kind must be "text" or "binary", got %s'):format(tostring(kind)), 2)
@@ -285,7 +286,8 @@ end
 ---Waits while more than 256 KiB, or a quarter of `max_queue`, are queued. A task that sends in bulk calls it after each
 ---`send`.
 ---@return boolean? ok
----@return string? err, lunode.code? code  "EBUSY": another task waits; else it has closed
+---@return string? err, lunode.code? code  "EBUSY": another task is waiting; after any other error the WebSocket is
+---  closed
 function methods:drain()
   if self.close_code then
     return closed(self)

@@ -5,43 +5,45 @@ local resp = require "lunode.resp"
 local M = {}
 
 ---@class lunode.kv.entry
----@field name string       in lower case; a subcommand's "client|id"
----@field called string?    the name under which clients find it now; nil: they do not
----@field log_name string   the name in the log, whatever clients call it
----@field counted_as string|false  its name in INFO commandstats; false: it is the node's own, and in no statistics
----@field min integer       arguments after the name; a subcommand's own name counts as one
+---@field name string  in lower case; "client|id" for a subcommand
+---@field called string?  the name that clients currently use; nil if the command is disabled
+---@field log_name string  the name in the log, unaffected by renaming
+---@field counted_as string|false  the name in INFO commandstats; false for internal commands, which are not counted
+---@field min integer  minimum number of arguments after the name, including a subcommand's name
 ---@field max number
 ---@field run fun(ctx: lunode.kv.ctx, args: string[]): any
----@field short? fun(ctx: lunode.kv.ctx, a: any, b: any, c: any): any  the same for a short message: its arguments as
----   the decoder gives them, strings or views
+---@field short? fun(ctx: lunode.kv.ctx, a: any, b: any, c: any): any  the handler for a short message; receives strings
+---  or views from the decoder
 ---@field write boolean
 ---@field reads boolean
 ---@field blocks boolean
----@field touches "nothing"|"keys"|"all"  what it may change: nothing that could be watched, the keys that its arguments
----   name, or any key
----@field returns_errors boolean  its errors may be returned; else they are all raised
----@field simple boolean    a short message of it needs no more than a call: it only reads, and raises its errors
----@field sampled boolean   it takes so little time that not every call is timed (kv.node.timing)
----@field every integer     of how many calls one is timed (kv.node.timing)
----@field left integer      calls until then
----@field is_listed boolean  kv.node.timing knows of it
----@field guard? fun(session: lunode.kv.session): any  asked right before it runs: what it is refused with, if anything
----@field allows_busy boolean  it runs also while a script lasts (kv.path.lasting)
----@field lasts "SCRIPT"|"FUNCTION"|nil  it runs a script, which may last, and is killed so
----@field becomes_another boolean?  `arrive` is called in any case, and gives what runs
----@field replicated? fun(args: string[]): lunode.kv.entry?, any  the form that a replicated log takes, and its
----   arguments; or nil and an error
----@field queued? fun(node: lunode.kv.node, name: string, args: string[]): lunode.kv.entry, string, string[]  what a
----   transaction has in its place
----@field inner? fun(args: string[], in_script: boolean?): lunode.kv.entry?, string[]  the command that it runs
----@field reading lunode.kv.entry?  what runs in place of it where a write would have to wait, or be refused
----@field direct boolean    it has no subcommands to look for
+---@field touches "nothing"|"keys"|"all"  the keys that it may change: none that can be watched, those in its arguments,
+---  or any
+---@field returns_errors boolean  the handler may return errors; otherwise it always raises them
+---@field simple boolean  it only reads and raises its errors, so a short message can call it directly
+---@field sampled boolean  the command is fast, so only some calls are timed (kv.node.timing)
+---@field every integer  sampling interval in calls (kv.node.timing)
+---@field left integer  calls until the next sample
+---@field is_listed boolean  registered with kv.node.timing
+---@field guard? fun(session: lunode.kv.session): any  called just before the command runs; returns an error to refuse
+---  it
+---@field allows_busy boolean  the command is allowed during a long-running script (kv.path.lasting)
+---@field lasts "SCRIPT"|"FUNCTION"|nil  set if the command runs a script; names the command whose KILL stops it
+---@field becomes_another boolean?  `arrive` is always called, and returns the command to run
+---@field replicated? fun(args: string[]): lunode.kv.entry?, any  returns the command and arguments to write to a
+---  replicated log, or nil and an error
+---@field queued? fun(node: lunode.kv.node, name: string, args: string[]): lunode.kv.entry, string, string[]  returns
+---  the command that a transaction queues instead
+---@field inner? fun(args: string[], in_script: boolean?): lunode.kv.entry?, string[]  returns the command that this one
+---  wraps
+---@field reading lunode.kv.entry?  the read-only variant, which runs if a write would wait or be refused
+---@field direct boolean  the command has no subcommands
 ---@field subcommands table<string, lunode.kv.entry>
----@field scripted boolean?  scripts may call it, and nothing more is to be asked (kv.commands.script_runner)
----@field cost? function    what it costs a script beside that (kv.commands.script_costs)
----@field custom? {run: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  set for a custom command: its
----   handler and the built-in command that it replaces; or that the entry was made from the log (kv.custom)
----@field options table     as given
+---@field scripted boolean?  scripts may call it without further checks (kv.commands.script_runner)
+---@field cost? function  returns the extra steps that it costs a script (kv.commands.script_costs)
+---@field custom? {run: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  for a custom command: its
+---  handler, the built-in command that it replaces, and whether the definition came from the log (kv.custom)
+---@field options table  the options that defined the command
 
 -- Arguments that a handler without `variadic` can be given: Lua's stack ends at a million.
 local MOST_PARAMETERS = 100000

@@ -1,5 +1,5 @@
--- The key-value node: opens its replica, listens, and makes the writes of each turn of the loop one entry of the log.
--- The commands are in the files beside this one; kv.command adds the user's own.
+-- The Redis-compatible key-value node, which `lunode kv` runs. It logs the writes of each event loop iteration as one
+-- entry. `kv.command` adds custom commands. Guide: docs/guide/kv.md.
 --
 --   local kv = require "lunode.kv"
 --   kv.command("HITS", { … })

@@ -126,9 +126,9 @@ function methods:sample()
   self.next = self.next % MOST + 1
 end
 
----The charts and their samples, the oldest first. A sample is its time, and the values of all lines in the order of the
----charts; later ones may have more.
----@param since? number  a time: only what is newer
+---Returns the charts and their samples, oldest first. A sample is a time followed by the values of all lines, in chart
+---order; later samples may have more values.
+---@param since? number  return only the samples after this time
 ---@return string json
 function methods:text(since)
   local parts, described = {}, {}

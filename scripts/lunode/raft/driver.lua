@@ -1,5 +1,5 @@
--- A member of a Raft cluster: carries out what core.lua decides, over loop, log, store and connections, and applies
--- what is committed to a state machine. Decides nothing about consensus, and knows nothing of what the entries mean.
+-- A Raft cluster member for a custom state machine. It executes the decisions of raft/core.lua with the event loop,
+-- log, store and connections, and applies committed entries, whose payloads it does not interpret.
 --
 --   local node = assert(driver.open {
 --     id = "n1", cluster = "counters", dir = "data/n1", listen = "127.0.0.1:7001",
@@ -85,7 +85,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---  member wait to be added
 ---@field join? string  "HOST:PORT" of a member through which to join the cluster, instead of `members`
 ---@field machine lunode.raft.machine
----@field on_role? fun(role: string, term: integer, leader: string?)  (default: a line in the log)
+---@field on_role? fun(role: string, term: integer, leader: string?)  called when the member's role changes (default:
+---  logs the change)
 ---@field on_failure? fun(err: string)  called on a fatal error, after which nothing can be written or applied and the
 ---  node is closed (default: loop.report)
 ---@field on_room? fun()  called when there may be capacity again, after `room` returned EAGAIN
@@ -103,7 +104,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field format? integer  1 … 255: the newest payload format that `apply` supports, along with all older ones (default
 ---  1)
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
----@field segment_size? integer  of the log
+---@field segment_size? integer  size of a log segment in bytes
 
 ---@class lunode.raft.driver
 ---@field id string
@@ -273,7 +274,7 @@ local function start(self)
   self.founding:conclude() -- there may be nobody to wait for
 end
 
----The founders know each other.
+---Internal: starts Raft once the initial members have found each other.
 function methods:begin()
   self.applied_config = self.storage.snapshot.config
   make_core(self)
@@ -468,7 +469,7 @@ function methods:format()
   return math.max(format, self.applied_format)
 end
 
----Returns the member's view of the cluster and of itself; see core's `status`.
+---Returns the member's view of the cluster and of itself; see `status` in raft/core.lua.
 ---@return table
 function methods:status()
   local status = self.core and self.core:status() or { id = self.id, role = self.founding and "founding" or "starting" }

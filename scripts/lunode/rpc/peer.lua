@@ -283,7 +283,7 @@ end
 ---@param name string
 ---@param args? any[]  the arguments; use table.pack if some are nil
 ---@param opts? lunode.rpc.call_options
----@return any result  nil on errors; with a callback: the call, which has `cancel`
+---@return any result  nil after an error; with a callback, the call object, which has `cancel`
 ---@return lunode.rpc.error? err
 function methods:call(name, args, opts)
   return calls.perform(self, name, args, opts, "peer:call")
@@ -318,8 +318,8 @@ end
 ---Calls a method with a stream of chunks in both directions, in a task.
 ---@param name string
 ---@param args? any[]
----@param opts? {timeout: number?, window: integer?}  seconds that the other side may do nothing, bytes that it may send
----ahead (defaults: the peer's)
+---@param opts? {timeout: number?, window: integer?}  the idle timeout in seconds, and the flow control window in bytes
+---  (default: the peer's)
 ---@return lunode.rpc.stream? stream
 ---@return lunode.rpc.error? err
 function methods:open(name, args, opts)

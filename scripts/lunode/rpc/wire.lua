@@ -302,7 +302,7 @@ function methods:submit_notification(name, params, can_wait)
   return true
 end
 
----Opens a stream: see lunode.rpc.streams.
+---Opens a stream, as `peer:open` does.
 function methods:open(name, args, opts)
   return streams.open(self, name, args, opts, "connection:open")
 end

@@ -74,8 +74,8 @@ function methods:random(low, high)
   return loop.random(low, high)
 end
 
----A new id: sixteen hexadecimal digits, or 32 in a sharded service. In a write operation it is greater than every id
----before it, so rows under such ids are in the order of their creation. A read operation's ids are not reserved.
+---Returns a new id: 16 hexadecimal digits, or 32 in a sharded service. In a write operation it is greater than all
+---earlier ids, so rows keyed by id sort in creation order. A read operation's ids are not reserved.
 ---@return string
 function methods:id()
   check(self, "ctx:id")

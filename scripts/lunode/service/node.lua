@@ -44,7 +44,7 @@ local function check(self, what)
   end
 end
 
----The same node with the permissions of a user. `node` itself may call everything.
+---Returns the same node with a user's permissions. `node` itself may call every operation.
 ---@param user string?  nil is the user "default"
 ---@param password string?  nil is accepted only for a user without one
 ---@return lunode.service.node? node
@@ -60,7 +60,7 @@ end
 
 ---Calls an operation, as a client's `call` does. A write goes to the leader, or to the group that has its key.
 ---@param name string
----@param args? table  a list; with holes, as table.pack makes it
+---@param args? table  the arguments; use table.pack if some are nil
 ---@param options? { key: string?, stale: boolean? }  an idempotency key; whether a stale read from this member is
 ---  acceptable
 ---@return any result

@@ -121,7 +121,7 @@ end
 
 ---Returns the value stored under the key, or nil.
 ---@param key string
----@return any value  nil: nothing
+---@return any value
 function methods:get(key)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:get")
   local bytes, err = op.rows:get(prefix .. key)

@@ -1,7 +1,6 @@
--- An etcd in a simulated world: nodes that answer what lunode.etcd asks, so that the world's faults reach them, and the
--- client's own code runs. What a majority has is one table here: Raft itself is not simulated, but what it is to
--- clients. Without a majority nothing is read or written; when the leader is lost, another one takes some time, and of
--- what was under way nobody knows whether it was done. Has no users and passwords.
+-- A simulated etcd cluster. Its nodes answer the real lunode.etcd client and are subject to the world's faults. Raft
+-- itself is not simulated, only its effects on clients: reads and writes need a majority, an election takes time, and
+-- requests in flight during one have an unknown outcome. It has no authentication.
 
 local fields = require "lunode.sim.fields"
 local member = require "lunode.sim.etcd.member"

@@ -210,11 +210,12 @@ function methods:has_fault(kind)
   return kinds[kind] ~= nil or self.net ~= nil and self.net.faults ~= nil and self.net.faults[kind] ~= nil
 end
 
----Injects a fault. Kinds: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds; instantaneous),
----"clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc", "disk_torn", and
----those of lunode.sim.net.
+---Injects a fault. Node and disk faults: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds;
+---instantaneous), "clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc"
+---and "disk_torn". Network faults: "split", "bridge", "isolate", "one_way", "flapping", "latency", "bandwidth", "udp",
+---"reset", "half_open", "slow_reader" and "accept_failures"; their options are in sim/net/faults.lua.
 ---@param options {kind: string, nodes: (lunode.sim.node|string)[]?, duration: number?, text: string?, id: integer?}
----@return lunode.sim.fault  with `stop`
+---@return lunode.sim.fault
 function methods:fault(options)
   local kind = kinds[options.kind]
   if not kind and self:has_fault(options.kind) then
@@ -244,7 +245,9 @@ function methods:fault(options)
   return fault_objects.begin(kind, self, self, self.faults, fault)
 end
 
----Partitions nodes: `{ {"a", "b"}, {"c"} }`, `{ isolate = "a" }`, …; see lunode.sim.net.
+---Partitions nodes. `{ {"a", "b"}, {"c"} }` splits them into groups; with `bridge = "d"`, that node still reaches all;
+---with `flapping = seconds`, the partition comes and goes. `{ isolate = "a" }` cuts off one node, and `{ one_way =
+---{"a", "b"} }` blocks traffic from a to b. With `duration`, it heals after that many seconds.
 ---@param options table
 ---@return lunode.sim.fault
 function methods:partition(options)

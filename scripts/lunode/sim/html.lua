@@ -1,5 +1,5 @@
--- Draws a world's trace as one HTML page that needs nothing else: a lane a node, time downward, messages as arrows,
--- faults as bands, contents on a click. Collects and escapes; what draws is in `html/`, and runs in the browser.
+-- Renders a world's trace as a self-contained HTML page: one lane per node, time running downward, messages as arrows,
+-- faults as bands, and details on a click. The drawing code is in `html/` and runs in the browser.
 --
 --   require("lunode.sim.html").write(world, "trace.html", { title = "a stale read", note = failure })
 --
@@ -149,9 +149,9 @@ local PAGE = [[
 </html>
 ]]
 
----The page.
+---Returns the page.
 ---@param world lunode.sim.world
----@param options? {title?: string, note?: string}  `note` is a text to show with the trace, such as the failure
+---@param options? {title?: string, note?: string}  `note` is shown with the trace, for example to describe the failure
 ---@return string html
 function M.page(world, options)
   options = options or {}

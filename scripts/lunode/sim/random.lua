@@ -77,7 +77,7 @@ end
 ---Shuffles a list in place.
 ---@generic T
 ---@param list T[]
----@return T[] list  the same
+---@return T[] list  the same list
 function methods:shuffle(list)
   for i = #list, 2, -1 do
     local j = self:integer(1, i)

@@ -283,7 +283,8 @@ end
 ---@field duration? number   virtual seconds from now on (default 30)
 ---@field quiet? number  seconds without faults at the end of the duration (default: a quarter of it)
 ---@field intensity? number  faults per ten seconds (default 2)
----@field kinds? string[]    only these (default: all; "udp" faults are added once a node binds a UDP socket)
+---@field kinds? string[]  the kinds of fault to use (default: all; "udp" faults are added once a node binds a UDP
+---  socket)
 ---@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes)
 
 ---@class lunode.sim.planned

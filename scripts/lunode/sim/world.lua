@@ -38,13 +38,15 @@ local metatable = { __index = methods, __name = "lunode.sim.world" }
 
 ---@class lunode.sim.options
 ---@field seed? integer   (default 1)
----@field epoch? number   wall clock at the beginning (default 1700000000)
+---@field epoch? number  initial wall-clock time, in seconds since the Unix epoch (default 1700000000)
 ---@field budget? number  CPU seconds that a node may use within one event (default 2)
 ---@field errors? "raise"|"record"  what `run` does with errors that no node's loop.on_error handles (default "raise")
----@field trace? integer  how many records are kept (default 20000)
----@field keep? integer[] of a swarm's faults, apply only these (default: all)
+---@field trace? integer  number of trace records to keep (default 20000)
+---@field keep? integer[]  ids of the swarm faults to apply (default: all)
 ---@field compare? boolean  fail when members of a kv cluster or a service have different data (default true)
----@field latency? any, bandwidth? any  latency of the network's links; see lunode.sim.net
+---@field latency? any  link latency in seconds: a number, {min, max} (uniform), {min, mean} (exponential), or a
+---  function of a random number generator (default: exponential, at least 0.1 ms and 0.3 ms on average)
+---@field bandwidth? any  link bandwidth in bytes per second (default: no limit)
 
 local KNOWN = {
   seed = "number", epoch = "number", budget = "number", errors = "string", trace = "number", keep = "table",
@@ -195,7 +197,8 @@ end
 
 ---Creates and starts a node. Its main chunk runs with the next events.
 ---@param name string
----@param source? string|function  a script's path, or a function that gets the arguments; nil: the caller drives it
+---@param source? string|function  a script's path, or a function that receives the arguments; nil if the caller drives
+---  the node
 ---@param args? (string|number)[]
 ---@param options? lunode.sim.node_options
 ---@return lunode.sim.node
@@ -357,7 +360,7 @@ end
 
 -- ---------------------------------------------------------------- the trace
 
----The space-time transcript: see lunode.sim.trace.
+---Returns the trace as a readable transcript, optionally only its last records or those of some nodes or kinds.
 ---@param options? {last: integer?, nodes: string[]?, kinds: string[]?}
 ---@return string
 function methods:trace(options)

@@ -30,7 +30,7 @@ local MESSAGES = {
 
 ---@class lunode.socket.options
 ---@field tls? boolean|lunode.tls_options  as for tcp_client.connect
----@field max_receive? integer  most bytes that one `receive` returns (default 64 MiB)
+---@field max_receive? integer  maximum bytes that one `receive` returns (default 64 MiB)
 
 ---The state of one connection attempt. A late callback of a failed attempt therefore cannot affect the next one.
 ---@class lunode.socket.link

@@ -105,7 +105,7 @@ end
 ---exits, including by an error; do not also call `release`.
 ---@param seconds? number
 ---@return lunode.task.semaphore? permit
----@return string? err, lunode.code? code  nil, "timed out", "ETIMEDOUT"
+---@return string? err, lunode.code? code  "ETIMEDOUT"
 function semaphore_methods:acquire(seconds)
   if seconds then
     check_seconds(seconds, "semaphore:acquire")

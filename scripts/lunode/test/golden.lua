@@ -23,7 +23,7 @@ local function is_rewriting()
 end
 
 ---Raises, with what differs, unless the text is the kept one.
----@param name string  of the file
+---@param name string  the file's name
 ---@param text string
 return function(name, text)
   local path, dir = path_of(name)

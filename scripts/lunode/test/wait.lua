@@ -33,7 +33,7 @@ end
 
 ---Waits until `predicate()` is truthy, and returns its result.
 ---@param predicate fun(): any
----@param seconds? number deadline (default 20: generous, as a busy machine under ASan is slow)
+---@param seconds? number  timeout (default 20, which allows for a busy machine and sanitizers)
 ---@param what? string  a description of the condition, for the error message
 ---@return any
 function M.till(predicate, seconds, what)

@@ -11,7 +11,7 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
----Kinds of subscriptions: what the field of a session, and of the registry, is called.
+---The kind of a subscription, which is also the field name in a session and in the registry.
 ---@alias lunode.kv.subscription "channels"|"patterns"|"shards"
 
 local LOOK_INTERVAL = 1 -- seconds, while somebody is above the soft limit
@@ -24,7 +24,7 @@ local UNLIMITED = 8 << 30 -- what stands for it: the cap of a connection
 ---@field pattern_count integer
 ---@field on_shard_message? fun(channel: string, message: string): function?  sees each message that is published to a
 ---  shard channel, and may return a filter for its subscribers
----@field changes integer  how often a name has got its first listener, or lost its last one
+---@field changes integer  number of times that a name gained its first subscriber or lost its last
 local methods = {}
 local channels_mt = { __name = "lunode.kv.channels", __index = methods }
 
@@ -122,7 +122,7 @@ function methods:unsubscribe(session, kind, name)
   end
 end
 
----How many listen to a channel.
+---Returns the number of a channel's subscribers.
 ---@param kind lunode.kv.subscription
 ---@param name string
 ---@return integer
@@ -131,7 +131,7 @@ function methods:count(kind, name)
   return listeners and #listeners.list or 0
 end
 
----Ends subscriptions of a shard channel, and says so.
+---Unsubscribes the selected sessions from a shard channel, and notifies them.
 ---@param name string
 ---@param is_meant fun(session: lunode.kv.session): boolean
 function methods:end_shard(name, is_meant)
@@ -169,7 +169,7 @@ function M.class(session)
   return counts and counts.channels + counts.patterns + counts.shards > 0 and "pubsub" or "normal"
 end
 
----To be called when a session's class, or the limits, may have changed.
+---Updates a session's output limit. Call it when the session's class or the limits may have changed.
 ---@param session lunode.kv.session
 function methods:set_limit(session)
   local limited = session.monitors and "pubsub" or M.class(session)
@@ -194,7 +194,7 @@ local function look_at(self, session)
   end
 end
 
----Looks at a session whose queue is long, and again until it is short.
+---Checks a session's long output queue against its limits, periodically until the queue is short.
 ---@param session lunode.kv.session
 function methods:watch(session)
   look_at(self, session)
@@ -215,7 +215,7 @@ function methods:watch(session)
   end, LOOK_INTERVAL)
 end
 
----Nothing of it keeps the loop alive any more.
+---Stops the timer, so that the registry no longer keeps the loop alive.
 function methods:close()
   if self.timer then
     self.timer:close()
@@ -223,7 +223,7 @@ function methods:close()
   end
 end
 
----Writes bytes to a session that has not asked for them now. At its hard limit the connection closes by itself.
+---Writes an unsolicited message to a session. The connection closes if it reaches its hard limit.
 ---@param session lunode.kv.session
 ---@param bytes string
 function methods:push(session, bytes)
@@ -247,10 +247,10 @@ local function deliver(self, listeners, is_meant, ...)
   return #list
 end
 
----Gives a message to all who listen to a channel.
+---Delivers a message to a channel's subscribers.
 ---@param channel string
 ---@param message string
----@param is_meant? fun(session: lunode.kv.session): boolean  (default: all are)
+---@param is_meant? fun(session: lunode.kv.session): boolean  selects the sessions (default: all)
 ---@return integer receivers
 function methods:publish(channel, message, is_meant)
   local count, listeners = 0, self.channels[channel]
@@ -268,7 +268,7 @@ function methods:publish(channel, message, is_meant)
   return count
 end
 
----The same for a shard channel, which no pattern covers.
+---Like `publish`, for a shard channel. Patterns do not match shard channels.
 ---@param channel string
 ---@param message string
 ---@return integer receivers
@@ -279,7 +279,7 @@ end
 ---Delivers a shard channel's message, which may have been published in another group.
 ---@param channel string
 ---@param message string
----@param is_meant? fun(session: lunode.kv.session): boolean  (default: all are)
+---@param is_meant? fun(session: lunode.kv.session): boolean  selects the sessions (default: all)
 ---@return integer receivers
 function methods:deliver_shard(channel, message, is_meant)
   local listeners = self.shards[channel]

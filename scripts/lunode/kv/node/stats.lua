@@ -9,13 +9,13 @@ local LOOK_INTERVAL = 1 -- seconds
 local MOST_CODES = 128 -- of errors: handlers of one's own may have any
 
 ---@class lunode.kv.stats
----@field clients integer  connected now
----@field received integer  bytes, before the counting began
+---@field clients integer  current number of clients
+---@field received integer  the server's total of received bytes at the last CONFIG RESETSTAT; `sent` likewise
 ---@field sent integer
----@field commands integer  that have run, as of the last second; kv.node.timing knows how many by now
----@field errors integer  replies that were errors
----@field codes table<string, integer>  how many of them had this as their first word
----@field rate integer  commands a second, as found at `rate_at`, from `rate_from` commands on
+---@field commands integer  commands executed, updated once per second; `timing:total()` is current
+---@field errors integer  number of error replies
+---@field codes table<string, integer>  number of error replies by code
+---@field rate integer  commands per second
 local methods = {}
 local metatable = { __name = "lunode.kv.stats", __index = methods }
 
@@ -28,8 +28,8 @@ function M.new()
   }, metatable)
 end
 
----A reply is an error.
----@param code string  its first word
+---Counts an error reply.
+---@param code string  the error's first word
 function methods:count_error(code)
   local codes = self.codes
   self.errors = self.errors + 1

@@ -16,15 +16,15 @@ local ONE_OF = 128 -- calls of a small command
 local CLOSE_LOOK = 10000 -- microseconds: slowlog-log-slower-than by default
 
 ---@class lunode.kv.command_stats
----@field calls integer     that are accounted for
+---@field calls integer  calls counted so far
 ---@field microseconds integer
 ---@field buckets table<integer, integer>
----@field bucket integer    of the last call that was timed
+---@field bucket integer  histogram bucket of the last timed call
 ---@field rejected integer  calls that could not run
----@field failed integer    calls that gave an error
+---@field failed integer  calls that returned an error
 
 ---@class lunode.kv.timing
----@field log table[]      the slow log, the newest first
+---@field log table[]  the slow log, newest first
 ---@field events table<string, table>
 ---@field by_name table<string, lunode.kv.command_stats>
 ---@field commands table<string, table>  name → {calls, microseconds, buckets}, as of this access
@@ -94,7 +94,7 @@ end
 
 -- ---- events
 
----Something has taken so long; it is kept where latency-monitor-threshold says so.
+---Records a latency event, if it reaches latency-monitor-threshold.
 ---@param event string
 ---@param milliseconds integer
 function methods:sample(event, milliseconds)
@@ -119,7 +119,7 @@ end
 
 -- ---- commands
 
----What is counted of a command.
+---Returns a command's statistics.
 ---@param entry lunode.kv.entry
 ---@return lunode.kv.command_stats
 function methods:stats_of(entry)
@@ -185,11 +185,11 @@ end
 ---`list`, the second argument is the duration, and a slow command is added to the slow log.
 ---@param entry lunode.kv.entry
 ---@param seconds number  without `list`: loop.time() when the command began
----@param list? fun(a: any, b: any, c: any): string[]  makes a list of what follows, its arguments
+---@param list? fun(a: any, b: any, c: any): string[]  converts `a`, `b` and `c` to the command's argument list
 ---@param a? any
 ---@param b? any
 ---@param c? any
----@return integer? microseconds  without `list`: if the command belongs in the slow log
+---@return integer? microseconds  without `list`: the duration, if the command belongs in the slow log
 function methods:took(entry, seconds, list, a, b, c)
   if not list then
     return took_since(self, entry, seconds)
@@ -208,8 +208,8 @@ function methods:took(entry, seconds, list, a, b, c)
   end
 end
 
----Puts a command into the slow log, whatever it took.
----@param session lunode.kv.session?  (default: the one whose command is running)
+---Adds a command to the slow log, regardless of its duration.
+---@param session lunode.kv.session?  (default: the session of the running command)
 ---@param name string
 ---@param args string[]
 ---@param microseconds integer
@@ -217,7 +217,7 @@ function methods:slow(session, name, args, microseconds)
   add_slow(self, session, { name = name }, args, microseconds)
 end
 
----Counts a command that began at a time which loop.time() gave, and adds it to the slow log if it was slow.
+---Counts a command that began at `started` (from loop.time()), and adds it to the slow log if it was slow.
 ---@param session lunode.kv.session?
 ---@param entry lunode.kv.entry
 ---@param _name string
@@ -230,21 +230,21 @@ function methods:done(session, entry, _name, args, started)
   end
 end
 
----A command was called that needed no time.
+---Counts a call without timing it.
 ---@param entry lunode.kv.entry
 function methods:count(entry)
   local stats = self:stats_of(entry)
   stats.calls = stats.calls + 1
 end
 
----Whether the time of each call is asked for.
+---Returns whether the settings require every call to be timed.
 ---@return boolean
 function methods:looks_closer()
   local settings = self.node.settings
   return settings.latency_threshold > 0 or settings.slower_than >= 0 and settings.slower_than < CLOSE_LOOK
 end
 
----To be called when that has changed: the next call of each command is timed.
+---Times the next call of each command. Call it when `looks_closer` may have changed.
 function methods:update()
   account_all(self)
   for _, entry in ipairs(entries) do
@@ -252,7 +252,7 @@ function methods:update()
   end
 end
 
----What was counted of each command that was called, by its name.
+---Returns the statistics of all commands that were called, by name.
 ---@return table<string, lunode.kv.command_stats>
 function methods:commands()
   local commands = {}
@@ -263,7 +263,7 @@ function methods:commands()
   return commands
 end
 
----How many commands were called.
+---Returns the total number of calls.
 ---@return integer
 function methods:total()
   local total = 0
@@ -273,7 +273,7 @@ function methods:total()
   return total
 end
 
----CONFIG RESETSTAT.
+---Resets the statistics, for CONFIG RESETSTAT.
 function methods:reset()
   account_all(self)
   self.by_name = {}
