@@ -1,7 +1,7 @@
--- What a node counts and measures, in the text format of Prometheus, and over HTTP. Guide: docs/guide/monitoring.md.
+-- Counters, gauges and histograms, served over HTTP in the Prometheus text format. Guide: docs/guide/monitoring.md.
 --
--- * Counting costs an addition. The text is made when somebody asks for it.
--- * A metric has at most 1000 combinations of labels; what comes beyond them is counted with the labels `other`.
+-- * Updating a metric costs one addition. The output is formatted only when it is requested.
+-- * A metric has at most 1000 label combinations; further ones are counted under the label value `other`.
 -- * Prometheus drops a whole scrape for one invalid line, so no label, help text or callback may produce one.
 
 local http = require "lunode.http"
@@ -233,7 +233,7 @@ local function check(self, kind, method)
   end
 end
 
----Counts.
+---Increments a counter.
 ---@param n? number  non-negative (default 1)
 ---@param labels? table<string, any>  as in `{ queue = "mail" }`
 function methods:add(n, labels)
@@ -380,7 +380,7 @@ end
 ---@field kind "counter"|"gauge"|"histogram"
 ---@field help string
 ---@field value number  for a histogram, the sum of the observed values
----@field bounds number[]?  for a histogram, as is `counts`
+---@field bounds number[]?  histograms only, like `counts`
 ---@field counts integer[]?
 
 ---Returns all metrics of this process by name.

@@ -14,14 +14,14 @@ local M = {}
 
 ---@class lunode.http.websocket_options
 ---@field protocols? string[]  subprotocols, the preferred one first (default: none)
----@field max_message? integer  bytes of a received message (default 1 MiB)
----@field max_queue? integer  bytes that are queued for sending, from 1024 (default 4 MiB)
+---@field max_message? integer  maximum bytes of a received message (default 1 MiB)
+---@field max_queue? integer  maximum bytes queued for sending, at least 1024 (default 4 MiB)
 ---@field ping_interval? number  seconds between pings; a peer that is silent for that long is dropped (default 30)
 
 ---@class lunode.http.websocket_client_options : lunode.http.websocket_options
----@field headers? table<string, string|string[]>  of the opening request
+---@field headers? table<string, string|string[]>  headers of the opening request
 ---@field timeout? number  seconds for connecting and the handshake (default 30)
----@field tls? lunode.tls_options  for wss, if the system's authorities are not the right ones
+---@field tls? lunode.tls_options  TLS options for wss, such as CA certificates other than the system's
 
 local OPTIONS = {
   protocols = { "table", {} }, max_message = { "count", 1 << 20 }, max_queue = { "count", 4 << 20 },

@@ -54,10 +54,10 @@ end
 ---@class lunode.http.request
 ---@field method string
 ---@field path string      as the client sent it: not decoded, and without the query
----@field query table<string, string>  decoded; of a repeated parameter, the last value
+---@field query table<string, string>  decoded parameters; the last value of a repeated one
 ---@field query_lists table<string, string[]>  all values of each query parameter, in order
 ---@field params table<string, string>   the parameters of the route, decoded
----@field headers table<string, string>  by names in lower case; those that came twice are joined by ", "
+---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
 ---@field peer string      the client's address
 ---@field private reader lunode.http.reader
 ---@field private old boolean        HTTP/1.0
@@ -160,7 +160,7 @@ local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 
 ---Waits for the next chunk of the body. If it cannot be read, the handler is aborted and the client receives an error
 ---response.
----@return string? piece  nil at its end
+---@return string? piece  nil at the end of the body
 function methods:read()
   local unread = self.unread
   if unread then
@@ -215,11 +215,11 @@ function methods:body()
   return self.content
 end
 
----The body as an HTML form, URL-encoded or multipart. Another content type is answered with 415 and a malformed form
----with 400; the handler ends here in both cases.
----@return table<string, string> values  of a repeated field, the last value
+---Decodes the body as an HTML form, URL-encoded or multipart. For another content type the client receives 415, and for
+---a malformed form 400; the handler is aborted in both cases.
+---@return table<string, string> values  the last value of each field
 ---@return table<string, string[]> lists  all values of each field, in order
----@return table<string, lunode.http.upload[]> files  by the name of the field
+---@return table<string, lunode.http.upload[]> files  uploads by field name
 function methods:form()
   local content_type = self.headers["content-type"] or ""
   local kind = content_type:match("^[^;%s]*"):lower()

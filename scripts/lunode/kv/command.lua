@@ -27,19 +27,21 @@ local M = {}
 ---@field arity integer
 ---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written
 ---@field variadic? boolean  run(ctx, args): for commands with an unlimited number of arguments
----@field views? fun(ctx: lunode.kv.ctx, ...): any  runs instead for as few arguments as it has parameters, three at
----   most, while nobody asks for keyspace events: they are views, see resp.names
----@field long? boolean  with `views`: it also gets more than three arguments, as one view of a list
----@field short? fun(ctx: lunode.kv.ctx, key: string, ...): any  as views, but the first argument is a string
----@field member? integer  with `short`: the argument that names a member, whose row is fetched ahead
----@field list? fun(ctx: lunode.kv.ctx, args: any): any  as views, of 63 arguments at most: all are one view of a list
+---@field views? fun(ctx: lunode.kv.ctx, ...): any  a fast handler that receives views (see resp.names). It replaces
+---  `run` if the call has no more arguments than it has parameters, at most three, and keyspace notifications are off
+---@field long? boolean  with `views`: more than three arguments are passed as one view of a list
+---@field short? fun(ctx: lunode.kv.ctx, key: string, ...): any  like `views`, but the first argument is a string
+---@field member? integer  with `short`: position of the argument that names a member, whose row is prefetched
+---@field list? fun(ctx: lunode.kv.ctx, args: any): any  like `views`, but receives up to 63 arguments as one view of a
+---  list
 ---@field listed? boolean  calls with up to 63 arguments reach `run` on the short request path
----@field flags? string[]         Redis's: "write", "readonly", "fast", "admin", "no_auth", …
----@field effect? "write"|"readonly"  what it does to keys, where Redis has no flag for that; "write" of a command that
----   has the flag "readonly": it keeps what it has found out, where it can do so at once
----@field keys? integer[]         {first, last, step}
----@field access? string|string[] how keys are used, as Redis's key specs say: "RO access"; a list: one for each key
----@field notes? string           about the key specs
+---@field flags? string[]  Redis's command flags: "write", "readonly", "fast", "admin", "no_auth", …
+---@field effect? "write"|"readonly"  the effect on keys, if Redis's flags do not state it. A command with the flag
+---  "readonly" and the effect "write" caches its result if it can write without waiting
+---@field keys? integer[]  positions of the keys: {first, last, step}
+---@field access? string|string[]  key spec flags as in Redis, such as "RO access"; one string for all keys, or a list
+---  with one per key
+---@field notes? string  notes for the key specs
 ---@field group? string           "string", "generic", "connection", "server"
 ---@field acl? string[]           categories beyond those that follow from the flags and the group
 ---@field tips? string[]
@@ -50,17 +52,18 @@ local M = {}
 ---@field deprecated? {since: string, replaced_by: string}
 ---@field replace? boolean  allow replacing an existing command of this name
 ---@field numkeys? table  {at, access, notes}: the argument `at` gives the number of keys that follow it
----@field keyword? any[]           {word, from, access}: its keys are the first half of what follows that word, which is
----   looked for from that argument on
----@field behind? any[][]         {word, from, access} each: a key behind a word, which is looked for from there on
----@field more_keys? string[][]   keys that only its other arguments tell of: {access, notes} each
----@field getkeys? fun(args: string[]): table?  where its keys are, in place of all this (kv.path.getkeys)
----@field arrive? fun(session: lunode.kv.session, args: string[]): any, table?, string[]?  as it arrives, whatever its
----   session still waits for: the reply; or nil, and `run` follows, or that of another entry with other arguments
+---@field keyword? any[]  {word, from, access}: the keys are the first half of the arguments after `word`, which is
+---  searched from position `from`
+---@field behind? any[][]  a list of {word, from, access}: a key follows `word`, which is searched from position `from`
+---@field more_keys? string[][]  a list of {access, notes}, for keys that are derived from other arguments
+---@field getkeys? fun(args: string[]): table?  returns the key positions, instead of the fields above (kv.path.getkeys)
+---@field arrive? fun(session: lunode.kv.session, args: string[]): any, table?, string[]?  runs on arrival, even if the
+---  session has pending commands. It returns the reply; or nil to continue with `run`, optionally followed by another
+---  command definition and its arguments
 ---@field immediate? boolean      not queued by MULTI
----@field refused? fun(refusal: any): table  the entry that runs instead where a call cannot be
+---@field refused? fun(refusal: any): table  returns the command definition to run if a call is refused
 ---@field may_replicate? boolean  a write pause delays the command
----@field touches? boolean        false: it tells by itself which keys it changes (kv.path.changes)
+---@field touches? boolean  false if the command reports the keys that it changes itself (kv.path.changes)
 ---@field gated? boolean          release 0.1.0 lacks it, so logged commands can use it only with keys format 4
 
 local FIELDS = {

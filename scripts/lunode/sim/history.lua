@@ -1,6 +1,6 @@
--- Records what clients did to a system and what they were told, and checks whether that is linearizable: could each
--- operation have taken effect at one moment between its invocation and its completion? Neither runs operations nor
--- knows the system.
+-- Records client operations and their results, and checks whether the history is linearizable: whether each operation
+-- could have taken effect at one moment between its invocation and its completion. It is independent of the system
+-- under test.
 --
 --   local history = require "lunode.sim.history"
 --   local h = history.new { world = world }            -- operations are in the world's trace, too
@@ -31,7 +31,7 @@ local CONFIGURATIONS = 500000 -- that are remembered, for each key
 ---@field process string|integer
 ---@field name string
 ---@field key any
----@field args any[]          n of them
+---@field args any[]  the arguments, with their count in `n`
 ---@field status "open"|"ok"|"failed"|"unknown"
 ---@field result any
 ---@field called_at number    seconds
@@ -212,7 +212,7 @@ end
 ---@field key any
 ---@field verdict "linearizable"|"violated"|"undecided"
 ---@field operations integer
----@field steps integer         of the model
+---@field steps integer  model steps taken
 
 local NAMES = { "register", "set", "counter", "list" }
 
@@ -295,9 +295,9 @@ function methods:check(model, options)
   return ok, why, code
 end
 
----Is the history strictly serializable? Each operation is a transaction on lists. Its one argument is a list of steps,
----`{ "append", key, value }` or `{ "read", key }`; its result has the list that a read found at that step's position.
----Keys and values are strings or numbers, and no value is appended to a key twice.
+---Checks whether the history is strictly serializable. Each operation is a transaction on lists. Its one argument is a
+---list of steps, `{ "append", key, value }` or `{ "read", key }`; its result has the list that each read found, at that
+---step's position. Keys and values are strings or numbers, and no value is appended to a key twice.
 ---@return true? ok
 ---@return string? why  the anomaly, with its transactions
 ---@return "EVIOLATED"? code

@@ -217,8 +217,8 @@ function methods:wait(kind, seconds)
   coroutine.yield()
 end
 
----@param name string  of a module
----@return any  as the node's own `require`
+---@param name string  the module's name
+---@return any  the module, as the node's own `require` returns it
 function methods:require(name)
   return self.env.require(name)
 end
@@ -337,7 +337,7 @@ local function place_of(handle)
 end
 
 ---Describes the process's active handles: "2 timers (n1.lua:7, n1.lua:9), 1 connection".
----@return string?  nil: nothing
+---@return string?  nil if there are none
 function methods:active()
   if self.state ~= "up" and self.state ~= "paused" then
     return nil

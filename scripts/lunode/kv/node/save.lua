@@ -22,11 +22,11 @@ local NO_CLIENT = resp.error("ERR SAVE needs a client connection that can wait f
 
 ---@class lunode.kv.save
 ---@field copies lunode.node.copies
----@field job lunode.node.backup?  the copy in progress
----@field starting boolean        a copy is about to begin
----@field last integer            seconds since the epoch: when the last one was made
----@field ok boolean              so it went
----@field slot integer?           1 or 2: the next one's directory
+---@field job lunode.node.backup?  the backup in progress
+---@field starting boolean  a backup is about to start
+---@field last integer  time of the last successful backup, in seconds since the epoch
+---@field ok boolean  whether the last backup succeeded
+---@field slot integer?  1 or 2: the next backup's directory
 local methods = {}
 local save_mt = {
   __name = "lunode.kv.save",
@@ -64,9 +64,9 @@ function M.new(node)
   }, save_mt)
 end
 
----Serves `lunode backup`, where a script has a console of its own: see node/copies.lua.
+---Serves `lunode backup` on a script's own console; see docs/guide/operations.md.
 ---@param ctx lunode.rpc.context
----@param dir string  absolute
+---@param dir string  an absolute path
 ---@return table result  rows, bytes, index
 function methods:serve(ctx, dir)
   return self.copies:serve(ctx, dir)
@@ -94,8 +94,8 @@ local function next_dir(self)
   return dir
 end
 
----Begins what BGSAVE begins. REQUIRES: none is under way.
----@param on_end? fun(err: string?)  once, never within this call
+---Starts a backup, as BGSAVE does. No other backup may be in progress.
+---@param on_end? fun(err: string?)  called once, never within this call
 function methods:bgsave(on_end)
   local started = math.floor(loop.time())
   self.copies:start(function()
