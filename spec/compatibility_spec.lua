@@ -59,7 +59,7 @@ describe("docs/compatibility.md", function()
   end)
 
   it("goes by the list of commands that redis-server has, and those of later releases", function()
-    local server = table_of(redis.server():client())
+    local server = table_of(redis.reference():client())
     local listed = 0
     for line in tmp.read("docs/redis-commands.txt"):gmatch("[^\n]+") do
       if line:sub(1, 1) ~= "#" and line:match "%S+$" < "7.2.0" then
@@ -77,7 +77,7 @@ end)
 
 describe("the tables of commands", function()
   it("say of each command what Redis's say", function()
-    local theirs, ours = table_of(redis.server():client()), table_of(lunode.kv():client())
+    local theirs, ours = table_of(redis.reference():client()), table_of(lunode.kv():client())
     local differences, compared = {}, 0
     for name, info in pairs(ours) do
       local other = theirs[name] and beyond.update_info(theirs[name])
@@ -95,7 +95,7 @@ describe("the tables of commands", function()
   end)
 
   it("find keys as Redis's do", function()
-    local their, our = redis.server():client(), lunode.kv():client()
+    local their, our = redis.reference():client(), lunode.kv():client()
     for _, words in ipairs {
       { "GET", "a" }, { "MSET", "a", "1", "b", "2" }, { "RENAME", "a", "b" }, { "PING", "a" }, { "NOSUCH", "a" },
       { "ZUNIONSTORE", "d", "2", "a", "b" }, { "LMPOP", "2", "a", "b", "LEFT" }, { "BLMPOP", "0", "1", "a", "LEFT" },
@@ -112,7 +112,7 @@ describe("the tables of commands", function()
   end)
 
   it("answer for a command that the page says no to as Redis does for one that it does not know", function()
-    local their, our = redis.server():client(), lunode.kv():client()
+    local their, our = redis.reference():client(), lunode.kv():client()
     local asked = 0
     for line in tmp.read("docs/redis-commands.txt"):gmatch("[^\n]+") do
       local name = line:match("^([%w-|]+) ")
@@ -137,7 +137,7 @@ describe("the tables of commands", function()
   end)
 
   it("are found lacking by what the page has the reader type, and by nothing else", function()
-    local server, node = redis.server(), lunode.kv()
+    local server, node = redis.reference(), lunode.kv()
     local client = server:client()
     for _, words in ipairs {
       { "SET", "a", 1 }, { "GET", "a" }, { "XADD", "s", "*", "f", "v" }, { "GEOPOS", "g", "a" }, { "PFCOUNT", "h" },
@@ -170,7 +170,7 @@ describe("the tables of commands", function()
       end
       return found
     end
-    local theirs, ours, compared = helps(redis.server()), helps(lunode.kv()), 0
+    local theirs, ours, compared = helps(redis.reference()), helps(lunode.kv()), 0
     for _, name in ipairs(names) do
       if theirs[name] then
         local added = beyond.OPTIONS[name]

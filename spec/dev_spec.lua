@@ -61,7 +61,8 @@ describe("./dev", function()
 
   it("names all missing libraries at once", function()
     local code, _, err = process.run {
-      "cmake", "-S", ".", "-B", tmp.dir(), env = { PKG_CONFIG_LIBDIR = bin, PKG_CONFIG_PATH = false }, seconds = 100,
+      "cmake", "-S", ".", "-B", tmp.dir(), "-G", "Ninja", env = { PKG_CONFIG_LIBDIR = bin, PKG_CONFIG_PATH = false },
+      seconds = 100,
     }
     assert.equal(1, code)
     assert.matches("module lua5.4 or .*module libxxhash.*module libsodium", err)

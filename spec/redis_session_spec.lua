@@ -91,7 +91,8 @@ describe("lunode.redis", function()
       HELLO = { { "HELLO", 2, "AUTH", "alice", "right", "SETNAME", "old" } },
       ["a transaction"] = { { "MULTI" }, { "SELECT", 4 }, { "SELECT", 99 }, { "EXEC" }, { "MULTI" }, { "SELECT", 5 },
         { "DISCARD" } },
-      ["commands of which some failed"] = { { "SELECT", 2 }, { "SELECT", 99 }, { "AUTH", "alice", "wrong" } },
+      -- Redis 8.0 does not answer a failed AUTH that follows other commands in a pipeline.
+      ["commands of which some failed"] = { { "AUTH", "alice", "wrong" }, { "SELECT", 2 }, { "SELECT", 99 } },
     } do
       it("has the state that was set by " .. name, function()
         local r = connect(server)

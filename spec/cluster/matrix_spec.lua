@@ -65,7 +65,7 @@ for number, one in ipairs(TOPOLOGIES) do
     end
 
     local function start()
-      reference, deployment = redis.server { "--hz", "500" }, topologies.start(topology)
+      reference, deployment = redis.reference { "--hz", "500" }, topologies.start(topology)
       adapter = matrix.adapter(reference)
     end
 

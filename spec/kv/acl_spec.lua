@@ -43,7 +43,7 @@ end
 
 describe("users with generated rules", function()
   it("may do what they may on redis-server", function()
-    local real, node, rng = redis.server():client(), lunode.kv():client(), prng.new(1)
+    local real, node, rng = redis.reference():client(), lunode.kv():client(), prng.new(1)
     for _ = 1, full and 3000 or 100 do
       local rules = {}
       for i = 1, rng:int(1, 6) do

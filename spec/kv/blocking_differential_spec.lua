@@ -229,7 +229,7 @@ end
 describe("clients that block", function()
   for _, sync in ipairs { "everysec", "always" } do
     it("are served as redis-server serves them, with sync " .. sync, function()
-      local real, node = redis.server(), lunode.kv { "--sync", sync }
+      local real, node = redis.reference(), lunode.kv { "--sync", sync }
       for seed = SEED, SEED + SCENARIOS - 1 do
         local difference = explain(real, node, seed)
         assert.is_nil(difference, difference)

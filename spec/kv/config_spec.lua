@@ -34,7 +34,7 @@ local VALUES = {
 describe("CONFIG", function()
   local real, node
   setup(function()
-    real, node = redis.server():client(), lunode.kv():client()
+    real, node = redis.reference():client(), lunode.kv():client()
   end)
 
   -- name → value, of all parameters.
@@ -115,7 +115,7 @@ describe("CONFIG", function()
   end)
 
   it("moves the borders between the encodings that OBJECT tells of", function()
-    real, node = redis.server():client(), lunode.kv():client()
+    real, node = redis.reference():client(), lunode.kv():client()
     for _, client in ipairs { real, node } do
       for _, words in ipairs {
         { "HSET", "h", "a", "1", "b", "2" }, { "SADD", "s", "1", "2" }, { "ZADD", "z", "1", "a", "2", "bb" },

@@ -176,7 +176,7 @@ end
 
 describe("what is compared with redis-server", function()
   it("is every command that we have, with every word that it may have, but for what cannot be", function()
-    local server, seen = redis.server { "--hz", "500" }, {} -- hz: it looks at timeouts
+    local server, seen = redis.reference { "--hz", "500" }, {} -- hz: it looks at timeouts
     local uses, seed = all_uses(server:client()), 0
     for _, list in ipairs(EXCHANGES) do
       for _, exchange in ipairs(list) do

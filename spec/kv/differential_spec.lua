@@ -24,7 +24,7 @@ local SEED = tonumber(os.getenv("LUNODE_SEED")) or FULL and loop.random(1, 1 << 
 
 -- So often it looks whether a timeout is over, a second.
 local function redis_server()
-  return redis.server { "--hz", "500" }
+  return redis.reference { "--hz", "500" }
 end
 
 -- Every command that the generator must have reached, with a reply that is no error.

@@ -71,7 +71,7 @@ end
 
 describe("keyspace events", function()
   it("are those of redis-server, in its order, for every command", function()
-    local theirs, ours = redis.server(), lunode.kv()
+    local theirs, ours = redis.reference(), lunode.kv()
     local failures, count, told, any = {}, 0, {}, 0
     for seed = SEED, SEED + MOST_ROUNDS do
       if seed > SEED + (FULL and 200 or 20) and count > 1000 and any > 300 then
@@ -128,7 +128,7 @@ end
 
 describe("channels", function()
   it("carry to each subscriber what redis-server's would", function()
-    local sides = { redis.server(), lunode.kv() }
+    local sides = { redis.reference(), lunode.kv() }
     local g = prng.new(SEED)
     local clients, publishers = {}, {}
     for i, side in ipairs(sides) do
@@ -185,7 +185,7 @@ end
 
 describe("transactions", function()
   it("answer as redis-server's do, whatever two clients send", function()
-    local sides = { redis.server(), lunode.kv() }
+    local sides = { redis.reference(), lunode.kv() }
     local g = prng.new(SEED)
     local executed, aborted, broken, rounds = 0, 0, 0, 0
     while rounds < (FULL and 120 or 40) or executed <= 20 or aborted <= 5 or broken <= 20 do

@@ -15,7 +15,7 @@ describe("written exchanges about the server", function()
   for _, exchange in ipairs(require "spec.support.commands_written") do
     it(NAME .. exchange[1], function()
       local node = lunode.kv()
-      assert_same(redis.server(), node, exchange)
+      assert_same(redis.reference(), node, exchange)
       assert.equal(0, node:stop(), node.process:stderr())
     end)
   end
@@ -26,7 +26,7 @@ for _, subject in ipairs(exchanges.SUBJECTS) do
     local real, node
 
     setup(function()
-      real, node = redis.server(), lunode.kv()
+      real, node = redis.reference(), lunode.kv()
     end)
 
     teardown(function()

@@ -83,7 +83,7 @@ for _, protocol in ipairs { 2, 3 } do
     local clients, failures
 
     before_each(function()
-      clients, failures = { redis.server({ "--databases", "1" }):client(), lunode.kv():client() }, {}
+      clients, failures = { redis.reference({ "--databases", "1" }):client(), lunode.kv():client() }, {}
       for _, client in ipairs(clients) do
         client:call("HELLO", tostring(protocol))
         client:call("FUNCTION", "FLUSH")

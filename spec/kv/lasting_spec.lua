@@ -196,7 +196,7 @@ describe("a node whose script does not end", function()
 
   it("tells what redis-server tells", function()
     local text = "while true do redis.call('get', KEYS[1]) end"
-    assert.same(told(redis.server {}, text), told(lunode.kv {}, text))
+    assert.same(told(redis.reference {}, text), told(lunode.kv {}, text))
   end)
 
   it("undoes what it has written, which redis-server cannot", function()

@@ -49,7 +49,7 @@ describe("redis-benchmark", function()
       assert.is_true(rate == "inf" or tonumber(rate) > 0, name)
       seen = seen + 1
     end
-    assert.equal(20, seen, out)
+    assert.equal(out:find '\n"XADD"' and 21 or 20, seen, out) -- newer versions also test XADD
     assert.is_nil(out:find("ERR", 1, true), out)
   end)
 

@@ -7,7 +7,7 @@ local redis = require "spec.support.redis"
 describe("small collections", function()
   it("are in the order in which redis-server has them", function()
     local chance = prng.new(11)
-    local ours, theirs = lunode.kv():client(), redis.server():client()
+    local ours, theirs = lunode.kv():client(), redis.reference():client()
     local function both(...)
       local words = { ... }
       for i, word in ipairs(words) do

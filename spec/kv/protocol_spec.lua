@@ -85,7 +85,7 @@ end
 describe("malformed input", function()
   local real, node, bystander
   setup(function()
-    real = redis.server()
+    real = redis.reference()
     node = lunode.kv()
     bystander = node:client()
   end)
@@ -179,7 +179,7 @@ end)
 describe("unusual input", function()
   local real, node
   setup(function()
-    real, node = redis.server(), lunode.kv()
+    real, node = redis.reference(), lunode.kv()
   end)
 
   it("is taken as redis-server takes it", function()
@@ -249,7 +249,7 @@ end)
 describe("before it has authenticated, a client", function()
   local real, node
   setup(function()
-    real, node = redis.server(), lunode.kv { password = "secret" }
+    real, node = redis.reference(), lunode.kv { password = "secret" }
     real:client():call("CONFIG", "SET", "requirepass", "secret")
     for _, server in ipairs { real, node } do
       function server.client(self) -- node's own would authenticate
@@ -477,7 +477,7 @@ end)
 
 describe("the comparison of both servers", function()
   it("would tell of a server that ended", function()
-    local a, b = redis.server(), redis.server()
+    local a, b = redis.reference(), redis.reference()
     local d = differ.new(a, b)
     b.process:kill("KILL")
     b.process:wait(20)

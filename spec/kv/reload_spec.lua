@@ -53,7 +53,7 @@ describe("a node with a certificate", function()
     tmp.write(key, output("openssl", "pkey", "-in", good, "-aes256", "-passout", "pass:example"))
     assert_refused "encrypted"
     tmp.write(key, tmp.read(good))
-    tmp.write(cert, output("openssl", "x509", "-in", good, "-signkey", good, "-days", "-1"))
+    tmp.write(cert, output("openssl", "x509", "-in", good, "-signkey", good, "-days", "0"))
     assert_refused "expired at"
     os.remove(key)
     output("mkfifo", key)

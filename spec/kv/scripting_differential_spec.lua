@@ -152,7 +152,7 @@ end
 
 -- Two clients, of redis-server and of the node.
 local function connect(protocol)
-  local clients = { redis.server({ "--databases", "1" }):client(), lunode.kv():client() }
+  local clients = { redis.reference({ "--databases", "1" }):client(), lunode.kv():client() }
   for _, client in ipairs(clients) do
     client:call("HELLO", tostring(protocol))
   end

@@ -161,7 +161,7 @@ describe("CLIENT TRACKING", function()
   local theirs, ours
 
   lazy_setup(function()
-    theirs, ours = redis.server(), lunode.kv()
+    theirs, ours = redis.reference(), lunode.kv()
   end)
 
   for name, story in pairs(STORIES) do

@@ -27,6 +27,8 @@ local wait = require "lunode.test.wait"
 
 local M = {}
 
+local UNPACKED = "build/redis-7.0/redis-server"
+
 ---@class spec.redis.client
 ---@field conn lunode.conn
 ---@field closed boolean
@@ -252,6 +254,21 @@ function M.server(options, program)
     return M.connect(server.host, port)
   end
   return server
+end
+
+local reference_program
+
+---Starts a server of Redis 7.0, whose replies lunode's are compared with. `./dev test` unpacks one into build/ if the
+---system has another version.
+---@param options? string[]
+function M.reference(options)
+  if not reference_program then
+    local program = tmp.read(UNPACKED, 1, 1) and UNPACKED or "redis-server"
+    local _, version = process.run { program, "--version" }
+    assert(version:find " v=7%.0%.", "this spec needs Redis 7.0, which ./dev test installs, but found " .. version)
+    reference_program = program
+  end
+  return M.server(options, reference_program)
 end
 
 ---The servers that LUNODE_REDIS_SERVERS names: paths of other versions of Redis or Valkey, separated by colons.
