@@ -201,7 +201,8 @@ function conn:sock() end
 
 ---Returns the credentials of the process at the other end of a Unix socket (SO_PEERCRED).
 ---@return integer? pid  0 if the peer is in a PID namespace that this process cannot see
----@return integer|string uid, integer|lunode.code gid  or the error: "EOPNOTSUPP" over TCP, "ENOTCONN"
+---@return integer|string uid, integer|lunode.code gid  after an error, the results are nil, a message and "EOPNOTSUPP"
+---  (over TCP) or "ENOTCONN"
 function conn:credentials() end
 
 ---Returns `queued` (output not yet sent), `kept` (input not yet consumed by a message) and `fd` (-1 if there is none).

@@ -413,11 +413,15 @@ function M.text()
   return table.concat(parts)
 end
 
+---@class lunode.metrics.listen_options
+---@field ready? fun(): boolean, string?  returns false and a reason if the node is not ready
+---@field routes? table<string, lunode.http.handler>  routes to add or override
+---@field view? table  a lunode.page.view: the data that the status page shows in addition to the metrics
+---@field tls? lunode.tls_options  serve https
+
 ---Serves `/metrics`, `/healthz` (liveness), `/readyz` (readiness), and a status page at `/`.
 ---@param address string  "HOST:PORT"
----@param options? { ready: (fun(): boolean, string?)?, routes: table<string, lunode.http.handler>?, view: table?,
----  tls: lunode.tls_options? }  ready: false, and why, where it cannot; routes: others beside these, or in their place;
----  view: what the page shows beside the metrics, a lunode.page.view; tls: serve https
+---@param options? lunode.metrics.listen_options
 ---@return lunode.http.server? server
 ---@return string? err, lunode.code? code
 function M.listen(address, options)

@@ -52,6 +52,7 @@ local FINAL = {
 
 ---A client of a service. Each operation is a method, as in `jobs:enqueue("mail", "hello")`. It returns the operation's
 ---result, or nil and an error whose `definite` field is true if the operation certainly had no effect.
+---`client:watch(prefix, options)` takes lunode.service.watch_options and returns a lunode.service.watch.
 ---@class lunode.service.client
 local methods = {}
 M.METHODS = methods

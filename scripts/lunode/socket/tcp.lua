@@ -258,8 +258,8 @@ local function check_pattern(pattern)
     or error("bad argument #1 to 'receive' (invalid receive pattern)", 3)
 end
 
----Receives a line without its CR and LF characters ("*l", the default), everything until the peer closes ("*a"), or a
----number of bytes. A result longer than `max_receive` is an error and closes the connection.
+---Receives a line without its CR and LF characters (`"*l"`, the default), everything until the peer closes (`"*a"`), or
+---a number of bytes. A result longer than `max_receive` is an error and closes the connection.
 ---@param pattern? "*l"|"*a"|integer
 ---@param prefix? string  starts the result and counts toward the number of bytes
 ---@return string? data
