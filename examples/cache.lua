@@ -1,4 +1,4 @@
--- A sharded cache: run several of it, alone or as clusters, and let service.shards choose by the key:
+-- A sharded cache: run several instances, standalone or as clusters, and let service.shards choose one by the key:
 --
 --   lunode run examples/cache.lua --data a --listen 127.0.0.1:7001
 --   lunode run examples/cache.lua --data b --listen 127.0.0.1:7002
@@ -6,14 +6,14 @@
 --   local cache = service.shards { a = { "127.0.0.1:7001" }, b = { "127.0.0.1:7002" } }
 --   cache:set("user:1", { name = "Ada" }, 60)
 --
--- It has SLOTS entries at most: a key's hash says in which one it lies, and who was there before makes room.
+-- It holds at most SLOTS entries. A key's hash selects its slot, and the previous entry in that slot is evicted.
 local hash = require "lunode.hash"
 local service = require "lunode.service"
 
 local SLOTS, SECONDS = 100000, 3600
 
 local function slot(key)
-  if type(key) ~= "string" then error { code = "EINVAL", message = "the key must be a text" } end
+  if type(key) ~= "string" then error { code = "EINVAL", message = "the key must be a string" } end
   return ("%x"):format((hash.of(0, key) & math.maxinteger) % SLOTS)
 end
 

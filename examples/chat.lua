@@ -1,9 +1,9 @@
--- A chat: the first line that a client sends is its name, every other one goes to everybody else.
+-- A chat server. A client's first line is its name; every later line is sent to all other clients.
 --
---   lunode run examples/chat.lua 127.0.0.1:7000          then, as often as you like:  nc 127.0.0.1 7000
+--   lunode run examples/chat.lua 127.0.0.1:7000          then, for each client:  nc 127.0.0.1 7000
 --
--- Nobody can make it wait, and nobody can make it grow: a client that does not read misses messages, and is told how
--- many once it reads again; a client that sends a line without end is sent away.
+-- No client can block the server or make it use unbounded memory. A client that does not read misses messages, and gets
+-- their count when it reads again. A client that sends too long a line is disconnected.
 local tcp_server = require "lunode.tcp_server"
 
 local MAX_LINE = 1000 -- bytes
@@ -14,9 +14,9 @@ local members = {} -- in the order of joining: { conn, name (nil until it has on
 
 -- ---------------------------------------------------------------- talking
 
--- Here lies the whole secret of slow readers. `write` never waits: it queues. Once the queue is above its high
--- watermark it says false, and from then on we do not write to this member, until on_writable tells that the
--- queue has drained. What others say meanwhile is counted, not kept.
+-- Backpressure: `write` never blocks, it queues. Once the queue is above its high watermark, it returns false. We then
+-- stop writing to this member until on_writable reports that the queue has drained. Messages in between are counted
+-- and dropped.
 local function tell(member, text)
   if member.full then
     member.missed = member.missed + 1
@@ -62,7 +62,7 @@ local function join(member, name)
 end
 
 local function take_line(member, line)
-  line = line:gsub("%c", "") -- also the \r of telnet, and what would paint on the others' terminals
+  line = line:gsub("%c", "") -- also the \r of telnet, and terminal escape sequences
   if #line > MAX_LINE then
     send_away(member, "that line was too long")
   elseif not member.name then
@@ -110,8 +110,8 @@ if not host then
 end
 
 local server, err = tcp_server.listen(host, tonumber(port), {
-  max_connections = MAX_MEMBERS, -- more wait until somebody leaves
-  high = 64 * 1024, -- the most that we keep for one slow reader, give or take a line
+  max_connections = MAX_MEMBERS, -- further clients wait until one leaves
+  high = 64 * 1024, -- the queue limit for a slow reader, exceeded by at most one line
   low = 16 * 1024,
 
   on_connect = function(conn)
@@ -133,7 +133,7 @@ local server, err = tcp_server.listen(host, tonumber(port), {
     end
   end,
 
-  on_close = function(conn) -- however it came about, and always: the one place to clean up
+  on_close = function(conn) -- always called, whatever closed the connection, so clean up here
     leave(conn.data)
   end,
 })

@@ -1,4 +1,4 @@
--- A key-value node with commands of its own beside Redis's:
+-- A key-value node with custom commands in addition to Redis's:
 --
 --   lunode run examples/custom_command.lua 127.0.0.1:7000 [DATA_DIRECTORY]
 --   redis-cli -p 7000 hits front-page          (integer) 1
@@ -6,7 +6,7 @@
 local kv = require "lunode.kv"
 local loop = require "lunode.loop"
 
--- HITS page: counts a visit, and forgets the page after a day without one.
+-- HITS page: counts a visit, and expires the counter after a day without visits.
 kv.command("HITS", {
   arity = 2, -- the name and one argument
   flags = { "write", "fast" },
@@ -19,7 +19,7 @@ kv.command("HITS", {
   end,
 })
 
--- CAS key old new: sets the key to new if it is old. Nothing comes between: commands run one after the other.
+-- CAS key old new: sets the key to new if its value is old. It is atomic, because commands run one at a time.
 kv.command("CAS", {
   arity = 4,
   flags = { "write", "fast" },
@@ -50,6 +50,6 @@ local signals = { loop.signal("TERM", close), loop.signal("INT", close) }
 loop.run()
 signals[1]:close()
 signals[2]:close()
-if node.failed then -- a disk that is full, say; the log has told why
+if node.failed then -- for example, a full disk; the log has the cause
   os.exit(1)
 end

@@ -1,5 +1,5 @@
--- Service discovery: what registers is found under its name, until its seconds are over; so it registers again and
--- again, three times in them, and one that is lost on the way does no harm.
+-- Service discovery: a server registers its address under a name, with a TTL. It should renew the registration three
+-- times per TTL, so that one lost renewal does no harm.
 --
 --   lunode run examples/discovery.lua --data discovery
 local service = require "lunode.service"
@@ -8,7 +8,7 @@ local SECONDS = 10
 
 local function check(value, what)
   return type(value) == "string" and value ~= "" and not value:find "/" and value
-    or error { code = "EINVAL", message = what .. " must be a text without a slash" }
+    or error { code = "EINVAL", message = what .. " must be a string without a slash" }
 end
 
 local function row(name, address)

@@ -12,7 +12,7 @@ end
 local conn = tcp_client.connect(host, tonumber(port), {
   connect_timeout = 5,
 
-  -- Every outcome comes here, once: connected, refused, timed out, …
+  -- Called once with the outcome: connected, refused, timed out, …
   on_connect = function(_, err)
     if err then
       io.stderr:write(("cannot connect to %s: %s\n"):format(arg[1], err))
@@ -22,7 +22,7 @@ local conn = tcp_client.connect(host, tonumber(port), {
 
   on_read = function(_, data) io.write(data) end,
 
-  -- The server has sent all of its echo. (There is no on_end: then the connection closes by itself after that.)
+  -- The server has sent all of its echo. (Without on_end, the connection then closes automatically.)
   on_close = function(_, err)
     if err then
       io.stderr:write(("lost the connection to %s: %s\n"):format(arg[1], err))
@@ -31,9 +31,9 @@ local conn = tcp_client.connect(host, tonumber(port), {
   end,
 })
 
--- No need to wait: what is written while connecting follows once there is a connection.
+-- No need to wait: data written while connecting is sent once the connection is established.
 for i = 2, #arg do
   conn:write(arg[i] .. "\n")
 end
 conn:shutdown() -- no more lines from us; what comes back still arrives
--- The script ends here. The loop goes on until nothing is active any more, which is when the connection has closed.
+-- The script ends here. The event loop runs until nothing is active, that is, until the connection has closed.

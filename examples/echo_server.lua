@@ -1,4 +1,4 @@
--- An echo server: whatever a connection sends, it gets back.
+-- An echo server: sends every byte that it receives back to the client.
 --
 --   lunode run examples/echo_server.lua 127.0.0.1:7000
 local tcp_server = require "lunode.tcp_server"
@@ -23,4 +23,4 @@ if not server then
 end
 
 print(("listening on %s:%d"):format(server:sock()))
-io.stdout:flush() -- whoever started us may wait for this line through a pipe
+io.stdout:flush() -- the parent process may be waiting for this line on a pipe

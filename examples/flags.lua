@@ -10,7 +10,7 @@ local service = require "lunode.service"
 
 local function row_of(name)
   if type(name) ~= "string" or not name:find "^[%w_.-]+$" then
-    error { code = "EINVAL", message = "the name of a flag consists of letters, digits, _, . and -" }
+    error { code = "EINVAL", message = "the name of a flag must consist of letters, digits, _, . and -" }
   end
   return "flag/" .. name
 end

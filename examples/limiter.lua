@@ -1,10 +1,10 @@
--- A rate limiter for many servers: each caller has a bucket of tokens, which is filled at its rate (a token bucket). A
--- full bucket needs no row.
+-- A rate limiter for many servers: each caller has a token bucket, which is refilled at the caller's rate. A full
+-- bucket needs no row.
 --
 --   lunode run examples/limiter.lua --data limits
 local service = require "lunode.service"
 
-local RATE, BURST = 10, 20 -- tokens a second; the most that a bucket has
+local RATE, BURST = 10, 20 -- tokens per second; the capacity of a bucket
 
 local function positive(value, default, what)
   local number = value == nil and default or tonumber(value)
@@ -15,12 +15,12 @@ end
 return service.define {
   name = "limits",
   write = {
-    -- Takes tokens, if there are so many; else says in how many seconds there will be.
+    -- Takes tokens if enough are available; otherwise returns the seconds until they will be.
     take = function(ctx, caller, count, rate, burst)
       count, rate = positive(count, 1, "the count"), positive(rate, RATE, "the rate")
       burst = positive(burst, BURST, "the burst")
       if count > burst then
-        error { code = "EINVAL", message = ("a bucket has %g tokens at most"):format(burst) }
+        error { code = "EINVAL", message = ("a bucket holds at most %g tokens"):format(burst) }
       end
       local bucket = ctx.store:get(caller) or { tokens = burst, at = ctx.now }
       local tokens = math.min(burst, bucket.tokens + (ctx.now - bucket.at) * rate)

@@ -1,18 +1,18 @@
--- Locks with fencing tokens. A lock ends when its seconds are over, also if its owner does not know that yet. So each
--- owner gets a higher token than all before, and shows it to what the lock protects, which refuses lower ones.
+-- Locks with fencing tokens. A lock expires after its TTL, even if its owner has not noticed. Each owner therefore gets
+-- a higher token than all earlier owners, and presents it to the protected resource, which rejects lower tokens.
 --
 --   lunode run examples/locks.lua --data locks
 --
--- Rows: token → the last one given; lock/NAME → { owner, token }
+-- Rows: token → the last token issued; lock/NAME → { owner, token }
 local service = require "lunode.service"
 
 local SECONDS = 30
 
 local function row(name)
-  return type(name) == "string" and "lock/" .. name or error { code = "EINVAL", message = "the name must be a text" }
+  return type(name) == "string" and "lock/" .. name or error { code = "EINVAL", message = "the name must be a string" }
 end
 
--- The lock, if this is the token of who has it now.
+-- Returns the lock if the token belongs to its current owner.
 local function held(ctx, name, token)
   local lock = ctx.store:get(row(name))
   return lock and lock.token == tonumber(token) and lock
@@ -22,7 +22,7 @@ end
 return service.define {
   name = "locks",
   write = {
-    -- The token; nothing: somebody else has the lock.
+    -- Returns the token, or nil if another owner holds the lock.
     acquire = function(ctx, name, owner, seconds)
       if ctx.store:get(row(name)) then return nil end
       local token = (ctx.store:get "token" or 0) + 1

@@ -26,7 +26,7 @@ return service.define {
       if not amount or amount <= 0 then
         error { code = "EINVAL", message = "the amount must be a positive number of cents" }
       elseif ctx.store:get("order/" .. name) then
-        error { code = "EEXIST", message = "this order exists already" }
+        error { code = "EEXIST", message = "this order already exists" }
       end
       reopen(ctx, name, { amount = amount, deadline = ctx.now + (tonumber(seconds) or TIMEOUT) })
       return "open"

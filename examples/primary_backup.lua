@@ -1,13 +1,13 @@
 -- One value on two nodes: the primary has each operation confirmed by the backup, which takes over when the primary
--- falls silent. What a network can do to that, and what the witness is for, docs/testing.md tells.
+-- stops responding. docs/testing.md shows how a network partition breaks this, and how the witness prevents it.
 --
 --   lunode run examples/primary_backup.lua witness HOST:PORT
 --   lunode run examples/primary_backup.lua backup HOST:PORT PRIMARYS_HOST:PORT [WITNESS_HOST:PORT]
 --   lunode run examples/primary_backup.lua primary HOST:PORT BACKUPS_HOST:PORT [WITNESS_HOST:PORT]
 --
--- The primary comes last: it would take a backup that is not there yet for dead.
--- Clients call `write` with a value and `read` over RPC; ENOTPRIMARY: ask the other node. The value is kept in memory,
--- so a node that has died must not be started again beside one that lives.
+-- Start the primary last, because it treats a backup that is not running yet as dead.
+-- Clients call `write` with a value and `read` over RPC; after ENOTPRIMARY they try the other node. The value is kept
+-- in memory, so a node that has died must not be restarted while the other one is running.
 local loop = require "lunode.loop"
 local rpc = require "lunode.rpc"
 local task = require "lunode.task"
@@ -23,17 +23,17 @@ end
 local other = arg[3] and rpc.peer(arg[3])
 local witness = arg[4] and rpc.peer(arg[4])
 
-local value, version = "", 0 -- what is known to be on both nodes, or on the one that is left
+local value, version = "", 0 -- the state that both nodes have, or the surviving one
 local issued = 0 -- the last version that we have given to a write
-local alone = false -- for good: the other one no longer counts
-local heard = math.huge -- when the primary last gave a sign of life; not yet
-local owner -- whom the witness lets go on alone
+local alone = false -- once true, the other node is ignored permanently
+local heard = math.huge -- time of the primary's last heartbeat; none yet
+local owner -- the node that the witness has allowed to continue alone
 
 local function fail(code)
   error { code = code, message = ("%s is %s"):format(address, role) }
 end
 
--- The two have lost each other: is it us who goes on? nil: that could not be found out.
+-- Returns whether this node may continue after losing contact with the other one, or nil if that is unknown.
 local function may_go_alone()
   if witness then
     return (witness:call("claim", { address }, { timeout = PATIENCE }))
@@ -47,7 +47,7 @@ local function keep(new_version, new_value)
   end
 end
 
--- The backup takes it, and still lets us be the primary; or there is no backup any more. Raises where it is neither.
+-- Replicates the value to the backup. Raises if that fails, unless this node may continue alone.
 local function confirm(new_version, new_value)
   if alone then
     return
@@ -99,7 +99,7 @@ local methods = {
 
 task.spawn(function()
   while role == "primary" and not alone do
-    pcall(confirm, version, value) -- a sign of life
+    pcall(confirm, version, value) -- a heartbeat
     task.sleep(SILENCE / 4)
   end
   while role == "backup" do

@@ -1,4 +1,4 @@
--- A TCP proxy: connections to LISTEN go on to TARGET, bytes both ways, none held back and none piled up.
+-- A TCP proxy: forwards connections from LISTEN to TARGET, with backpressure in both directions.
 --
 --   lunode run examples/proxy.lua 127.0.0.1:7000 127.0.0.1:6380
 local tcp_client, tcp_server = require "lunode.tcp_client", require "lunode.tcp_server"
@@ -17,14 +17,14 @@ local both = {
     if conn.data:write(data) == false then conn:pause() end -- until the other side has taken it
   end,
   on_writable = function(conn) conn.data:resume() end,
-  on_end = function(conn) conn.data:shutdown() end, -- half-close is passed on; answers still flow
+  on_end = function(conn) conn.data:shutdown() end, -- forward the half-close; replies still flow
   on_close = function(conn, err)
     if err then conn.data:abort() else conn.data:close() end
   end,
 }
 
 local front = { on_connect = function(conn)
-  conn.data = tcp_client.connect(target_host, target_port, both) -- what is read meanwhile waits in its queue
+  conn.data = tcp_client.connect(target_host, target_port, both) -- writes are queued until it connects
   conn.data.data = conn
 end }
 for name, callback in pairs(both) do front[name] = callback end

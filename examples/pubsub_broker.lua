@@ -1,18 +1,18 @@
 -- A publish/subscribe broker. Clients send lines, and get lines:
 --
---   SUB topic        OK; from now on, what is published there. "news.*" is every topic that begins with "news."
---   UNSUB topic      OK; as it was subscribed
---   PUB topic text   OK n: it went to n subscriptions, as  MSG topic text
+--   SUB topic        OK, then the topic's messages. "news.*" matches every topic that begins with "news."
+--   UNSUB topic      OK; the topic must be written as in SUB
+--   PUB topic text   OK n: delivered to n subscriptions as  MSG topic text
 --
---   lunode run examples/pubsub_broker.lua 127.0.0.1:7000        then, as often as you like:  nc 127.0.0.1 7000
+--   lunode run examples/pubsub_broker.lua 127.0.0.1:7000        then, for each client:  nc 127.0.0.1 7000
 --
--- Nobody waits for a subscriber that does not read: it misses messages, and is told how many once it reads again.
+-- A slow subscriber blocks nobody: it misses messages, and gets their count when it reads again.
 local tcp_server = require "lunode.tcp_server"
 
 local MAX_TOPIC = 200 -- bytes
-local MAX_SUBSCRIPTIONS = 100 -- of one client
+local MAX_SUBSCRIPTIONS = 100 -- per client
 
-local topics = {} -- what was subscribed → its subscribers: a list, and `at`, where each one stands in it
+local topics = {} -- topic or pattern → the list of its subscribers; `at` maps each one to its index
 
 local function subscribe(client, topic)
   local list = topics[topic] or { at = {} }
@@ -26,14 +26,14 @@ end
 local function unsubscribe(client, topic)
   local list = topics[topic]
   local last, place = list[#list], list.at[client]
-  list[place], list.at[last] = last, place -- the last one takes the free place
+  list[place], list.at[last] = last, place -- move the last subscriber into the gap
   list[#list], list.at[client] = nil, nil
   topics[topic] = #list > 0 and list or nil
   client.count = client.count - 1
   client.topics[topic] = nil
 end
 
--- Once `write` says false, we write no more messages to this client until on_writable: they are counted, not kept.
+-- After `write` returns false, messages for this client are counted and dropped until on_writable.
 local function deliver(client, message)
   if client.full then
     client.missed = client.missed + 1
@@ -91,7 +91,7 @@ local server = assert(tcp_server.listen(host, tonumber(port), {
     if missed > 0 then deliver(client, ("MISSED %d\n"):format(missed)) end
   end,
   on_close = function(conn)
-    for topic in pairs(conn.data.topics) do unsubscribe(conn.data, topic) end -- in any order: nobody can tell
+    for topic in pairs(conn.data.topics) do unsubscribe(conn.data, topic) end -- the order does not matter
   end,
 }))
 print(("listening on %s:%d"):format(server:sock()))

@@ -1,9 +1,9 @@
--- Counters on three nodes, right as long as two of them live: a state machine of one's own, replicated by Raft.
+-- Counters on three nodes, available while two of them are running: a custom state machine, replicated by Raft.
 --
 --   lunode run examples/replicated_counter.lua ID DIR HOST:PORT n1=HOST:PORT n2=HOST:PORT n3=HOST:PORT
 --
 -- The first address is for clients, who call `add` with a name and a number, or `get` with a name, over RPC; the
--- others are the members' own. Any member answers `get`; `add` is for the leader: others fail with ENOTLEADER.
+-- others are the members' Raft addresses. Any member answers `get`; on a follower, `add` fails with ENOTLEADER.
 local driver = require "lunode.raft.driver"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
@@ -26,7 +26,7 @@ local node = assert(driver.open {
   id = id, cluster = "counters", dir = dir, listen = members[id], members = members,
   machine = {
     apply = function(entry)
-      local add = msgpack.decode(entry.payload) -- what is not valid was refused before: this must not raise
+      local add = msgpack.decode(entry.payload) -- validated before it was proposed, so this cannot raise
       counters[add.name] = (counters[add.name] or 0) + add.n
       return counters[add.name]
     end,
@@ -40,7 +40,7 @@ local node = assert(driver.open {
   on_failure = function(err) logger.error("%s", err) os.exit(1) end,
 })
 
--- To the caller with an error as it is: it says whether the addition may have been done.
+-- Errors reach the caller unchanged, because they say whether the addition may have been applied.
 local function result_of(result, err) return err and error(err) or result end
 
 local server = assert(rpc.serve(address, {

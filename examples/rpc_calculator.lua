@@ -1,4 +1,4 @@
--- A calculator, and those who ask it. Anything that speaks MessagePack-RPC may ask, Neovim for one.
+-- A calculator server and its client. Any MessagePack-RPC client, such as Neovim, can call the server.
 --
 --   lunode run examples/rpc_calculator.lua serve 127.0.0.1:7000
 --   lunode run examples/rpc_calculator.lua call 127.0.0.1:7000 add 1 2
@@ -7,19 +7,19 @@ local task = require "lunode.task"
 
 local verb, address, method = arg[1], arg[2], arg[3]
 
--- A method gets a context and the arguments; what it returns is the result. It runs in a task, so it may wait.
+-- A method gets a context and the arguments; its return value is the result. It runs in a task, so it may wait.
 local methods = {
   add = function(_, a, b) return a + b end,
   sub = function(_, a, b) return a - b end,
   mul = function(_, a, b) return a * b end,
 
-  -- An error with a code is for the caller; any other one is a bug of ours, and our log gets its traceback.
+  -- An error with a code is returned to the caller. Any other error is a bug, and its traceback is logged.
   div = function(_, a, b)
     if b == 0 then error { code = "EDOM", message = "cannot divide by zero" } end
     return a / b
   end,
 
-  -- Numbers of which the caller need not know how many there are: they come as a stream.
+  -- The numbers arrive as a stream, so the caller need not know their count in advance.
   sum = function(ctx)
     local sum = 0
     for chunk in ctx:chunks() do sum = sum + tonumber(chunk) end
@@ -49,7 +49,7 @@ local function call()
     result, err = peer:call(method, numbers, { timeout = 2 })
   end
   if err then
-    -- It tells whether it may have happened all the same: `definite` errors have not, and may be tried again.
+    -- A `definite` error means that the call was not executed, so it is safe to retry.
     io.stderr:write(("%s%s\n"):format(err.message, err.definite and "" or " (it may have been calculated)"))
     os.exit(1)
   end

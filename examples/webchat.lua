@@ -29,7 +29,7 @@ local function visit(node, socket, name)
   for text in socket:messages() do
     local message = json.decode(text)
     if type(message) ~= "table" or not is_text(message.id, 64) then break end
-    -- The page sends a message until it is acknowledged. The key has it stored once.
+    -- The page sends a message until it is acknowledged. The key deduplicates the retries.
     local _, err = node:call("say", { name, message.text }, { key = message.id })
     if err and err.code ~= "EINVAL" then break end
     socket:send { ack = message.id, refused = err and err.message }
