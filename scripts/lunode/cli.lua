@@ -60,7 +60,8 @@ local function usage_error(text)
 end
 
 local function unknown_verb(word)
-  return usage_error(("unknown subcommand %q%s"):format(word, suggest.hint(word, VERBS)))
+  local hint = word:find "%.lua$" and "; to run a script, use `lunode run FILE`" or suggest.hint(word, VERBS)
+  return usage_error(("unknown subcommand %q%s"):format(word, hint))
 end
 
 local function is_help(word)

@@ -61,6 +61,7 @@ describe("lunode on the command line", function()
     local code, out, err = lunode.run { "vk" }
     assert.same({ 2, "", 'lunode: unknown subcommand "vk"; did you mean kv?\n' }, { code, out, err })
     assert.equal(2, (lunode.run { "help", "versoin" }))
+    assert.matches("use `lunode run FILE`", select(3, lunode.run { "echo.lua" }))
     code, out, err = lunode.run { "qqqqqqqq" }
     assert.equal("", out)
     assert.equal(2, code)

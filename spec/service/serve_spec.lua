@@ -128,7 +128,7 @@ describe("lunode run", function()
     save "one"
     local node = start(dir)
     await("http://" .. address, "one")
-    wait.till(function() return node:stderr():find "runs from now on" end)
+    wait.till(function() return node:stderr():find "is now running" end)
     assert.matches("open the listener in `serve", node:stderr(), 1, true)
     save("broken", "error 'a mistake'")
     assert.equal(1, (process.run { lunode.bin, "reload", dir .. "/data" }))

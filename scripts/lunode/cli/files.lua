@@ -26,6 +26,7 @@ function M.greet(peer, path)
   if err then
     local what = err.code == "ENOENT"
       and "there is no console at %s; check that the node is running without --no-console"
+      or err.code == "ENOTDIR" and "there is no console at %s; give the node's data directory, not a file"
       or err.code == "ECONNREFUSED" and "nothing is listening at %s: the node that created the socket has exited"
       or "cannot query the node at %s: " .. err.message:gsub("%%", "%%%%")
     return nil, what:format(path)

@@ -174,7 +174,7 @@ exit codes:
 
 -- The node says what went wrong and what to do; which option does that is ours to say, by the reason kv.start gives.
 local REMEDIES = {
-  member = ": give its --id and --cluster-listen, or another --data",
+  member = ": give its --id and --cluster-listen, or another --data; for the data of a service, use `lunode run`",
   founders = " (--cluster-init)",
   data = "; or bootstrap a cluster from the data: --cluster-init with only %s, and --join on the other members",
   listen = " (--listen HOST:PORT)",

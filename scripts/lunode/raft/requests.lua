@@ -73,7 +73,7 @@ local function no_leader(code, reason, leader)
 end
 
 local function unknown(reason)
-  return errors.indefinite("EUNKNOWN", reason .. ": it may have been done, or may still be")
+  return errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
 end
 
 local function starting()

@@ -168,7 +168,10 @@ local function recognize(self, options, bytes)
   elseif known.version ~= VERSION then
     return nil, ("%s has version %s, but this lunode supports %d"):format(options.dir, known.version, VERSION),
       "EVERSION"
-  elseif known.cluster ~= options.cluster or known.id ~= options.id then
+  elseif known.cluster ~= options.cluster then
+    return nil, ("%s belongs to the cluster or service %s, not to %s; give another --data"):format(options.dir,
+      known.cluster, options.cluster), "EFOREIGN"
+  elseif known.id ~= options.id then
     return nil, ("%s belongs to %s of the cluster %s, not to %s of %s"):format(options.dir, known.id, known.cluster,
       options.id, options.cluster), "EFOREIGN"
   elseif #options.founders.ids > 0 and known.founders ~= options.founders:encode() then

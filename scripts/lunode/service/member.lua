@@ -235,7 +235,7 @@ end
 -- ---------------------------------------------------------------- opening
 
 local function lose_attempts(self, reason, concerns)
-  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been done, or may still be")
+  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
   self.forwarding:lose(err, concerns)
   self.legacy_calls:lose(err, concerns)
 end
@@ -277,7 +277,7 @@ end
 local function attach(self, store)
   if self.driver then
     self.writer:was_replaced()
-    self.legacy_calls:lose(errors.indefinite("EUNKNOWN", "a snapshot has replaced the log: it may have been done"),
+    self.legacy_calls:lose(errors.indefinite("EUNKNOWN", "a snapshot has replaced the log: it may have been executed"),
       function()
         return true
       end)

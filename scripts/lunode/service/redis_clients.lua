@@ -73,7 +73,7 @@ end
 local CODES = { EAUTH = "WRONGPASS", ENOAUTH = "NOAUTH", EPERM = "NOPERM" }
 
 local function error_reply(err)
-  local known = err.definite and "" or " (it may have been done)"
+  local known = err.definite and "" or " (it may have been executed)"
   if err.code == "EHANDLER" and err.message:find "attempt to .*string"
     or err.definite and err.message:find 'got .*the string "[%d.-]+"' then
     known = " (the Redis protocol passes arguments as strings; convert them with tonumber)"

@@ -29,7 +29,7 @@ local function take_over(rows, options)
     ok, err, code = followed.replay(rows, log)
   end
   if not err then
-    logger.info("%s bootstraps %s from the backup in %s", options.id, options.cluster, options.dir)
+    logger.info("bootstrapping %s from the backup in %s", options.cluster, options.dir)
     local restored = options.groups and require "lunode.groups.restored"
     local marks = restored and restored.marks(rows)
     ok, err, code = adopt.run {

@@ -229,7 +229,7 @@ function methods:was_switched(id, version, refusal)
   elseif self.machine.code_failure then
     logger.error("%s cannot be loaded on this member, which refuses calls: %s", what, self.machine.code_failure)
   else
-    logger.info("%s runs from now on", what)
+    logger.info("%s is now running", what)
   end
 end
 

@@ -136,7 +136,8 @@ local function requeue(self, first)
 end
 
 local function give_up(self, reason)
-  local flight, err = self.flight, errors.indefinite("EUNKNOWN", reason .. ": it may have been done, or may still be")
+  local flight = self.flight
+  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
   self.flight, self.lost_at = {}, nil
   for _, batch in ipairs(flight) do
     refuse(batch.jobs, err)
