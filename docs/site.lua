@@ -10,6 +10,7 @@ local FIRST = { "Conventions", "lunode.service", "lunode.tcp_server", "lunode.tc
 -- Modules that mainly serve lunode's own scripts get a section of their own, at the end.
 local LOW_LEVEL = [[ batch bits budget edit file_io geo gzip hll http_parser lcs limit mac nearby probe program ranks
   rdb_bytes runner score script slot sorted stream supervisor watchdog ]]
+local TUTORIAL = "guide/tutorial.md"
 local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
 
 ---@param text string
@@ -142,9 +143,9 @@ end
 for _, name in ipairs(names) do
   if name ~= "reference.md" then
     publish(name, name, sources[name])
-    if name:find "^guide/" or name == "testing.md" then
+    if name:find "^guide/" and name ~= TUTORIAL or name == "testing.md" then
       table.insert(sections["How-to guides"], name)
-    elseif not table.concat(CONCEPTS, " "):find(name, 1, true) then
+    elseif name ~= TUTORIAL and not table.concat(CONCEPTS, " "):find(name, 1, true) then
       table.insert(sections.Reference, name)
     end
   end
@@ -165,7 +166,7 @@ end)
 local config = {
   "site_name: lunode", "docs_dir: pages", "use_directory_urls: false",
   "theme: { name: readthedocs, highlightjs: false }", -- it would be loaded from another host
-  "nav:", "  - Tutorial: index.md",
+  "nav:", "  - Overview: index.md", "  - Tutorial: " .. TUTORIAL,
 }
 for _, title in ipairs { "How-to guides", "Concepts", "Reference", "Low-level modules" } do
   config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
