@@ -52,8 +52,7 @@ describe("docs/testing.md", function()
     dir = tmp.dir()
     local quoted = tmp.quote(dir)
     local root = (assert(io.popen("pwd -P")):read("l"))
-    assert(os.execute(("mkdir %s/build && ln -s %s %s/build/release && ln -s %s/examples %s/examples"):format(
-      quoted, tmp.quote(TREE), quoted, tmp.quote(root), quoted)))
+    assert(os.execute(("ln -s %s/examples %s/examples"):format(tmp.quote(root), quoted)))
     for _, block in ipairs(blocks) do
       local file = block.code:match("^%-%- ([%w_]+%.lua)\n")
       if file then
@@ -72,7 +71,9 @@ describe("docs/testing.md", function()
           code, out, err = lunode.run { "run", file, cwd = dir, seconds = 55 }
         else
           local words = { "sh", "-eu", "-c", block.code, cwd = dir, seconds = 55 }
-          words.env = { LUNODE_TEST_TIMES = dir .. "/times", LUNODE_FULL = false } -- as a reader runs it
+          words.env = { -- as a reader runs it
+            LUNODE_TEST_TIMES = dir .. "/times", LUNODE_FULL = false, PATH = TREE .. "/bin:" .. os.getenv "PATH",
+          }
           code, out, err = process.run(words)
         end
         assert_output(block, out .. err)
