@@ -98,7 +98,8 @@ local function check_options(opts, what)
   end
   local timeout, callback = opts.timeout, opts.callback
   if timeout ~= nil and not (type(timeout) == "number" and timeout >= 0 and timeout < math.huge) then
-    error(("%s: timeout must be finite, in seconds, and not negative, got %s"):format(what, tostring(timeout)), 3)
+    error(("%s: timeout must be finite, in seconds, and not negative, got %s"):format(what,
+      suggest.non_number(timeout)), 3)
   elseif callback ~= nil and type(callback) ~= "function" then
     error(("%s: callback must be a function, got a %s"):format(what, type(callback)), 3)
   end

@@ -16,6 +16,7 @@
 
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
+local suggest = require "lunode.options.suggest"
 
 local create, resume, yield, running = coroutine.create, coroutine.resume, coroutine.yield, coroutine.running
 local isyieldable = coroutine.isyieldable
@@ -551,7 +552,7 @@ end
 ---Raises at the caller's caller unless seconds is a number that is not negative.
 function M.check_seconds(seconds, what)
   if type(seconds) ~= "number" or seconds ~= seconds or seconds < 0 then
-    error(("%s: seconds must be a non-negative number, got %s"):format(what, tostring(seconds)), 3)
+    error(("%s: seconds must be a non-negative number, got %s"):format(what, suggest.non_number(seconds)), 3)
   end
 end
 

@@ -6,6 +6,7 @@
 
 local buffers = require "lunode.task.buffer"
 local scheduler = require "lunode.task.scheduler"
+local suggest = require "lunode.options.suggest"
 
 local M = {}
 
@@ -246,7 +247,7 @@ end
 
 local function check_count(count, least, what)
   if math.type(count) ~= "integer" or count < least then
-    error(("%s: expected a number of bytes, at least %d, got %s"):format(what, least, tostring(count)), 3)
+    error(("%s: expected a number of bytes, at least %d, got %s"):format(what, least, suggest.non_number(count)), 3)
   end
 end
 

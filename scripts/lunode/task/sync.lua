@@ -5,6 +5,7 @@
 
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
+local suggest = require "lunode.options.suggest"
 
 local TIMED_OUT = scheduler.TIMED_OUT
 local arm, park, wake, waiter = scheduler.arm, scheduler.park, scheduler.wake, scheduler.waiter
@@ -96,7 +97,8 @@ local semaphore_metatable = { __index = semaphore_methods, __name = "lunode.task
 ---@return lunode.task.semaphore
 function M.semaphore(permits)
   if math.type(permits) ~= "integer" or permits < 1 then
-    error(("task.semaphore: the number of permits must be a positive integer, got %s"):format(tostring(permits)), 2)
+    error(("task.semaphore: the number of permits must be a positive integer, got %s"):format(
+      suggest.non_number(permits)), 2)
   end
   return setmetatable({ free = permits, size = permits, first = false, last = false }, semaphore_metatable)
 end
@@ -171,7 +173,7 @@ local CLOSED = setmetatable({}, { __name = "closed" })
 function M.channel(capacity)
   capacity = capacity or 0
   if math.type(capacity) ~= "integer" or capacity < 0 then
-    error(("task.channel: capacity must be a non-negative integer, got %s"):format(tostring(capacity)), 2)
+    error(("task.channel: capacity must be a non-negative integer, got %s"):format(suggest.non_number(capacity)), 2)
   end
   return setmetatable({
     capacity = capacity,
