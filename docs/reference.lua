@@ -109,7 +109,7 @@ end
 -- What the main file takes over from the others: `M.command = command.command`, or `event = sync.event` in its table.
 local function exports(text)
   local found = {}
-  for name, file, member in text:gmatch("\n ? ?M?%.?([%w_]+) = ([%w_]+)%.([%w_]+),?%f[\n]") do
+  for name, file, member in text:gmatch("\n%s*M?%.?([%w_]+) = ([%w_]+)%.([%w_]+),?%f[\n]") do
     found[file .. "." .. member] = name
   end
   return found
