@@ -118,7 +118,7 @@ describe("metrics", function()
     local counter = metrics.counter "some_things"
     misuse("a counter can only increase", function() counter:add(-1) end)
     misuse("set is for a gauge", function() counter:set(1) end)
-    misuse("some_things_total is a counter already", function() metrics.gauge "some_things_total" end)
+    misuse("some_things_total is already a counter", function() metrics.gauge "some_things_total" end)
     misuse("letters, digits and _", function() metrics.counter "some things" end)
     misuse("le is reserved", function() metrics.histogram("some_seconds"):observe(1, { le = 1 }) end)
     assert.is_false(pcall(counter.add, counter, 1, { __name__ = "other" }))
