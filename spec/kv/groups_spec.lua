@@ -239,7 +239,7 @@ describe("clients that know no cluster, at any node,", function()
     for _, words in ipairs { { "DBSIZE" }, { "FLUSHALL" }, { "KEYS", "*" }, { "SCRIPT", "FLUSH" } } do
       local replies = clients[1]:pipeline { { "MULTI" }, words, { "EXEC" } }
       assert.matches("^CROSSSLOT " .. table.concat(words, " ", 1, words[1] == "SCRIPT" and 2 or 1)
-        .. " is about all groups", replies[2].err)
+        .. " applies to all groups", replies[2].err)
       assert.matches("^EXECABORT", replies[3].err)
     end
   end)

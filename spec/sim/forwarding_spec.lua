@@ -61,7 +61,7 @@ describe("a node that passes commands on", function()
         if cross_slot then
           assert.equal("ann", replies[5])
         else
-          assert.matches("^ERR CLIENT SETNAME is about the connection", replies[4].err)
+          assert.matches("^ERR CLIENT SETNAME applies to the connection", replies[4].err)
         end
       end)
   end
