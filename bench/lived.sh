@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154 # bench/run sources it, and has the variables
-# What bench/run kv shows first: a node that has lived. 100,000 small keys of each type are written; the node ends, which
-# flushes them, and starts anew; then commands meet random keys. Beside redis-server with its append-only file, synced
-# every second. Alone: bench/run kv --only lived,redis-lived
+# The first part of bench/run kv: a preloaded, restarted node. It gets 100,000 small keys of each type, restarts, which
+# flushes them, and then serves commands on random keys. The peer is redis-server with its append-only file, synced
+# every second. To run only this part: bench/run kv --only lived,redis-lived
 
 lived_keys=100000
 
@@ -55,7 +55,7 @@ compare_lived() { # of one repetition; each key is met several times
       case " $running " in *" $name "*) ;; *) continue ;; esac
       # shellcheck disable=SC2086 # words
       fields=$(measure_lived "$name" "$count" $command </dev/null) || lost "$name"
-      record "$title, a node that has lived" "$(echo "$name" | sed 's/^lived$/lunode/; s/^redis-lived$/redis-aof/')" \
+      record "$title, preloaded" "$(echo "$name" | sed 's/^lived$/lunode/; s/^redis-lived$/redis-aof/')" \
         "$count" "$fields"
     done
   done

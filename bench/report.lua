@@ -18,15 +18,15 @@ local benchmarks = {
     names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
   },
   rpc = {
-    title = "calls with a string of 64 B, which echo returns; Neovim's nvim_strwidth its width",
+    title = "echo calls with a string of 64 B; Neovim runs nvim_strwidth instead",
     names = { lunode = "lunode", tarantool = "Tarantool", neovim = "Neovim" },
   },
   cluster = {
-    title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is that of all three",
+    title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is the sum of all three",
     names = { lunode = "lunode", etcd = "etcd", single = "single node" },
   },
   groups = {
-    title = "groups of one node, 10 clients for each that know Redis Cluster, pipeline 16; CPU is that of all nodes",
+    title = "groups of one node, 10 cluster-aware clients for each, pipeline 16; CPU is the sum of all nodes",
     names = { lunode = "nine groups", three = "three groups", one = "one group", alone = "no groups" },
   },
   vocabulary = {
@@ -39,11 +39,11 @@ local benchmarks = {
     names = {
       lunode = "lunode", redis = "Redis, memory", ["redis-aof"] = "Redis, AOF", ["redis-always"] = "Redis, AOF",
     },
-    mean = { peer = "redis-aof", only = "a node that has lived" },
+    mean = { peer = "redis-aof", only = "preloaded" },
   },
 }
 
-local COLUMNS = { "", "server", "CPU us/op", "ours/its", "ops/s", "ours/its", "p50 us", "p99 us" }
+local COLUMNS = { "", "server", "CPU us/op", "lunode/this", "ops/s", "lunode/this", "p50 us", "p99 us" }
 local LEFT = { true, true }
 
 local function median(list)
@@ -141,7 +141,7 @@ local function print_means(mean)
     local sum = 0
     for _, log in ipairs(logs[kind]) do sum = sum + log end
     local ratio = math.exp(sum / #logs[kind])
-    print(("\n%s: the geometric mean of %d ratios of CPU is %.2f"):format(kind, #logs[kind], ratio))
+    print(("\n%s: the geometric mean of %d CPU ratios is %.2f"):format(kind, #logs[kind], ratio))
   end
 end
 
