@@ -587,7 +587,8 @@ local function is_gone(self, key, value)
   return false
 end
 
----The string at `key`; nil where there is none. Raises WRONGTYPE. Of a view, perhaps a view.
+---Returns the string at `key`, or nil if the key does not exist. Raises WRONGTYPE for other types. If `key` is a view,
+---the result may be one.
 ---@param key any  a string or a view
 ---@return string?
 function methods:get(key)
@@ -612,7 +613,7 @@ function methods:miss(key)
   end
 end
 
----Sets a string, whatever the key held before, and its expiry (none: it stays for good).
+---Sets a string, replacing a value of any type. Without `expiry`, the key does not expire.
 ---@param key any   a string or a view
 ---@param text any  a string or a view
 ---@param expiry? integer  milliseconds since the epoch
@@ -684,7 +685,7 @@ function methods:put_own(row, value)
   end
 end
 
----Deletes a key, whatever it holds.
+---Deletes a key of any type.
 ---@param key string
 ---@return boolean existed
 function methods:delete(key)
@@ -775,7 +776,7 @@ function methods:make_way(key)
   return existed
 end
 
----Whether there is such a key, whatever it holds: a lookup that counts.
+---Returns whether a key of any type exists. The lookup counts as a keyspace hit or miss.
 ---@param key any  a string or a view
 ---@return boolean
 function methods:exists(key)

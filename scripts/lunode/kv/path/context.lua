@@ -12,16 +12,16 @@ local ERROR, STATUS = ("-+"):byte(1, 2) -- how such replies begin
 ---@class lunode.kv.ctx
 ---@field node lunode.kv.node
 ---@field db lunode.kv.db
----@field session lunode.kv.session?  whose command it is; nil for a command that writes and comes from the log
----@field now integer   milliseconds since the epoch: for a command that writes, its entry's time
----@field notifies table<string, boolean>|false  the classes of keyspace events that are told; false: none
+---@field session lunode.kv.session?  the client's session; nil for a write command that comes from the log
+---@field now integer  milliseconds since the epoch; for a write command, the time of its log entry
+---@field notifies table<string, boolean>|false  the enabled classes of keyspace events; false if there are none
 ---@field word string?  a subcommand's name as it was sent, while it runs
----@field in_transaction boolean  EXEC runs it
----@field keeps boolean  its reply is kept: it may be no view
+---@field in_transaction boolean  the command runs in EXEC
+---@field keeps boolean  the reply is retained, so it must not be a view
 ---@field run_known false|fun(words: any, functions: boolean): any  see kv.commands.script_runner
 ---@field script_call integer  the number of the script's call that is about to run, for kv.custom; otherwise 0
----@field events string[]?  private: of the command that runs, an event, its key, its database, …
----@field seed integer? private: of the command that writes and runs; nil: it has not been asked for
+---@field events string[]?  private: the running command's events, each with its key and database
+---@field seed integer?  private: the running write command's seed; nil until it is needed
 local methods = {}
 local ctx_mt = { __name = "lunode.kv.ctx", __index = methods }
 
@@ -44,8 +44,8 @@ local function draw(self)
   return z ~ (z >> 31)
 end
 
----A uniformly distributed integer in [low, high]. For a command that writes it follows from the entry's seed, so that
----every replay draws the same.
+---Returns a uniformly distributed integer in [low, high]. In a write command it is derived from the log entry's seed,
+---so every replay gets the same value.
 ---@param low integer
 ---@param high integer
 ---@return integer
@@ -107,13 +107,13 @@ function M.callable(name, args, find)
   return entry
 end
 
----Runs another command as a part of this one: what both have written is kept, or undone. For commands that read or
----write keys, by Redis's names, whatever clients call them; those that wait cannot be called. PUBLISH sends at once, on
----each member to its own subscribers. The reply does not depend on who has sent the command, as this runs on replicas,
----too.
+---Runs another command as part of this one; their writes are committed or rolled back together. It accepts commands
+---that read or write keys, by their original Redis names, but no blocking commands. PUBLISH delivers immediately, on
+---each member to its own subscribers. The reply does not depend on the client, because the call also runs on replicas.
 ---@param name string
 ---@param ... string|number
----@return any reply  as resp.decode gives it, a status as it is: `resp.OK`; nil for the null. An error is raised
+---@return any reply  as from resp.decode, but a status is unchanged (`resp.OK`) and null is nil. An error reply is
+---  raised
 function methods:call(name, ...)
   local args
   name, args = command.words(name, ...)
@@ -131,7 +131,7 @@ function methods:call(name, ...)
   return result
 end
 
----Whether the command runs on each member and in each replay, so that its reply must not depend on this member.
+---Returns whether the command runs on each member and in each replay, so that its reply must be deterministic.
 ---@return boolean
 function methods:is_logged()
   return self.db.writing and not self.node.executor.is_legacy
@@ -151,7 +151,8 @@ function methods:will_be_7_4()
 end
 
 ---Raises unless `is_7_4`.
----@param old_error lunode.resp.raw  that of release 0.1.0; a script can act on it, so only a client gets a better one
+---@param old_error lunode.resp.raw  the error of release 0.1.0. Scripts still receive it, because they can act on it;
+---  clients get a clearer one
 function methods:require_7_4(old_error)
   if not self:is_7_4() then
     error(self.session and self.session.conn and errors.NOT_UPGRADED or old_error, 0)
@@ -164,7 +165,7 @@ function methods:must_be_portable()
   return self.db.writing and self.node.writes.is_replicated
 end
 
----Of the replies of whoever sent the command.
+---Returns the client's RESP version.
 ---@return 2|3
 function methods:protocol()
   local session = self.session
@@ -174,8 +175,8 @@ function methods:protocol()
   return session and session.protocol or 2
 end
 
----Tells of what has happened to a key (notify-keyspace-events), once the command is done: not if it fails. Off, the
----default, it costs a call; where that counts, ask `ctx.notifies` first.
+---Queues a keyspace notification, which is sent if the command succeeds. While notifications are off (the default), it
+---still costs a function call, so check `ctx.notifies` first on hot paths.
 ---@param class string  one of "g$lshzxetdnm", as Redis has them
 ---@param event string  such as "set"
 ---@param key string
@@ -192,7 +193,7 @@ function methods:notify(class, event, key)
   end
 end
 
----Sends what `notify` was told: the command is done.
+---Sends the queued notifications when the command has finished.
 function methods:tell_events()
   local events = self.events
   self.events = nil

@@ -78,7 +78,7 @@ local LAST = { reset = true, quit = true }
 ---@param entry table
 ---@param name string
 ---@param args string[]
----@param script_database? integer  if the session's script runs it: the database that the script has selected
+---@param script_database? integer  for a command that a script calls, the database that the script has selected
 function methods:show(session, entry, name, args, script_database)
   if entry.admin or session.is_node then
     return

@@ -18,7 +18,7 @@ M.UNBLOCK = "\0unblock"
 ---@field id integer
 ---@field protocol 2|3
 ---@field database integer   that it has selected
----@field name string        "" where it has none
+---@field name string  "" if the client has set none
 ---@field library table<"lib-name"|"lib-ver", string>?  as CLIENT SETINFO has set them
 ---@field no_touch boolean?  its commands leave the idle times of keys unchanged
 ---@field is_held boolean?  its next command waits for the end of CLIENT PAUSE

@@ -19,7 +19,7 @@ local MOST_OWED = 10000 -- messages that a session gets later: past that, it is 
 local CHANNEL = "__redis__:invalidate"
 
 ---@class lunode.kv.tracking
----@field count integer  sessions that track
+---@field count integer  number of sessions with tracking enabled
 local methods = {}
 local tracking_mt = { __name = "lunode.kv.tracking", __index = methods }
 
@@ -97,7 +97,7 @@ local function remember(self, session, entry, args, is_elsewhere)
   end
 end
 
----A session has sent a command that reads: it may keep what it gets.
+---Tracks the keys of a session's read command, whose result the client may cache.
 ---@param session lunode.kv.session
 ---@param entry table
 ---@param args string[]
@@ -114,7 +114,7 @@ function methods:saw(session, entry, args)
   end
 end
 
----The same for a command of the script that the session is running.
+---Like `saw`, for a command of the session's running script.
 ---@param session lunode.kv.session
 ---@param entry table
 ---@param args string[]
@@ -124,8 +124,8 @@ function methods:saw_in_script(session, entry, args)
   end
 end
 
----The same for one that other groups run. What CLIENT CACHING says may still wait, so all counts, and so do all
----declared keys of a script.
+---Like `saw`, for a command that other groups run. CLIENT CACHING may still be pending, so it tracks all keys,
+---including all declared keys of a script.
 ---@param session lunode.kv.session
 ---@param entry table
 ---@param args string[]
@@ -139,10 +139,10 @@ end
 
 -- ---- what changes
 
----A key has changed.
+---Invalidates a changed key.
 ---@param key string
----@param by lunode.kv.session?  whose command did it
----@param is_elsewhere? true  in another group
+---@param by lunode.kv.session?  the session that changed it
+---@param is_elsewhere? true  the change happened in another group
 function methods:touch(key, by, is_elsewhere)
   if self.count == 0 then
     return
@@ -151,7 +151,7 @@ function methods:touch(key, by, is_elsewhere)
   self.changed[#self.changed + 1] = { key = key, by = by, is_elsewhere = is_elsewhere == true }
 end
 
----All keys may have changed.
+---Invalidates all keys.
 function methods:touch_all()
   if self.count == 0 then
     return
@@ -267,7 +267,7 @@ local function tell_changes(self)
   end
 end
 
----At the end of a turn: sends what has changed in it.
+---Sends the invalidations of this loop iteration, at its end.
 function methods:end_turn()
   if next(self.owing) then
     tell_late(self)

@@ -7,7 +7,7 @@ local keys = require "lunode.kv.keys"
 local M = {}
 
 ---@class lunode.kv.watches
----@field count integer  keys that are watched
+---@field count integer  number of watched keys
 local methods = {}
 local watches_mt = { __name = "lunode.kv.watches", __index = methods }
 
@@ -22,8 +22,8 @@ function M.new()
   }, watches_mt)
 end
 
----Begins to watch a key.
----@param key string  tagged, as in all that follows but `touch`
+---Starts watching a key.
+---@param key string  tagged with its database, as in all methods except `touch`
 ---@return integer token  for `is_same`
 function methods:add(key)
   local watched = self.keys[key]
@@ -36,7 +36,7 @@ function methods:add(key)
   return self.clock
 end
 
----Ends it: once for each `add`.
+---Stops watching a key. Call it once for each `add`.
 ---@param key string
 function methods:remove(key)
   local watched = self.keys[key]
@@ -47,7 +47,7 @@ function methods:remove(key)
   end
 end
 
----A key has changed.
+---Records that a key has changed.
 ---@param key string
 ---@param _ lunode.kv.session?
 ---@param database? integer  (default 0)
@@ -59,8 +59,8 @@ function methods:touch(key, _, database)
   end
 end
 
----All keys may have changed.
----@param deleted? integer|boolean  nothing but this: all those that were in this database (true: 0) are gone
+---Records that any key may have changed.
+---@param deleted? integer|boolean  set if the only change is that this database (true: 0) was emptied
 function methods:touch_all(deleted)
   self.clock = self.clock + 1
   if deleted then
@@ -70,7 +70,7 @@ function methods:touch_all(deleted)
   end
 end
 
----Two databases are about to be exchanged: their keys change, but for those that neither has.
+---Call it before two databases are swapped. It marks the watched keys that exist in either as changed.
 ---@param db lunode.kv.db
 ---@param first integer
 ---@param second integer
@@ -83,10 +83,10 @@ function methods:swap(db, first, second)
   end
 end
 
----Whether a key that is watched is as it was.
+---Returns whether a watched key is unchanged.
 ---@param key string
----@param token integer     what `add` gave
----@param existed boolean   whether the key was there then
+---@param token integer  the result of `add`
+---@param existed boolean  whether the key existed at that time
 ---@return boolean
 function methods:is_same(key, token, existed)
   local deleted = self.deleted[(keys.untag(key))] or 0
