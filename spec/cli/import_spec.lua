@@ -31,7 +31,7 @@ local function contents(client, database)
       value = items
     elseif type == "zset" then
       for i = 2, #value, 2 do
-        value[i] = value[i] == "-0" and "0" or value[i] -- the same score
+        value[i] = tonumber(value[i]) or value[i] -- versions of Redis print different numbers of digits
       end
     elseif type == "stream" then
       value = { value, client:call("XPENDING", key, "group", "-", "+", 10, "bob")[1] and "pending" }
