@@ -23,8 +23,8 @@ describe("node:call", function()
       assert.equal("ERR value is not an integer or out of range", node:call("INCRBY", "a", "x").err)
       assert.is_truthy(node:call("NOSUCH").err:find("^ERR unknown command"))
       assert.is_truthy(node:call("GET").err:find("^ERR wrong number of arguments"))
-      assert.is_truthy(node:call("CLIENT", "ID").err:find("about a connection"))
-      assert.is_truthy(node:call("SHUTDOWN").err:find("about a connection"))
+      assert.is_truthy(node:call("CLIENT", "ID").err:find("needs a client connection"))
+      assert.is_truthy(node:call("SHUTDOWN").err:find("needs a client connection"))
       assert.equal("2", node:call("GET", "a"))
       local many = {}
       for i = 1, 20 do

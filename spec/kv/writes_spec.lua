@@ -313,6 +313,6 @@ describe("an entry", function()
     end, 'holds the command "X.FOREIGN", which this node does not know')
     assert.error_matches(function()
       node.writes:apply { index = 1, time = 1, seed = 1, payload = "\5" }
-    end, "holds no commands")
+    end, "contains no valid commands")
   end)
 end)

@@ -10,7 +10,7 @@ local task = require "lunode.task"
 
 local M = {}
 
-local NEEDS_CONNECTION = resp.error("ERR this command is about a connection, and there is none here")
+local NEEDS_CONNECTION = resp.error("ERR this command needs a client connection")
 
 local OF_CONNECTIONS = { connection = true, transactions = true } -- groups
 
@@ -96,7 +96,7 @@ function M.call_as(node, user, name, ...)
   if refusal then
     bytes = resp.encode(refusal)
   elseif node.closing or node.failed then
-    error("call: the node is ending", 2)
+    error("call: the node is shutting down", 2)
   elseif node.lasting and not entry.allows_busy then
     bytes = resp.encode(node.lasting.busy)
   else

@@ -113,7 +113,7 @@ end
 -- Runs the next command of the entry, as batch.next gives it. Returns the position after it.
 local function step(node, request, bytes, position, name, first, ...)
   if not position then
-    error("an entry of the log holds no commands: " .. name, 0)
+    error("a log entry contains no valid commands: " .. name, 0)
   end
   local own = request and request.args and not request.args.user and request.args -- a user may have changed since
   local database

@@ -4,7 +4,7 @@ local resp = require "lunode.resp"
 local M = {}
 
 M.NOTHING = resp.raw("") -- what such a command returns
-M.NO_CLIENT = resp.error("ERR this command waits for others, and needs a client's connection")
+M.NO_CLIENT = resp.error("ERR this command blocks, so it needs a client connection")
 
 ---@param ctx lunode.kv.ctx
 ---@return (fun(reply: any))? finish  nil: the reply is M.NO_CLIENT
