@@ -1,6 +1,6 @@
--- The settings of the node `main`: systemctl start lunode@main. A copy under another name is another node.
--- `lunode help kv` lists them all; a password is better in /etc/credstore/lunode.main.requirepass-file.
--- The node gets a changed credential when it restarts, not when it reloads.
+-- Settings of the node `main`: systemctl start lunode@main. To add a node, copy this file under another name.
+-- `lunode help kv` lists all settings. Put the password in /etc/credstore/lunode.main.requirepass-file.
+-- A changed credential takes effect on a restart, not on a reload.
 
 -- listen = "127.0.0.1:6380"
--- sync = "everysec" -- or "always": on disk before the reply
+-- sync = "everysec" -- or "always": sync before each reply

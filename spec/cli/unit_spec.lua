@@ -6,6 +6,7 @@ local process = require "lunode.test.process"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 local function run(...)
   local code, out, err = process.run { ... }
@@ -130,5 +131,53 @@ describe("the unit lunode@.service", function()
     for name in pairs(seen) do
       assert.is_true(allowed[name], name)
     end
+  end)
+end)
+
+describe("the unit lunode-backup@.service", function()
+  it("is not in a failed state after it was stopped", function()
+    local dir, port = tmp.dir(), ports.free()
+    local node = lunode.start { "kv", "--listen", "127.0.0.1:" .. port, "--data", dir .. "/data" }
+    redis.wait_ready("127.0.0.1", port, node)
+    local backup = lunode.start { "backup", "--continuous", dir .. "/data", dir .. "/backup" }
+    wait.till(function() return (backup:stdout() .. backup:stderr()):find "following the log" end, 60)
+    backup:kill "TERM"
+    local successful = tmp.read("share/lunode-backup@.service.in"):match "\nSuccessExitStatus=(%d+)\n" or 0
+    assert.equal(tonumber(successful), backup:wait(60))
+  end)
+end)
+
+describe("the Debian package's maintainer scripts", function()
+  -- A private /run makes it look as if systemd were running.
+  local WITH_SYSTEMD = 'mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && exec "$@"'
+
+  it("restart the nodes under the new units, and stop them on removal", function()
+    if run("unshare", "-m", "sh", "-c", WITH_SYSTEMD, "sh", "true") ~= 0 then
+      return pending "mount namespaces are not available"
+    end
+    local bin = tmp.dir()
+    for name, script in pairs { adduser = "", systemctl = 'echo "$*" >&2', ["deb-systemd-invoke"] = 'echo "$*" >&2' } do
+      run("chmod", "+x", tmp.write(bin .. "/" .. name, "#!/bin/sh\n" .. script .. "\n"))
+    end
+    local function maintainer(script, ...)
+      return { run("unshare", "-m", "sh", "-c", WITH_SYSTEMD, "sh", "env", "PATH=" .. bin, "/bin/sh",
+        "share/debian/lunode." .. script, ...) }
+    end
+    assert.same({ 0, "--system daemon-reload\ntry-restart lunode@*.service lunode-backup@*.service\n" },
+      maintainer("postinst", "configure", "0.1.0"))
+    assert.same({ 0, "" }, maintainer("prerm", "upgrade", "0.2.0"))
+    assert.same({ 0, "stop lunode-backup@*.service lunode@*.service\n" }, maintainer("prerm", "remove"))
+    assert.same({ 0, "--system daemon-reload\n" }, maintainer("postrm", "remove"))
+  end)
+
+  it("disable the instances when the package is purged", function()
+    local root = tmp.dir()
+    local wants = root .. "/etc/systemd/system/multi-user.target.wants"
+    run("mkdir", "-p", wants)
+    for _, name in ipairs { "lunode@n1", "lunode-backup@n1", "other" } do
+      run("ln", "-s", "/nowhere", ("%s/%s.service"):format(wants, name))
+    end
+    assert.same({ 0, "" }, { run("env", "DPKG_ROOT=" .. root, "sh", "share/debian/lunode.postrm", "purge") })
+    assert.same({ 0, "other.service\n" }, { run("ls", wants) })
   end)
 end)
