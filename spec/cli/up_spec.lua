@@ -123,7 +123,35 @@ describe("lunode up", function()
     assert.is_nil(tmp.read(here.dir .. "/cluster/cluster.json"))
   end)
 
-  it("fails with the message of a node that cannot start", function()
-    workspace().refuses(1, "n%d exited with code 2 during startup: %-%-sync", "--", "--sync", "often")
+  it("fails with the message of a node that cannot start, and keeps the layout only if there are data", function()
+    local here = workspace()
+    local function fails(...)
+      body.extend()
+      here.refuses(1, "n%d exited with code 2 during startup: %-%-sync", ...)
+    end
+    fails("--members", "1", "--groups", "2", "--", "--sync", "often")
+    assert.same({ 0, "", "" }, { process.run { "ls", "-A", here.dir .. "/cluster" } })
+    local up = here.start("--members", "1")
+    up:kill "INT"
+    assert.equal(0, up:wait(60))
+    fails("--", "--sync", "often")
+    here.refuses(1, "lunode kv with %-%-members 1 ", "--members", "3")
+  end)
+
+  it("is not ready after a member was removed, and names that member", function()
+    local here = workspace()
+    local first = here.host .. ":7001"
+    local up = here.start("--members", "2")
+    wait.till(function()
+      lunode.run { "cluster", "remove", "n2", "--node", first }
+      local status = json.decode((select(2, lunode.run { "cluster", "status", "--node", first, "--format", "json" })))
+      return status and status.leader == "n1" and status.voters == 1
+    end, 120, "the removal")
+    up:kill "INT"
+    assert.equal(0, up:wait(60))
+    body.extend()
+    up = lunode.start { "up", cwd = here.dir }
+    wait.till(function() return up:stderr():find "up   | not ready yet: n2: " end, 120)
+    assert.equal("", up:stdout())
   end)
 end)

@@ -162,6 +162,7 @@ end
 ---@param definition lunode.service?
 ---@return lunode.cli.up.layout? layout
 ---@return string? err
+---@return boolean? is_new  whether this run has created the layout
 local function prepare(request, definition)
   local stored, err = layouts.read(request.data)
   if err then
@@ -187,7 +188,7 @@ local function prepare(request, definition)
     return nil, err .. (stored and ". Is this cluster running already?" or ". Choose other ports with --listen")
   end
   err = not stored and layouts.create(request.data, layout) or nil
-  return not err and layout or nil, err
+  return not err and layout or nil, err, not stored
 end
 
 -- ---------------------------------------------------------------- running
@@ -353,8 +354,11 @@ function M.main(words)
     end
   end
   return task.run(function()
-    local layout, fault = prepare(request, definition)
+    local layout, fault, is_new = prepare(request, definition)
     fault = fault or layout and supervise(request, layout)
+    if fault and layout and is_new then
+      layouts.discard_unused(request.data, layout)
+    end
     return fault and files.complain(fault) or 0
   end) or files.EXIT_FAILURE
 end

@@ -178,4 +178,17 @@ function M.create(dir, layout)
   }, "  ") .. "\n"))
 end
 
+---Undoes `create` after a failed first start, so that the next run may choose another layout. Keeps everything if a
+---node has created its directory, because that node may have acknowledged writes.
+---@param dir string
+---@param layout lunode.cli.up.layout
+function M.discard_unused(dir, layout)
+  for _, node in ipairs(M.nodes(layout)) do
+    if files.exists(dir .. "/" .. node.id) then
+      return
+    end
+  end
+  files.shell(("rm -rf -- %s && rm -- %s"):format(files.quote(dir .. "/etcd"), files.quote(dir .. "/" .. MANIFEST)))
+end
+
 return M
