@@ -260,7 +260,7 @@ describe("--http", function()
       node:kill "KILL"
     end)
     assert.same({ "ok\n", 200 }, { get(address, "/healthz") })
-    assert.same({ "the members have no leader\n", 503 }, { get(address, "/readyz") })
+    assert.same({ "this member knows of no leader\n", 503 }, { get(address, "/readyz") })
     assert.equal(0, parse(get(address, "/metrics")).lunode_raft_is_leader)
     node:kill "TERM"
     assert.equal(0, node:wait(20))

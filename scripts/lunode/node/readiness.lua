@@ -38,7 +38,7 @@ local function member_problem(driver)
   elseif driver.divergence then
     return driver.divergence
   elseif not (driver.core and driver.core.leader) then
-    return "the members have no leader"
+    return "this member knows of no leader"
   elseif driver:is_full() then
     return "the disk is full: writes are refused"
   elseif driver:is_behind() then
