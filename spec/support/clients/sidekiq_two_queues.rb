@@ -7,8 +7,13 @@ class DoubleJob
   include Sidekiq::Worker
 
   def perform(number)
-    Sidekiq.redis { |redis| redis.rpush("doubled", 2 * number) }
+    call("RPUSH", "doubled", 2 * number)
   end
+end
+
+# Sidekiq 6 and 7 use different client libraries, which both have `call`.
+def call(*command)
+  Sidekiq.redis { |redis| redis.call(*command) }
 end
 
 def till
@@ -22,25 +27,24 @@ end
 
 unless Sidekiq.server?
   ENV["REDIS_URL"] = "redis://#{ARGV[0]}:#{ARGV[1]}"
-  redis = Redis.new
   DoubleJob.set(queue: "default").perform_async(0)
   DoubleJob.set(queue: "urgent").perform_async(1)
   worker = spawn(RbConfig.ruby, "-rsidekiq/cli", "-e", "Sidekiq::CLI.instance.tap(&:parse).run", "--", "-r",
                  File.expand_path(__FILE__), "-c", "1", "-q", "urgent", "-q", "default", out: :err)
   begin
     %w[default urgent].each.with_index(2) do |queue, number|
-      till { redis.llen("doubled") == number }
-      till { redis.client(:list).any? { |client| client["cmd"] == "brpop" && client["flags"].include?("b") } }
+      till { call("LLEN", "doubled") == number }
+      till { call("CLIENT", "LIST").match?(/ flags=\S*b.* cmd=brpop /) }
       DoubleJob.set(queue: queue).perform_async(number)
     end
-    till { redis.llen("doubled") == 4 }
+    till { call("LLEN", "doubled") == 4 }
   ensure
     Process.kill("TERM", worker)
     Process.wait(worker)
   end
   raise "the worker has failed" unless $?.success?
 
-  doubled = redis.lrange("doubled", 0, -1)
+  doubled = call("LRANGE", "doubled", 0, -1)
   raise "wrong results or order: #{doubled}" unless doubled == %w[2 0 4 6]
 
   puts "ok"
