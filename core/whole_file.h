@@ -12,7 +12,7 @@
 int ln_whole_file_read(const char *path, size_t max, struct ln_buffer *out);
 
 /* As a mode: an existing file keeps its mode, and a new file gets 0644 less the umask. */
-#define LN_WHOLE_FILE_KEEP_MODE ((mode_t)-1)
+#define LN_WHOLE_FILE_KEEP_MODE ((mode_t)(-1))
 
 /* Replaces or creates a file atomically; the file is on disk when this returns LN_OK. Follows
  * symbolic links, and keeps the owner and the group if the process is permitted to. -EINVAL: path

@@ -263,8 +263,9 @@ static void arrays_maps_and_the_rest_take_the_shortest_format(void **state) {
 
 /* ---- the scanner */
 
-#define VALUE(bytes)                                                                               \
-    { bytes, sizeof(bytes) - 1 }
+/* clang-format off */
+#define VALUE(bytes) {bytes, sizeof(bytes) - 1}
+/* clang-format on */
 
 static const struct {
     const char *bytes;

@@ -41,7 +41,7 @@ extern "C" {
 #define LN_SECOND INT64_C(1000000000)
 
 /* The object that embeds a handle, from a pointer to the handle. */
-#define LN_OWNER(type, member, pointer) ((type *)((char *)(pointer)-offsetof(type, member)))
+#define LN_OWNER(type, member, pointer) ((type *)(((char *)(pointer)) - offsetof(type, member)))
 
 struct ln_loop;
 struct ln_timer;

@@ -131,7 +131,7 @@ static void remove_some(struct model *m, unsigned *seed) {
 
 static void keeps_what_an_array_keeps(void **state) {
     (void)state;
-    static void (*const steps[])(struct model * m, unsigned *seed) = {
+    static void (*const steps[])(struct model *, unsigned *) = {
         push, push, push, take, take, trim, insert, insert, insert, set, remove_some};
     static const uint64_t firsts[] = {LN_CHUNKS_WIDE, LN_CHUNKS_NARROW};
     for (unsigned round = 0; round < 4; round++) {

@@ -365,9 +365,11 @@ static int remove_tree(int fd, const char *name, int depth) {
     int below = openat(fd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     DIR *list = below < 0 ? NULL : fdopendir(below);
     if (!list) {
+        int cause = errno;
         if (below >= 0)
             close(below);
-        return errno == ENOENT ? 0 : -1;
+        errno = cause;
+        return cause == ENOENT ? 0 : -1;
     }
     int rc = 0;
     struct dirent *e = NULL;

@@ -86,7 +86,7 @@ enum { LOG_NUMBER = 2 };
 static bool read_number(const char **at, const char *end, uint64_t *value) {
     *value = 0;
     for (int shift = 0; *at < end && shift < 64; shift += 7) {
-        uint8_t byte = (uint8_t) * (*at)++;
+        uint8_t byte = (uint8_t)(*(*at)++);
         *value |= (uint64_t)(byte & 0x7f) << shift;
         if (byte < 0x80)
             return true;

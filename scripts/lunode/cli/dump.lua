@@ -115,7 +115,7 @@ local function run(dir, given)
   if not info then
     return files.complain(files.without_option(err))
   end
-  local both, code = not given.log == not given.store, 0
+  local both, code = (not given.log) == (not given.store), 0
   if both or given.log then
     code = dump_log(dir)
   end
