@@ -27,6 +27,7 @@ end
 
 unless Sidekiq.server?
   ENV["REDIS_URL"] = "redis://#{ARGV[0]}:#{ARGV[1]}"
+  Sidekiq.logger.level = Logger::WARN # it logs to standard output
   DoubleJob.set(queue: "default").perform_async(0)
   DoubleJob.set(queue: "urgent").perform_async(1)
   worker = spawn(RbConfig.ruby, "-rsidekiq/cli", "-e", "Sidekiq::CLI.instance.tap(&:parse).run", "--", "-r",
