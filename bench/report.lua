@@ -35,7 +35,7 @@ local benchmarks = {
     mean = { peer = "redis-aof" },
   },
   kv = {
-    title = "redis-benchmark, 50 clients, 100,000 keys, 3 B values",
+    title = "redis-benchmark, 50 clients, random keys, 3 B values",
     names = {
       lunode = "lunode", redis = "Redis, memory", ["redis-aof"] = "Redis, AOF", ["redis-always"] = "Redis, AOF",
     },
