@@ -330,70 +330,71 @@ target_link_libraries(lunode_core PRIVATE lunode_options ${LEVELDB_LIBRARY} PkgC
 # ---- bindings: the binary, and the same modules for a stock lua5.4
 
 set(BINDING_SOURCES
-    bindings/base64.c
-    bindings/batch.c
-    bindings/bits.c
-    bindings/budget.c
+    bindings/codec/base64.c
+    bindings/codec/decoder.c
+    bindings/codec/decoder_function.c
+    bindings/codec/decoder_module.c
+    bindings/codec/decoder_msgpack.c
+    bindings/codec/decoder_resp.c
+    bindings/codec/gzip.c
+    bindings/codec/hash.c
+    bindings/codec/http_parser.c
+    bindings/codec/json.c
+    bindings/codec/json_reader.c
+    bindings/codec/msgpack.c
+    bindings/codec/msgpack_value.c
+    bindings/codec/resp.c
+    bindings/codec/resp_names.c
+    bindings/codec/resp_value.c
+    bindings/codec/view.c
     bindings/common.c
-    bindings/conn.c
-    bindings/conn_messages.c
-    bindings/conn_options.c
-    bindings/decoder.c
-    bindings/decoder_function.c
-    bindings/decoder_module.c
-    bindings/decoder_msgpack.c
-    bindings/decoder_resp.c
-    bindings/blocking.c
-    bindings/file_io.c
-    bindings/geo.c
-    bindings/gzip.c
-    bindings/hash.c
-    bindings/rdb_bytes.c
-    bindings/hll.c
-    bindings/http_parser.c
-    bindings/json.c
-    bindings/json_reader.c
-    bindings/lcs.c
-    bindings/limit.c
-    bindings/log.c
-    bindings/loop.c
-    bindings/meter.c
-    bindings/msgpack.c
-    bindings/msgpack_value.c
-    bindings/nearby.c
-    bindings/probe.c
-    bindings/program.c
-    bindings/ranks.c
-    bindings/resp.c
-    bindings/resp_names.c
-    bindings/resp_value.c
-    bindings/runner.c
-    bindings/score.c
-    bindings/script.c
+    bindings/io/blocking.c
+    bindings/io/conn.c
+    bindings/io/conn_messages.c
+    bindings/io/conn_options.c
+    bindings/io/file_io.c
+    bindings/io/log.c
+    bindings/io/loop.c
+    bindings/io/program.c
+    bindings/io/supervisor.c
+    bindings/io/tcp_client.c
+    bindings/io/tcp_server.c
+    bindings/io/tls_option.c
+    bindings/io/udp.c
+    bindings/kv/batch.c
+    bindings/kv/bits.c
+    bindings/kv/geo.c
+    bindings/kv/hll.c
+    bindings/kv/lcs.c
+    bindings/kv/nearby.c
+    bindings/kv/ranks.c
+    bindings/kv/rdb_bytes.c
+    bindings/kv/score.c
+    bindings/kv/slot.c
+    bindings/kv/store_chunks.c
+    bindings/kv/store_combine.c
+    bindings/kv/store_elements.c
+    bindings/kv/store_members.c
+    bindings/kv/store_packed.c
+    bindings/kv/store_reply.c
+    bindings/kv/store_rows.c
+    bindings/kv/store_scored.c
+    bindings/kv/store_spans.c
+    bindings/kv/stream.c
+    bindings/limits/budget.c
+    bindings/limits/limit.c
+    bindings/limits/meter.c
+    bindings/limits/probe.c
+    bindings/limits/runner.c
+    bindings/limits/watchdog.c
     bindings/script/pattern.c
-    bindings/slot.c
-    bindings/store.c
-    bindings/store_combine.c
-    bindings/store_chunks.c
-    bindings/store_elements.c
-    bindings/store_reply.c
-    bindings/store_many.c
-    bindings/store_spans.c
-    bindings/store_members.c
-    bindings/store_packed.c
-    bindings/store_rows.c
-    bindings/store_simulator.c
-    bindings/store_thread.c
-    bindings/store_track.c
-    bindings/store_scored.c
-    bindings/stream.c
-    bindings/supervisor.c
-    bindings/tcp_client.c
-    bindings/tcp_server.c
-    bindings/tls_option.c
-    bindings/udp.c
-    bindings/view.c
-    bindings/watchdog.c)
+    bindings/script/script.c
+    bindings/store/store.c
+    bindings/store/store_many.c
+    bindings/store/store_simulator.c
+    bindings/store/store_thread.c
+    bindings/store/store_track.c)
+set(BINDING_FOLDERS bindings bindings/codec bindings/io bindings/kv bindings/limits bindings/store)
 
 # Lua 5.1 with what uses it, as one object: the names that both versions of Lua have are its own.
 add_library(lunode_script OBJECT
@@ -434,7 +435,7 @@ add_custom_target(script_object DEPENDS ${SCRIPT_OBJECT})
 set_source_files_properties(${SCRIPT_OBJECT} PROPERTIES EXTERNAL_OBJECT ON GENERATED ON)
 
 if("yyjson" IN_LIST JSON_LIBRARIES)
-  set_source_files_properties(bindings/json_reader.c PROPERTIES COMPILE_DEFINITIONS LUNODE_YYJSON)
+  set_source_files_properties(bindings/codec/json_reader.c PROPERTIES COMPILE_DEFINITIONS LUNODE_YYJSON)
 endif()
 
 # Lenient parsing would allow request smuggling. Since version 9, llhttp is strict without being asked.
@@ -448,7 +449,7 @@ endif()
 
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
-target_include_directories(lunode_bindings PUBLIC ${LUA_INCLUDE_DIRS})
+target_include_directories(lunode_bindings PUBLIC ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
 target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::JSON
                       PkgConfig::ZLIB llhttp)
 
@@ -457,8 +458,8 @@ target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC
 set_target_properties(lunode PROPERTIES ENABLE_EXPORTS ON)
 
 # The prompt's editor, which the binary loads when there is a prompt. It finds the core in the binary.
-add_library(lunode_edit MODULE bindings/edit.c bindings/line_editor.c)
-target_include_directories(lunode_edit PRIVATE ${CORE_FOLDERS} ${LUA_INCLUDE_DIRS})
+add_library(lunode_edit MODULE bindings/terminal/edit.c bindings/terminal/line_editor.c)
+target_include_directories(lunode_edit PRIVATE ${CORE_FOLDERS} ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
 target_link_libraries(lunode_edit PRIVATE lunode_options PkgConfig::EDIT Threads::Threads)
 set_target_properties(lunode_edit PROPERTIES PREFIX "" OUTPUT_NAME edit
                                              LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4/lunode)
@@ -467,7 +468,7 @@ target_link_options(lunode_edit PRIVATE -Wl,-z,nodelete)
 add_dependencies(lunode lunode_edit)
 
 # Message authentication codes, which are loaded when a secret is shared: by the binary, and by a stock lua5.4.
-add_library(lunode_mac MODULE bindings/mac.c)
+add_library(lunode_mac MODULE bindings/codec/mac.c)
 target_include_directories(lunode_mac PRIVATE ${LUA_INCLUDE_DIRS})
 target_link_libraries(lunode_mac PRIVATE lunode_options PkgConfig::SODIUM)
 set_target_properties(lunode_mac PROPERTIES PREFIX "" OUTPUT_NAME mac
@@ -479,7 +480,7 @@ add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_module script_object)
 target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::JSON
                       PkgConfig::ZLIB llhttp)
-target_include_directories(lunode_module PRIVATE ${LUA_INCLUDE_DIRS})
+target_include_directories(lunode_module PRIVATE ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
 set_target_properties(lunode_module PROPERTIES PREFIX "" OUTPUT_NAME lunode
                                                LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4)
 # A state that closes unloads its modules, but a thread may still be inside of ours: in a lookup that lasts.
@@ -575,7 +576,7 @@ foreach(source IN LISTS FUZZ_TARGETS)
 endforeach()
 foreach(name IN ITEMS http json rpc)
   if(TARGET fuzz_${name})
-    target_include_directories(fuzz_${name} PRIVATE bindings core/fuzz)
+    target_include_directories(fuzz_${name} PRIVATE core/fuzz)
     target_compile_definitions(fuzz_${name} PRIVATE LUNODE_SOURCE="${CMAKE_SOURCE_DIR}") # where its scripts are
     target_link_libraries(fuzz_${name} PRIVATE lunode_bindings ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
   endif()
@@ -669,7 +670,7 @@ add_custom_command(
 add_custom_target(man_pages ALL DEPENDS man/lunode-kv.1)
 
 # LuaLS looks for a file for each module; the types are in one.
-foreach(source IN ITEMS ${BINDING_SOURCES} bindings/edit.c bindings/mac.c)
+foreach(source IN ITEMS ${BINDING_SOURCES} bindings/terminal/edit.c bindings/codec/mac.c)
   file(STRINGS ${source} opens REGEX "^int luaopen_lunode_[a-z0-9_]+\\(lua_State \\*L\\) {")
   string(REGEX REPLACE "^int luaopen_lunode_([a-z0-9_]+).*" "\\1" name "${opens}")
   if(name)

@@ -231,7 +231,7 @@ describe("lunode.meta.lua", function()
   end)
 
   it("knows every option that conn_options.c takes", function()
-    local source = assert(tmp.read(here .. "/../bindings/conn_options.c"))
+    local source = assert(tmp.read(here .. "/../bindings/io/conn_options.c"))
     local known, count = {}, 0
     for _, class in ipairs { "conn_options", "conn_callbacks", "client_options", "server_options" } do
       for _, name in ipairs(options_of("lunode." .. class)) do

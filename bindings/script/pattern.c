@@ -9,7 +9,7 @@
 #include "state.h"
 #define spend ln_script_spend
 #else
-#include "../meter.h"
+#include "../limits/meter.h"
 #define spend ln_meter_spend
 #endif
 

@@ -1,6 +1,6 @@
 /* Scripts of clients: Lua 5.1, as Redis has it, beside the Lua 5.4 of the node. This header is all
- * that the two know of each other, and has no types of either; bindings/script.c is on the other
- * side.
+ * that the two know of each other, and has no types of either; bindings/script/script.c is on the
+ * other side.
  *
  * A state keeps compiled scripts, and nothing else from one run to the next: globals and libraries
  * cannot be changed. What a script does follows from its text, its arguments, the replies to its

@@ -119,7 +119,7 @@ M.HAS_DEADLINES = HAS_DEADLINES
 
 M.MOST_PACKED, M.MOST_PACKED_BYTES = 128, 8 << 10 -- of a small collection: elements, and bytes of its payload
 
-M.MAX_INLINE_STRING, M.STRING_CHUNK = 32 << 10, 8 << 10 -- bytes; bindings/store_rows.c has the former, too
+M.MAX_INLINE_STRING, M.STRING_CHUNK = 32 << 10, 8 << 10 -- bytes; bindings/kv/store_rows.c has the former, too
 
 M.slot = slot.of
 

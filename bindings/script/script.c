@@ -3,7 +3,7 @@
  *
  * No error may pass from one Lua through the other: each call into this one is protected, and the
  * other has its own. */
-#include "script/script.h"
+#include "script.h"
 #include "resp_names.h"
 #include "resp_value.h"
 #include "view.h"
