@@ -64,6 +64,37 @@ describe("groups whose map is in etcd", function()
     assert.same({ "1" }, kv_kit.ask_at(world, groups.g2.places[1], { "GET", "a" }))
   end)
 
+  sim_it("end a move that was ordered while etcd's reply to the controller was late", { seeds = 1 }, function(world)
+    local is_held = false
+    world:on_load(function(node, name, module)
+      if node.name == "g1-1" and name == "lunode.groups.controller" then
+        local new = module.new
+        function module.new(topology)
+          local txn = topology.client.txn
+          function topology.client.txn(...)
+            local err, result = txn(...)
+            while is_held do
+              require("lunode.task").sleep(0.1)
+            end
+            return err, result
+          end
+          return new(topology)
+        end
+      end
+    end)
+    local store = placed.start(world, { g1 = 1 })
+    is_held = true
+    store:add("g2", 1)
+    assert(world:run_until(function()
+      return store:read_map().groups.g2
+    end))
+    world:run(1)
+    assert.is_string(change(world, store.groups, "g2", "move", "0-9", "g2"))
+    world:run(0.5)
+    is_held = false
+    store:wait()
+  end)
+
   sim_it("hear from their own leader who leads the others", { seeds = 1 }, function(world)
     local server = etcd.simulate(world, "etcd")
     local groups = start(world, server, { "g1" })

@@ -174,10 +174,10 @@ end
 -- Returns false where another one controls.
 local function change(self, rows, map, lease)
   local topology = self.topology
-  local key, text = topology.prefix .. "map", maps.encode(map)
+  local key, text, before = topology.prefix .. "map", maps.encode(map), rows.map
   local err, result = topology.client:txn {
     compare = {
-      { key = key, mod_revision = rows.map and rows.map.mod_revision or 0 },
+      { key = key, mod_revision = before and before.mod_revision or 0 },
       { key = key .. "/controller", lease = lease },
     },
     success = { { put = key, value = text } },
@@ -186,7 +186,9 @@ local function change(self, rows, map, lease)
   if err then
     task.sleep(PAUSE)
   elseif result.succeeded then
-    rows.map = { value = text, mod_revision = result.revision }
+    if rows.map == before then -- otherwise the watch has overtaken the reply, possibly with a later change
+      rows.map = { value = text, mod_revision = result.revision }
+    end
   else
     local controller = result.responses[1]
     return controller and controller.lease == lease.id
