@@ -37,6 +37,9 @@ files["spec"] = { std = "lua54+busted", read_globals = { "describe_both", "expec
 -- It stands between scripts and the terminal.
 files["scripts/lunode/repl/screen.lua"] = { globals = { "print", io = { fields = { write = { read_only = false } } } } }
 files["scripts/lunode/cli/run.lua"] = { globals = { "arg" } } -- it makes the script's
+for _, name in ipairs { "node/process", "options/config.lua", "options/parser.lua" } do -- no simulation runs these
+  files["scripts/lunode/" .. name] = { std = "lua54" }
+end
 files["scripts/lunode/text_file.lua"] = { std = "lua54" }
 files["scripts/lunode/sim/html.lua"] = { read_globals = { io = { fields = { "open" } } } } -- it writes the page
 -- The simulator reads the code of nodes, and makes their globals of the real ones.

@@ -5,12 +5,12 @@ local tmp = require "lunode.test.tmp"
 -- From the top down. A module may require its own layer and those below. All other modules (the I/O modules and small
 -- utilities) form the lowest layer.
 local LAYERS = {
-  "cli repl test",
+  "cli test",
   "kv service",
   "groups",
   "node acl",
   "raft replica",
-  "metrics page",
+  "metrics page repl",
   "rpc http redis etcd socket file process sim",
   "task wall_clock",
 }

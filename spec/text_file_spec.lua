@@ -1,4 +1,4 @@
-local cluster_options = require "lunode.cli.cluster_options"
+local cluster_options = require "lunode.node.process.cluster_options"
 local golden = require "lunode.test.golden"
 local lunode = require "spec.support.lunode"
 local sim = require "lunode.sim"

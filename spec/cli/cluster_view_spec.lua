@@ -1,6 +1,6 @@
 -- What `lunode cluster` makes of nodes that do not agree. No node runs here: what they say is given.
 
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local task = require "lunode.task"
 local view = require "lunode.cli.cluster_view"
 

@@ -1,4 +1,4 @@
-local config = require "lunode.cli.config"
+local config = require "lunode.options.config"
 local tmp = require "lunode.test.tmp"
 
 describe("a config file", function()

@@ -1,4 +1,4 @@
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local tmp = require "lunode.test.tmp"
 
 local LIST = {

@@ -1,7 +1,7 @@
 -- `lunode attach`: a prompt inside of a running node, through its console.
 
 local arguments = require "lunode.cli.repl_options"
-local log = require "lunode.cli.log"
+local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 

@@ -317,7 +317,7 @@ end
 ---@param on_interrupt fun(fn: fun())
 ---@return integer code
 function M.run(path, out, keep, copy, on_interrupt)
-  require("lunode.cli.log").open "text"
+  require("lunode.node.process.log").open "text"
   local is_new = not files.exists(out)
   local ok, err = files.shell("mkdir -p -m 700 -- " .. files.quote(out))
   if not ok then

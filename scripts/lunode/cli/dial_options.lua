@@ -1,6 +1,6 @@
 -- How `lunode cluster` and `lunode trace` reach nodes: as whom, and whether by TLS. The options are named as redis-cli
 -- names them.
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 
 local M = {}
 
@@ -8,7 +8,7 @@ local function text(name, value, help, accepts)
   return { name = name, value = value, help = help, accepts = accepts, parse = options.nonempty }
 end
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 M.options = {
   text("user", "NAME", "user to authenticate as (default: the default user)", "a user name"),
   { name = "tls", value = "", help = "use TLS", accepts = "yes or no", parse = options.yes_no, flag = true },

@@ -1,6 +1,7 @@
 -- What the verbs about data directories share: words of their command lines, sizes, a line of progress. Knows no data.
 
 local loop = require "lunode.loop"
+local shell = require "lunode.node.process.shell"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -107,37 +108,7 @@ function M.without_option(err)
     :gsub("; create it$", "; give the data directory of a node"))
 end
 
----A word for the shell.
----@param text string
----@return string
-function M.quote(text)
-  return "'" .. text:gsub("'", "'\\''") .. "'"
-end
-
----The first of some paths that exists and is not a regular file. To open a pipe or a terminal can block for ever.
----@param paths table<integer, string>  may have gaps
----@return string? path
-function M.first_special(paths)
-  local words = {}
-  for _, index in ipairs(require("lunode.sorted").keys(paths)) do
-    words[#words + 1] = M.quote(paths[index])
-  end
-  local found = words[1] and M.shell(('for f in %s; do if [ -e "$f" ] && [ ! -f "$f" ] && [ ! "$f" -ef /dev/null ]; '
-    .. 'then printf %%s "$f"; break; fi; done'):format(table.concat(words, " ")))
-  return found ~= "" and found or nil
-end
-
----What a command of the shell prints, without the last newline; nil and what it says where it fails.
----@param line string
----@return string? output, string? err
-function M.shell(line)
-  local pipe = assert(io.popen("{ " .. line .. "\n} 2>&1", "r"))
-  local output = pipe:read("a"):gsub("\n$", "")
-  if pipe:close() then
-    return output
-  end
-  return nil, output
-end
+M.quote, M.first_special, M.shell = shell.quote, shell.first_special, shell.run
 
 ---@param path string
 ---@return string

@@ -1,6 +1,6 @@
 -- Asks the members of a sharded deployment for their state, with GROUPS SELF. Prints nothing.
 local json = require "lunode.json"
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 

@@ -1,23 +1,23 @@
--- `lunode kv`: what makes a node (cli/node.lua) the key-value node. That is lunode.kv.
+-- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
-local cluster_options = require "lunode.cli.cluster_options"
+local cluster_options = require "lunode.node.process.cluster_options"
 local followed = require "lunode.kv.node.followed"
 local kinds = require "lunode.kv.node.parameter_kinds"
 local logger = require "lunode.logger"
-local node_options = require "lunode.cli.node_options"
-local nodes = require "lunode.cli.node"
-local options = require "lunode.cli.options"
+local node_options = require "lunode.node.process.options"
+local nodes = require "lunode.node.process"
+local options = require "lunode.options.parser"
 local parameters = require "lunode.kv.node.parameters"
 local rewrite = require "lunode.kv.node.rewrite"
 local text_file = require "lunode.text_file"
-local tls_options = require "lunode.cli.tls_options"
+local tls_options = require "lunode.node.process.tls_options"
 local topology_options = require "lunode.cli.topology_options"
 
 local M = {}
 
 local SYNCS = { "always", "everysec", "no" }
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 local OWN = {
   {
     name = "sync",
@@ -104,6 +104,7 @@ local OWN = {
 }
 table.move(topology_options.options, 1, #topology_options.options, #OWN + 1, OWN)
 M.options = node_options.with("127.0.0.1:6380", OWN, cluster_options.options)
+M.options.other_format = require "lunode.cli.redis_config"
 
 -- What CONFIG SET can change is an option, too, under Redis's name, where there is none of ours for it.
 local PARAMETERS = {}
@@ -442,6 +443,9 @@ function M.main(words)
     end,
     view = function(node)
       return require("lunode.kv.node.figures").view(node)
+    end,
+    overview = function()
+      return require "lunode.groups.overview"
     end,
     changes = CHANGES, renew = renew, set_tls = require("lunode.kv.node.servers").set_tls,
   }, table.move(words, 2, #words, 1, {}))

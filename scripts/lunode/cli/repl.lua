@@ -2,7 +2,7 @@
 
 local arguments = require "lunode.cli.repl_options"
 local budget = require "lunode.budget"
-local log = require "lunode.cli.log"
+local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 local text_file = require "lunode.text_file"

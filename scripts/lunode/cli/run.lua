@@ -1,8 +1,8 @@
 -- `lunode run`: a script, as the stock `lua` runs one, and then the loop until nothing is active.
 
-local log = require "lunode.cli.log"
+local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local text_file = require "lunode.text_file"
 
 local M = {}

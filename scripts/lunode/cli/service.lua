@@ -1,18 +1,17 @@
--- `lunode run FILE` where the script returns a service: what makes a node (cli/node.lua) a member of that. What it does
--- is in lunode.service.
+-- `lunode run FILE` for a script that returns a service: the kind of node (see node/process) that runs lunode.service.
 
 local access = require "lunode.service.access"
-local cluster_options = require "lunode.cli.cluster_options"
+local cluster_options = require "lunode.node.process.cluster_options"
 local contexts = require "lunode.service.context"
 local errors = require "lunode.rpc.errors"
 local cors = require "lunode.http.cors"
 local figures = require "lunode.service.figures"
 local followed = require "lunode.service.followed"
-local http = require "lunode.cli.http"
+local http = require "lunode.node.process.http"
 local members = require "lunode.service.member"
-local node_options = require "lunode.cli.node_options"
-local nodes = require "lunode.cli.node"
-local options = require "lunode.cli.options"
+local node_options = require "lunode.node.process.options"
+local nodes = require "lunode.node.process"
+local options = require "lunode.options.parser"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local topology_options = require "lunode.cli.topology_options"
@@ -327,10 +326,14 @@ end
 ---@return integer code
 function M.main(read_code, definition, file, words)
   local list = option_list()
+  list.other_format = require "lunode.cli.redis_config"
   return nodes.main({
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = function(member)
       return require("lunode.service.panels").view(member, member.cluster and member.cluster.id)
+    end,
+    overview = function()
+      return require "lunode.groups.overview"
     end,
     changes = CHANGES, renew = read_script, set_tls = members.methods.set_tls,
     help = function()

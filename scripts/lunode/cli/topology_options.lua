@@ -1,6 +1,7 @@
 -- The options of a node that make its cluster one group of many, which share the slots.
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local text_file = require "lunode.text_file"
+local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
 
@@ -36,7 +37,7 @@ local function urls(text)
   } or nil
 end
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 M.options = {
   {
     name = "topology",
@@ -98,13 +99,6 @@ function M.read_file(path)
   return map and maps.with(map, { fixed = true }), fault and ("--topology %s: %s"):format(path, fault)
 end
 
----Whether etcd is reached over TLS, with the node's TLS files.
----@param settings table
----@return boolean
-function M.uses_tls(settings)
-  return table.concat(settings.topology and settings.topology.endpoints or {}):find "https://" ~= nil
-end
-
 ---Adds to `settings.cluster` what a node takes of groups.
 ---@param settings table
 ---@param name? string  of the store, where no option says it
@@ -135,7 +129,7 @@ function M.read(settings, name)
   cluster.groups = { name = group, cross_slot = settings.cross_slot, topology = {
     endpoints = topology.endpoints, name = topology.name or store or name or DEFAULT_NAME,
     username = topology.username, password = topology.password, literal_password = topology.literal_password,
-    tls = (settings.tls_ca_cert_file or M.uses_tls(settings) and settings.tls_cert_file) and {
+    tls = (settings.tls_ca_cert_file or tls_options.for_etcd(settings) and settings.tls_cert_file) and {
       ca = settings.tls_ca_cert_file, cert = settings.tls_cert_file, key = settings.tls_key_file,
     } or nil,
   } }

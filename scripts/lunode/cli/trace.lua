@@ -3,7 +3,7 @@
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local loop = require "lunode.loop"
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local task = require "lunode.task"
 
 local M = {}

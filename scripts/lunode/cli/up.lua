@@ -3,7 +3,7 @@ local children = require "lunode.cli.up_child"
 local files = require "lunode.cli.files"
 local layouts = require "lunode.cli.up_layout"
 local loop = require "lunode.loop"
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local readiness = require "lunode.cli.up_ready"
 local task = require "lunode.task"
 local tcp_server = require "lunode.tcp_server"
@@ -16,7 +16,7 @@ local POLL = 0.1 -- seconds between readiness checks
 local REPORT = 10 -- seconds between two messages about a cluster that is not ready
 local GRACE = 10 -- seconds between SIGTERM and SIGKILL
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 local OPTIONS = {
   {
     name = "members", value = "N", help = "number of members in each group (default 3)",

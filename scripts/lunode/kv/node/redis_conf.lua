@@ -217,7 +217,7 @@ end
 
 ---@param text string
 ---@param path string
----@return lunode.cli.config_entry[]? entries
+---@return lunode.options.config_entry[]? entries
 ---@return string? err
 function M.entries(text, path)
   local seen, entries = read_lines(text, path)

@@ -3,10 +3,10 @@
 
 local auth = require "lunode.raft.auth"
 local configs = require "lunode.raft.config"
-local options = require "lunode.cli.options"
+local options = require "lunode.options.parser"
 local sorted = require "lunode.sorted"
 local text_file = require "lunode.text_file"
-local tls_options = require "lunode.cli.tls_options"
+local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
 
@@ -43,7 +43,7 @@ local function founders(text)
   return count > 0 and map or nil
 end
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 M.options = {
   {
     name = "id",

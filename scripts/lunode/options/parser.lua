@@ -1,12 +1,12 @@
 -- Settings from four places: option, environment, config file, default, the first of them that has one.
 -- Does not know any setting: a verb declares its own in a list of these, in the order `help` shows them.
 
-local config = require "lunode.cli.config"
+local config = require "lunode.options.config"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
 
----@class lunode.cli.option
+---@class lunode.options.option
 ---@field setting? string  its key in the settings, where that of its name is taken
 ---@field name string     "log-level": the option --log-level, the variable LUNODE_LOG_LEVEL, the config key log_level
 ---@field value string    what help shows for its value: "LEVEL"
@@ -202,7 +202,7 @@ end
 
 -- Returns a map of option names to {value, where}.
 local function read_config(list, path)
-  local entries, err = config.load(path)
+  local entries, err = config.load(path, list.other_format)
   if not entries then
     refuse(M.EXIT_FAILURE, "config file: %s", err)
   end
@@ -304,7 +304,8 @@ function M.caught(fn, ...)
 end
 
 ---Reads the settings of a verb. The option called "config", where there is one, names the config file.
----@param list lunode.cli.option[]
+---The list's field `other_format` is passed to `config.load`.
+---@param list lunode.options.option[]
 ---@param words string[]  the command line after the verb
 ---@param getenv fun(name: string): string?
 ---@return table|"help"|nil settings  by config key
@@ -315,7 +316,7 @@ function M.read(list, words, getenv)
 end
 
 ---Variables that look like a misspelt one of ours. Other LUNODE_* variables are nobody's business.
----@param list lunode.cli.option[]
+---@param list lunode.options.option[]
 ---@param names string[]  all variables that are set
 ---@return { name: string, meant: string }[]
 function M.misspelt(list, names)
@@ -338,7 +339,7 @@ function M.misspelt(list, names)
 end
 
 ---The lines of `help` about options, in aligned columns.
----@param list lunode.cli.option[]
+---@param list lunode.options.option[]
 ---@param least? integer  width of the first column
 ---@return string
 function M.help(list, least)

@@ -1,5 +1,5 @@
--- Reads a config file: Lua that can set values and do nothing else; or Redis's own (kv/node/redis_conf.lua). Does not
--- know which keys there are.
+-- Reads a config file: Lua that can set values and do nothing else, or a format that the caller knows. Does not know
+-- which keys there are.
 --
 --   listen = "127.0.0.1:7000"                 or      return { listen = "127.0.0.1:7000", maxclients = 100 }
 --   maxclients = 10 * 10
@@ -17,7 +17,7 @@ local MAX_BYTES = 1024 * 1024
 local MAX_INSTRUCTIONS = 100000
 local MAX_KILOBYTES = 16 * 1024 -- that it may take while it runs
 
----@class lunode.cli.config_entry
+---@class lunode.options.config_entry
 ---@field key any       as in the file; meant to be a string
 ---@field value any
 ---@field where string  "FILE:LINE", or "FILE" for a key of the returned table
@@ -47,10 +47,14 @@ end
 
 local _, _, INSTRUCTIONS_OF_NOTHING = run_bounded(load "")
 
+---Reads a file in another format than Lua. Returns nothing if the text is not in that format.
+---@alias lunode.options.other_format fun(text: string, path: string): lunode.options.config_entry[]?, string?
+
 ---@param path string
----@return lunode.cli.config_entry[]? entries  the last one of a key counts
+---@param other_format? lunode.options.other_format
+---@return lunode.options.config_entry[]? entries  the last one of a key counts
 ---@return string? err  one line, with the path in it
-function M.load(path)
+function M.load(path, other_format)
   local text, err = text_file.read(path, MAX_BYTES)
   if not text then
     return nil, err
@@ -72,9 +76,13 @@ function M.load(path)
     end,
   })
   local chunk, syntax = load(text, "@" .. path, "t", env)
-  if (not chunk or text:find "%w%s+[\"']") and require("lunode.kv.node.rewrite").is_of_redis(text) then
-    return require("lunode.kv.node.redis_conf").entries(text, path)
-  elseif not chunk then
+  if other_format and (not chunk or text:find "%w%s+[\"']") then
+    local found, fault = other_format(text, path)
+    if found or fault then
+      return found, fault
+    end
+  end
+  if not chunk then
     local has_place = syntax:find("^[^:]+:%d+: ")
     return nil, has_place and syntax .. EXAMPLE or path .. ": " .. syntax
   end

@@ -1,6 +1,5 @@
 -- The options with which a node takes clients and other members by TLS, named as Redis names them where it has them.
-local options = require "lunode.cli.options"
-local topology_options = require "lunode.cli.topology_options"
+local options = require "lunode.options.parser"
 
 local M = {}
 
@@ -18,7 +17,7 @@ local function choice(name, help)
 end
 
 ---Those of every node.
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 M.options = {
   choice("tls-clients", "use TLS for clients; optional also accepts plaintext connections (default no)"),
   choice("tls-http", "use TLS for --http (default no)"),
@@ -31,7 +30,7 @@ M.options = {
 M.options[1].instead_of = { "--tls-port" } -- where a node has none
 
 ---A port of its own for clients with TLS, as Redis has it.
----@type lunode.cli.option
+---@type lunode.options.option
 M.port = {
   name = "tls-port",
   value = "[HOST:]PORT",
@@ -58,6 +57,13 @@ function M.of_members(settings)
   return { cert = cert, key = settings.tls_key_file, ca = ca, plain = how == "optional" }
 end
 
+---Whether etcd is reached over TLS, with the node's TLS files.
+---@param settings table
+---@return boolean
+function M.for_etcd(settings)
+  return table.concat(settings.topology and settings.topology.endpoints or {}):find "https://" ~= nil
+end
+
 -- nil: nobody wants any.
 local function wish(settings)
   for _, name in ipairs { "tls-port", "tls-clients", "tls-http" } do
@@ -72,7 +78,7 @@ local function fault_of(settings)
   local cert, ca, check = settings.tls_cert_file, settings.tls_ca_cert_file, settings.tls_auth_clients
   local wanted = wish(settings)
   if not wanted then
-    local is_used = settings.tls_cluster or topology_options.uses_tls(settings)
+    local is_used = settings.tls_cluster or M.for_etcd(settings)
     local idle = check or not is_used and (cert or ca or settings.tls_key_file)
     return idle and "the TLS options need --tls-clients yes, --tls-http yes or --tls-cluster yes" or nil
   elseif not cert then

@@ -1,10 +1,10 @@
 -- The certificate of a running node: validates new files before any listener switches to them, and reports expiry in
 -- the log and as a metric. All listeners of a node present the same certificate.
-local files = require "lunode.cli.files"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local shell = require "lunode.node.process.shell"
 local tcp_client = require "lunode.tcp_client"
-local tls_options = require "lunode.cli.tls_options"
+local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
 
@@ -14,15 +14,15 @@ local WARN_BEFORE, CHECK_INTERVAL = 14 * DAY, 3600
 ---The settings that `reload` applies.
 M.KEYS = { "tls_cert_file", "tls_key_file", "tls_ca_cert_file", "tls_auth_clients" }
 
----@class lunode.cli.certificates
----@field private kind lunode.cli.kind
+---@class lunode.node.process.certificates
+---@field private kind lunode.node.kind
 ---@field private node table
 ---@field private settings table  in effect
 ---@field private current lunode.tls_certificate?  nil if the files cannot be read a second time
 ---@field private warned number  when the log last warned of the expiry
 ---@field private timer lunode.timer?
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.cli.certificates" }
+local metatable = { __index = methods, __name = "lunode.node.process.certificates" }
 
 local function date(time)
   return os.date("!%Y-%m-%dT%H:%M:%SZ", time)
@@ -56,16 +56,16 @@ local function report(self)
   end
 end
 
----@param kind lunode.cli.kind
+---@param kind lunode.node.kind
 ---@param node table
 ---@param settings table
----@return lunode.cli.certificates?  nil if the node does not use TLS
+---@return lunode.node.process.certificates?  nil if the node does not use TLS
 function M.watch(kind, node, settings)
   if not (settings.tls or settings.http_tls or settings.cluster and settings.cluster.tls) then
     return nil
   end
   local self = setmetatable({ kind = kind, node = node, settings = settings, warned = -math.huge }, metatable)
-  if not files.first_special { settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file } then
+  if not shell.first_special { settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file } then
     self.current = inspect(settings)
   end
   report(self)

@@ -1,11 +1,11 @@
 -- What SIGHUP does to a running node: reads its settings and files again, applies what can change, and names the rest
 -- in the log. No error in a file ends the node, and no file is opened that could block it.
-local certificates = require "lunode.cli.certificates"
-local files = require "lunode.cli.files"
-local log = require "lunode.cli.log"
+local certificates = require "lunode.node.process.certificates"
+local log = require "lunode.node.process.log"
 local logger = require "lunode.logger"
-local node_options = require "lunode.cli.node_options"
-local options = require "lunode.cli.options"
+local node_options = require "lunode.node.process.options"
+local options = require "lunode.options.parser"
+local shell = require "lunode.node.process.shell"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -30,16 +30,16 @@ local CHANGES = {
   end,
 }
 
----@class lunode.cli.reconfigure
----@field private kind lunode.cli.kind
+---@class lunode.node.process.reconfigure
+---@field private kind lunode.node.kind
 ---@field private node table
 ---@field private words string[]  the command line
 ---@field private settings table  in effect
----@field private certificates lunode.cli.certificates?
+---@field private certificates lunode.node.process.certificates?
 ---@field private aclfile_text string?  as it was last applied
 ---@field private skipped string[]  the settings that the current reload did not apply
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.cli.reconfigure" }
+local metatable = { __index = methods, __name = "lunode.node.process.reconfigure" }
 
 local function paths_of(settings)
   local paths = { type(settings.topology) == "table" and settings.topology.file or nil }
@@ -57,16 +57,16 @@ function M.has_files(settings)
 end
 
 local function blocking_file(paths)
-  local path = files.first_special(paths)
+  local path = shell.first_special(paths)
   return path and path .. " is not a regular file, and reading it could block the node"
 end
 
----@param kind lunode.cli.kind
+---@param kind lunode.node.kind
 ---@param node table
 ---@param words string[]
 ---@param settings table
----@param watched lunode.cli.certificates?
----@return lunode.cli.reconfigure
+---@param watched lunode.node.process.certificates?
+---@return lunode.node.process.reconfigure
 function M.new(kind, node, words, settings, watched)
   local path = settings.aclfile
   return setmetatable({

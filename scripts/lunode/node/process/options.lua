@@ -1,11 +1,11 @@
 -- The options that every node has, whatever it does: `lunode kv` and services add their own.
 
-local cluster_options = require "lunode.cli.cluster_options"
-local files = require "lunode.cli.files"
-local log = require "lunode.cli.log"
-local options = require "lunode.cli.options"
+local cluster_options = require "lunode.node.process.cluster_options"
+local log = require "lunode.node.process.log"
+local options = require "lunode.options.parser"
+local shell = require "lunode.node.process.shell"
 local text_file = require "lunode.text_file"
-local tls_options = require "lunode.cli.tls_options"
+local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
 
@@ -13,7 +13,7 @@ local LEVELS = { "debug", "info", "warn", "error" }
 local ENGINES = { "leveldb", "rocksdb", "memory" }
 local MAX_PASSWORD = 4096 -- bytes
 
----@type lunode.cli.option[]
+---@type lunode.options.option[]
 local FIRST = {
   {
     name = "listen",
@@ -113,9 +113,9 @@ local LAST = {
 
 ---The options of a kind of node, in the order of its help.
 ---@param listen string                  where it listens if nobody says otherwise
----@param own lunode.cli.option[]
----@param cluster lunode.cli.option[]  those that make it a member of a cluster
----@return lunode.cli.option[]
+---@param own lunode.options.option[]
+---@param cluster lunode.options.option[]  those that make it a member of a cluster
+---@return lunode.options.option[]
 function M.with(listen, own, cluster)
   local list = {}
   for _, part in ipairs { FIRST, own, LAST, tls_options.options, cluster } do
@@ -136,7 +136,7 @@ end
 
 ---Reads the settings of a node, with all that they name in files: `cluster`, `tls` and `requirepass` are as the node
 ---takes them, `http_tls` is for --http, and `alternate_secret` for the members.
----@param list lunode.cli.option[]
+---@param list lunode.options.option[]
 ---@param words string[]  the command line after the verb
 ---@param check? fun(settings: table): string?  may refuse the settings before any file that they name is read
 ---@return table|"help"|nil settings  by config key
@@ -170,14 +170,14 @@ end
 
 -- The file has password hashes: it keeps its mode, a link to it stays a link, and the new text is on disk first.
 local function replace_file(path, text)
-  local target = files.shell("readlink -f -- " .. files.quote(path))
+  local target = shell.run("readlink -f -- " .. shell.quote(path))
   if not target then
     return nil, path .. ": its directory does not exist"
   end
   local new = target .. ".new"
-  local old_word, new_word = files.quote(target), files.quote(new)
+  local old_word, new_word = shell.quote(target), shell.quote(new)
   local file
-  local ok, err = files.shell(("rm -f %s && umask 077 && : >%s"):format(new_word, new_word))
+  local ok, err = shell.run(("rm -f %s && umask 077 && : >%s"):format(new_word, new_word))
   if ok then
     file, err = io.open(new, "wb")
   end
@@ -189,7 +189,7 @@ local function replace_file(path, text)
   if not (ok and closed) then
     return nil, err or close_err
   end
-  return files.shell(('o=%s n=%s; { [ ! -e "$o" ] || chmod "$(stat -c %%a "$o")" "$n"; } && sync "$n" && mv "$n" "$o"')
+  return shell.run(('o=%s n=%s; { [ ! -e "$o" ] || chmod "$(stat -c %%a "$o")" "$n"; } && sync "$n" && mv "$n" "$o"')
     :format(old_word, new_word))
 end
 

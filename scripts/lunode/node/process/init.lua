@@ -2,16 +2,16 @@
 -- health and metrics over HTTP, and signals. SIGHUP has it read its configuration again: what can change while it runs
 -- does, and the log names the rest. `lunode kv` (cli/kv.lua) and services (cli/service.lua) are kinds of nodes.
 
-local certificates = require "lunode.cli.certificates"
+local certificates = require "lunode.node.process.certificates"
 local following = require "lunode.node.following"
-local http = require "lunode.cli.http"
-local log = require "lunode.cli.log"
+local http = require "lunode.node.process.http"
+local log = require "lunode.node.process.log"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local node_options = require "lunode.cli.node_options"
-local options = require "lunode.cli.options"
+local node_options = require "lunode.node.process.options"
+local options = require "lunode.options.parser"
 local readiness = require "lunode.node.readiness"
-local reconfigure = require "lunode.cli.reconfigure"
+local reconfigure = require "lunode.node.process.reconfigure"
 local supervisor = require "lunode.supervisor"
 
 local M = {}
@@ -19,7 +19,7 @@ local M = {}
 local LINGER = 3 -- seconds that the process outlives its node at most, so that connections can send their last bytes
 
 ---What the frame needs of a node that runs.
----@class lunode.cli.running
+---@class lunode.node.running
 ---@field close fun(self)       ends it; nothing of it keeps the loop alive then
 ---@field stop fun(self)        the same in good order: what is under way is answered, and a leader hands over
 ---@field closed boolean?      it has ended, and its files are closed
@@ -30,16 +30,17 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field followed { since: number, to: number }?  what a continuous backup covers, in seconds since the epoch
 
 ---What one kind of node brings.
----@class lunode.cli.kind
+---@class lunode.node.kind
 ---@field asks_help string   the command that shows its help
----@field options lunode.cli.option[]
+---@field options lunode.options.option[]
 ---@field help fun(): string
----@field start fun(settings: table): lunode.cli.running?, string?, integer?  else why not, and the exit code
+---@field start fun(settings: table): lunode.node.running?, string?, integer?  else why not, and the exit code
 ---@field greeting fun(node: table, settings: table): string
 ---@field console fun(node: table, settings: table): table<string, any>, lunode.repl.console_options  what somebody
 ---  who attaches has at hand, and the console's own options; with `followed`, a lunode.node.followed
 ---@field collect fun(node: table, writer: lunode.metrics.writer)
 ---@field view fun(node: table): lunode.page.view  of the page about it
+---@field overview? fun(): table  loads lunode.groups.overview, for a kind that can be sharded
 ---@field changes table<string, fun(node: table, value: any, settings: table): string?>  by config key: what can change
 ---  while it runs; what one returns is why it has not. `aclfile_text` gets the new text of --aclfile
 ---@field set_tls fun(node: table, tls: table?)  other certificates for clients; raises where they cannot be taken
@@ -152,16 +153,17 @@ local function open_http(kind, node, settings)
     return node.health:problem() or topology and topology.admission and topology.admission.trouble
       or lacks_map and "this node has no shard map yet; check that it can reach etcd" or view.about().problem
   end)
-  if node.groups then
+  local overview = node.groups and kind.overview()
+  if overview then
     function view.shards()
-      return require("lunode.groups.overview").of(node.groups, node.topology or node.groups.topology)
+      return overview.of(node.groups, node.topology or node.groups.topology)
     end
   end
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
     require("lunode.metrics.parts").health(writer, node.health)
-    if view.shards and not node.closed then
-      require("lunode.groups.overview").collect(view.shards(), writer)
+    if overview and not node.closed then
+      overview.collect(view.shards(), writer)
     end
     if node.followed then
       writer:put("lunode_backup_lag_seconds", "gauge",
@@ -245,7 +247,7 @@ local function run_until_closed(node)
 end
 
 ---Runs a node until its end.
----@param kind lunode.cli.kind
+---@param kind lunode.node.kind
 ---@param words string[]  the command line behind the verb
 ---@return integer code
 function M.main(kind, words)
