@@ -832,6 +832,13 @@ local file_io = {}
 ---@param callback fun(text: string?, err: string?, code: lunode.code?)
 function file_io.read(path, max, callback) end
 
+---Reads a file on the calling thread, for code that cannot wait, such as a script that is loading.
+---@param path string
+---@param max integer  maximum file size in bytes
+---@return string? text
+---@return string? err, lunode.code? code
+function file_io.read_now(path, max) end
+
 ---@param path string
 ---@param data string
 ---@param mode integer?  nil: an existing file keeps its mode, and a new file gets 0644 less the umask

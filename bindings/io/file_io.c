@@ -85,6 +85,27 @@ static int file_read(lua_State *L) {
     return submit(L, (struct job){.max = (size_t)max}, "", 0);
 }
 
+static int push_protected(lua_State *L) {
+    return push_results(L, lua_touserdata(L, 1));
+}
+
+static int file_read_now(lua_State *L) {
+    check_path(L);
+    lua_Integer max = luaL_checkinteger(L, 2);
+    luaL_argcheck(L, max > 0, 2, "a positive number of bytes expected");
+    size_t size = lua_rawlen(L, 1) + 1;
+    struct job *job = lua_newuserdatauv(L, sizeof *job + size, 0);
+    *job = (struct job){.max = (size_t)max};
+    memcpy(job->path, lua_tostring(L, 1), size);
+    int top = lua_gettop(L);
+    lua_pushcfunction(L, push_protected); /* the buffer is freed even if Lua runs out of memory */
+    lua_pushvalue(L, top);
+    run_job(&job->base.work);
+    int rc = lua_pcall(L, 1, LUA_MULTRET, 0);
+    ln_buffer_free(&job->data);
+    return rc == LUA_OK ? lua_gettop(L) - top : lua_error(L);
+}
+
 static int file_write(lua_State *L) {
     size_t len = 0;
     check_path(L);
@@ -100,7 +121,8 @@ static int file_write(lua_State *L) {
     return submit(L, (struct job){.writes = true, .mode = mode}, data, len);
 }
 
-static const luaL_Reg functions[] = {{"read", file_read}, {"write", file_write}, {NULL, NULL}};
+static const luaL_Reg functions[] = {
+    {"read", file_read}, {"read_now", file_read_now}, {"write", file_write}, {NULL, NULL}};
 
 int luaopen_lunode_file_io(lua_State *L) {
     ln_blocking_module(L, functions);

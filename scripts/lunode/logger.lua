@@ -7,6 +7,7 @@
 -- line of the log or reprogram the terminal that shows it.
 
 local loop = require "lunode.loop"
+local secrets = require "lunode.secrets"
 
 local M = {}
 
@@ -73,7 +74,7 @@ local function log(level, format, ...)
     if select("#", ...) > 0 then
       text = text:format(...)
     end
-    tell(level, M.escape(text))
+    tell(level, M.escape(secrets.redact(text)))
   end
 end
 
@@ -110,7 +111,7 @@ end
 ---@param text string
 function M.traceback(text)
   local lines = {}
-  for line in (tostring(text) .. "\n"):gmatch("(.-)\n") do
+  for line in (secrets.redact(tostring(text)) .. "\n"):gmatch("(.-)\n") do
     lines[#lines + 1] = M.escape((line:gsub("\t", "  ")))
   end
   if is_told("error") then

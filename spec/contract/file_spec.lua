@@ -30,6 +30,16 @@ describe_both("a file", function(world)
     end)
   end)
 
+  it("is read without waiting, with the same errors", function()
+    local path, read_now = dir .. "/now", world:require("lunode.file_io").read_now
+    assert.same({ nil, path .. ": No such file or directory", "ENOENT" }, { read_now(path, 10) })
+    world:await(function()
+      assert(file.write(path, "one\0"))
+    end)
+    assert.equal("one\0", read_now(path, 4))
+    assert.same({ nil, path .. ": the file is too long", "EMSGSIZE" }, { read_now(path, 3) })
+  end)
+
   it("is read while the loop goes on, with a callback", function()
     local got
     file.write(dir .. "/a", "text", { callback = function()

@@ -15,6 +15,7 @@ local M = {}
 ---@field accepts string  what a value has to be: "one of debug, info, warn, error"
 ---@field parse fun(text: string): any  nil when the text is not acceptable
 ---@field explains? boolean  `parse` returns the reason after nil
+---@field type? string  the type of a script's setting (node/settings.lua); nil for lunode's own options
 ---@field only_first? boolean  not in the config file: it says where that is
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
@@ -220,8 +221,10 @@ local function read_config(list, path)
       refuse(M.EXIT_USAGE, "%s: unknown key %s%s", entry.where, key, suggest.hint(key, keys))
     end
     local kind = math.type(entry.value) or type(entry.value)
-    if option.parse == M.yes_no and kind == "boolean" then
+    if (option.parse == M.yes_no or option.type == "boolean") and kind == "boolean" then
       entry.value, kind = entry.value and "yes" or "no", "string"
+    elseif option.type == "number" and kind == "float" then
+      entry.value, kind = ("%.17g"):format(entry.value), "string"
     end
     if kind ~= "string" and kind ~= "integer" then
       refuse(M.EXIT_USAGE, "%s: %s is a %s; give %s", entry.where, entry.key, kind, option.accepts)

@@ -33,7 +33,7 @@ function M.shown(text)
       return "(redacted)"
     end
   end
-  return text
+  return require("lunode.secrets").redact(text)
 end
 
 return M

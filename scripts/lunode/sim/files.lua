@@ -51,20 +51,24 @@ function M.module(node)
     end
   end
 
+  local function read(path, max)
+    local text = files[path]
+    local code = disk:read() or not text and "ENOENT" or #text > max and "EMSGSIZE" or nil
+    return not code and text or nil, code
+  end
+
   return {
     read = function(path, max, callback)
       finish(path, "sync", callback, function()
-        local text = files[path]
-        local code = disk:read()
-        if code then
-          return nil, code
-        elseif not text then
-          return nil, "ENOENT"
-        elseif #text > max then
-          return nil, "EMSGSIZE"
-        end
-        return text
+        return read(path, max)
       end)
+    end,
+    read_now = function(path, max)
+      local text, code = read(path, max)
+      if code then
+        return nil, path .. ": " .. MESSAGES[code], code
+      end
+      return text
     end,
     write = function(path, text, _, callback)
       finish(path, "write", callback, function()

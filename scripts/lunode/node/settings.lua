@@ -1,0 +1,308 @@
+-- The settings that a script declares, such as `{ port = 8080, api_key = secret }`: their types, the options that set
+-- them, and their values. It does not depend on the kind of node, and also runs in a simulated one.
+
+local file_io = require "lunode.file_io"
+local secrets = require "lunode.secrets"
+local suggest = require "lunode.options.suggest"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local MAX_SETTINGS, MAX_SECRET = 256, 64 << 10
+local EXIT_FAILURE, EXIT_USAGE = 1, 2
+local KEY = "settings." -- keeps a script's values apart from those of the node's options
+
+---The long form of a setting.
+---@class lunode.setting
+---@field default? string|number|boolean  without one, the setting is required
+---@field type? "string"|"integer"|"number"|"boolean"|"port"|"secret"  (default: that of `default`, or "string"). A
+---  "port" is one that the node listens on; a setting named `port` has this type
+---@field help? string  one line for `--help`
+
+---@class lunode.node.setting: lunode.setting
+---@field name string
+
+M.secret = { type = "secret" }
+
+local function integer(text)
+  return text:find "^%-?%d+$" and math.tointeger(tonumber(text)) or nil
+end
+
+local YES_NO = { yes = true, no = false, ["true"] = true, ["false"] = false }
+local TYPES = {
+  string = { value = "TEXT", accepts = "a string", parse = tostring },
+  secret = { value = "TEXT", accepts = "a string", parse = tostring },
+  integer = { value = "N", accepts = "an integer", parse = integer },
+  boolean = { value = "", accepts = "yes or no", parse = function(text)
+    return YES_NO[text]
+  end },
+  number = { value = "NUMBER", accepts = "a number", parse = function(text)
+    local number = tonumber(text)
+    return number and math.abs(number) < math.huge and number or nil
+  end },
+  port = { value = "PORT", accepts = "a port from 0 to 65535", parse = function(text)
+    local port = integer(text)
+    return port and port >= 0 and port <= 65535 and port or nil
+  end },
+}
+local OF_DEFAULT = { ["nil"] = "string", string = "string", integer = "integer", float = "number", boolean = "boolean" }
+
+-- The value as its type has it; nil if it is not of that type.
+local function convert(kind, value)
+  local text = math.type(value) == "float" and ("%.17g"):format(value) or tostring(value)
+  if OF_DEFAULT[math.type(value) or type(value)] and value ~= nil then
+    return TYPES[kind].parse(text)
+  end
+end
+
+local function declare_one(name, given)
+  if type(name) ~= "string" or not name:find "^%l[%l%d_]*$" or name == "help" then
+    return nil, "a name must consist of lowercase letters, digits and _, and cannot be help"
+  end
+  given = type(given) == "table" and given or { default = given }
+  for _, field in ipairs(suggest.names(given)) do
+    if field ~= "default" and field ~= "type" and field ~= "help" then
+      return nil, ("unknown field %s; a table can have default, type and help"):format(tostring(field))
+    end
+  end
+  local kind = given.type or OF_DEFAULT[math.type(given.default) or type(given.default)]
+  kind = name == "port" and kind == "integer" and not given.type and "port" or kind
+  if not TYPES[kind] then
+    return nil, "the type must be one of " .. table.concat(suggest.names(TYPES), ", ")
+  elseif type(given.help or "") ~= "string" then
+    return nil, "help must be a string"
+  elseif kind == "secret" and (given.default or "") ~= "" then
+    return nil, 'the only default of a secret is "", because the script is stored in the log and in backups'
+  end
+  local default = convert(kind, given.default)
+  if default == nil and given.default ~= nil then
+    return nil, "the default must be " .. TYPES[kind].accepts
+  end
+  return { name = name, type = kind, default = default, help = given.help }
+end
+
+---Validates the `settings` of a definition.
+---@param given? table<string, string|number|boolean|lunode.setting>
+---@return lunode.node.setting[]? declared  sorted by name
+---@return string? err
+function M.declare(given)
+  if type(given or {}) ~= "table" then
+    return nil, ("settings must be a table, got a %s"):format(type(given))
+  end
+  local declared = {}
+  for i, name in ipairs(suggest.names(given or {})) do
+    local setting, err = declare_one(name, given[name])
+    if not setting then
+      return nil, ("settings.%s: %s"):format(tostring(name), err)
+    elseif i > MAX_SETTINGS then
+      return nil, ("settings: the limit is %d settings"):format(MAX_SETTINGS)
+    elseif setting.type == "secret" and given[name .. "_file"] ~= nil then
+      return nil, ("settings.%s_file: this name is taken by the file of the secret %s"):format(name, name)
+    end
+    declared[i] = setting
+  end
+  return declared
+end
+
+-- ---------------------------------------------------------------- options
+
+local function dashed(name)
+  return (name:gsub("_", "-"))
+end
+
+---@param declared lunode.node.setting[]
+---@return lunode.options.option[]
+function M.options(declared)
+  local list = {}
+  local function add(name, kind, help, value)
+    list[#list + 1] = {
+      name = dashed(name), setting = KEY .. name, value = value or TYPES[kind].value, help = help,
+      accepts = TYPES[kind].accepts, parse = TYPES[kind].parse, flag = kind == "boolean", type = kind,
+    }
+  end
+  for _, setting in ipairs(declared) do
+    local name, default = setting.name, setting.default
+    default = type(default) == "boolean" and (default and "yes" or "no") or default == "" and '""' or default
+    add(name, setting.type, ("%s (%s)"):format(setting.help or TYPES[setting.type].accepts,
+      default and "default " .. default or "required"))
+    if setting.type == "secret" then
+      list[#list].help = list[#list].help .. "; visible in `ps`, so prefer the environment variable or a file"
+      add(name .. "_file", "string", ("file that contains the secret %s"):format(name), "FILE")
+    end
+  end
+  return list
+end
+
+-- ---------------------------------------------------------------- values
+
+local function read_secret(name, found)
+  local path = found[KEY .. name .. "_file"]
+  if not path then
+    return found[KEY .. name] ~= "" and found[KEY .. name] or nil
+  elseif found[KEY .. name] then
+    return nil, ("the secret %s is given both directly and as a file; remove one of them"):format(name)
+  end
+  local text, err = file_io.read_now(path, MAX_SECRET)
+  if text then
+    text, err = text_file.unmark(text, path)
+  end
+  text = text and text:match "^.*%S"
+  return text, not text and ("the secret %s cannot be read: %s"):format(name, err or path .. " is empty") or nil
+end
+
+local function resolve(declared, found)
+  local values = {}
+  for _, setting in ipairs(declared) do
+    local name = setting.name
+    local value, err = found[KEY .. name], nil
+    if setting.type == "secret" then
+      value, err = read_secret(name, found)
+      secrets.add(value)
+    end
+    if err then
+      return nil, err, EXIT_FAILURE
+    elseif value == nil then
+      value = setting.default
+    end
+    if value == nil then
+      return nil, ("the setting %s is missing; give --%s%s, the environment variable LUNODE_%s, or %s in the config "
+        .. "file"):format(name, dashed(name), setting.type == "secret" and "-file" or "", name:upper(), name),
+        EXIT_USAGE
+    end
+    values[name] = value
+  end
+  return values
+end
+
+---Where a node finds the values of its script's settings.
+---@class lunode.node.settings_source
+---@field private base lunode.options.option[]  the node's own options
+---@field private find fun(list: lunode.options.option[]): table|string|nil, string?, integer?
+---@field private earlier table<string, lunode.options.option>  of each version of the script that this process has read
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.settings_source" }
+
+---@param base lunode.options.option[]  the node's own options
+---@param find fun(list: lunode.options.option[]): table|string|nil, string?, integer?  as the parser's `read`
+---@return lunode.node.settings_source
+function M.source(base, find)
+  return setmetatable({ base = base, find = find, earlier = {} }, metatable)
+end
+
+---A source for a node without a command line, such as a simulated one: these values, then the environment.
+---@param given? table<string, any>  may be changed between two reads
+---@param getenv? fun(name: string): string?  (default: no environment)
+---@return lunode.node.settings_source
+function M.given(given, getenv)
+  given = given or {}
+  return M.source({}, function(list)
+    local found, names = {}, {}
+    for i, option in ipairs(list) do
+      local name = option.setting:sub(#KEY + 1)
+      local value, variable = given[name], getenv and getenv("LUNODE_" .. name:upper())
+      if value == nil and variable ~= "" then
+        value = variable
+      end
+      names[i], found[option.setting] = name, convert(option.type, value)
+      if value ~= nil and found[option.setting] == nil then
+        return nil, ("the setting %s must be %s"):format(name, option.accepts), EXIT_USAGE
+      end
+    end
+    for _, name in ipairs(suggest.names(given)) do
+      if found[KEY .. tostring(name)] == nil then
+        return nil, ("there is no setting %s%s"):format(tostring(name), suggest.hint(tostring(name), names)), EXIT_USAGE
+      end
+    end
+    return found
+  end)
+end
+
+---The node's options with those of the script. A setting that a reload has removed stays acceptable, because the
+---command line of a running process cannot change.
+---@param declared lunode.node.setting[]
+---@return lunode.options.option[]? list
+---@return string? err
+function methods:options(declared)
+  local list, taken = {}, {}
+  for i, option in ipairs(self.base) do
+    list[i], taken[option.name] = option, true
+  end
+  for _, option in ipairs(M.options(declared)) do
+    if taken[option.name] then
+      return nil, ("the setting %s conflicts with lunode's option --%s; rename it"):format(
+        option.setting:sub(#KEY + 1), option.name)
+    end
+    list[#list + 1], taken[option.name] = option, true
+    self.earlier[option.name] = setmetatable({ hidden = true, type = "string", parse = tostring }, { __index = option })
+  end
+  for _, name in ipairs(suggest.names(self.earlier)) do
+    list[#list + 1] = not taken[name] and self.earlier[name] or nil
+  end
+  return list
+end
+
+---Reads the values, and the files that they name, again. Secrets are redacted from now on (lunode.secrets).
+---@param declared lunode.node.setting[]
+---@return table<string, string|number|boolean>? values
+---@return string? err, integer? exit_code
+function methods:read(declared)
+  local list, err = self:options(declared)
+  if not list then
+    return nil, err, EXIT_USAGE
+  elseif #declared == 0 and self.base[1] then
+    return {} -- the node itself reads the config file, and reports its errors
+  end
+  local found, message, code = self.find(list)
+  if type(found) ~= "table" then
+    return nil, message, code
+  end
+  return resolve(declared, found)
+end
+
+---What the script sees: read-only, and an error for a name that it has not declared.
+---@param get fun(): table<string, any>?  the current values; nil while the script is loading
+---@return table<string, any>
+function M.view(get)
+  local function values()
+    return get() or error("settings have no values while the script is loading; read them inside a function", 3)
+  end
+  return setmetatable({}, {
+    __name = "lunode.settings",
+    __index = function(_, name)
+      local value = values()[name]
+      if value == nil then
+        error(("there is no setting %s%s"):format(tostring(name), suggest.hint(tostring(name),
+          suggest.names(values()))), 2)
+      end
+      return value
+    end,
+    __newindex = function(_, name)
+      error(("the setting %s is read-only"):format(tostring(name)), 2)
+    end,
+    __pairs = function()
+      local all, i = values(), 0
+      local names = suggest.names(all)
+      return function()
+        i = i + 1
+        return names[i], all[names[i]]
+      end
+    end,
+  })
+end
+
+---The options that give one of several nodes on a host its own ports: each port setting plus the node's index.
+---@param declared lunode.node.setting[]
+---@param values table<string, any>
+---@param index integer  from 1
+---@return string[] words
+function M.ports(declared, values, index)
+  local words = {}
+  for _, setting in ipairs(declared) do
+    if setting.type == "port" and values[setting.name] > 0 then
+      words[#words + 1] = ("--%s=%d"):format(dashed(setting.name), values[setting.name] + index - 1)
+    end
+  end
+  return words
+end
+
+return M

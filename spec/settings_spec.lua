@@ -1,0 +1,95 @@
+-- The settings that a script declares, apart from any kind of node.
+local logger = require "lunode.logger"
+local options = require "lunode.options.parser"
+local secrets = require "lunode.secrets"
+local settings = require "lunode.node.settings"
+local tmp = require "lunode.test.tmp"
+
+local BASE = {
+  { name = "config", parse = options.nonempty, only_first = true }, { name = "data", parse = options.nonempty },
+}
+
+local function error_of(_, err)
+  return err
+end
+
+local function write(text)
+  local path = tmp.dir() .. "/file"
+  local file <close> = assert(io.open(path, "wb"))
+  file:write(text)
+  return path
+end
+
+local function source_of(words, env)
+  return settings.source(BASE, function(list)
+    return options.read(list, words, function(name)
+      return (env or {})[name]
+    end)
+  end)
+end
+
+local function read(given, words, env)
+  return source_of(words or {}, env):read(assert(settings.declare(given)))
+end
+
+describe("a script's settings", function()
+  it("come from options, then the environment, then the config file, then defaults", function()
+    local config = write "a = 3\nb = 3\nc = 3\nrate = 0.25\nis_on = false"
+    assert.same({ a = 1, b = 2, c = 3, d = 4, rate = 0.25, is_on = false, is_off = false, verbose = true },
+      read({ a = 4, b = 4, c = 4, d = 4, rate = 1.0, is_on = true, is_off = false, verbose = false },
+        { "--a", "1", "--verbose", "--config", config }, { LUNODE_A = "2", LUNODE_B = "2" }))
+  end)
+
+  it("refuse a value of another type, a missing value, and the name of a node's option", function()
+    assert.matches("%-%-port: .* a port from 0 to 65535", error_of(read({ port = 80 }, { "--port", "65536" })))
+    assert.matches("LUNODE_N: .* an integer", error_of(read({ n = 1 }, {}, { LUNODE_N = "1.5" })))
+    assert.matches("api_key is missing.*LUNODE_API_KEY", error_of(read { api_key = settings.secret }))
+    assert.matches("api_key is missing", error_of(read({ api_key = settings.secret }, { "--api-key=" })))
+    assert.matches("conflicts with lunode's option %-%-data", error_of(read { data = "x" }))
+  end)
+
+  it("are validated when they are declared", function()
+    for pattern, given in pairs {
+      ["lowercase"] = { Port = 1 }, ["unknown field defualt"] = { a = { defualt = 1 } },
+      ["type must be"] = { a = print }, ["must be an integer"] = { a = { type = "integer", default = "x" } },
+      ["only default of a secret"] = { a = { type = "secret", default = "x" } },
+      ["taken by the file"] = { a = settings.secret, a_file = "" },
+    } do
+      assert.matches(pattern, error_of(settings.declare(given)))
+    end
+  end)
+
+  it("read a secret from a file, and keep it out of the log", function()
+    local given = { key = settings.secret }
+    assert.same({ key = "s3%cr.t" }, read(given, { "--key-file", write "\xef\xbb\xbfs3%cr.t\r\n" }))
+    assert.matches("is empty", error_of(read(given, { "--key-file", write "\n" })))
+    assert.matches("cannot be read", error_of(read(given, { "--key-file", tmp.dir() })))
+    assert.matches("both", error_of(read(given, { "--key-file", write "a", "--key", "b" })))
+    assert.equal("(redacted), (redacted)!", secrets.redact "s3%cr.t, s3%cr.t!")
+    logger.error("GET /?key=%s failed", "s3%cr.t")
+    assert.equal("GET /?key=(redacted) failed", logger.recent()[1].text)
+  end)
+
+  it("still accept the option of a setting that a reload has removed", function()
+    local source = source_of { "--old", "2" }
+    assert.same({ old = 2 }, source:read(settings.declare { old = 1 }))
+    assert.same({ new = 1 }, source:read(settings.declare { new = 1 }))
+  end)
+
+  it("can be given as a table, with the same checks", function()
+    local declared = settings.declare { port = 80, rate = 0.5, is_on = true }
+    assert.same({ port = 81, rate = 0.1, is_on = false },
+      settings.given { port = 81, rate = 0.1, is_on = false }:read(declared))
+    assert.matches("did you mean port", error_of(settings.given { prot = 1 }:read(declared)))
+    assert.matches("port must be a port", error_of(settings.given { port = "x" }:read(declared)))
+  end)
+
+  it("are read-only, and a misspelt name is an error", function()
+    local view = settings.view(function()
+      return { port = 80, is_on = false }
+    end)
+    assert.same({ 80, false }, { view.port, view.is_on })
+    assert.error_matches(function() return view.prot end, "no setting prot")
+    assert.error_matches(function() view.port = 1 end, "read%-only")
+  end)
+end)
