@@ -361,7 +361,7 @@ local bugs = {
   {
     name = "runs no handler before an entry of its own term is applied", scenario = scenarios.inherited_entry,
     violation = "^a new leader overwrote", module = WRITER,
-    from = "driver.applied_term ~= core.term", to = "false",
+    from = "not driver:is_established()", to = "false",
   },
   {
     name = "does not run a call again that a snapshot may contain", scenario = scenarios.returns_by_snapshot,

@@ -54,17 +54,17 @@ end
 -- ---------------------------------------------------------------- the decision
 
 local function is_own_disk(self, disk)
-  for _, member in pairs(self.driver.core.config.members) do -- in any order
+  for _, member in pairs(self.driver:config().members) do -- in any order
     if member.disk == disk then
       return true
     end
   end
-  return disk == self.driver.storage.disk
+  return disk == self.driver:disk_id()
 end
 
 -- The map can still list a member that this cluster has removed.
 local function has_foreign_node(self, group)
-  local config = self.driver.core.config
+  local config = self.driver:config()
   for id, address in pairs(group.nodes) do -- in any order
     if not (config.members[id] or config.removed[id])
       or id == self.driver.id and address ~= self.place:own_address() then
@@ -88,10 +88,10 @@ local function has_had_data(self, map)
 end
 
 local function role_of(self, map)
-  local place, core = self.place, self.driver.core
+  local place = self.place
   if place.ownership.ranges[1] then
     return "member"
-  elseif core.applied < core.noop_index then -- the log may still bring slots
+  elseif not self.driver:is_established() then -- the log may still bring slots
     return "undecided"
   end
   local group, own = map and map.groups[place.name], place.map.groups[place.name]
@@ -166,7 +166,7 @@ local function complain(self, text)
 end
 
 local function announce(self, latest)
-  local place, backup, disk = self.place, self.place.backup, self.driver.storage.disk
+  local place, backup, disk = self.place, self.place.backup, self.driver:disk_id()
   local seeded, group = seed(self, latest.map), latest.map and latest.map.groups[place.name]
   if seeded then
     logger.info("groups: writing this backup's shard map, version %d, to etcd", seeded.restoring)

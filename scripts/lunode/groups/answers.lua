@@ -40,13 +40,13 @@ end
 ---@param keys integer?
 ---@return string text
 function M.own(groups, driver, topology, keys)
-  local served, health = 0, driver.health
+  local served, health = 0, driver:get_health()
   for _, range in ipairs(groups.ownership.ranges) do -- `served` lacks the slots that transactions have locked
     served = served + (range.part.state == "here" and range.last - range.first + 1 or 0)
   end
   return json.encode {
     map = groups.map.version, number = groups.number, candidate = topology and topology.admission.trouble,
-    group = groups.name, id = driver.id, leader = driver.core and driver.core.leader or json.null,
+    group = groups.name, id = driver.id, leader = driver:leader() or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
     trouble = groups.moves.trouble, health = health:problem() and health.state,
     diverged = health:is_diverged() or nil, full = health.causes.full and true, -- all that older releases know

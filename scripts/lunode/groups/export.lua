@@ -115,7 +115,7 @@ function steps.HOLD(export, session)
   export:tick()
   confirm(export)
   if not has_been_quiet(export, session) and not place:has_locks() and not place.ownership:find "leaving" then
-    session.store, session.trackers, session.health = place:store(), {}, place:driver().health
+    session.store, session.trackers, session.health = place:store(), {}, place:driver():get_health()
     for i, range in ipairs(WATCHED) do
       session.trackers[i] = session.store:track(range[1], range[2])
       if not session.trackers[i] then -- an entry is paused

@@ -40,8 +40,7 @@ local M = {}
 ---@param name string
 ---@return lunode.groups.status?
 local function status_of(place, topology, name)
-  local core = place:driver().core
-  local own_leader = core and core.leader
+  local own_leader = place:driver():leader()
   if name ~= place.name then
     return topology and own_leader and topology:status_of(name) or nil
   elseif topology then

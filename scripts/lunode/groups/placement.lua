@@ -55,7 +55,7 @@ end
 function M.members_down(driver)
   local ids = {}
   for _, peer in ipairs(driver:status().peers) do
-    ids[#ids + 1] = peer.silent_for > SILENT * driver.options.election_timeout and peer.id or nil
+    ids[#ids + 1] = peer.silent_for > SILENT * driver:election_timeout() and peer.id or nil
   end
   return ids
 end
@@ -100,7 +100,7 @@ function M.start(groups, driver, given, talk)
     end,
     report = function()
       local report = claims.of(groups)
-      report.members, report.moves, report.cancelled = driver.core.config.ids, M.moves(groups), cancelled(groups)
+      report.members, report.moves, report.cancelled = driver:config().ids, M.moves(groups), cancelled(groups)
       return json.encode(report)
     end,
     take = function(map, leaders)

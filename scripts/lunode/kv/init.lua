@@ -229,7 +229,7 @@ end
 ---@param new_log fun(node: lunode.kv.node, ...: any): lunode.kv.log
 ---@param ... any
 function methods:use_log(new_log, ...)
-  self.health = self.cluster and self.cluster.health or standalone_health(self)
+  self.health = self.cluster and self.cluster:get_health() or standalone_health(self)
   self.ctx = context.new(self, self.db)
   self.started = self:read_clock()
   self.writes = new_log(self, ...)
@@ -302,7 +302,7 @@ end
 ---The time of this turn, read once; `end_turn` forgets it.
 ---@return integer now  milliseconds since the epoch
 function methods:read_clock()
-  local now = self.cluster and self.cluster.clock:now() or math.floor(loop.time() * 1000)
+  local now = self.cluster and self.cluster:get_clock():now() or math.floor(loop.time() * 1000)
   self.ctx.now, self.db.now = now, now
   return now
 end

@@ -29,16 +29,16 @@ end
 function M.raft(writer, driver)
   local status = driver:status()
   local commit = status.commit or status.applied
-  writer:put("lunode_raft_is_leader", "gauge", "Whether this member is the leader", status.role == "leader" and 1 or 0)
+  writer:put("lunode_raft_is_leader", "gauge", "Whether this member is the leader", status.is_leader and 1 or 0)
   writer:put("lunode_raft_has_leader", "gauge", "Whether this member knows a leader", status.leader and 1 or 0)
   writer:put("lunode_raft_term", "gauge", "Current Raft term", status.term or 0)
   writer:put("lunode_raft_commit_index", "gauge", "Index of the last entry known to be committed", commit)
   writer:put("lunode_raft_applied_index", "gauge", "Index of the last applied entry", status.applied)
   writer:put("lunode_raft_diverged", "gauge", "Whether a verification found this member's data to be different",
-    driver.health:is_diverged() and 1 or 0)
+    driver:get_health():is_diverged() and 1 or 0)
   writer:put("lunode_raft_digest_mismatches_total", "counter", "Digests that differed from the leader's",
-    driver.digest_mismatches or 0)
-  for _, peer in ipairs(status.role == "leader" and status.peers or {}) do
+    status.digest_mismatches)
+  for _, peer in ipairs(status.peers or {}) do
     writer:put("lunode_raft_peer_lag_entries", "gauge", "Replication lag of a follower, in log entries",
       math.max(0, (status.last or commit) - (peer.match or 0)), { peer = peer.id })
   end

@@ -127,7 +127,7 @@ function M.open(given, talk, options)
   end
   local driver, err, code, reason = require("lunode.raft.driver").open(options) -- a standalone kv node saves its memory
   if driver then
-    driver.health.group = group
+    driver:get_health().group = group
   end
   return driver, err and advise(err), code, reason
 end
@@ -138,9 +138,7 @@ end
 ---@param port integer
 ---@return string
 function M.client_address(driver, host, port)
-  local options = driver.options
-  return admin.client_address(host, port, options.address or options.members and options.members[driver.id]
-    or options.listen)
+  return admin.client_address(host, port, driver:address())
 end
 
 return M

@@ -35,9 +35,9 @@ end
 local function member_problem(driver)
   if driver.closed then
     return "the node is shutting down"
-  elseif driver.health:problem() then
-    return driver.health:problem()
-  elseif not (driver.core and driver.core.leader) then
+  elseif driver:get_health():problem() then
+    return driver:get_health():problem()
+  elseif not driver:leader() then
     return "this member knows of no leader"
   elseif driver:is_behind() then
     return "this member is behind the leader"

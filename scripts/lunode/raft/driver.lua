@@ -41,6 +41,7 @@ local join = require "lunode.raft.join"
 local loop = require "lunode.loop"
 local peers = require "lunode.raft.peers"
 local pieces = require "lunode.raft.pieces"
+local queries = require "lunode.raft.queries"
 local requests = require "lunode.raft.requests"
 local scheduler = require "lunode.task.scheduler"
 local snapshots = require "lunode.raft.snapshots"
@@ -109,6 +110,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  size of a log segment in bytes
 
+---Outside raft/, only the fields id, store, applied, time, closed and failed may be read. queries.lua has the rest.
 ---@class lunode.raft.driver
 ---@field id string
 ---@field store lunode.store_handle?  the store with the state; it is replaced when a snapshot is installed
@@ -129,7 +131,7 @@ local metatable = { __index = methods, __name = "lunode.raft.driver" }
 
 M.LATER, methods.LATER = effects.LATER, effects.LATER
 
-for _, part in ipairs { effects, peers } do
+for _, part in ipairs { effects, peers, queries } do
   for name, method in pairs(part) do
     if type(method) == "function" then
       methods[name] = method
@@ -144,10 +146,16 @@ local function arm(self)
   self.timer:again(math.max(0.001, math.min(wait, self.options.heartbeat)))
 end
 
-local function tick(self)
+-- The consequences and the remedy of a cause depend on the other members.
+local function inform_health(self)
   local view = self.core
-  self.ticks, self.health.member = false, view.config.ids[2] and self.id
+  self.health.member = view.config.ids[2] and self.id
   self.health:set_leader(view.role == "follower" and view.leader ~= nil and view.leader_handicap == 0)
+end
+
+local function tick(self)
+  self.ticks = false
+  inform_health(self)
   self.health:tick(self.applies_on)
   self.snapshots:tick(self.patience)
   self.state:tick()
@@ -255,7 +263,8 @@ local function make_core(self)
   if not ok then
     return self:fail(made)
   end
-  self.core, self.health.member = made, made.config.ids[2] and self.id
+  self.core = made
+  inform_health(self)
   -- The end of the turn ticks: a heartbeat that came while this member was busy is heard before a leader is missed.
   self.timer = loop.timer(self.options.heartbeat, function()
     self.ticks = true
@@ -343,7 +352,7 @@ function M.open(options)
     backlog = {}, -- what the disk had no room for: { update, after }, first to last
     writing = nil, -- { persisted, after } of this turn
     syncing = {}, -- those under way, first to last
-    hard_state = nil, closed = false, failed = nil, health = nil, failures_before = 0,
+    hard_state = nil, closed = false, failed = nil, health = nil, failures_before = 0, digest_mismatches = 0,
   }, metatable)
   self.health = health.new(options.dir, function()
     return not self.closed and self.store or nil
@@ -490,7 +499,7 @@ end
 ---@return integer
 function methods:format()
   local format = self.options.format
-  for _, id in ipairs(self.core and self.core.config.ids or {}) do
+  for _, id in ipairs(self:config().ids) do
     format = id == self.id and format or math.min(format, self.transport:format_of(id))
   end
   return math.max(format, self.applied_format)
@@ -501,7 +510,7 @@ end
 function methods:status()
   local status = self.core and self.core:status() or { id = self.id, role = self.founding and "founding" or "starting" }
   status.snapshot = self.storage.snapshot.index
-  status.applied = self.applied
+  status.applied, status.is_leader, status.digest_mismatches = self.applied, self:is_leader(), self.digest_mismatches
   status.waiting_for = self.founding and self.founding:missing() or nil
   return status
 end

@@ -89,7 +89,7 @@ function M.new(admin, driver)
   end)
   start_digests(self)
   self.repair = repair.new(admin, driver, self.rebuild)
-  driver.state.observer, driver.digest_mismatches = self, 0
+  driver.state.observer = self
   local kept = driver.storage:causes()
   driver.health.member = driver.storage:knows_peers() and driver.id or nil
   for _, name in ipairs { "outdated", "outvoted", "disputed" } do

@@ -263,7 +263,7 @@ function M:open_transport()
     group = function()
       return self.storage.group
     end,
-    address = o.address or o.members and o.members[self.id] or o.listen,
+    address = self:address(),
     patience = self.patience, max_message = MAX_MESSAGE,
     address_of = function(id)
       return address_of(self, id)

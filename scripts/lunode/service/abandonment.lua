@@ -34,15 +34,15 @@ end
 ---@return boolean
 function methods:is_catching_up()
   local member, now = self.member, loop.clock()
-  local options = member.cluster and member.cluster.options
-  if not options then
+  local driver = member.cluster
+  if not driver then
     return false
-  elseif now - self.awake > options.election_timeout + options.heartbeat then
+  elseif now - self.awake > driver:election_timeout() + driver:heartbeat() then
     self.catches_up = now + CATCH_UP
   elseif self.catches_up and now >= self.catches_up then
     self.catches_up, self.paused_order, self.late_order, self.sampled_order = nil, member.order, member.order,
       member.order
-  elseif now >= self.sampled_at + options.election_timeout / 2 then
+  elseif now >= self.sampled_at + driver:election_timeout() / 2 then
     self.late_order, self.sampled_order, self.sampled_at = self.sampled_order, member.order, now
   end
   self.awake = now
@@ -59,9 +59,8 @@ function methods:refusal(call)
     state.is_abandoned = true
   end
   -- lunode.service.client keeps its connection when it gives up, and retries at another member if it has not.
-  local core = self.member.driver.core
   return (state and state.is_abandoned or call.is_abandoned or call.msgid and call.conn.closed
-    or call.repeats and call.order <= self.paused_order and core and core.config.ids[2]) and M.REFUSAL or nil
+    or call.repeats and call.order <= self.paused_order and self.member.driver:config().ids[2]) and M.REFUSAL or nil
 end
 
 return M

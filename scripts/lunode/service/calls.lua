@@ -186,7 +186,7 @@ function methods:dispatch()
     waiting = drop_abandoned(self, waiting)
   end
   local driver, has_write_sets = member.driver, member.machine.has_write_sets
-  local leader = driver.core and driver.core.leader
+  local leader = driver:leader()
   if leader == driver.id and has_write_sets then
     return member.writer:add_all(waiting)
   end

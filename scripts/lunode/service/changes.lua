@@ -126,7 +126,7 @@ end
 ---@return integer? index
 ---@return lunode.rpc.error? err
 function M.locate(member, cursor)
-  local log, index = member.driver.storage.log, cursor.index
+  local log, index = member.driver:log(), cursor.index
   if not index then
     for row, value in member.machine.store:scan(TOOK, keyed.behind(TOOK), { reverse = true }) do
       if INDEX:unpack(value) == cursor.migration then
@@ -301,7 +301,7 @@ end
 ---@return lunode.service.change_batch?
 ---@return lunode.rpc.error? err
 function M.read(member, prefix, first, after, last)
-  local log, bytes, time = member.driver.storage.log, 0, nil
+  local log, bytes, time = member.driver:log(), 0, nil
   local batch = { cursor = "", index = after, rows = {}, bytes = 0 }
   if after + 1 < log:first() then
     return nil, M.COMPACTED

@@ -28,7 +28,7 @@ end
 function M.new(member)
   return {
     log = function()
-      return member.driver.storage.log
+      return member.driver:log()
     end,
     last = function()
       return member.driver.applied

@@ -63,7 +63,7 @@ end
 ---@param leader string
 function methods:send(list, leader)
   local driver, items = self.member.driver, {}
-  local term = driver.core.term
+  local term = driver:term()
   for i, call in ipairs(list) do
     local request, wait = call.request, call.request.wait
     self.number = self.number + 1
@@ -139,7 +139,6 @@ local as_job = { __index = { run = operations.write, done = add_answer, order = 
 ---@param answer fun(what: any)
 function methods:was_told(from, what, answer)
   local member, asker = self.member, { forwarding = self, answer = answer, items = {} }
-  local core = member.driver.core
   for i = 3, #what do
     local number, name, packed, id, since, key, user, checked, wait, hash = table.unpack(what[i])
     local caller = checked and access.as_checked(checked, hash) or access.CONSOLE
@@ -151,7 +150,7 @@ function methods:was_told(from, what, answer)
     if wait then
       member.waiting:adopt(from, call, wait)
     end
-    if ok and core.role == "leader" and core.term == what[2] then
+    if ok and member.driver:is_leader() and member.driver:term() == what[2] then
       member.writer:add(call)
     else
       call.refusal = ok and errors.definite("ENOTLEADER", "not the leader")

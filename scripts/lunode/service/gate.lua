@@ -46,7 +46,7 @@ end
 
 local function is_log_applied(self)
   local driver = self.member.driver
-  local log = driver.storage.log
+  local log = driver:log()
   while math.max(self.scanned, driver.applied) < log:last() do
     local entries = log:read(math.max(self.scanned, driver.applied) + 1)
     if not entries then
@@ -80,8 +80,7 @@ end
 ---@return boolean
 function methods:may_use_own_users()
   local driver = self.member.driver
-  local is_catching_up = driver.core and (driver.core.leader or driver.lacks > driver.applied)
-  if not self.is_open and is_catching_up and not driver:is_full() then
+  if not self.is_open and driver:is_catching_up() then
     self.scanned = 0 -- the leader may replace entries
     return false
   end

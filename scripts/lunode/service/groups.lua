@@ -17,7 +17,6 @@ local rpc = require "lunode.rpc"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local transitions = require "lunode.groups.transitions"
-local transport = require "lunode.raft.transport"
 
 local M = {}
 
@@ -86,8 +85,8 @@ function methods:store()
 end
 
 function methods:leads()
-  local core = self.member.driver and self.member.driver.core
-  return core ~= nil and core.role == "leader" and not self.member.health.is_wrong -- other groups must not get its rows
+  local driver = self.member.driver
+  return driver ~= nil and driver:is_leader() and not self.member.health.is_wrong -- other groups must not get its rows
 end
 
 function methods:driver()
@@ -95,8 +94,7 @@ function methods:driver()
 end
 
 function methods:own_leader()
-  local core = self.member.driver and self.member.driver.core
-  return core and core.leader
+  return self.member.driver and self.member.driver:leader()
 end
 
 function methods:own_address()
@@ -181,17 +179,13 @@ methods.are_leaving, methods.have_gone, methods.have_arrived = ignore, ignore, i
 
 local function credentials(self)
   local driver = self.member.driver
-  return {
-    cluster = driver.options.cluster, group = "", id = self.name .. "/" .. driver.id, disk = "", address = "",
-    secret = driver.options.secret, secrets = driver.transport.secrets, newest = transport.NEWEST,
-    oldest = transport.OLDEST, format = 1,
-  }
+  return driver:credentials(driver:cluster_name(), self.name, 1)
 end
 
 -- Makes this node known to another group's, on the connection that there is: so that one does what it asks for.
 local function introduce(self, peer, options)
   local password = self.member.requirepass
-  if password and not self.member.driver.options.secret then
+  if password and not self.member.driver:secret() then
     local _, err = peer:call("service.auth", { password }, options)
     if err then
       return err

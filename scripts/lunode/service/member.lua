@@ -260,9 +260,10 @@ local function retry_now(self)
   self:wake()
 end
 
-local function role_changed(self, role, term, leader)
-  self.writer:role_changed(role, term)
-  self.starts = starts.new(role == "leader" and self.driver.core or nil)
+local function role_changed(self, term, leader)
+  local leads = self.driver:is_leader()
+  self.writer:role_changed()
+  self.starts = starts.new(leads and not self.driver:was_transferred_to())
   if not leader then -- this member may be cut off from the changes that they wait for
     self.waiters:release "reads"
   end
@@ -273,8 +274,8 @@ local function role_changed(self, role, term, leader)
     end)
   end
   retry_now(self)
-  self.timers:role_changed(role == "leader")
-  self.scheduler:role_changed(role == "leader")
+  self.timers:role_changed(leads)
+  self.scheduler:role_changed(leads)
 end
 
 ---A connection to another member stands, or is lost.
@@ -329,7 +330,7 @@ local function open_driver(self, name, options, talk)
       if options.cluster then
         logger.info("%s: id=%s role=%s term=%d leader=%s", name, options.id, role, term, leader or "none")
       end
-      role_changed(self, role, term, leader)
+      role_changed(self, term, leader)
     end,
     on_failure = function(failure)
       self.failed = failure
@@ -340,7 +341,7 @@ local function open_driver(self, name, options, talk)
 end
 
 local function watch_health(self)
-  self.health = self.driver.health
+  self.health = self.driver:get_health()
   self.health:watch("code", function()
     return self.machine.code_failure and self:without_code().message
   end)

@@ -152,8 +152,8 @@ end
 ---Starts the next step, if this member leads and has none in progress. To be called several times a second.
 function methods:look()
   local member = self.member
-  local machine, core, now = member.machine, member.driver.core, loop.now()
-  if not machine.is_migrating or not machine.code or not core or core.role ~= "leader" then
+  local machine, now = member.machine, loop.now()
+  if not machine.is_migrating or not machine.code or not member.driver:is_leader() then
     self.failure = nil
     return
   elseif self.is_running or member.closed or now < self.resumes_at and machine.code_id == self.failed_code then

@@ -30,7 +30,7 @@ end
 ---@return lunode.rpc.error? err
 function methods:read(prefix, key_at, cursor, last)
   local driver = self.member.driver
-  for _, id in ipairs(driver.core and driver.core.config.ids or {}) do
+  for _, id in ipairs(driver:config().ids) do
     self.number = self.number + 1
     local number, answered = self.number, task.event()
     self.asked[number] = answered

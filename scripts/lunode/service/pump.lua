@@ -79,7 +79,7 @@ local function work(self)
   member.writer:complete()
   member.calls:dispatch()
   if not executor.is_suspended then
-    local is_consistent = not member.machine.applying and not member.driver.clock:is_checking()
+    local is_consistent = not member.machine.applying and not member.driver:get_clock():is_checking()
     self.has_reads = member.reads:prepare() and is_consistent
     self.has_writes = is_consistent and member.writer:prepare()
   end
@@ -105,7 +105,7 @@ end
 
 ---REQUIRES: called before the driver has registered its own hook, which then submits what this one proposes.
 function methods:start()
-  self.member.machine.clock = self.member.driver.clock
+  self.member.machine.clock = self.member.driver:get_clock()
   self.hook = loop.before_sleep(function()
     self.ended, self.is_woken = math.huge, false
     local ok, err = xpcall(work, debug.traceback, self)

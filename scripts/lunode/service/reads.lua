@@ -45,13 +45,6 @@ local function make_ready(self, list)
   end
 end
 
--- The only voter cannot be deposed, so what it has applied is all that was acknowledged.
-local function is_only_voter(driver)
-  local core = driver.core
-  return core and core.role == "leader" and core.config.quorum == 1 and core.config:is_voter(driver.id)
-    and driver.applied_term == core.term and driver.applied >= core.commit
-end
-
 local function retry(self, list, err)
   self.resumes_at = loop.now() + calls.BACKOFF
   for _, call in ipairs(list) do
@@ -102,7 +95,7 @@ function methods:prepare()
   local list, driver = self.waiting, self.member.driver
   if list[1] and loop.now() >= self.resumes_at then
     self.waiting = {}
-    if is_only_voter(driver) then
+    if driver:is_current() then
       make_ready(self, list)
     else
       ask(self, list)

@@ -106,15 +106,15 @@ end
 ---@return lunode.service.repair_result?
 ---@return lunode.rpc.error? err  if it is not definite, the repair may have been committed
 function M.run(member, fn, options)
-  local core, key, err = member.driver.core, nil, nil
+  local key, err
   if options.key ~= nil then
     key, err = keyed.key({ 1 }, "repair", { options.key })
   end
   if err then
     return nil, err
-  elseif not core or core.role ~= "leader" then
+  elseif not member.driver:is_leader() then
     return nil, errors.definite("ENOTLEADER", ("it runs on the leader; attach to %s"):format(
-      core and core.leader or "the leader once one is elected"))
+      member.driver:leader() or "the leader once one is elected"))
   elseif not member.machine.code then
     return nil, member:without_code()
   elseif not member.machine.has_write_sets and member.driver:format() < write_set.FORMAT then

@@ -223,7 +223,7 @@ function M.new(member)
     local unfinished, answer = groups_of(member):meet(handshake, frame)
     request.handshake = unfinished
     if not request.handshake then
-      if not member.driver.options.secret then -- then those may who may do everything anyway
+      if not member.driver:secret() then -- then those may who may do everything anyway
         check(ctx, "service.raft")
       end
       request.is_node = true

@@ -38,11 +38,11 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.starts" }
 
 ---The state of one term.
----@param core? lunode.raft  of a leader that has just been elected
+---@param is_wary? boolean  this member has just been elected, and its predecessor may have crashed
 ---@return lunode.service.starts
-function M.new(core)
+function M.new(is_wary)
   return setmetatable({
-    is_wary = core ~= nil and not core.transfer_campaign, elected_at = loop.now(), since = nil, counted = {},
+    is_wary = is_wary == true, elected_at = loop.now(), since = nil, counted = {},
     finished = {}, pardoned = {}, alone = nil, alone_until = 0,
   }, metatable)
 end

@@ -51,8 +51,7 @@ end
 function M.start(member)
   local is_running = false
   local function sweep()
-    local core = member.driver.core
-    if is_running or member.closed or not (core and core.role == "leader" and member.machine.version) then
+    if is_running or member.closed or not (member.driver:is_leader() and member.machine.version) then
       return
     end
     is_running = true

@@ -54,10 +54,6 @@ function M.new(driver, writer, read_code, own, address)
   return self
 end
 
-local function ids(self)
-  return self.driver.core and self.driver.core.config.ids or {}
-end
-
 ---Where clients reach another member, as far as that has said it.
 ---@param id string
 ---@return string?
@@ -69,10 +65,10 @@ end
 -- The connected members that have other code in their files than this one, and how many voters have the same.
 local function compare(self)
   local differing, same = {}, 0
-  for _, id in ipairs(ids(self)) do
+  for _, id in ipairs(self.driver:config().ids) do
     local told = self.facts.told[id]
     if id == self.driver.id or self.linked[id] and told and told[1] == self.own.id then
-      same = same + (self.driver.core.config:is_voter(id) and 1 or 0)
+      same = same + (self.driver:config():is_voter(id) and 1 or 0)
     elseif self.linked[id] then
       differing[#differing + 1] = id
     end
@@ -83,7 +79,7 @@ end
 -- A leader that has just lost its connections knows nothing of the others: so a majority has to have the code, too.
 local function is_agreed(self)
   local differing, same = compare(self)
-  return #differing == 0 and same >= self.driver.core.config.quorum
+  return #differing == 0 and same >= self.driver:config().quorum
 end
 
 local function drop_staged(job)
@@ -137,8 +133,8 @@ end
 ---times a second.
 function methods:look()
   self.facts:tick()
-  local core, running = self.driver.core, self.machine.code_id
-  if self.proposed or not core or core.role ~= "leader" or running == self.own.id
+  local running = self.machine.code_id
+  if self.proposed or not self.driver:is_leader() or running == self.own.id
     or self.refused[self.own.id] or running and not is_agreed(self)
     or migration.is_too_early(self.machine, self.own.definition) then
     return
@@ -189,7 +185,7 @@ function methods:reload(seconds)
   end
   self.faults, self.refused[code.id] = {}, nil
   self.writer.member.starts:pardon()
-  for _, id in ipairs(ids(self)) do
+  for _, id in ipairs(self.driver:config().ids) do
     if id ~= self.driver.id then
       self.driver:tell(id, { "reload" })
     end
@@ -201,7 +197,7 @@ function methods:reload(seconds)
     elseif self.refused[code.id] then
       return nil, errors.definite("ECODE", self.refused[code.id])
     end
-    for _, id in ipairs(ids(self)) do
+    for _, id in ipairs(self.driver:config().ids) do
       if self.faults[id] then
         return nil, errors.definite("ECODE", ("%s: %s"):format(id, self.faults[id]))
       end
@@ -211,7 +207,7 @@ function methods:reload(seconds)
     end
     task.sleep(AGAIN)
   end
-  if self.driver.core and self.driver.core.leader and is_agreed(self) then
+  if self.driver:leader() and is_agreed(self) then
     return nil, errors.indefinite("EINPROGRESS", "all members have the new code, and the leader has not switched yet")
   end
   local differing = compare(self)
@@ -225,7 +221,7 @@ end
 ---@return string[]
 function methods:absent()
   local list = {}
-  for _, id in ipairs(ids(self)) do
+  for _, id in ipairs(self.driver:config().ids) do
     list[#list + 1] = id ~= self.driver.id and not self.linked[id] and id or nil
   end
   return list
@@ -297,7 +293,7 @@ end
 ---@return string? names  nil: nobody has it
 function methods:lacking(name)
   local list, found = {}, false
-  for _, id in ipairs(ids(self)) do
+  for _, id in ipairs(self.driver:config().ids) do
     local told = self.facts.told[id]
     local operations = id == self.driver.id and self.own.definition.operations or told and told[3] or {}
     if has(operations, name) then

@@ -133,7 +133,7 @@ end
 
 local function tick(self)
   local member, now, batch = self.member, loop.now(), progress(self)
-  self.led_at = member.driver.core and member.driver.core.leader and now or self.led_at
+  self.led_at = member.driver:leader() and now or self.led_at
   for _, topic in ipairs(member.machine.applying and {} or self.topics:list()) do
     if now > self.led_at + member.patience or not topic.first and now > topic.used + watch.IDLE then
       drop(self, topic, NO_LEADER)

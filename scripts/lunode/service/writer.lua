@@ -99,8 +99,8 @@ end
 ---Whether it still has jobs from an earlier term, in doubt or not yet refused. Later calls must not overtake them.
 ---@return boolean
 function methods:is_in_doubt()
-  local core = self.member.driver.core
-  return self.lost_at ~= nil or core ~= nil and core.role ~= "leader" and self.queue[self.head] ~= nil
+  local driver = self.member.driver
+  return self.lost_at ~= nil or self.queue[self.head] ~= nil and driver:is_started() and not driver:is_leader()
 end
 
 -- ---------------------------------------------------------------- jobs that do not commit
@@ -147,10 +147,8 @@ local function give_up(self, reason)
   end
 end
 
----@param role string
----@param term integer
-function methods:role_changed(role, term)
-  if not self.term or role == "leader" and term == self.term then
+function methods:role_changed()
+  if not self.term or self.member.driver:is_leader(self.term) then
     return
   end
   local kept = #self.flight
@@ -205,7 +203,7 @@ function methods:complete()
     if not first.has_entry and not first.is_checking then -- the last check has failed
       check_leadership(self, first)
     end
-  elseif driver.applied_term > first.term then -- every entry of their term was applied here, and none was theirs
+  elseif driver:has_applied_beyond(first.term) then -- every entry of their term was applied here, and none was theirs
     requeue(self, 1)
     self.lost_at = nil
   elseif loop.now() >= self.lost_at + self.member.patience then
@@ -296,14 +294,13 @@ end
 ---@return boolean may_run  jobs can run now
 function methods:prepare()
   local driver, machine = self.member.driver, self.machine
-  local core = driver.core
   if not self.queue[self.head] or self.lost_at then
     return false
-  elseif not core or core.role ~= "leader" or driver.health.is_wrong then -- the others would store what it computes
+  elseif not driver:is_leader() or self.member.health.is_wrong then -- the others would store what it computes
     refuse(take_queue(self), NOT_LEADER)
     return false
-  elseif driver.applied_term ~= core.term -- entries of earlier leaders may still change the rows
-    or self.sending or core.transferee or self.is_barrier or not self.pending and self.flight[1]
+  elseif not driver:is_established() -- entries of earlier leaders may still change the rows
+    or self.sending or driver:is_transferring() or self.is_barrier or not self.pending and self.flight[1]
     or loop.now() < self.resumes_at then
     return false
   end
@@ -314,7 +311,7 @@ function methods:prepare()
   elseif self.direct > 0 or #self.flight >= (#self.queue < M.MIN_PIPELINED and 1 or MAX_IN_FLIGHT) then
     return false
   elseif not self.pending or not machine.has_write_sets then
-    start(self, core.term)
+    start(self, driver:term())
   end
   if not machine.has_write_sets and machine.version and self.queue[self.head] ~= SWITCH then
     table.insert(self.queue, self.head, SWITCH)
@@ -414,7 +411,7 @@ end
 
 local function append(self, batch)
   local driver = self.member.driver
-  assert(driver.core.role == "leader" and driver.core.term == batch.term, "a write set belongs to its term")
+  assert(driver:is_leader(batch.term), "a write set belongs to its term")
   if not batch.payload then
     batch.payload, batch.is_last = batch.next_entry()
   end
@@ -429,8 +426,7 @@ local function append(self, batch)
   if not ok then
     return err and err.code ~= "EAGAIN" and refuse_batch(self, batch, err)
   end
-  -- A member that has not been met since a restart must not lower the format again.
-  driver.applied_format = math.max(driver.applied_format, write_set.FORMAT)
+  driver:raise_format(write_set.FORMAT)
   driver:propose(batch.payload, function(_, failure)
     if failure and failure.definite then
       was_refused(self, batch)

@@ -83,7 +83,7 @@ end
 ---Whether this turn has taken so long that heartbeats are due.
 ---@return boolean
 function methods:is_late()
-  return loop.clock() - loop.now() >= math.max(self.driver.options.heartbeat, MIN_SLICE) or buggify "kv applier pauses"
+  return loop.clock() - loop.now() >= math.max(self.driver:heartbeat(), MIN_SLICE) or buggify "kv applier pauses"
 end
 
 -- Rests until the next turn if this one has taken too long. Returns whether it rests.
@@ -145,7 +145,7 @@ function methods:apply(entry)
       go_on_soon(self)
     end
   end
-  self.was_idle = done and entry.index == self.driver.core.commit
+  self.was_idle = done and entry.index == self.driver:commit_index()
   return done or false
 end
 
@@ -198,7 +198,7 @@ end
 ---Whether the store has failed since the entry began. Nothing that follows from the entry may be told to anybody then.
 ---@return boolean
 function methods:has_store_failed()
-  return self.driver.store:failures() ~= self.driver.failures_before
+  return self.driver:has_store_failed()
 end
 
 ---Pauses the entry permanently if so; the driver then halts.
@@ -230,7 +230,7 @@ end
 ---came with it: their clients lose their connections.
 function methods:abandon()
   local node = self.node
-  if not (node.lasting or self.waiting_since or self.driver.health.is_halted) then
+  if not (node.lasting or self.waiting_since or node.health.is_halted) then
     return
   end
   node.writes:release_waiting()

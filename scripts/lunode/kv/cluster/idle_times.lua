@@ -51,7 +51,7 @@ function methods:ask(rows, times, fn)
   end
   self.number = self.number + 1
   local awaited = {}
-  for _, id in ipairs(self.driver.core.config.ids) do
+  for _, id in ipairs(self.driver:config().ids) do
     if id ~= self.driver.id and self.driver:tell(id, { "idle", self.number, rows }) and not self.silent[id] then
       awaited[id] = true
     end

@@ -90,7 +90,7 @@ local function watch_health(node)
 end
 
 local function start(node, given, talk)
-  local heartbeat, standing = node.cluster.options.heartbeat, node.writes.standing
+  local heartbeat, standing = node.cluster:heartbeat(), node.writes.standing
   standing:announce_as(given.announce)
   if given.groups and given.groups.topology then
     node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, given.groups.topology, talk)
@@ -100,7 +100,7 @@ local function start(node, given, talk)
     if node.groups then
       node.groups:tick()
     end
-    if node.topology and node.cluster.core then
+    if node.topology and node.cluster:is_started() then
       node.topology:tick()
     end
     node.writes:tick()

@@ -1,6 +1,5 @@
 -- Who is in a node's cluster, as clients see it. Changes nothing.
 local hash = require "lunode.hash"
-local loop = require "lunode.loop"
 
 local M = {}
 
@@ -18,7 +17,7 @@ end
 ---@return string
 function M.node_id(node, id, group)
   group = node.groups and (group or node.groups.name) .. "/" or ""
-  local name = node.cluster.options.cluster .. "/" .. group .. id
+  local name = node.cluster:cluster_name() .. "/" .. group .. id
   return ("%016x%016x%08x"):format(hash.of(1, name), hash.of(2, name), hash.of(3, name) & 0xFFFFFFFF)
 end
 
@@ -26,8 +25,7 @@ end
 ---@param node lunode.kv.node
 ---@return string? id
 function M.last_leader(node)
-  local core = node.cluster.core
-  return core and core.leader or node.writes.standing.last_leader
+  return node.cluster:leader() or node.writes.standing.last_leader
 end
 
 ---@class lunode.kv.member
@@ -45,40 +43,17 @@ end
 ---@return lunode.kv.member[]
 function M.list(node)
   local list, member = {}, node.cluster
-  local core = member.core
-  for i, id in ipairs(core and core.config.ids or {}) do
-    local known = core.config.members[id]
+  local config = member:config()
+  for i, id in ipairs(config.ids) do
+    local known = config.members[id]
     local host, port = M.client_address(node, id)
-    local own, progress = id == member.id, core.role == "leader" and core.peers[id] or nil
+    local own = id == member.id
     list[i] = {
       id = id, node_id = M.node_id(node, id), voter = known.voter, host = host, port = port,
       bus = math.tointeger(tonumber((known.address or ""):match(":(%d+)$"))),
-      up = own or member.transport:is_ready(id) and (not progress or M.is_heard(node, progress)),
-      applied = own and member.applied or progress and progress.match or nil,
+      up = own or member:is_reachable(id),
+      applied = own and member.applied or member:match_index(id),
     }
-  end
-  return list
-end
-
----Whether a leader has heard from a member lately.
----@param node lunode.kv.node
----@param progress lunode.raft.progress
----@return boolean
-function M.is_heard(node, progress)
-  return loop.now() - progress.heard < 2 * node.cluster.options.election_timeout
-end
-
----The connections with a member: what is queued for it.
----@param node lunode.kv.node
----@param id string
----@return {direction: "to"|"from", since: integer, queued: integer}[]
-function M.links(node, id)
-  local transport, list = node.cluster.transport, {}
-  local peer, from = transport.peers[id], transport.incoming[id]
-  for i, conn in ipairs { peer and peer.ready and peer.conn or false, from or false } do
-    if conn then
-      list[#list + 1] = { direction = i == 1 and "to" or "from", since = node.started, queued = conn:stats().queued }
-    end
   end
   return list
 end

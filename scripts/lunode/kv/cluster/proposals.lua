@@ -95,15 +95,15 @@ end
 
 -- Seconds of delay after which a client may have timed out and continued at another member.
 local function long_delay(self)
-  return self.driver.options.election_timeout / 2
+  return self.driver:election_timeout() / 2
 end
 
 ---Notices whether the process was paused. To be called several times in an election timeout.
 function methods:note_pause()
-  local now, core = loop.now(), self.driver.core
+  local now = loop.now()
   if now - self.awake > long_delay(self) then
-    self.paused_at, self.catches_up = self.awake, now + self.driver.options.heartbeat
-    if not (core and core.role == "leader") then -- a leader is delayed only if it turns out to be deposed
+    self.paused_at, self.catches_up = self.awake, now + self.driver:heartbeat()
+    if not self.driver:is_leader() then -- a leader is delayed only if it turns out to be deposed
       self.disturbed = now
     end
   end
@@ -185,21 +185,20 @@ end
 
 -- Proposes to whoever leads. Returns whether it has left; (false, err, code) where there is no room for it here.
 local function propose(self, payload, previous, frees)
-  local driver, core = self.driver, self.driver.core
-  if not core or not core.leader then
+  local driver = self.driver
+  local leader, term = driver:leader(), driver:term()
+  if not leader then
     return false
-  elseif core.role ~= "leader" and not frees and driver:is_full() then -- it might never learn the outcome
+  elseif not driver:is_leader() and not frees and driver:is_full() then -- it might never learn the outcome
     return false, "the disk of this member is full", "ENOSPC"
-  elseif core.role ~= "leader" then
-    return driver:tell(core.leader, {
-      "forward", core.term, previous, tag(self, core.term) .. payload, frees or nil,
-    })
+  elseif not driver:is_leader() then
+    return driver:tell(leader, { "forward", term, previous, tag(self, term) .. payload, frees or nil })
   end
   local ok, err, code = driver:room(#payload + TAG_BYTES, frees)
   if not ok then
     return false, err, code
   end
-  local prefix = tag(self, core.term)
+  local prefix = tag(self, term)
   local number = self.number
   driver:propose(payload, function(_, failure)
     if failure and failure.definite then
@@ -225,8 +224,8 @@ end
 
 -- Sends the next proposal. False: not now.
 local function send_next(self)
-  local proposal, core = self.list[self.sent + 1], self.driver.core
-  if core and is_abandoned(self, proposal, core.role == "leader") then
+  local proposal = self.list[self.sent + 1]
+  if self.driver:is_started() and is_abandoned(self, proposal, self.driver:is_leader()) then
     proposal.refusal, self.flows = errors.DOWN, false
     return false
   elseif proposal.since < self.disturbed and loop.now() < self.catches_up then
@@ -235,7 +234,7 @@ local function send_next(self)
   local last = in_flight(self) > 0 and self.list[self.sent].number or 0
   local left, err, code = propose(self, proposal.payload, last, proposal.frees)
   if left then
-    proposal.number, proposal.term = self.number, self.driver.core.term
+    proposal.number, proposal.term = self.number, self.driver:term()
     self.sent = self.sent + 1
     self.in_flight = self.in_flight + #proposal.payload
     self.refusal = nil
@@ -250,9 +249,9 @@ end
 -- An empty proposal behind those in flight, in the term that they were sent in: when it is applied, they are, or are
 -- lost.
 local function send_marker(self)
-  local core, now = self.driver.core, loop.now()
+  local now = loop.now()
   local again = not self.marked or now - self.marked.at >= MARK_AGAIN
-  if again and core and core.term == self.list[self.sent].term and propose(self, "", 0, true) then
+  if again and self.driver:term() == self.list[self.sent].term and propose(self, "", 0, true) then
     self.marked = { number = self.number, at = now }
   end
 end
@@ -260,7 +259,7 @@ end
 local function try_to_settle(self)
   if in_flight(self) == 0 then
     settled(self)
-  elseif self.driver.applied_term > self.list[self.sent].term then
+  elseif self.driver:has_applied_beyond(self.list[self.sent].term) then
     take_back(self, self.first)
     settled(self)
   else
@@ -323,7 +322,7 @@ function methods:was_told(from, what, answer)
     self.taken[from] = nil
     answer { "refused", number, code, err }
   end
-  if not driver.core or driver.core.role ~= "leader" or driver.core.term ~= term then
+  if not driver:is_leader() or driver:term() ~= term then
     return refuse("not the leader of that term", "ENOTLEADER")
   elseif previous ~= 0 and self.taken[from] ~= previous then
     return refuse("the previous request is missing", "EAGAIN")
@@ -355,8 +354,8 @@ function methods:pass_on()
   local late, count = self.late, 0
   for i = 1, #late do
     local one = late[i]
-    local peer = self.driver.core.peers[one.from] -- none: this member leads no more
-    local is_missing = peer and peer.match < one.index
+    local match = self.driver:match_index(one.from) -- none: this member leads no more
+    local is_missing = match and match < one.index
     if is_missing and loop.now() < one.at + LATE then
       break
     elseif is_missing then
@@ -440,8 +439,7 @@ end
 ---@param id string
 ---@param up boolean
 function methods:link_changed(id, up)
-  local core = self.driver.core
-  if core and core.leader == id then
+  if self.driver:leader() == id then
     unsettle(self)
     if up then
       self:pump()

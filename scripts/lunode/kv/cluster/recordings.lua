@@ -219,12 +219,12 @@ end
 ---@param entry lunode.kv.entry
 ---@param args string[]
 function methods:lead(wait, entry, args)
-  local executor, term = self.node.executor, self.driver.core.term
+  local executor, term = self.node.executor, self.driver:term()
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
     content = trial(executor, entry, args)
     wait.units = content
-    if self.node.writes.applier:has_store_failed() or self.driver.core.term ~= term then
+    if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then
       return
     end
   elseif not wait.units and wait.attempted then
@@ -265,7 +265,7 @@ function methods:await(recording, entry, args)
   local units = look_ahead()
   if not units then
     applier:wait_until(function()
-      if self.driver.core.role == "leader" then
+      if self.driver:is_leader() then
         units = look_ahead() or not applier.failure and self:lead(wait, entry, args) or nil
       end
       units = units or look_ahead() -- another leader may have logged them during a long trial

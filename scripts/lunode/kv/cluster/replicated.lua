@@ -80,7 +80,7 @@ function M.new(node, driver, patience)
     patience = patience,
     origin = origin,
     is_replicated = true,
-    sync = "always", dir = node.dir, log = driver.storage.log, store = node.db.store, applied = driver.applied,
+    sync = "always", dir = node.dir, log = driver:log(), store = node.db.store, applied = driver.applied,
     waiting = 0, -- this and `applied` are as of the end of the last turn
     batch = batch.new(), -- encodes one command
     vocabulary = vocabulary.new(driver),
@@ -184,7 +184,7 @@ local function is_full(self)
     local ok, err, code = true, nil, nil
     if self.standing:leads() then
       ok, err, code = self.driver:room(FULL)
-    elseif self.driver.core and self.driver:is_full() then
+    elseif self.driver:is_started() and self.driver:is_full() then
       ok, err, code = false, "the disk of this member is full", "ENOSPC"
     end
     self.full = not ok and code ~= "EAGAIN" and errors.misconf(err) or false

@@ -42,8 +42,7 @@ local function add_master(lines, node)
 end
 
 local function add_replica(lines, node)
-  local core = node.cluster.core
-  local leader = core and core.leader
+  local leader = node.cluster:leader()
   local host, port = nil, nil
   if leader then
     host, port = members.client_address(node, leader)
@@ -55,8 +54,8 @@ local function add_replica(lines, node)
     { "master_port", port or 0 },
     { "master_link_status", leader and "up" or "down" },
     { "master_last_io_seconds_ago", silence < math.huge and math.floor(silence) or -1 },
-    { "master_sync_in_progress", core and core.installing and 1 or 0 },
-    { "slave_read_repl_offset", core and core.log.last or 0 },
+    { "master_sync_in_progress", node.cluster:is_installing() and 1 or 0 },
+    { "slave_read_repl_offset", node.cluster:last_index() },
     { "slave_repl_offset", node.cluster.applied },
     { "slave_priority", 100 },
     { "slave_read_only", 0 }, -- it forwards what writes
@@ -83,28 +82,28 @@ function M.replication(node)
       { "repl_backlog_active", 0 },
     }
   end
-  local lines, core = {}, node.cluster.core
+  local lines, driver = {}, node.cluster
   if M.is_master(node) then
     add_master(lines, node)
   else
     add_replica(lines, node)
   end
-  local commit, applied = core and core.commit or node.cluster.applied, node.cluster.applied
+  local commit, applied = driver:commit_index(), driver.applied
   for _, line in ipairs {
-    { "master_failover_state", core and core.transferee and "failover-in-progress" or "no-failover" },
+    { "master_failover_state", driver:is_transferring() and "failover-in-progress" or "no-failover" },
     { "master_replid", members.node_id(node, "") },
     { "master_replid2", NO_ID },
     { "master_repl_offset", commit },
     { "second_repl_offset", -1 },
     { "repl_backlog_active", 0 },
     { "raft_id", node.cluster.id },
-    { "raft_role", core and core.role or "starting" },
-    { "raft_term", core and core.term or 0 },
-    { "raft_leader", core and core.leader or "" },
+    { "raft_role", driver:role() },
+    { "raft_term", driver:term() },
+    { "raft_leader", driver:leader() or "" },
     { "raft_commit", commit },
     { "raft_applied", applied },
     { "raft_lag", math.max(0, commit - applied) },
-    { "raft_members", core and #core.config.ids or 0 },
+    { "raft_members", #driver:config().ids },
     { "raft_waiting", node.writes:count_waiting() },
   } do
     lines[#lines + 1] = line
@@ -123,9 +122,9 @@ function M.role(node)
     for i, member in ipairs(replicas(node)) do
       list[i] = { member.host, tostring(member.port), tostring(member.applied or 0) }
     end
-    return { "master", node.cluster.core.commit, list }
+    return { "master", node.cluster:commit_index(), list }
   end
-  local leader = node.cluster.core and node.cluster.core.leader
+  local leader = node.cluster:leader()
   local host, port = nil, nil
   if leader then
     host, port = members.client_address(node, leader)

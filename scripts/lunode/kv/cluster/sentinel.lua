@@ -44,7 +44,7 @@ local function view_of(ctx)
     end
     return view
   end
-  local core, leader = driver.core, members.last_leader(node)
+  local leader = members.last_leader(node)
   for _, member in ipairs(members.list(node)) do
     if member.host and member.id == leader then
       view.master = member
@@ -53,8 +53,8 @@ local function view_of(ctx)
     end
     view.sentinels[#view.sentinels + 1] = member.host and member.id ~= driver.id and member or nil
   end
-  view.is_up = core ~= nil and core.leader ~= nil and view.master ~= nil and view.master.up
-  view.term, view.quorum = core and core.term or 0, core and #core.config.voters // 2 + 1 or 1
+  view.is_up = driver:leader() ~= nil and view.master ~= nil and view.master.up
+  view.term, view.quorum = driver:term(), #driver:config().voters // 2 + 1
   return view
 end
 

@@ -126,7 +126,7 @@ local function describe(node, shard, member, term)
 end
 
 local function nodes_text(node, wanted)
-  local term, lines = node.cluster.core and node.cluster.core.term or 0, {}
+  local term, lines = node.cluster:term(), {}
   for _, shard in ipairs(shards.list(node)) do
     for _, member in ipairs(shard.members) do
       if not wanted or wanted(member, shard) then
@@ -162,8 +162,7 @@ subcommand("SLAVES", 3, "3.0.0", "O(1)", "List replica nodes of the specified ma
 
 -- How many slots have an owner, how many of them this node can tell to be served, how many nodes and shards there are.
 local function count_slots(node)
-  local core = node.cluster.core
-  local up, assigned, served, nodes, size = core and core.leader ~= nil, 0, 0, 0, 0
+  local up, assigned, served, nodes, size = node.cluster:leader() ~= nil, 0, 0, 0, 0
   for _, shard in ipairs(shards.list(node)) do
     for _, range in ipairs(shard.ranges) do
       local slots = range[2] - range[1] + 1
@@ -175,8 +174,7 @@ local function count_slots(node)
 end
 
 subcommand("INFO", 2, "3.0.0", "O(1)", "Provides info about Redis Cluster node state", function(ctx)
-  local core = ctx.node.cluster.core
-  local term, assigned, served, nodes, size = core and core.term or 0, count_slots(ctx.node)
+  local term, assigned, served, nodes, size = ctx.node.cluster:term(), count_slots(ctx.node)
   local lines = {
     "cluster_state:" .. (served == keys.SLOTS and "ok" or "fail"),
     "cluster_slots_assigned:" .. assigned,
@@ -198,9 +196,9 @@ subcommand("LINKS", 2, "7.0.0", "O(N) where N is the total number of Cluster nod
   "Returns a list of all TCP links to and from peer nodes in cluster", function(ctx)
     local links = {}
     for _, member in ipairs(members.list(ctx.node)) do
-      for _, link in ipairs(members.links(ctx.node, member.id)) do
+      for _, link in ipairs(ctx.node.cluster:links(member.id)) do
         links[#links + 1] = resp.map {
-          "direction", link.direction, "node", member.node_id, "create-time", link.since, "events", "rw",
+          "direction", link.direction, "node", member.node_id, "create-time", ctx.node.started, "events", "rw",
           "send-buffer-allocated", link.queued, "send-buffer-used", link.queued,
         }
       end

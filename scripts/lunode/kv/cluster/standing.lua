@@ -32,18 +32,18 @@ end
 
 ---To be called several times in an election timeout, and when the role has changed.
 function methods:look()
-  local core, before = self.driver.core, self.last_leader
-  self.last_leader = core and core.leader or before
+  local leader, before = self.driver:leader(), self.last_leader
+  self.last_leader = leader or before
   if before and before ~= self.last_leader then
-    local is_down = before ~= self.driver.id and (not self.driver.transport:is_ready(before)
-      or loop.now() - self.heard >= self.driver.options.election_timeout * 0.75)
+    local is_down = before ~= self.driver.id and (not self.driver:is_connected(before)
+      or loop.now() - self.heard >= self.driver:election_timeout() * 0.75)
     self.switch = self.switch or { from = before, was_down = is_down }
     self.switch.due = loop.now() + sentinel.SWITCH_DELAY
   elseif self.switch and loop.now() >= self.switch.due then
     sentinel.announce_switch(self.node, self.switch.from, before, self.switch.was_down)
     self.switch = nil
   end
-  self.heard = core and core.leader and loop.now() - self:silence() or self.heard
+  self.heard = leader and loop.now() - self:silence() or self.heard
 end
 
 ---@param how "forward"|"moved"|nil  what a follower does for a client that has not chosen
@@ -59,8 +59,8 @@ end
 
 ---Logs this member's client address, unless the state has it already.
 function methods:announce()
-  local core, id, now = self.driver.core, self.driver.id, loop.now()
-  if core and core.leader and core.config.members[id] and now >= self.announce_at
+  local id, now = self.driver.id, loop.now()
+  if self.driver:leader() and self.driver:config().members[id] and now >= self.announce_at
     and self.node.db.store:get(members.row(id)) ~= self.address then
     self.announce_at = now + ANNOUNCE_AGAIN
     self.node.writes:submit_own("member", id, self.address)
@@ -69,25 +69,19 @@ end
 
 ---@return boolean
 function methods:leads()
-  local core = self.driver.core
-  return core ~= nil and core.role == "leader"
+  return self.driver:is_leader()
 end
 
 ---Seconds since this member has heard from a leader; 0 where it leads.
 ---@return number
 function methods:silence()
-  local core = self.driver.core
-  if not core or not self.last_leader then
-    return math.huge
-  end
-  return core.role == "leader" and 0 or loop.now() - core.heard
+  return self.last_leader and self.driver:silence() or math.huge
 end
 
 -- Whether what is here is good enough for a session's read mode.
 local function is_fresh(self, session)
   if session.read_mode == "leader" then
-    local core = self.driver.core
-    return self:leads() and core.applied >= core.noop_index
+    return self.driver:is_established()
   end
   return self:silence() <= session.max_age
 end
@@ -100,7 +94,7 @@ function methods:may_answer(session, entry)
   if not entry.reads then
     return true
   end
-  return session and session.read_mode and not self.driver.health.refusal and is_fresh(self, session) or false
+  return session and session.read_mode and not self.node.health.refusal and is_fresh(self, session) or false
 end
 
 ---Whether a client is to ask the leader. Cluster-aware clients that may read old state have said so.
@@ -127,7 +121,7 @@ function methods:redirection(session, entry, args)
   if not self:is_sent_away(session, entry) then
     return nil
   end
-  local leader, groups = self.driver.core and self.driver.core.leader, self.node.groups
+  local leader, groups = self.driver:leader(), self.node.groups
   local host, port = nil, nil
   if leader and groups then
     host, port = members.split(groups:address_of(groups.name))

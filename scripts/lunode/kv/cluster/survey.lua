@@ -56,8 +56,8 @@ local function others(self)
       list[#list + 1] = not (name == groups.name and id == driver.id) and nodes[id] or nil
     end
   end
-  for _, id in ipairs(not groups and driver.core and driver.core.config.ids or {}) do
-    list[#list + 1] = id ~= driver.id and driver.transport:format_of(id) >= FIRST_FORMAT and id or nil
+  for _, id in ipairs(not groups and driver:config().ids or {}) do
+    list[#list + 1] = id ~= driver.id and driver:format_of(id) >= FIRST_FORMAT and id or nil
   end
   return list
 end

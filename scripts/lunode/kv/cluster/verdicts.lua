@@ -54,27 +54,27 @@ end
 
 local function propose(self, given)
   local driver = self.driver
-  local core, commands = driver.core, batch.new()
+  local commands = batch.new()
   commands:add_list("\0script_end", { self.id, given })
-  self.proposed = core.term
+  self.proposed = driver:term()
   driver:propose(commands:take(), function(_, err)
     if err then
       self.proposed = 0
     end
-  end, nil, TAG:pack(0, 0, core.term))
+  end, nil, TAG:pack(0, 0, driver:term()))
 end
 
 ---Has it given, where it is this member's to do.
 ---@return boolean killed
 function methods:update()
-  local core = self.driver.core
+  local driver = self.driver
   look_ahead(self)
   if self.given or not (self.ended or self.to_kill) then
     return self.given == "killed"
-  elseif core.role == "leader" and self.proposed ~= core.term then
+  elseif driver:is_leader() and self.proposed ~= driver:term() then
     propose(self, self.to_kill and "killed" or "ended")
-  elseif self.to_kill and core.role ~= "leader" and core.leader then
-    self.driver:tell(core.leader, { "kill", self.id })
+  elseif self.to_kill and not driver:is_leader() and driver:leader() then
+    driver:tell(driver:leader(), { "kill", self.id })
   end
   return false
 end

@@ -70,9 +70,9 @@ function methods:was_told(from, what, answer)
     logger.warn("kv: %s sent a malformed list of its commands", from)
     return
   end
-  local storage, encoded = self.member.storage, msgpack.encode(list)
-  if storage:commands_of(from) ~= encoded then
-    storage:keep_commands(from, encoded, function(err)
+  local encoded = msgpack.encode(list)
+  if self.member:commands_of(from) ~= encoded then
+    self.member:keep_commands(from, encoded, function(err)
       if err and not self.member.closed then
         logger.warn("kv: cannot store which commands %s supports, so a restart forgets them: %s", from, err)
       end
@@ -84,8 +84,7 @@ end
 
 local function commands_of(self, id)
   local told = self.facts.told
-  -- Sessions that end while the node shuts down still submit their UNWATCH, after the storage has closed.
-  local stored = not told[id] and not self.member.closed and self.member.storage:commands_of(id)
+  local stored = not told[id] and self.member:commands_of(id)
   if stored then
     told[id] = set_of(msgpack.decode(stored))
   end
@@ -133,7 +132,7 @@ function methods:refusal(entry, writes)
     return nil
   end
   local name = name_of(entry)
-  for _, id in ipairs(self.member.core and self.member.core.config.ids or {}) do
+  for _, id in ipairs(self.member:config().ids) do
     local set = commands_of(self, id)
     if set and not set[name] then
       return resp.error(("ERR the member %s does not know '%s' yet: it runs another version, or lacks a script")

@@ -131,8 +131,7 @@ end
 
 -- The size of a quorum, less one.
 local function count_replicas(node)
-  local core = node.cluster and node.cluster.core
-  return core and #core.config.voters // 2 or 0
+  return node.cluster and #node.cluster:config().voters // 2 or 0
 end
 
 -- A write that is acknowledged is on a quorum of a cluster, so there is nothing to wait for; and where there is nobody

@@ -32,7 +32,7 @@ command.command("RAFT|TRACE", {
     local node = ctx.node
     if not node.cluster then
       return NO_CLUSTER
-    elseif not node.cluster.core then
+    elseif not node.cluster:is_started() then
       return STARTING
     elseif not key then
       return tell(node)

@@ -84,7 +84,7 @@ function M.new(node, address, protocol, on_reply, on_lost, on_told)
   local host, port = options_of.address(address, "groups")
   local greeting = peers.greeting(node, address, protocol)
   local fault
-  self.conn, fault = encryption.connect(node.cluster.options.tls, false, host, port, {
+  self.conn, fault = encryption.connect(node.cluster:tls(), false, host, port, {
     connect_timeout = node.writes.patience, keepalive = KEEPALIVE, user_timeout = node.writes.patience,
     decoder = resp.split, max_message = MOST_REPLY, cap = CAP,
     on_connect = function(conn, err)

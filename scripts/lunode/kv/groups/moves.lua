@@ -166,7 +166,7 @@ local function failure(err)
 end
 
 local function leader_elsewhere(node)
-  local leader = node.cluster.core and node.cluster.core.leader
+  local leader = node.cluster:leader()
   local own = node.groups.map.groups[node.groups.name]
   local host, port = nil, nil
   if own and own.nodes[leader] then -- the address that the other group knows, so that it can tell which member fails

@@ -14,7 +14,6 @@ local msgpack = require "lunode.msgpack"
 local order = require "lunode.kv.groups.order"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
-local transport = require "lunode.raft.transport"
 
 local M = {}
 
@@ -38,12 +37,7 @@ local READING_EXEC = entries.new("exec", {
 })
 
 local function credentials(node)
-  local groups = node.groups
-  return {
-    cluster = groups.map.name or "", group = "", id = groups.name .. "/" .. node.cluster.id, disk = "", address = "",
-    secret = node.cluster.options.secret, secrets = node.cluster.transport.secrets, newest = transport.NEWEST,
-    oldest = transport.OLDEST, format = FORMAT,
-  }
+  return node.cluster:credentials(node.groups.map.name or "", node.groups.name, FORMAT)
 end
 
 -- ---------------------------------------------------------------- who connects
@@ -73,7 +67,7 @@ end
 ---@return string bytes  to say first
 function methods:begin()
   local node = self.node
-  if node.requirepass and not node.cluster.options.secret then
+  if node.requirepass and not node.cluster:secret() then
     self.stage = "password"
     return resp.command("AUTH", node.requirepass)
   end

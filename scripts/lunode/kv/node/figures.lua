@@ -128,7 +128,7 @@ local function about(node)
   local address, of = options.join(node.host, node.port), info.fields(node.ctx, "persistence")
   return {
     name = node.cluster and node.cluster.id or address, kind = "key-value node", address = address,
-    started = node.started / 1000, role = node.cluster and node.cluster.core and node.cluster.core.role or nil,
+    started = node.started / 1000, role = node.cluster and node.cluster:role(),
     problem = node.health:problem() or node.gate:problem(),
     sync = of.sync, backup = node.followed,
   }

@@ -35,7 +35,7 @@ local function outcome_finder(driver)
       end
     end
     local list = found[index]
-    found[index], from, to = nil, index + 1, driver.core.commit
+    found[index], from, to = nil, index + 1, driver:commit_index()
     return list
   end
 end
@@ -117,7 +117,7 @@ function M.new(node)
     local switches = {} -- the index of the earliest entry so far, by format; a repeated switch does nothing
     return {
       log = function()
-        return node.cluster.storage.log
+        return node.cluster:log()
       end,
       last = function()
         return node.cluster.applied

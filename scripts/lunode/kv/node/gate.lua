@@ -59,7 +59,7 @@ end
 
 -- Entries contain command names verbatim. A value that merely looks like one errs on the safe side.
 local function has_unapplied_change(self, driver)
-  local log = driver.storage.log
+  local log = driver:log()
   while math.max(self.scanned, driver.applied) < log:last() do
     local entries = log:read(math.max(self.scanned, driver.applied) + 1)
     if not entries then
@@ -81,12 +81,11 @@ end
 
 local function may_fall_back(self)
   local node, driver = self.node, self.node.cluster
-  local core = driver.core
-  if not has_waited(self) or driver.closed or driver.health.causes.blank then
+  if not has_waited(self) or driver.closed or node.health.causes.blank then
     return false
-  elseif not core then
-    return driver.founding ~= nil
-  elseif (core.leader or driver.lacks > driver.applied) and not node.lasting and not driver:is_full() then
+  elseif not driver:is_started() then
+    return driver:is_bootstrapping()
+  elseif driver:is_catching_up() and not node.lasting then
     self.scanned = 0 -- the leader may replace entries
     return false -- it is catching up, even if it loses the leader now and then on a slow link
   end
@@ -99,8 +98,9 @@ end
 
 local function is_outsider(node)
   local driver = node.cluster
-  local config = driver.core and driver.core.config
-  return config and not (config.members[driver.id] or config.removed[driver.id]) or awaits_other_shards(node)
+  local config = driver:config()
+  return driver:is_started() and not (config.members[driver.id] or config.removed[driver.id])
+    or awaits_other_shards(node)
 end
 
 ---Whether the node knows its users well enough to judge a client by them.
@@ -120,8 +120,8 @@ end
 
 local function may_be_stale(self)
   local driver = self.node.cluster
-  return driver ~= nil and not (self.has_caught_up and driver.core.leader and not driver:is_behind()
-    and self.node.writes.standing:silence() <= driver.options.election_timeout and not awaits_other_shards(self.node))
+  return driver ~= nil and not (self.has_caught_up and driver:leader() and not driver:is_behind()
+    and self.node.writes.standing:silence() <= driver:election_timeout() and not awaits_other_shards(self.node))
 end
 
 -- ---------------------------------------------------------------- sessions
@@ -151,7 +151,7 @@ end
 
 local function may_run(self, ticket, entry)
   local node = self.node
-  if entry.name == "quit" or entry.name == "cluster|link" and node.cluster and node.cluster.options.secret then
+  if entry.name == "quit" or entry.name == "cluster|link" and node.cluster and node.cluster:secret() then
     return true -- another shard's node proves itself with the secret, whoever the users are
   elseif ticket.is_waiting then
     return false
@@ -266,7 +266,7 @@ function methods:wake()
   end
   node.timers.gate = loop.timer(0, function()
     tick(self)
-  end, node.cluster and node.cluster.options.heartbeat or STANDALONE_INTERVAL)
+  end, node.cluster and node.cluster:heartbeat() or STANDALONE_INTERVAL)
 end
 
 return M

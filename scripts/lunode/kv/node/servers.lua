@@ -88,7 +88,7 @@ end
 -- The options of TLS where clients that know Redis Cluster come, and other groups' nodes: these come with TLS where
 -- members do. Who may come without it elsewhere may do so here.
 local function redirecting_tls(node, tls)
-  local members = node.cluster.options.tls
+  local members = node.cluster:tls()
   local options = tls and tls_options(tls) or members and { cert = members.cert, key = members.key, ca = members.ca }
   if options then
     options.plain = options.plain or not tls or tls.port ~= nil or not members
@@ -130,7 +130,7 @@ function M.open(node, tls, redirecting)
     self:close()
     return nil, err, code, reason
   end
-  node.settings["tls-cluster"] = node.cluster ~= nil and node.cluster.options.tls ~= nil
+  node.settings["tls-cluster"] = node.cluster ~= nil and node.cluster:tls() ~= nil
   if tls then
     show_settings(node, tls, select(2, (self.encrypted or first):sock()))
   end

@@ -166,7 +166,7 @@ local function on_read(self, read, driver, fn)
   local reads = self.reads
   self.reads = {}
   for _, seen in ipairs(reads) do
-    add(seen, "requested a read index from " .. (driver.core.leader or "an unknown leader"), loop.time())
+    add(seen, "requested a read index from " .. (driver:leader() or "an unknown leader"), loop.time())
   end
   return read(driver, function(ok, err)
     for _, seen in ipairs(reads) do
@@ -181,7 +181,7 @@ local function on_pump(self, pump, list)
   pump(list)
   for i = #self.waiting, 1, -1 do
     local seen = self.waiting[i]
-    local proposal, core = seen.proposal, list.driver.core
+    local proposal, driver = seen.proposal, list.driver
     if proposal.number and proposal.number ~= seen.number then
       seen.number = proposal.number
       local id = ("%016x-%d"):format(list.origin, proposal.number)
@@ -189,7 +189,7 @@ local function on_pump(self, pump, list)
         self.seen[#self.seen + 1] = seen
       end
       seen.id, self.by_id[id] = id, seen
-      add(seen, core.role == "leader" and "proposed" or "forwarded to " .. core.leader, loop.time())
+      add(seen, driver:is_leader() and "proposed" or "forwarded to " .. driver:leader(), loop.time())
     end
     if proposal.done then
       table.remove(self.waiting, i)
@@ -207,19 +207,17 @@ local function on_forwarded(self, take, list, from, what, ...)
   return take(list, from, what, ...)
 end
 
-local function on_step(self, step, core, event)
-  local update = step(core, event)
+local function on_step(self, commit, event, update)
   if event.type == "persisted" then
     was_synced(self, event.index)
   end
   if update.proposed then
     mark(self, "in the log", update.proposed.last)
   end
-  if core.commit > self.commit then
-    self.commit = core.commit
-    mark(self, "committed", core.commit)
+  if commit > self.commit then
+    self.commit = commit
+    mark(self, "committed", commit)
   end
-  return update
 end
 
 -- Once for each entry, however long a script in it lasts.
@@ -258,7 +256,7 @@ end
 function M.start(node, key, seconds)
   local self = setmetatable({
     key = key, seen = {}, by_id = {}, waiting = {}, reads = {}, synced = {}, undo = {}, timer = nil,
-    commit = node.cluster.core.commit,
+    commit = node.cluster:commit_index(),
     marks = { ["in the log"] = { next = 0 }, durable = { next = 0 }, committed = { next = 0 } },
   }, metatable)
   local function before(object, name, fn)
@@ -273,7 +271,12 @@ function M.start(node, key, seconds)
   before(node.writes.proposals, "pump", on_pump)
   before(node.writes.proposals, "was_told", on_forwarded)
   before(node.cluster, "read", on_read)
-  before(node.cluster.core, "step", on_step)
+  node.cluster:trace_steps(function(event, update)
+    on_step(self, node.cluster:commit_index(), event, update)
+  end)
+  self.undo[#self.undo + 1] = function()
+    node.cluster:trace_steps(nil)
+  end
   self.timer = loop.timer(seconds, function()
     self:close()
   end)

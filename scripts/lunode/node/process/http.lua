@@ -28,7 +28,7 @@ function M.open(address, tls, node, ending, ready, collect, view)
   local driver = node.cluster or node.driver
   if driver then
     local host = address.host
-    driver.page = (host == "0.0.0.0" or host == "::") and (":%d"):format(address.port) or server:address()
+    driver:set_page((host == "0.0.0.0" or host == "::") and (":%d"):format(address.port) or server:address())
   end
   local finish = node[ending]
   node[ending] = function(...)

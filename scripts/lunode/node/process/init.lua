@@ -105,12 +105,12 @@ local function open_console(kind, node, settings)
     return true
   end
   require("lunode.repl.secrets").hide(function(text)
-    return text == node.requirepass or node.cluster ~= nil and text == node.cluster.options.secret
+    return text == node.requirepass or node.cluster ~= nil and text == node.cluster:secret()
       or text == settings.alternate_secret
   end)
   local objects, given = kind.console(node, settings)
   -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
-  given.turn = node.cluster and node.cluster.options.election_timeout / 3
+  given.turn = node.cluster and node.cluster:election_timeout() / 3
   given.methods = given.methods or {}
   local source = given.followed
   given.followed = nil

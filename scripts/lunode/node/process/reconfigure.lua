@@ -147,8 +147,7 @@ end
 ---@param driver lunode.raft.driver
 ---@param settings table
 function M.set_secrets(driver, settings)
-  driver.options.secret = settings.cluster.secret
-  driver.transport.secrets:set(settings.cluster.secret, settings.alternate_secret)
+  driver:set_secrets(settings.cluster.secret, settings.alternate_secret)
 end
 
 local function apply_secrets(self, read)

@@ -80,7 +80,7 @@ function methods:send(call, leader)
   local request, driver = call.request, self.member.driver
   local id, number = request.id --[[@as string]], self.number + 1
   self.number, self.by_id[id] = number, self.by_id[id] or {}
-  self.attempts[number] = { call = call, to = leader, term = driver.core.term }
+  self.attempts[number] = { call = call, to = leader, term = driver:term() }
   table.insert(self.by_id[id], number)
   local payload = encode { "call", call.name, id, request.since } .. call.packed
   local function refuse(err)

@@ -1,0 +1,278 @@
+-- What the owner of a driver may know about its member, and the few settings that it may change. Part of driver.lua:
+-- methods of a driver. All of them work before Raft has started, and those that only ask also after `close`.
+
+local configs = require "lunode.raft.config"
+local loop = require "lunode.loop"
+local transport = require "lunode.raft.transport"
+
+---@class lunode.raft.driver
+local M = {}
+
+local NO_MEMBERS = assert(configs.new {})
+
+-- ---------------------------------------------------------------- leadership
+
+---@return "starting"|"follower"|"pre_candidate"|"candidate"|"leader"  for reports; decisions use `is_leader`
+function M:role()
+  return self.core and self.core.role or "starting"
+end
+
+---@param term? integer  in this term
+---@return boolean
+function M:is_leader(term)
+  local core = self.core
+  return core ~= nil and core.role == "leader" and (term == nil or term == core.term)
+end
+
+---Whether this member leads and has applied an entry of its own term, and with it all that earlier leaders committed.
+---@return boolean
+function M:is_established()
+  return self:is_leader(self.applied_term)
+end
+
+---Whether its state is current without a read index: the only voter cannot be deposed.
+---@return boolean
+function M:is_current()
+  local core = self.core
+  return self:is_established() and core.config.quorum == 1 and core.config:is_voter(self.id)
+    and self.applied >= core.commit
+end
+
+---@return string? id
+function M:leader()
+  return self.core and self.core.leader
+end
+
+---@return integer
+function M:term()
+  return self.core and self.core.term or 0
+end
+
+---@return number seconds  since a leader was last heard, or since the start; 0 on the leader
+function M:silence()
+  return not self.core and math.huge or self:is_leader() and 0 or loop.now() - self.core.heard
+end
+
+---@return boolean
+function M:is_transferring()
+  return self.core ~= nil and self.core.transferee ~= nil
+end
+
+---Whether this member leads because its predecessor handed over, and not because that one failed.
+---@return boolean
+function M:was_transferred_to()
+  return self:is_leader() and self.core.transfer_campaign
+end
+
+-- ---------------------------------------------------------------- progress
+
+---False until the log is synced and, in a new cluster, the initial members have met.
+---@return boolean
+function M:is_started()
+  return self.core ~= nil
+end
+
+---@return boolean
+function M:is_bootstrapping()
+  return self.core == nil and self.founding ~= nil
+end
+
+---Whether it is installing a snapshot.
+---@return boolean
+function M:is_installing()
+  return self.core ~= nil and self.core.installing ~= nil
+end
+
+---Whether it can expect to catch up: it knows a leader, or has heard of committed entries that it lacks (a member on a
+---slow link loses the leader again and again), and its disk has space.
+---@return boolean
+function M:is_catching_up()
+  return self.core ~= nil and (self.core.leader ~= nil or self.lacks > self.applied) and not self:is_full()
+end
+
+---@return integer
+function M:commit_index()
+  return self.core and self.core.commit or self.applied
+end
+
+---@return integer
+function M:last_index()
+  return self.core and self.core.log.last or 0
+end
+
+---Whether an entry of a later term was applied. What was proposed in `term` and has not been applied is then lost.
+---@param term integer
+---@return boolean
+function M:has_applied_beyond(term)
+  return self.applied_term > term
+end
+
+---Whether the store has failed since the current entry began to be applied.
+---@return boolean
+function M:has_store_failed()
+  return self.store:failures() ~= self.failures_before
+end
+
+---@return lunode.log_handle  only for reading
+function M:log()
+  return self.storage.log
+end
+
+---@return lunode.raft.health
+function M:get_health()
+  return self.health
+end
+
+---@return lunode.raft.clock
+function M:get_clock()
+  return self.clock
+end
+
+-- ---------------------------------------------------------------- the other members
+
+---@return lunode.raft.config  the latest in the log, committed or not; empty before the start
+function M:config()
+  return self.core and self.core.config or NO_MEMBERS
+end
+
+---@param id string
+---@return integer?  the last index that the member is known to have; nil unless this one leads
+function M:match_index(id)
+  local progress = self.core and self.core.peers[id]
+  return progress and progress.match
+end
+
+---@param id string
+---@return boolean
+function M:is_connected(id)
+  return self.transport:is_ready(id)
+end
+
+---Whether there is a connection to the member and, if this one leads, it has answered lately.
+---@param id string
+---@return boolean
+function M:is_reachable(id)
+  local progress = self.core and self.core.peers[id]
+  return self:is_connected(id) and (not progress or loop.now() - progress.heard < 2 * self.options.election_timeout)
+end
+
+---@param id string
+---@return {direction: "to"|"from", queued: integer}[]  the connections with a member, and the bytes queued on each
+function M:links(id)
+  local list, peer = {}, self.transport.peers[id]
+  for i, conn in ipairs { peer and peer.ready and peer.conn or false, self.transport.incoming[id] or false } do
+    list[#list + 1] = conn and { direction = i == 1 and "to" or "from", queued = conn:stats().queued } or nil
+  end
+  return list
+end
+
+---@param id string
+---@return integer  the newest payload format that the member has reported
+function M:format_of(id)
+  return self.transport:format_of(id)
+end
+
+---@param id string
+---@return string?  what `keep_commands` has stored for the member
+function M:commands_of(id)
+  return not self.closed and self.storage:commands_of(id) or nil
+end
+
+---Stores which commands another member supports, outside the replicated state.
+---@param id string
+---@param commands string
+---@param fn fun(err: string?)
+function M:keep_commands(id, commands, fn)
+  self.storage:keep_commands(id, commands, fn)
+end
+
+-- ---------------------------------------------------------------- settings
+
+---@return number seconds
+function M:election_timeout()
+  return self.options.election_timeout
+end
+
+---@return number seconds
+function M:heartbeat()
+  return self.options.heartbeat
+end
+
+---@return string
+function M:cluster_name()
+  return self.options.cluster
+end
+
+---@return string  "HOST:PORT" at which the other members reach this one
+function M:address()
+  local options = self.options
+  return options.address or options.members and options.members[self.id] or options.listen
+end
+
+---@return string  the identity of the data directory
+function M:disk_id()
+  return self.storage.disk
+end
+
+---@return lunode.raft.tls_options?
+function M:tls()
+  return self.options.tls
+end
+
+---Applies to connections from now on.
+---@param tls lunode.raft.tls_options
+function M:set_tls(tls)
+  self.transport:set_tls(tls)
+end
+
+---@return string?
+function M:secret()
+  return self.options.secret
+end
+
+---@param primary string?
+---@param alternate string?  also accepted, during a rotation
+function M:set_secrets(primary, alternate)
+  self.options.secret = primary
+  self.transport.secrets:set(primary, alternate)
+end
+
+---What this member presents in a handshake (auth.lua) with a node of another shard.
+---@param deployment string
+---@param shard string  its own
+---@param format integer
+---@return table
+function M:credentials(deployment, shard, format)
+  return {
+    cluster = deployment, group = "", id = shard .. "/" .. self.id, disk = "", address = "", format = format,
+    secret = self.options.secret, secrets = self.transport.secrets, newest = transport.NEWEST,
+    oldest = transport.OLDEST,
+  }
+end
+
+---@param address string  "HOST:PORT" of its status page; without a host, the one at which the members reach it
+function M:set_page(address)
+  self.page = address
+end
+
+---Keeps `format()` from falling below a format that is being proposed, as it would if a member has not been met since a
+---restart.
+---@param format integer
+function M:raise_format(format)
+  self.applied_format = math.max(self.applied_format, format)
+end
+
+---Calls `fn` after each step of the Raft core; nil ends that. Steps cost nothing extra otherwise. REQUIRES: started.
+---@param fn fun(event: table, update: table)?
+function M:trace_steps(fn)
+  local core = assert(self.core)
+  core.step = nil
+  local step = core.step
+  core.step = fn and function(_, event)
+    local update = step(core, event)
+    fn(event, update)
+    return update
+  end
+end
+
+return M
