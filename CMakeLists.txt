@@ -353,6 +353,7 @@ set(BINDING_SOURCES
     bindings/io/conn_messages.c
     bindings/io/conn_options.c
     bindings/io/file_io.c
+    bindings/io/password_io.c
     bindings/io/log.c
     bindings/io/loop.c
     bindings/io/program.c
@@ -473,6 +474,8 @@ target_include_directories(lunode_mac PRIVATE ${LUA_INCLUDE_DIRS})
 target_link_libraries(lunode_mac PRIVATE lunode_options PkgConfig::SODIUM)
 set_target_properties(lunode_mac PROPERTIES PREFIX "" OUTPUT_NAME mac
                                             LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4/lunode)
+# A thread may still be hashing a password when the Lua state is closed.
+target_link_options(lunode_mac PRIVATE -Wl,-z,nodelete)
 add_dependencies(lunode lunode_mac)
 
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.

@@ -66,6 +66,7 @@ int luaopen_lunode_batch(lua_State *L);
 int luaopen_lunode_bits(lua_State *L);
 int luaopen_lunode_budget(lua_State *L);
 int luaopen_lunode_file_io(lua_State *L);
+int luaopen_lunode_password_io(lua_State *L);
 int luaopen_lunode_node_store_thread(lua_State *L);
 int luaopen_lunode_hll(lua_State *L);
 int luaopen_lunode_http_parser(lua_State *L);

@@ -24,6 +24,7 @@ static const luaL_Reg modules[] = {
     {"lunode.bits", luaopen_lunode_bits},
     {"lunode.budget", luaopen_lunode_budget},
     {"lunode.file_io", luaopen_lunode_file_io},
+    {"lunode.password_io", luaopen_lunode_password_io},
     {"lunode.hll", luaopen_lunode_hll},
     {"lunode.http_parser", luaopen_lunode_http_parser},
     {"lunode.json", luaopen_lunode_json},

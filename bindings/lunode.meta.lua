@@ -2693,6 +2693,51 @@ function mac.equal(a, b) end
 ---@return string digits  64 hexadecimal digits
 function mac.sha256(text) end
 
+---@param bytes string
+---@return string digits
+function mac.hex(bytes) end
+
+---@param digits string
+---@return string? bytes
+function mac.from_hex(digits) end
+
+---Computes an Ed25519 signature.
+---@param seed string  32 bytes
+---@param text string
+---@return string public_key
+---@return string signature
+function mac.sign(seed, text) end
+
+---@param public_key string  32 bytes
+---@param text string
+---@param signature string
+---@return boolean
+function mac.verify(public_key, text, signature) end
+
+---Blocks while it computes; for the simulator.
+---@param hash string
+---@param password string
+---@return boolean
+function mac.verify_password(hash, password) end
+
+---Argon2id with one pass over 8 KiB; for the simulator.
+---@param password string
+---@param salt string  16 bytes
+---@return string  32 bytes
+function mac.weak_argon2(password, salt) end
+
+-- ---------------------------------------------------------------- lunode.password_io
+
+---Hashes passwords on a background thread, in the order of the calls. lunode.crypto is built on it.
+---@class lunode.password_io
+local password_io = {}
+
+---Verifies the password if a hash is given, and hashes it otherwise. REQUIRES: lunode.mac is loaded.
+---@param password string
+---@param hash string?  at most 127 bytes
+---@param callback fun(result: string|boolean|nil)  nil: there was not enough memory
+function password_io.run(password, hash, callback) end
+
 -- ---------------------------------------------------------------- lunode.watchdog
 
 ---Aborts Lua code that runs too long, without slowing other code. The simulator and the REPL use it for user code.
@@ -3039,6 +3084,7 @@ function watcher:resume() end
 function watcher:close() end
 
 return {
+  password_io = password_io,
   base64 = base64,
   batch = batch,
   bits = bits,

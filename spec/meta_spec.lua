@@ -77,6 +77,7 @@ describe("lunode.meta.lua", function()
     "mac",
     "msgpack",
     "nearby",
+    "password_io",
     "probe",
     "rdb_bytes",
     "program",

@@ -10,6 +10,7 @@ local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
 local files = require "lunode.sim.files"
 local log = require "lunode.sim.log"
+local passwords = require "lunode.sim.passwords"
 local programs = require "lunode.sim.programs"
 local store = require "lunode.sim.store"
 local swarm = require "lunode.sim.swarm"
@@ -51,6 +52,9 @@ function M.add_doors(world, node, doors)
   end
   doors["lunode.file_io"] = function()
     return files.module(node)
+  end
+  doors["lunode.password_io"] = function()
+    return passwords.module(node)
   end
   doors["lunode.program"] = function()
     return programs.module(node)

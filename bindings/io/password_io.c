@@ -1,0 +1,72 @@
+/* lunode.password_io: password hashing, off the loop. Types in lunode.meta.lua. */
+#include "blocking.h"
+#include "password_functions.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+struct job {
+    struct ln_blocking base;
+    const struct ln_password_functions *functions;
+    bool verifies;
+    int result;
+    char hash[LN_PASSWORD_HASH_SIZE];
+    size_t len;
+    char password[];
+};
+
+static void run_job(struct ln_work *work) {
+    struct job *job = (struct job *)work;
+    job->result = job->verifies ? job->functions->verify(job->hash, job->password, job->len)
+                                : job->functions->hash(job->hash, job->password, job->len);
+}
+
+static void free_job(struct ln_work *work) {
+    struct job *job = (struct job *)work;
+    explicit_bzero(job->password, job->len);
+    free(job);
+}
+
+static int push_result(lua_State *L, struct ln_blocking *base) {
+    struct job *job = (struct job *)base;
+    if (job->result < 0)
+        lua_pushnil(L);
+    else if (job->verifies)
+        lua_pushboolean(L, job->result);
+    else
+        lua_pushstring(L, job->hash);
+    return 1;
+}
+
+static int password_run(lua_State *L) {
+    size_t len = 0, hash_len = 0;
+    const char *password = luaL_checklstring(L, 1, &len);
+    const char *hash = luaL_optlstring(L, 2, NULL, &hash_len);
+    luaL_argcheck(L, hash_len < LN_PASSWORD_HASH_SIZE, 2, "the hash is too long");
+    luaL_checktype(L, 3, LUA_TFUNCTION);
+    lua_getfield(L, LUA_REGISTRYINDEX, LN_PASSWORD_FUNCTIONS);
+    const struct ln_password_functions *functions = lua_touserdata(L, -1);
+    if (!functions)
+        return luaL_error(L, "lunode.mac must be loaded first");
+    lua_settop(L, 3);
+    int callback = ln_blocking_prepare(L);
+    struct job *job = malloc(sizeof *job + len);
+    if (job) {
+        *job = (struct job){
+            .base = {.work = {.run = run_job, .drop = free_job}, .push = push_result},
+            .functions = functions,
+            .verifies = hash != NULL,
+            .len = len,
+        };
+        memcpy(job->hash, hash ? hash : "", hash_len);
+        memcpy(job->password, password, len);
+    }
+    return ln_blocking_submit(L, callback, (struct ln_blocking *)job);
+}
+
+static const luaL_Reg functions[] = {{"run", password_run}, {NULL, NULL}};
+
+int luaopen_lunode_password_io(lua_State *L) {
+    ln_blocking_module(L, functions);
+    return 1;
+}
