@@ -11,7 +11,7 @@ local LAYERS = {
   "node acl",
   "raft replica",
   "metrics page repl",
-  "rpc http redis etcd socket file process sim",
+  "rpc http redis etcd socket file process crypto sim",
   "task wall_clock",
 }
 local SIBLINGS = { kv = "service", service = "kv" }
