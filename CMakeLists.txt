@@ -210,6 +210,7 @@ set(CORE_SOURCES
     core/types/exact_sine.c
     core/types/geo.c
     core/types/hll.c
+    core/types/kv_row.c
     core/types/lcs.c
     core/types/nearby.c
     core/types/packed.c
@@ -267,6 +268,7 @@ set(CORE_TESTS
     types/bits
     types/geo
     types/hll
+    types/kv_row
     types/lcs
     types/nearby
     types/packed

@@ -34,14 +34,12 @@ void ln_set_string(lua_State *L, const char *name, const char *value) {
 }
 
 void ln_new_type(lua_State *L, const char *name, const luaL_Reg *methods, lua_CFunction close) {
-    luaL_newmetatable(L, name);
-    lua_pushcfunction(L, close);
-    lua_setfield(L, -2, "__gc");
-    lua_pushcfunction(L, close);
-    lua_setfield(L, -2, "__close");
-    lua_newtable(L);
-    luaL_setfuncs(L, methods, 0);
-    lua_setfield(L, -2, "__index");
+    if (luaL_newmetatable(L, name)) {
+        luaL_setfuncs(L, (luaL_Reg[]){{"__gc", close}, {"__close", close}, {NULL, NULL}}, 0);
+        lua_newtable(L);
+        luaL_setfuncs(L, methods, 0);
+        lua_setfield(L, -2, "__index");
+    }
     lua_pop(L, 1);
 }
 

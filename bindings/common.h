@@ -1,4 +1,5 @@
-/* What the bindings share. A binding checks arguments, calls core and pushes results; no logic.
+/* What the bindings share. Those in io/ and store/ check arguments, call core and push results. The
+ * others also have logic that works on Lua's values: codecs, kv's fast paths, execution limits.
  *
  * Order inside a binding: check all arguments → create the closed box with its metatable → acquire
  * → publish. Nothing that was malloc'd lives across a call that may raise.
@@ -34,7 +35,8 @@ void *ln_test_tagged(lua_State *L, int index, const void *tag, size_t size);
 /* The same for a method's own object, at 1; raises on anything else. */
 void *ln_check_tagged(lua_State *L, const void *tag, size_t size, const char *type);
 
-/* Makes a metatable whose __gc and __close are `close`, and whose __index holds the methods. */
+/* Makes a metatable whose __gc and __close are `close`, and whose __index holds the methods,
+ * unless the type exists. */
 void ln_new_type(lua_State *L, const char *name, const luaL_Reg *methods, lua_CFunction close);
 
 /* Pushes a userdata of zeros for a module to keep as its functions' upvalue, and returns its

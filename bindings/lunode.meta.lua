@@ -2224,6 +2224,12 @@ function stream.encode(list) end
 
 ---Pure functions that map a user key to its slot and its row.
 ---@class lunode.slot
+---@field TYPE integer  internal, as the next five: see core/types/kv_row.h
+---@field HAS_EXPIRY integer
+---@field IS_LARGE integer
+---@field IS_PACKED integer
+---@field HAS_DEADLINES integer
+---@field MAX_INLINE integer
 local slot = {}
 
 ---Returns a key's Redis Cluster slot: CRC16 (XMODEM) of the key or of its hash tag, modulo 16384.

@@ -56,6 +56,16 @@ local function methods(name) -- REQUIRES: its module is loaded
 end
 
 describe("lunode.meta.lua", function()
+  before_each(function() -- these types are registered with their first object
+    if not debug.getregistry()["lunode.tracker"] then
+      local store <close> = assert(require("lunode.store").open(tmp.dir(), { create = true }))
+      for _, name in ipairs { "rows", "packed", "members", "elements", "chunks", "scored" } do
+        store[name](store, "m", 1)
+      end
+      store:track("a", "b"):close()
+    end
+  end)
+
   local modules = {
     "batch",
     "base64",

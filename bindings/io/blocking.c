@@ -62,12 +62,6 @@ static int pool_gc(lua_State *L) {
 void ln_blocking_module(lua_State *L, const luaL_Reg *functions) {
     (void)ln_lua_loop(L); /* created before the pool, so it is closed after it */
     lua_newtable(L);
-    struct pool *pool = lua_newuserdatauv(L, sizeof *pool, 0);
-    pool->worker = NULL;
-    if (luaL_newmetatable(L, POOL_TYPE)) {
-        lua_pushcfunction(L, pool_gc);
-        lua_setfield(L, -2, "__gc");
-    }
-    lua_setmetatable(L, -2);
+    (void)ln_new_state(L, sizeof(struct pool), 0, POOL_TYPE, pool_gc);
     luaL_setfuncs(L, functions, 1);
 }

@@ -28,13 +28,7 @@ static void push_resolver(lua_State *L) {
     if (lua_rawgetp(L, LUA_REGISTRYINDEX, &resolver_key) == LUA_TUSERDATA)
         return;
     lua_pop(L, 1);
-    struct resolver_box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    box->resolver = NULL;
-    if (luaL_newmetatable(L, RESOLVER_TYPE)) {
-        lua_pushcfunction(L, resolver_gc);
-        lua_setfield(L, -2, "__gc");
-    }
-    lua_setmetatable(L, -2);
+    struct resolver_box *box = ln_new_state(L, sizeof *box, 0, RESOLVER_TYPE, resolver_gc);
     int rc = ln_resolver_open(ln_lua_loop(L), &box->resolver);
     if (rc != LN_OK)
         luaL_error(L, "cannot create the resolver: %s", ln_status_text(rc));

@@ -2,9 +2,8 @@
 #include "geo.h"
 #include "buffer.h"
 #include "common.h"
-#include "pieces.h"
 #include "scored.h"
-#include "store_places.h"
+#include "store_methods.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -181,7 +180,8 @@ static int search_rows(struct search *s, const struct ln_geo_area *area, struct 
     return rc == LN_EOF ? LN_OK : rc;
 }
 
-int ln_store_places(lua_State *L, struct ln_store *store) {
+int ln_store_places(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     struct ln_detail detail = {.text = {0}};
     struct prefix prefix;
     const char *bytes = luaL_checklstring(L, 2, &prefix.len);

@@ -240,9 +240,7 @@ static int ranks_write(lua_State *L) {
         append_argument(L, &row, 3);
         append(L, &row, node.key, node.klen);
         write_span(span, node.span);
-        int rc = ln_store_put(store, row.bytes, row.len, span, sizeof span);
-        if (rc != LN_OK)
-            return luaL_error(L, "cannot write: %s", ln_status_text(rc));
+        ln_check_written(L, ln_store_put(store, row.bytes, row.len, span, sizeof span));
     }
     return 0;
 }

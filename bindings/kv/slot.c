@@ -1,8 +1,6 @@
 /* lunode.slot: where a user's key lives. Types in lunode.meta.lua. */
-#include "slot.h"
 #include "common.h"
-
-#include <string.h>
+#include "kv_row.h"
 
 static int slot_of(lua_State *L) {
     size_t len;
@@ -18,10 +16,8 @@ static int slot_row(lua_State *L) {
     struct ln_slot_kind parsed;
     luaL_argcheck(L, ln_slot_kind(kind, kind_len, &parsed), 1, "one byte expected");
     luaL_Buffer buffer; /* on the stack for all but long keys */
-    uint8_t *row = (uint8_t *)luaL_buffinitsize(L, &buffer, LN_SLOT_ROW_BYTES + len);
-    ln_slot_row(parsed, key, len, row);
-    memcpy(row + LN_SLOT_ROW_BYTES, key, len);
-    luaL_pushresultsize(&buffer, LN_SLOT_ROW_BYTES + len);
+    char *row = luaL_buffinitsize(L, &buffer, LN_SLOT_ROW_BYTES + len);
+    luaL_pushresultsize(&buffer, ln_row_of_key(parsed, key, len, row));
     return 1;
 }
 
@@ -33,5 +29,11 @@ static const luaL_Reg slot_functions[] = {
 
 int luaopen_lunode_slot(lua_State *L) {
     luaL_newlib(L, slot_functions);
+    ln_set_integer(L, "TYPE", LN_ROW_TYPE);
+    ln_set_integer(L, "HAS_EXPIRY", LN_ROW_HAS_EXPIRY);
+    ln_set_integer(L, "IS_LARGE", LN_ROW_IS_LARGE);
+    ln_set_integer(L, "IS_PACKED", LN_ROW_IS_PACKED);
+    ln_set_integer(L, "HAS_DEADLINES", LN_ROW_HAS_DEADLINES);
+    ln_set_integer(L, "MAX_INLINE", LN_ROW_MAX_INLINE);
     return 1;
 }

@@ -1,37 +1,29 @@
 /* store:chunks: the elements of long lists (core/store/chunks.h). */
-#include "store_chunks.h"
-
 #include "buffer.h"
 #include "chunks.h"
-#include "common.h"
-#include "pieces.h"
 #include "resp_value.h"
+#include "store_methods.h"
 #include "view.h"
 
 #include <errno.h>
 #include <limits.h>
 #include <string.h>
 
-#define CHUNKS_TYPE "lunode.chunks"
-
-static const char box_tag = 0;
+static const struct ln_accessor_type box_type;
 
 struct chunks_box {
-    const void *tag;
-    struct ln_store *const *store;
+    struct ln_accessor base;
     struct ln_buffer found; /* of the call under way; freed later where that raised */
     struct ln_chunks chunks;
 };
 
 /* For a call on the prefix at index 2. */
 static struct chunks_box *begin(lua_State *L) {
-    struct chunks_box *box = ln_check_tagged(L, &box_tag, sizeof *box, CHUNKS_TYPE);
+    struct chunks_box *box = ln_check_accessor(L, &box_type);
     size_t len;
-    if (!*box->store)
-        luaL_error(L, "store is closed");
     const char *prefix = luaL_checklstring(L, 2, &len);
     luaL_argcheck(L, len <= LN_CHUNKS_PREFIX, 2, "at most 64 bytes expected");
-    ln_chunks_begin(&box->chunks, *box->store, prefix, len);
+    ln_chunks_begin(&box->chunks, *box->base.store, prefix, len);
     return box;
 }
 
@@ -47,10 +39,7 @@ static uint64_t check_count(lua_State *L, int index) {
 
 /* False: an element is missing. */
 static bool check(lua_State *L, const struct chunks_box *box, int rc) {
-    const char *text = box->chunks.detail.text;
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", text[0] ? text : ln_status_text(rc));
-    return rc == LN_OK;
+    return ln_check_found(L, rc, &box->chunks.detail);
 }
 
 static int chunks_get(lua_State *L) {
@@ -282,20 +271,14 @@ static int chunks_unpack(lua_State *L) {
 }
 
 static int chunks_free(lua_State *L) {
-    struct chunks_box *box = luaL_checkudata(L, 1, CHUNKS_TYPE);
+    struct chunks_box *box = luaL_checkudata(L, 1, box_type.name);
     ln_value_release(&box->chunks.value);
     ln_buffer_free(&box->found);
     return 0;
 }
 
-int ln_store_chunks_new(lua_State *L, struct ln_store *const *store) {
-    struct chunks_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    memset(box, 0, sizeof *box);
-    box->tag = &box_tag;
-    box->store = store;
-    luaL_setmetatable(L, CHUNKS_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
+int ln_store_chunks_new(lua_State *L) {
+    (void)ln_accessor_new(L, &box_type);
     return 1;
 }
 
@@ -315,6 +298,5 @@ static const luaL_Reg chunks_methods[] = {
     {NULL, NULL},
 };
 
-void ln_store_chunks_type(lua_State *L) {
-    ln_new_type(L, CHUNKS_TYPE, chunks_methods, chunks_free);
-}
+static const struct ln_accessor_type box_type = {"lunode.chunks", sizeof(struct chunks_box),
+                                                 chunks_methods, chunks_free};

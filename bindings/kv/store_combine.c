@@ -2,14 +2,12 @@
  * for each. */
 #include "store_combine.h"
 
-#include "common.h"
 #include "packed.h"
 #include "resp_value.h"
 #include "scored.h"
 
 #include <stdlib.h>
 #include <string.h>
-#include <xxhash.h>
 
 int ln_check_bulk(lua_State *L, int status, const struct ln_detail *detail) {
     if (status == LN_OK)
@@ -26,7 +24,8 @@ static const char *check_prefix(lua_State *L, int index, size_t *len) {
     return prefix;
 }
 
-int ln_store_copy_prefix(lua_State *L, struct ln_store *store) {
+int ln_store_copy_prefix(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     size_t from_len, to_len;
     struct ln_detail detail = {.text = {0}};
     const char *from = check_prefix(L, 2, &from_len), *to = check_prefix(L, 3, &to_len);
@@ -52,9 +51,9 @@ static int compare_rows(const void *a, const void *b) {
 /* Gives an input the rows that a large collection would have for these members, in a userdata that
  * is pushed. Their values are borrowed from `value`. */
 static void read_packed(lua_State *L, struct ln_merge_input *in, const char *value, size_t len) {
-    enum { TYPE = 0x0F, HAS_EXPIRY = 0x10 };
-    size_t head = len > 0 && (value[0] & HAS_EXPIRY) ? 1 + sizeof(uint64_t) : 1;
-    enum ln_packed_type type = len > head ? (enum ln_packed_type)(value[0] & TYPE) : LN_PACKED_LIST;
+    struct ln_row_head found = ln_row_read_head(value, len);
+    size_t head = found.len;
+    enum ln_packed_type type = head > 0 ? found.bits & LN_ROW_TYPE : LN_PACKED_LIST;
     if ((type != LN_PACKED_SET && type != LN_PACKED_ZSET) ||
         !ln_packed_check(value + head, len - head, type))
         luaL_error(L, "the store has a damaged collection");
@@ -65,10 +64,7 @@ static void read_packed(lua_State *L, struct ln_merge_input *in, const char *val
     struct ln_packed_reader r = ln_packed_read(value + head, len - head);
     struct ln_packed_entry e;
     for (in->count = 0; in->count < count && ln_packed_next_entry(&r, type, &e); in->count++) {
-        uint32_t hash = XXH32(e.name.data, e.name.len, 0);
-        for (unsigned i = 0; i < LN_HASH_BYTES; i++)
-            name[i] = (char)(hash >> (24 - 8 * i));
-        memcpy(name + LN_HASH_BYTES, e.name.data, e.name.len);
+        (void)ln_member_write(e.name.data, e.name.len, name);
         rows[in->count] = (struct ln_overlay_row){
             name, LN_HASH_BYTES + e.name.len, e.value.len ? e.value.data : "", e.value.len, false};
         name += LN_HASH_BYTES + e.name.len;
@@ -134,7 +130,8 @@ static int combine(struct ln_merge *m, const struct result *r, uint64_t limit, u
     return rc;
 }
 
-int ln_store_combine(lua_State *L, struct ln_store *store) {
+int ln_store_combine(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     struct ln_merge merge;
     struct ln_bulk bulk;
     struct ln_detail detail = {.text = {0}};

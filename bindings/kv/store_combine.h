@@ -2,14 +2,8 @@
 #ifndef LUNODE_STORE_COMBINE_H
 #define LUNODE_STORE_COMBINE_H
 
-#include "store.h"
 #include "store_bulk.h"
-
-#include <lua.h>
-
-/* store:copy, store:combine. */
-int ln_store_copy_prefix(lua_State *L, struct ln_store *store);
-int ln_store_combine(lua_State *L, struct ln_store *store);
+#include "store_methods.h"
 
 /* The sets in the list at `index`, {prefix, count, …}, `width` values each, as inputs in a userdata
  * that is pushed; the list keeps their prefixes. Without a count, the prefix is the value of a

@@ -1,11 +1,8 @@
 /* store:elements: rows under a prefix, in the order of a number. They are put together here, as
  * each string less that Lua makes is a tenth of a command. */
-#include "store_elements.h"
-
 #include "buffer.h"
-#include "common.h"
-#include "pieces.h"
 #include "store_bulk.h"
+#include "store_methods.h"
 #include "store_reply.h"
 #include "view.h"
 
@@ -13,15 +10,13 @@
 #include <limits.h>
 #include <string.h>
 
-#define ELEMENTS_TYPE "lunode.elements"
-
 enum {
     MOST_PREFIX = 64,
     INDEX_BYTES = 8,
     FEW = 64,
 };
 
-static const char box_tag = 0;
+static const struct ln_accessor_type box_type;
 
 struct row {
     struct ln_store *store;
@@ -38,16 +33,14 @@ struct run {
 };
 
 struct elements_box {
-    const void *tag;
-    struct ln_store *const *store;
-    struct ln_value value;  /* of the call under way; freed later where that raised */
-    struct ln_buffer found; /* the same of a search */
+    struct ln_accessor base;
+    struct ln_buffer found; /* of the running search; freed later if that raises */
     struct run puts, takes;
 };
 
 static void set_index(struct row *row, uint64_t index) {
-    for (unsigned i = 0; i < INDEX_BYTES; i++)
-        row->key[row->prefix_len + i] = (char)(index >> (56 - 8 * i));
+    index = htobe64(index);
+    memcpy(row->key + row->prefix_len, &index, INDEX_BYTES);
 }
 
 static size_t row_len(const struct row *row) {
@@ -56,13 +49,11 @@ static size_t row_len(const struct row *row) {
 
 /* Of the prefix at index 2 and the number at index 3. */
 static struct elements_box *check_row(lua_State *L, struct row *row) {
-    struct elements_box *box = ln_check_tagged(L, &box_tag, sizeof *box, ELEMENTS_TYPE);
-    if (!*box->store)
-        luaL_error(L, "store is closed");
+    struct elements_box *box = ln_check_accessor(L, &box_type);
     const char *prefix = luaL_checklstring(L, 2, &row->prefix_len);
     lua_Integer index = luaL_checkinteger(L, 3);
     luaL_argcheck(L, row->prefix_len <= MOST_PREFIX, 2, "at most 64 bytes expected");
-    row->store = *box->store;
+    row->store = *box->base.store;
     memcpy(row->key, prefix, row->prefix_len);
     set_index(row, (uint64_t)index);
     return box;
@@ -99,28 +90,18 @@ static void follow(struct run *run, const struct row *row, uint64_t index) {
     }
 }
 
-/* Into box->value, which the caller releases. False: there is no such row. */
+/* Into box->base.value, which the caller releases. False: there is no such row. */
 static bool look(lua_State *L, struct elements_box *box, const struct row *row) {
-    struct ln_detail detail = {.text = {0}};
-    ln_value_release(&box->value);
-    int rc = ln_store_get(row->store, row->key, row_len(row), &detail, &box->value);
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", detail.text);
-    return rc == LN_OK;
+    return ln_read_row(L, row->store, row->key, row_len(row), &box->base.value);
 }
 
 /* Pushes the row's value. False: there is no such row, and nothing is pushed. */
 static bool push_value(lua_State *L, struct elements_box *box, const struct row *row) {
     if (!look(L, box, row))
         return false;
-    lua_pushlstring(L, box->value.data, box->value.len);
-    ln_value_release(&box->value);
+    lua_pushlstring(L, box->base.value.data, box->base.value.len);
+    ln_value_release(&box->base.value);
     return true;
-}
-
-static void check_written(lua_State *L, int rc) {
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
 }
 
 static int elements_get(lua_State *L) {
@@ -137,7 +118,7 @@ static int put(lua_State *L, put_fn *fn) {
     size_t len;
     const char *value = ln_check_bytes(L, 4, &len);
     follow(&check_row(L, &row)->puts, &row, (uint64_t)lua_tointeger(L, 3));
-    check_written(L, fn(row.store, row.key, row_len(&row), value, len));
+    ln_check_written(L, fn(row.store, row.key, row_len(&row), value, len));
     return 0;
 }
 
@@ -156,11 +137,11 @@ static int elements_take(lua_State *L) {
     if (!look(L, box, &row))
         return 0;
     if (lua_toboolean(L, 4))
-        ln_view_push_result(L, box->value.data, box->value.len);
+        ln_view_push_result(L, box->base.value.data, box->base.value.len);
     else
-        lua_pushlstring(L, box->value.data, box->value.len);
-    ln_value_release(&box->value);
-    check_written(L, ln_store_delete(row.store, row.key, row_len(&row)));
+        lua_pushlstring(L, box->base.value.data, box->base.value.len);
+    ln_value_release(&box->base.value);
+    ln_check_written(L, ln_store_delete(row.store, row.key, row_len(&row)));
     return 1;
 }
 
@@ -275,11 +256,6 @@ static struct walk check_walk(lua_State *L) {
     return w;
 }
 
-static void check_walked(lua_State *L, int rc, const struct ln_detail *detail) {
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", detail->text[0] ? detail->text : ln_status_text(rc));
-}
-
 struct search {
     struct ln_buffer *found; /* indices */
     const char *value;
@@ -307,7 +283,7 @@ static int elements_find(lua_State *L) {
     w.fn = on_element;
     w.arg = &s;
     int rc = walk(&w, &detail);
-    check_walked(L, rc == LN_EOF ? LN_OK : rc, &detail);
+    (void)ln_check_found(L, rc == LN_EOF ? LN_OK : rc, &detail);
     if (rc == -ENOENT)
         return 0;
     lua_createtable(L, s.count < INT_MAX ? (int)s.count : 0, 0);
@@ -348,7 +324,7 @@ static int elements_move(lua_State *L) {
     if (rc == LN_OK)
         rc = ln_bulk_flush(&s.bulk);
     ln_bulk_free(&s.bulk);
-    check_walked(L, rc, &detail);
+    (void)ln_check_found(L, rc, &detail);
     lua_pushboolean(L, rc == LN_OK);
     return 1;
 }
@@ -364,7 +340,7 @@ static int elements_add_list(lua_State *L) {
         lua_rawgeti(L, 4, i);
         const char *value = luaL_checklstring(L, -1, &len);
         set_index(&row, index++);
-        check_written(L, ln_store_put_new(row.store, row.key, row_len(&row), value, len));
+        ln_check_written(L, ln_store_put_new(row.store, row.key, row_len(&row), value, len));
         lua_pop(L, 1);
     }
     return 0;
@@ -379,7 +355,7 @@ static int elements_unpack(lua_State *L) {
     struct ln_pieces pieces = ln_check_pieces(L, 4);
     while (ln_next_piece(&pieces, &value, &len)) {
         set_index(&row, index++);
-        check_written(L, ln_store_put_new(row.store, row.key, row_len(&row), value, len));
+        ln_check_written(L, ln_store_put_new(row.store, row.key, row_len(&row), value, len));
     }
     if (!pieces.good)
         return 0;
@@ -388,18 +364,14 @@ static int elements_unpack(lua_State *L) {
 }
 
 static int elements_free(lua_State *L) {
-    struct elements_box *box = luaL_checkudata(L, 1, ELEMENTS_TYPE);
-    ln_value_release(&box->value);
+    struct elements_box *box = luaL_checkudata(L, 1, box_type.name);
+    ln_value_release(&box->base.value);
     ln_buffer_free(&box->found);
     return 0;
 }
 
-int ln_store_elements_new(lua_State *L, struct ln_store *const *store) {
-    struct elements_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    *box = (struct elements_box){.tag = &box_tag, .store = store};
-    luaL_setmetatable(L, ELEMENTS_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
+int ln_store_elements_new(lua_State *L) {
+    (void)ln_accessor_new(L, &box_type);
     return 1;
 }
 
@@ -417,6 +389,5 @@ static const luaL_Reg elements_methods[] = {
     {NULL, NULL},
 };
 
-void ln_store_elements_type(lua_State *L) {
-    ln_new_type(L, ELEMENTS_TYPE, elements_methods, elements_free);
-}
+static const struct ln_accessor_type box_type = {"lunode.elements", sizeof(struct elements_box),
+                                                 elements_methods, elements_free};

@@ -3,31 +3,22 @@
 #include "store_members.h"
 
 #include "buffer.h"
-#include "common.h"
-#include "pieces.h"
 #include "store_bulk.h"
 #include "view.h"
 
 #include <errno.h>
 #include <string.h>
-#include <xxhash.h>
-
-#define MEMBERS_TYPE "lunode.members"
 
 enum {
-    SMALL = 512, /* bytes of a row that lie on the stack */
-    HASH_BYTES = 4,
+    SMALL = 512,       /* bytes of a row that lie on the stack */
     MOST_INDEXED = 64, /* bytes of a value */
 };
 
-static const char box_tag = 0;
+static const struct ln_accessor_type box_type;
 
 struct members_box {
-    const void *tag;
-    struct ln_store *const *store;
-    struct ln_members_prefix *asked;    /* the last one */
-    struct ln_value value;              /* of the call under way; freed later where that raised */
-    struct ln_buffer first, last, name; /* the same of a cut */
+    struct ln_accessor base;
+    struct ln_buffer first, last, name; /* of the running cut; freed later if that raises */
 };
 
 struct row {
@@ -41,25 +32,21 @@ struct row {
 /* Puts a row together, and returns its member's hash. */
 static uint32_t make_row(char *key, const char *prefix, size_t prefix_len, const char *member,
                          size_t len) {
-    uint32_t hash = XXH32(len ? member : "", len, 0);
     memcpy(key, prefix, prefix_len);
-    for (unsigned i = 0; i < HASH_BYTES; i++)
-        key[prefix_len + i] = (char)(hash >> (24 - 8 * i));
-    memcpy(key + prefix_len + HASH_BYTES, member, len);
-    return hash;
+    return ln_member_write(member, len, key + prefix_len);
 }
 
 void ln_store_members_ahead(const struct ln_store *store, const struct ln_members_prefix *prefix,
                             const struct ln_store_key *names, size_t count) {
     enum { LONGEST = 64 };
-    char rows[LN_STORE_AHEAD][sizeof prefix->bytes + HASH_BYTES + LONGEST];
+    char rows[LN_STORE_AHEAD][sizeof prefix->bytes + LN_HASH_BYTES + LONGEST];
     struct ln_store_key ahead[LN_STORE_AHEAD];
     size_t n = 0;
     for (size_t i = 0; i < count && n < LN_STORE_AHEAD && prefix->len > 0; i++) {
         if (names[i].len > LONGEST)
             continue;
         (void)make_row(rows[n], prefix->bytes, prefix->len, names[i].key, names[i].len);
-        ahead[n].len = prefix->len + HASH_BYTES + names[i].len;
+        ahead[n].len = prefix->len + LN_HASH_BYTES + names[i].len;
         ahead[n].key = rows[n];
         n++;
     }
@@ -72,18 +59,13 @@ static void remember(struct ln_members_prefix *last, const char *prefix, size_t 
 }
 
 static struct members_box *check_box(lua_State *L) {
-    struct members_box *box = ln_check_tagged(L, &box_tag, sizeof *box, MEMBERS_TYPE);
-    if (!*box->store)
-        luaL_error(L, "store is closed");
-    return box;
+    return ln_check_accessor(L, &box_type);
 }
 
 struct ln_store *ln_store_members_store(lua_State *L, int index) {
-    const struct members_box *box = ln_test_tagged(L, index, &box_tag, sizeof *box);
-    luaL_argexpected(L, box, index, MEMBERS_TYPE);
-    if (!*box->store)
-        luaL_error(L, "store is closed");
-    return *box->store;
+    const struct members_box *box = ln_test_tagged(L, index, &box_type, sizeof *box);
+    luaL_argexpected(L, box, index, box_type.name);
+    return ln_accessor_store(L, &box->base);
 }
 
 /* Of the prefix at index 2 and the member at index 3; a long one lies in a userdata. */
@@ -92,41 +74,24 @@ static struct members_box *check_row(lua_State *L, struct row *row) {
     size_t prefix_len, len;
     const char *prefix = luaL_checklstring(L, 2, &prefix_len);
     const char *member = ln_check_bytes(L, 3, &len);
-    row->store = *box->store;
-    row->len = prefix_len + HASH_BYTES + len;
+    row->store = *box->base.store;
+    row->len = prefix_len + LN_HASH_BYTES + len;
     char *key = row->len <= SMALL ? row->small : lua_newuserdatauv(L, row->len, 0);
     row->hash = make_row(key, prefix, prefix_len, member, len);
     row->key = key;
-    remember(box->asked, prefix, prefix_len);
+    remember(box->base.asked, prefix, prefix_len);
     return box;
 }
 
-/* Into box->value, which the caller releases. False: there is no such row. */
+/* Into box->base.value, which the caller releases. False: there is no such row. */
 static bool look(lua_State *L, struct members_box *box, const struct row *row) {
-    struct ln_detail detail = {.text = {0}};
-    ln_value_release(&box->value);
-    int rc = ln_store_get(row->store, row->key, row->len, &detail, &box->value);
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", detail.text);
-    return rc == LN_OK;
+    return ln_read_row(L, row->store, row->key, row->len, &box->base.value);
 }
 
 static bool is_there(lua_State *L, struct members_box *box, const struct row *row) {
     bool found = look(L, box, row);
-    ln_value_release(&box->value);
+    ln_value_release(&box->base.value);
     return found;
-}
-
-static void check_written(lua_State *L, int rc) {
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
-}
-
-/* found: there is such a row, as a look has just said. */
-static void write_row(lua_State *L, const struct row *row, bool found, const char *value,
-                      size_t len) {
-    check_written(L, found ? ln_store_put(row->store, row->key, row->len, value, len)
-                           : ln_store_put_new(row->store, row->key, row->len, value, len));
 }
 
 /* A member's hash comes with the answer: some give those with certain hashes a part to play. */
@@ -142,10 +107,10 @@ static int members_get(lua_State *L) {
     if (!look(L, box, &row))
         return 0;
     if (lua_type(L, 3) == LUA_TSTRING)
-        lua_pushlstring(L, box->value.data, box->value.len);
+        lua_pushlstring(L, box->base.value.data, box->base.value.len);
     else
-        ln_view_push_result(L, box->value.data, box->value.len);
-    ln_value_release(&box->value);
+        ln_view_push_result(L, box->base.value.data, box->base.value.len);
+    ln_value_release(&box->base.value);
     return 1;
 }
 
@@ -161,7 +126,7 @@ static int members_put(lua_State *L) {
     const char *value = ln_check_bytes(L, 4, &len);
     struct members_box *box = check_row(L, &row);
     bool found = is_there(L, box, &row);
-    write_row(L, &row, found, value, len);
+    ln_write_row(L, row.store, found, row.key, row.len, value, len);
     return push_answer(L, found, &row);
 }
 
@@ -172,14 +137,14 @@ static int members_swap(lua_State *L) {
     struct members_box *box = check_row(L, &row);
     bool found = look(L, box, &row), same = false;
     if (found) {
-        same = box->value.len == len && memcmp(box->value.data, value, len) == 0;
-        lua_pushlstring(L, box->value.data, box->value.len);
+        same = box->base.value.len == len && memcmp(box->base.value.data, value, len) == 0;
+        lua_pushlstring(L, box->base.value.data, box->base.value.len);
     } else {
         lua_pushnil(L);
     }
-    ln_value_release(&box->value);
+    ln_value_release(&box->base.value);
     if (!same)
-        write_row(L, &row, found, value, len);
+        ln_write_row(L, row.store, found, row.key, row.len, value, len);
     lua_pushinteger(L, row.hash);
     return 2;
 }
@@ -204,20 +169,20 @@ static int members_index(lua_State *L) {
     luaL_argcheck(L, len <= MOST_INDEXED, 5, "too long for an index");
     struct members_box *box = check_row(L, &row);
     bool found = look(L, box, &row);
-    if (found && box->value.len <= MOST_INDEXED) {
-        old_len = box->value.len;
-        memcpy(old, box->value.data, old_len);
+    if (found && box->base.value.len <= MOST_INDEXED) {
+        old_len = box->base.value.len;
+        memcpy(old, box->base.value.data, old_len);
     }
-    ln_value_release(&box->value);
+    ln_value_release(&box->base.value);
     if (!found || old_len != len || memcmp(old, value, len) != 0) {
         if (found) {
             make_index_row(L, &entry, old, old_len);
-            check_written(L, ln_store_delete(row.store, entry.key, entry.len));
+            ln_check_written(L, ln_store_delete(row.store, entry.key, entry.len));
         }
         make_index_row(L, &entry, value, len);
         /* The index has a row of the member under its value, and under no other. */
-        check_written(L, ln_store_put_new(row.store, entry.key, entry.len, "", 0));
-        write_row(L, &row, found, value, len);
+        ln_check_written(L, ln_store_put_new(row.store, entry.key, entry.len, "", 0));
+        ln_write_row(L, row.store, found, row.key, row.len, value, len);
     }
     if (found)
         lua_pushlstring(L, old, old_len);
@@ -232,15 +197,15 @@ static int members_unindex(lua_State *L) {
     char old[MOST_INDEXED];
     struct members_box *box = check_row(L, &row);
     bool found = look(L, box, &row);
-    size_t len = box->value.len;
+    size_t len = box->base.value.len;
     if (found && len <= MOST_INDEXED)
-        memcpy(old, box->value.data, len);
-    ln_value_release(&box->value);
+        memcpy(old, box->base.value.data, len);
+    ln_value_release(&box->base.value);
     if (found) {
         luaL_argcheck(L, len <= MOST_INDEXED, 3, "too long for an index");
         make_index_row(L, &entry, old, len);
-        check_written(L, ln_store_delete(row.store, entry.key, entry.len));
-        check_written(L, ln_store_delete(row.store, row.key, row.len));
+        ln_check_written(L, ln_store_delete(row.store, entry.key, entry.len));
+        ln_check_written(L, ln_store_delete(row.store, row.key, row.len));
         lua_pushlstring(L, old, len);
     } else {
         lua_pushnil(L);
@@ -262,8 +227,8 @@ static int members_pop(lua_State *L) {
     lua_replace(L, 3);
     check_row(L, &row);
     make_index_row(L, &entry, key, value_len);
-    check_written(L, ln_store_delete(row.store, entry.key, entry.len));
-    check_written(L, ln_store_delete(row.store, row.key, row.len));
+    ln_check_written(L, ln_store_delete(row.store, entry.key, entry.len));
+    ln_check_written(L, ln_store_delete(row.store, row.key, row.len));
     lua_pushvalue(L, 3);
     lua_pushinteger(L, row.hash);
     return 2;
@@ -276,7 +241,7 @@ static int members_add(lua_State *L) {
     struct members_box *box = check_row(L, &row);
     bool found = is_there(L, box, &row);
     if (!found)
-        write_row(L, &row, false, value, len);
+        ln_write_row(L, row.store, false, row.key, row.len, value, len);
     return push_answer(L, !found, &row);
 }
 
@@ -286,7 +251,7 @@ static int members_delete(lua_State *L) {
     struct members_box *box = check_row(L, &row);
     bool found = known || is_there(L, box, &row);
     if (found)
-        check_written(L, ln_store_delete(row.store, row.key, row.len));
+        ln_check_written(L, ln_store_delete(row.store, row.key, row.len));
     return push_answer(L, found, &row);
 }
 
@@ -295,13 +260,7 @@ static int members_delete(lua_State *L) {
 static int add_member(struct ln_bulk *bulk, struct ln_buffer *name, const char *prefix,
                       size_t prefix_len, const char *member, size_t len, const char *value,
                       size_t value_len) {
-    uint32_t hash = XXH32(len ? member : "", len, 0);
-    char bytes[HASH_BYTES] = {(char)(hash >> 24), (char)(hash >> 16), (char)(hash >> 8),
-                              (char)hash};
-    ln_buffer_truncate(name, 0);
-    int rc = ln_buffer_append(name, bytes, sizeof bytes);
-    if (rc == LN_OK)
-        rc = ln_buffer_append(name, member, len);
+    int rc = ln_member_set(name, member, len);
     return rc == LN_OK ? ln_bulk_add(bulk, prefix, prefix_len, ln_buffer_data(name),
                                      ln_buffer_len(name), value, value_len)
                        : rc;
@@ -317,7 +276,7 @@ static int members_unpack(lua_State *L) {
     struct ln_bulk bulk;
     struct ln_buffer name;
     int rc = LN_OK;
-    ln_bulk_init(&bulk, *box->store, LN_BULK_PUT_ONCE);
+    ln_bulk_init(&bulk, *box->base.store, LN_BULK_PUT_ONCE);
     ln_buffer_init(&name);
     while (rc == LN_OK && ln_next_piece(&pieces, &member, &len)) {
         if (paired && !ln_next_piece(&pieces, &value, &value_len))
@@ -332,7 +291,7 @@ static int members_unpack(lua_State *L) {
     ln_buffer_free(&name);
     if (rc == -EEXIST || (rc == LN_OK && !pieces.good))
         return 0;
-    check_written(L, rc);
+    ln_check_written(L, rc);
     lua_pushinteger(L, count);
     return 1;
 }
@@ -419,7 +378,7 @@ static int members_cut(lua_State *L) {
     struct ln_detail detail = {.text = {0}};
     struct members_box *box = check_box(L);
     struct cut c = {
-        .store = *box->store, .first = &box->first, .last = &box->last, .name = &box->name};
+        .store = *box->base.store, .first = &box->first, .last = &box->last, .name = &box->name};
     size_t index_len;
     c.prefix = luaL_checklstring(L, 2, &c.prefix_len);
     (void)luaL_checklstring(L, 3, &index_len);
@@ -448,19 +407,14 @@ static int members_cut(lua_State *L) {
 }
 
 static int members_free(lua_State *L) {
-    struct members_box *box = luaL_checkudata(L, 1, MEMBERS_TYPE);
-    ln_value_release(&box->value);
+    struct members_box *box = luaL_checkudata(L, 1, box_type.name);
+    ln_value_release(&box->base.value);
     free_cut(box);
     return 0;
 }
 
-int ln_store_members_new(lua_State *L, struct ln_store *const *store,
-                         struct ln_members_prefix *asked) {
-    struct members_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    *box = (struct members_box){.tag = &box_tag, .store = store, .asked = asked};
-    luaL_setmetatable(L, MEMBERS_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
+int ln_store_members_new(lua_State *L) {
+    (void)ln_accessor_new(L, &box_type);
     return 1;
 }
 
@@ -471,6 +425,5 @@ static const luaL_Reg members_methods[] = {
     {"unpack", members_unpack}, {"cut", members_cut},     {NULL, NULL},
 };
 
-void ln_store_members_type(lua_State *L) {
-    ln_new_type(L, MEMBERS_TYPE, members_methods, members_free);
-}
+static const struct ln_accessor_type box_type = {"lunode.members", sizeof(struct members_box),
+                                                 members_methods, members_free};

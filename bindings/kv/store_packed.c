@@ -1,46 +1,31 @@
 /* store:packed: small collections of one type, each in its key's row. One call reads that row and
  * writes it again; replies are encoded from its bytes. What is not such a row is left to others. */
-#include "store_packed.h"
-
-#include "common.h"
 #include "packed.h"
-#include "pieces.h"
 #include "resp_value.h"
 #include "scored.h"
-#include "slot.h"
+#include "store_methods.h"
 #include "view.h"
 
-#include <endian.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <xxhash.h>
-
-#define PACKED_TYPE "lunode.packed"
 
 enum {
     SMALL = 512,     /* bytes of a row's key that lie on the stack */
     MOST_OTHER = 64, /* bytes of a key that is remembered */
-    HAS_EXPIRY = 0x10,
-    IS_LARGE = 0x20,
-    IS_PACKED = 0x40,
-    HEAD = 1 + 8,    /* bytes in front of what is packed, at most */
     AROUND_BULK = 9, /* bytes around a string in a reply: "$8192\r\n" and "\r\n" */
 };
 
-static const char box_tag = 0;
+static const struct ln_accessor_type box_type;
 
 struct packed_box {
-    const void *tag;
-    struct ln_store *const *store;
-    struct ln_value value; /* of the call under way; freed later where that raised */
+    struct ln_accessor base;
     enum ln_packed_type type;
     struct ln_slot_kind kind;
-    struct ln_members_prefix *asked; /* none was asked of a large collection, where one is HERE */
     size_t other_len;
-    char other[MOST_OTHER];             /* the last key whose row is OTHER, until `forget` */
-    char name[LN_PACKED_BYTES];         /* a score and a member */
-    char bytes[HEAD + LN_PACKED_BYTES]; /* a row's value that changes */
+    char other[MOST_OTHER];     /* the last key whose row is OTHER, until `forget` */
+    char name[LN_PACKED_BYTES]; /* a score and a member */
+    char bytes[LN_ROW_MAX_HEAD + LN_PACKED_BYTES]; /* a row's value that changes */
 };
 
 /* The row of the call under way. */
@@ -56,25 +41,13 @@ struct row {
 enum found { ABSENT, HERE, OTHER };
 
 static struct packed_box *check_box(lua_State *L) {
-    struct packed_box *box = ln_check_tagged(L, &box_tag, sizeof *box, PACKED_TYPE);
-    if (!*box->store)
-        luaL_error(L, "store is closed");
-    return box;
+    return ln_check_accessor(L, &box_type);
 }
 
-/* False: it expires before now. */
-static bool is_live(const struct ln_value *value, lua_Integer now) {
-    uint64_t expiry;
-    if (value->len < HEAD)
-        return false;
-    memcpy(&expiry, value->data + 1, sizeof expiry);
-    return (lua_Integer)be64toh(expiry) >= now;
-}
-
-/* Of the key at index 3, at the time at index 2; the value is in box->value, to be released. */
+/* Of the key at index 3, at the time at index 2; the value is in box->base.value, to be released.
+ */
 static enum found look(lua_State *L, struct row *row) {
     struct packed_box *box = row->box = check_box(L);
-    struct ln_detail detail = {.text = {0}};
     size_t len;
     lua_Integer now = luaL_checkinteger(L, 2);
     const char *key = ln_check_bytes(L, 3, &len);
@@ -82,28 +55,20 @@ static enum found look(lua_State *L, struct row *row) {
         return OTHER;
     row->len = LN_SLOT_ROW_BYTES + len;
     char *at = row->len <= SMALL ? row->small : lua_newuserdatauv(L, row->len, 0);
-    ln_slot_row(box->kind, key, len, (uint8_t *)at);
-    if (len > 0)
-        memcpy(at + LN_SLOT_ROW_BYTES, key, len);
+    (void)ln_row_of_key(box->kind, key, len, at);
     row->key = at;
     row->head = 1;
-    ln_value_release(&box->value);
-    int rc = ln_store_get(*box->store, row->key, row->len, &detail, &box->value);
-    if (rc == -ENOENT)
+    if (!ln_read_row(L, *box->base.store, row->key, row->len, &box->base.value))
         return ABSENT;
-    if (rc != LN_OK)
-        luaL_error(L, "the store failed: %s", detail.text);
-    int head = box->value.len > 0 ? (unsigned char)box->value.data[0] : 0;
-    if ((head & ~HAS_EXPIRY) == ((int)box->type | IS_PACKED)) {
-        box->asked->len = 0;
-        if (!(head & HAS_EXPIRY))
-            return HERE;
-        row->head = HEAD;
-        if (is_live(&box->value, now))
+    struct ln_row_head head = ln_row_read_head(box->base.value.data, box->base.value.len);
+    if ((head.bits & ~LN_ROW_HAS_EXPIRY) == ((int)box->type | LN_ROW_IS_PACKED)) {
+        box->base.asked->len = 0; /* the next members are not those of a large collection */
+        row->head = head.len;
+        if (ln_row_is_live(head, now))
             return HERE;
     }
-    ln_value_release(&box->value);
-    if (head & IS_LARGE) { /* only then is `forget` called when the row changes */
+    ln_value_release(&box->base.value);
+    if (head.bits & LN_ROW_IS_LARGE) { /* only then is `forget` called when the row changes */
         box->other_len = len <= MOST_OTHER ? len : 0;
         memcpy(box->other, key, box->other_len);
     }
@@ -117,8 +82,8 @@ static int packed_forget(lua_State *L) {
 }
 
 static const char *packed_of(const struct row *row, size_t *len) {
-    *len = row->box->value.len - row->head;
-    return row->box->value.data + row->head;
+    *len = row->box->base.value.len - row->head;
+    return row->box->base.value.data + row->head;
 }
 
 /* What is not HERE as results: false, there is no such key; nothing, it is another's. */
@@ -160,7 +125,7 @@ static int packed_get(lua_State *L) {
     bool there = ln_packed_find(packed, len, row.box->type, name, name_len, &e);
     if (there)
         push_value(L, &row, &e, lua_islightuserdata(L, 4));
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     return there ? 2 : 1;
 }
 
@@ -172,7 +137,7 @@ static int packed_count(lua_State *L) {
         return push_not_here(L, found);
     const char *packed = packed_of(&row, &len);
     lua_pushinteger(L, ln_packed_count(packed, len));
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     return 1;
 }
 
@@ -197,7 +162,7 @@ static int packed_entries(lua_State *L) {
         lua_rawseti(L, -2, ++count);
     }
     bool is_whole = count == (lua_Integer)ln_packed_count(packed, len) * (values ? 2 : 1);
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     return is_whole ? 1 : luaL_error(L, "the store has a damaged collection");
 }
 
@@ -310,7 +275,7 @@ static int packed_reply(lua_State *L) {
     size_t count = (size_t)clamp(&range, ln_packed_count(packed, len));
     struct ln_buffer *out = ln_resp_rows_begin();
     int rc = !out ? -ENOMEM : count > 0 ? put_range(out, &row, &range) : LN_OK;
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     if (rc != LN_OK) {
         ln_resp_rows_trim();
         return luaL_error(L, "the store has a damaged collection: %s", ln_status_text(rc));
@@ -341,7 +306,7 @@ static int packed_at(lua_State *L) {
     lua_pushboolean(L, true);
     if (there)
         push_bytes(L, &e.name, false);
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     return there ? 2 : 1;
 }
 
@@ -371,14 +336,14 @@ static int packed_pick(lua_State *L) {
     const char *packed = packed_of(&row, &len);
     struct ln_packed_reader r = ln_packed_read(packed, len);
     while (count < LN_PACKED_COUNT && ln_packed_next_entry(&r, row.box->type, &e))
-        all[count++] = (struct hashed){XXH32(e.name.data, e.name.len, 0), e.name};
+        all[count++] = (struct hashed){ln_member_hash(e.name.data, e.name.len), e.name};
     qsort(all, count, sizeof *all, compare_hashed);
     while (first < count && all[first].hash < hash)
         first++;
     bool there = offset >= 0 && (size_t)offset < count - first;
     if (there)
         push_bytes(L, &all[first + (size_t)offset].name, false);
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     return there;
 }
 
@@ -397,7 +362,7 @@ static int packed_find(lua_State *L) {
     while (!there && ln_packed_next_entry(&r, row.box->type, &e))
         there = at++ >= from && e.name.len == name_len &&
                 (name_len == 0 || memcmp(e.name.data, name, name_len) == 0);
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     lua_pushboolean(L, true);
     if (there)
         lua_pushinteger(L, at - 1);
@@ -426,7 +391,7 @@ static int packed_ranks(lua_State *L) {
         return push_not_here(L, found);
     luaL_argcheck(L, row.box->type == LN_PACKED_ZSET, 1, "sorted sets have ranks");
     lua_Integer first = count_before(&row, from, from_len), past = count_before(&row, to, to_len);
-    ln_value_release(&row.box->value);
+    ln_value_release(&row.box->base.value);
     lua_pushinteger(L, first);
     lua_pushinteger(L, past);
     return 2;
@@ -457,24 +422,20 @@ static struct ln_packed copy_of(struct row *row, enum found found) {
     struct packed_box *box = row->box;
     struct ln_packed p = {.bytes = box->bytes + row->head, .len = 0, .type = box->type};
     if (found == ABSENT) {
-        box->bytes[0] = (char)((int)box->type | IS_PACKED);
+        box->bytes[0] = (char)((int)box->type | LN_ROW_IS_PACKED);
         return p;
     }
-    size_t len = box->value.len < sizeof box->bytes ? box->value.len : sizeof box->bytes;
-    memcpy(box->bytes, box->value.data, len);
-    ln_value_release(&box->value);
+    size_t len = box->base.value.len < sizeof box->bytes ? box->base.value.len : sizeof box->bytes;
+    memcpy(box->bytes, box->base.value.data, len);
+    ln_value_release(&box->base.value);
     p.len = len - row->head;
     return p;
 }
 
 static void write(lua_State *L, const struct row *row, enum found found,
                   const struct ln_packed *p) {
-    struct ln_store *store = *row->box->store;
-    int rc = found == HERE
-                 ? ln_store_put(store, row->key, row->len, row->box->bytes, row->head + p->len)
-                 : ln_store_put_new(store, row->key, row->len, row->box->bytes, row->head + p->len);
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
+    ln_write_row(L, *row->box->base.store, found == HERE, row->key, row->len, row->box->bytes,
+                 row->head + p->len);
 }
 
 /* A score and a member, as one name. */
@@ -557,9 +518,7 @@ static bool write_rest(lua_State *L, const struct row *row, const struct ln_pack
     }
     if (row->head > 1)
         return false;
-    int rc = ln_store_delete(*row->box->store, row->key, row->len);
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
+    ln_check_written(L, ln_store_delete(*row->box->base.store, row->key, row->len));
     return true;
 }
 
@@ -697,36 +656,25 @@ static int packed_pack(lua_State *L) {
             return 0;
     if (!pieces.good || p.len == 0)
         return 0;
-    box->bytes[0] = (char)((int)box->type | IS_PACKED);
+    box->bytes[0] = (char)((int)box->type | LN_ROW_IS_PACKED);
     lua_pushlstring(L, box->bytes, 1 + p.len);
     return 1;
 }
 
 static int packed_free(lua_State *L) {
-    struct packed_box *box = luaL_checkudata(L, 1, PACKED_TYPE);
-    ln_value_release(&box->value);
+    struct packed_box *box = luaL_checkudata(L, 1, box_type.name);
+    ln_value_release(&box->base.value);
     return 0;
 }
 
-int ln_store_packed_new(lua_State *L, struct ln_store *const *store,
-                        struct ln_members_prefix *asked) {
+int ln_store_packed_new(lua_State *L) {
     size_t len;
     const char *kind = luaL_checklstring(L, 2, &len);
     lua_Integer type = luaL_checkinteger(L, 3);
-    struct ln_slot_kind parsed;
-    luaL_argcheck(L, ln_slot_kind(kind, len, &parsed), 2, "one byte expected");
+    struct packed_box *box = ln_accessor_new(L, &box_type);
+    luaL_argcheck(L, ln_slot_kind(kind, len, &box->kind), 2, "one byte expected");
     luaL_argcheck(L, type >= LN_PACKED_LIST && type <= LN_PACKED_HASH, 3, "from 1 to 4 expected");
-    struct packed_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    box->tag = &box_tag;
-    box->store = store;
-    box->value = (struct ln_value){0};
     box->type = (enum ln_packed_type)type;
-    box->kind = parsed;
-    box->asked = asked;
-    box->other_len = 0;
-    luaL_setmetatable(L, PACKED_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
     return 1;
 }
 
@@ -750,6 +698,5 @@ static const luaL_Reg packed_methods[] = {
     {NULL, NULL},
 };
 
-void ln_store_packed_type(lua_State *L) {
-    ln_new_type(L, PACKED_TYPE, packed_methods, packed_free);
-}
+static const struct ln_accessor_type box_type = {"lunode.packed", sizeof(struct packed_box),
+                                                 packed_methods, packed_free};

@@ -2,32 +2,23 @@
  * here, as each string less that Lua makes is a tenth of a GET. */
 #include "store_rows.h"
 
-#include "common.h"
 #include "resp_value.h"
-#include "slot.h"
 #include "view.h"
 
-#include <endian.h>
 #include <errno.h>
 #include <string.h>
-
-#define ROWS_TYPE "lunode.rows"
 
 enum {
     SMALL = 512, /* bytes of a row and its value that lie on the stack */
     MOST_HEAD = 255,
-    /* A bit of `unless` that no head has: a text of more than MAX_INLINE bytes is not written. */
+    /* A bit of `unless` that no head has: a string too long for its key's row is not written. */
     LONG_TEXT = 0x100,
-    MAX_INLINE = 32 << 10,
 };
 
-static const char box_tag = 0;
+static const struct ln_accessor_type box_type;
 
 struct ln_rows {
-    const void *tag;
-    struct ln_store *const *store;
-    const struct ln_members_prefix *last; /* what its members are asked for */
-    struct ln_value value;                /* of the call under way; freed later where that raised */
+    struct ln_accessor base;
     struct ln_slot_kind kind;
 };
 
@@ -37,28 +28,15 @@ struct room {
 };
 
 struct ln_rows *ln_store_rows_test(lua_State *L, int index) {
-    return ln_test_tagged(L, index, &box_tag, sizeof(struct ln_rows));
-}
-
-static void check_open(lua_State *L, const struct ln_rows *box) {
-    if (!*box->store)
-        luaL_error(L, "store is closed");
+    return ln_test_tagged(L, index, &box_type, sizeof(struct ln_rows));
 }
 
 static struct ln_rows *check_rows(lua_State *L) {
-    struct ln_rows *box = ln_check_tagged(L, &box_tag, sizeof *box, ROWS_TYPE);
-    check_open(L, box);
-    return box;
+    return ln_check_accessor(L, &box_type);
 }
 
 static char *make_room(lua_State *L, struct room *room, size_t len) {
     return len <= SMALL ? room->small : lua_newuserdatauv(L, len, 0);
-}
-
-static size_t make_row(const struct ln_rows *box, const char *key, size_t len, char *row) {
-    ln_slot_row(box->kind, key, len, (uint8_t *)row);
-    memcpy(row + LN_SLOT_ROW_BYTES, key, len);
-    return LN_SLOT_ROW_BYTES + len;
 }
 
 void ln_store_rows_ahead(const struct ln_rows *box, const struct ln_store_key *keys, size_t count) {
@@ -69,22 +47,22 @@ void ln_store_rows_ahead(const struct ln_rows *box, const struct ln_store_key *k
     for (size_t i = 0; i < count && n < LN_STORE_AHEAD; i++) {
         if (keys[i].len > LONGEST)
             continue;
-        ahead[n].len = make_row(box, keys[i].key, keys[i].len, rows[n]);
+        ahead[n].len = ln_row_of_key(box->kind, keys[i].key, keys[i].len, rows[n]);
         ahead[n].key = rows[n];
         n++;
     }
-    if (*box->store)
-        ln_store_ahead(*box->store, ahead, n);
+    if (*box->base.store)
+        ln_store_ahead(*box->base.store, ahead, n);
 }
 
 bool ln_store_rows_has_members(const struct ln_rows *box) {
-    return box->last->len > 0;
+    return box->base.asked->len > 0;
 }
 
 void ln_store_rows_members_ahead(const struct ln_rows *box, const struct ln_store_key *names,
                                  size_t count) {
-    if (*box->store)
-        ln_store_members_ahead(*box->store, box->last, names, count);
+    if (*box->base.store)
+        ln_store_members_ahead(*box->base.store, box->base.asked, names, count);
 }
 
 static int check_head(lua_State *L, int index) {
@@ -93,37 +71,21 @@ static int check_head(lua_State *L, int index) {
     return (int)head;
 }
 
-/* Into box->value. False: there is no such row. */
+/* Into box->base.value. False: there is no such row. */
 static bool look(lua_State *L, struct ln_rows *box, const char *row, size_t len) {
-    struct ln_detail detail = {.text = {0}};
-    ln_value_release(&box->value);
-    int rc = ln_store_get(*box->store, row, len, &detail, &box->value);
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", detail.text);
-    return rc == LN_OK;
+    return ln_read_row(L, *box->base.store, row, len, &box->base.value);
 }
 
 static int head_of(const struct ln_value *value) {
     return value->len > 0 ? (unsigned char)value->data[0] : -1;
 }
 
-/* Values have 8 bytes behind the head that say when the key expires, where the head says so. */
-enum { HAS_EXPIRY = 0x10, TIMED_HEAD = 1 + sizeof(uint64_t) };
-
-static lua_Integer expiry_of(const struct ln_value *value) {
-    uint64_t expiry;
-    memcpy(&expiry, value->data + 1, sizeof expiry);
-    return (lua_Integer)be64toh(expiry);
-}
-
 /* Where the text begins in a value with this head; 0: it has another one, or its time has come. */
 static size_t text_start(const struct ln_value *value, int head, lua_Integer now) {
-    int found = head_of(value);
-    if (found == head)
+    if (head_of(value) == head)
         return 1;
-    bool lives =
-        found == (head | HAS_EXPIRY) && value->len >= TIMED_HEAD && expiry_of(value) >= now;
-    return lives ? TIMED_HEAD : 0;
+    struct ln_row_head found = ln_row_read_head(value->data, value->len);
+    return found.bits == (head | LN_ROW_HAS_EXPIRY) && ln_row_is_live(found, now) ? found.len : 0;
 }
 
 static int rows_get(lua_State *L) {
@@ -134,45 +96,37 @@ static int rows_get(lua_State *L) {
     lua_Integer now = luaL_optinteger(L, 4, LUA_MAXINTEGER);
     int head = check_head(L, 3), results = 1;
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
-    if (!look(L, box, row, make_row(box, key, len, row)))
+    if (!look(L, box, row, ln_row_of_key(box->kind, key, len, row)))
         return 0;
-    size_t start = text_start(&box->value, head, now);
+    size_t start = text_start(&box->base.value, head, now);
     if (start > 0) {
         if (lua_islightuserdata(L, 2))
-            ln_view_push_result(L, box->value.data + start, box->value.len - start);
+            ln_view_push_result(L, box->base.value.data + start, box->base.value.len - start);
         else
-            lua_pushlstring(L, box->value.data + start, box->value.len - start);
+            lua_pushlstring(L, box->base.value.data + start, box->base.value.len - start);
     } else {
         lua_pushnil(L);
-        lua_pushlstring(L, box->value.data, box->value.len);
+        lua_pushlstring(L, box->base.value.data, box->base.value.len);
         results = 2;
     }
-    ln_value_release(&box->value);
+    ln_value_release(&box->base.value);
     return results;
-}
-
-/* found: there is such a row, as a look has just said. */
-static void put(lua_State *L, struct ln_rows *box, bool found, const char *row, size_t row_len,
-                const char *value, size_t value_len) {
-    int rc = found ? ln_store_put(*box->store, row, row_len, value, value_len)
-                   : ln_store_put_new(*box->store, row, row_len, value, value_len);
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
 }
 
 const struct ln_value *ln_store_rows_get(lua_State *L, struct ln_rows *box, const char *key,
                                          size_t len) {
     struct room room;
-    check_open(L, box);
+    (void)ln_accessor_store(L, &box->base);
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
-    return look(L, box, row, make_row(box, key, len, row)) ? &box->value : NULL;
+    return look(L, box, row, ln_row_of_key(box->kind, key, len, row)) ? &box->base.value : NULL;
 }
 
 void ln_store_rows_put(lua_State *L, struct ln_rows *box, bool found, const char *key, size_t len,
                        const char *value, size_t value_len) {
     struct room room;
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
-    put(L, box, found, row, make_row(box, key, len, row), value, value_len);
+    ln_write_row(L, *box->base.store, found, row, ln_row_of_key(box->kind, key, len, row), value,
+                 value_len);
 }
 
 /* What a key gets, and with which bits in the head there is nothing is written. */
@@ -185,20 +139,20 @@ struct change {
 /* False: there was no such row. Else *old is the head of what was there, -1, or LONG_TEXT. */
 static bool change(lua_State *L, struct ln_rows *box, const struct change *c, int *old) {
     struct room room;
-    if (c->text_len > MAX_INLINE && (c->unless & LONG_TEXT)) {
+    if (c->text_len > LN_ROW_MAX_INLINE && (c->unless & LONG_TEXT)) {
         *old = LONG_TEXT;
         return true;
     }
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + c->len + 1 + c->text_len);
-    size_t row_len = make_row(box, c->key, c->len, row);
+    size_t row_len = ln_row_of_key(box->kind, c->key, c->len, row);
     bool found = look(L, box, row, row_len);
-    *old = found ? head_of(&box->value) : -1;
-    ln_value_release(&box->value);
+    *old = found ? head_of(&box->base.value) : -1;
+    ln_value_release(&box->base.value);
     if (!found || (*old & c->unless) == 0) {
         char *stored = row + row_len;
         stored[0] = (char)c->head;
         memcpy(stored + 1, c->text, c->text_len);
-        put(L, box, found, row, row_len, stored, c->text_len + 1);
+        ln_write_row(L, *box->base.store, found, row, row_len, stored, c->text_len + 1);
     }
     return found;
 }
@@ -263,14 +217,14 @@ static bool reply_one(lua_State *L, struct ln_rows *box, const char *key, size_t
                       const struct asked *asked, struct ln_buffer *elements) {
     struct room room;
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
-    bool found = look(L, box, row, make_row(box, key, len, row));
-    size_t start = found ? text_start(&box->value, asked->head, asked->now) : 0;
+    bool found = look(L, box, row, ln_row_of_key(box->kind, key, len, row));
+    size_t start = found ? text_start(&box->base.value, asked->head, asked->now) : 0;
     int rc = LN_OK;
     if (!found)
         rc = ln_resp_put_null(elements, asked->protocol);
     else if (start > 0)
-        rc = ln_resp_put_bulk(elements, box->value.data + start, box->value.len - start);
-    ln_value_release(&box->value);
+        rc = ln_resp_put_bulk(elements, box->base.value.data + start, box->base.value.len - start);
+    ln_value_release(&box->base.value);
     if (rc != LN_OK) {
         ln_resp_rows_trim();
         luaL_error(L, "%s", ln_status_text(rc));
@@ -319,14 +273,15 @@ static int rows_add(lua_State *L) {
     int head = check_head(L, 3);
     int64_t by = luaL_checkinteger(L, 4), sum = by;
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
-    size_t row_len = make_row(box, key, len, row);
+    size_t row_len = ln_row_of_key(box->kind, key, len, row);
     bool found = look(L, box, row, row_len);
-    bool fits = !found || sum_of(&box->value, head, by, &sum);
-    ln_value_release(&box->value);
+    bool fits = !found || sum_of(&box->base.value, head, by, &sum);
+    ln_value_release(&box->base.value);
     if (!fits)
         return 0;
     text[0] = (char)head;
-    put(L, box, found, row, row_len, text, 1 + ln_resp_format_integer(sum, text + 1));
+    ln_write_row(L, *box->base.store, found, row, row_len, text,
+                 1 + ln_resp_format_integer(sum, text + 1));
     lua_pushinteger(L, sum);
     lua_pushboolean(L, !found);
     return 2;
@@ -337,33 +292,27 @@ static int rows_add(lua_State *L) {
 /* A key's row as it is found. */
 struct timed {
     const char *row;
-    size_t row_len, start; /* start: of what is behind the head and the expiry */
-    lua_Integer expiry;    /* where it has one */
+    size_t row_len;
+    struct ln_row_head head;
     bool found, expires;
 };
 
-/* Where there is such a key, its value is in box->value. False: this is left to others, as its head
- * has one of the bits at index 4, or its time has come before the one at index 3. */
+/* Where there is such a key, its value is in box->base.value. False: this is left to others, as its
+ * head has one of the bits at index 4, or its time has come before the one at index 3. */
 static bool find_timed(lua_State *L, struct ln_rows *box, struct room *room, struct timed *t) {
     size_t len;
     const char *key = ln_check_bytes(L, 2, &len);
     lua_Integer now = luaL_checkinteger(L, 3), unless = luaL_checkinteger(L, 4);
     char *row = make_room(L, room, LN_SLOT_ROW_BYTES + len);
-    *t = (struct timed){.row = row, .row_len = make_row(box, key, len, row), .start = 1};
+    *t = (struct timed){.row = row, .row_len = ln_row_of_key(box->kind, key, len, row)};
     t->found = look(L, box, row, t->row_len);
     if (!t->found)
         return true;
-    int head = head_of(&box->value);
-    bool fits = head >= 0 && (head & unless) == 0;
-    t->expires = fits && (head & HAS_EXPIRY);
-    if (t->expires) {
-        t->start = TIMED_HEAD;
-        fits = box->value.len >= TIMED_HEAD;
-        t->expiry = fits ? expiry_of(&box->value) : 0;
-        fits = fits && t->expiry >= now;
-    }
+    t->head = ln_row_read_head(box->base.value.data, box->base.value.len);
+    t->expires = t->head.bits & LN_ROW_HAS_EXPIRY;
+    bool fits = (t->head.bits & unless) == 0 && ln_row_is_live(t->head, now);
     if (!fits)
-        ln_value_release(&box->value);
+        ln_value_release(&box->base.value);
     return fits;
 }
 
@@ -371,7 +320,7 @@ static bool find_timed(lua_State *L, struct ln_rows *box, struct room *room, str
 static int push_timed(lua_State *L, const struct timed *t) {
     lua_pushboolean(L, t->found);
     if (t->expires)
-        lua_pushinteger(L, t->expiry);
+        lua_pushinteger(L, t->head.expiry);
     else
         lua_pushnil(L);
     return 2;
@@ -383,7 +332,7 @@ static int rows_expiry(lua_State *L) {
     struct timed t;
     if (!find_timed(L, box, &room, &t))
         return 0;
-    ln_value_release(&box->value);
+    ln_value_release(&box->base.value);
     return push_timed(L, &t);
 }
 
@@ -392,30 +341,26 @@ static int rows_expire(lua_State *L) {
     struct room room, value_room;
     struct timed t;
     bool expires = !lua_isnoneornil(L, 5), has_text = !lua_isnoneornil(L, 6);
-    lua_Integer expiry = luaL_optinteger(L, 5, 0);
-    size_t len = 0, start = expires ? TIMED_HEAD : 1;
+    int64_t expiry = luaL_optinteger(L, 5, 0);
+    size_t len = 0;
     const char *text = has_text ? ln_check_bytes(L, 6, &len) : NULL;
-    int head = 0;
-    if (len > MAX_INLINE && (luaL_checkinteger(L, 4) & LONG_TEXT))
+    if (len > LN_ROW_MAX_INLINE && (luaL_checkinteger(L, 4) & LONG_TEXT))
         return 0;
     if (!find_timed(L, box, &room, &t))
         return 0;
     if (!t.found && !has_text)
         return push_timed(L, &t);
     if (!has_text) {
-        head = head_of(&box->value) & ~HAS_EXPIRY;
-        text = box->value.data + t.start;
-        len = box->value.len - t.start;
+        text = box->base.value.data + t.head.len;
+        len = box->base.value.len - t.head.len;
     }
-    char *value = make_room(L, &value_room, start + len);
-    uint64_t big_endian = htobe64((uint64_t)expiry);
-    memcpy(value + 1, &big_endian, start - 1);
-    value[0] = (char)(expires ? head | HAS_EXPIRY : head);
+    char *value = make_room(L, &value_room, LN_ROW_MAX_HEAD + len);
+    size_t start = ln_row_write_head(has_text ? 0 : t.head.bits, expires ? &expiry : NULL, value);
     memcpy(value + start, text, len);
-    ln_value_release(&box->value);
-    put(L, box, t.found, t.row, t.row_len, value, start + len);
+    ln_value_release(&box->base.value);
+    ln_write_row(L, *box->base.store, t.found, t.row, t.row_len, value, start + len);
     (void)push_timed(L, &t);
-    if (expires ? t.expires && t.expiry <= expiry : !t.expires)
+    if (expires ? t.expires && t.head.expiry <= expiry : !t.expires)
         return 2;
     lua_pushlstring(L, t.row, t.row_len);
     return 3;
@@ -427,28 +372,23 @@ static int rows_remove(lua_State *L) {
     struct timed t;
     if (!find_timed(L, box, &room, &t))
         return 0;
-    ln_value_release(&box->value);
-    int rc = t.found ? ln_store_delete(*box->store, t.row, t.row_len) : LN_OK;
-    return rc == LN_OK ? push_timed(L, &t) : luaL_error(L, "cannot write: %s", ln_status_text(rc));
+    ln_value_release(&box->base.value);
+    if (t.found)
+        ln_check_written(L, ln_store_delete(*box->base.store, t.row, t.row_len));
+    return push_timed(L, &t);
 }
 
 static int rows_free(lua_State *L) {
-    struct ln_rows *box = luaL_checkudata(L, 1, ROWS_TYPE);
-    ln_value_release(&box->value);
+    struct ln_rows *box = luaL_checkudata(L, 1, box_type.name);
+    ln_value_release(&box->base.value);
     return 0;
 }
 
-int ln_store_rows_new(lua_State *L, struct ln_store *const *store,
-                      const struct ln_members_prefix *last) {
+int ln_store_rows_new(lua_State *L) {
     size_t len;
     const char *kind = luaL_checklstring(L, 2, &len);
-    struct ln_slot_kind parsed;
-    luaL_argcheck(L, ln_slot_kind(kind, len, &parsed), 2, "one byte expected");
-    struct ln_rows *box = lua_newuserdatauv(L, sizeof *box, 1);
-    *box = (struct ln_rows){.tag = &box_tag, .store = store, .last = last, .kind = parsed};
-    luaL_setmetatable(L, ROWS_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
+    struct ln_rows *box = ln_accessor_new(L, &box_type);
+    luaL_argcheck(L, ln_slot_kind(kind, len, &box->kind), 2, "one byte expected");
     return 1;
 }
 
@@ -466,6 +406,5 @@ static const luaL_Reg rows_methods[] = {
     {NULL, NULL},
 };
 
-void ln_store_rows_type(lua_State *L) {
-    ln_new_type(L, ROWS_TYPE, rows_methods, rows_free);
-}
+static const struct ln_accessor_type box_type = {"lunode.rows", sizeof(struct ln_rows),
+                                                 rows_methods, rows_free};

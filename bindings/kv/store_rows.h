@@ -35,11 +35,4 @@ void ln_store_rows_put(lua_State *L, struct ln_rows *box, bool found, const char
 int ln_store_rows_hll_add(lua_State *L);
 int ln_store_rows_hll_count(lua_State *L);
 
-/* Makes the metatable. */
-void ln_store_rows_type(lua_State *L);
-
-/* store:rows(kind). Both point into the box at index 1, the store to NULL once that is closed. */
-int ln_store_rows_new(lua_State *L, struct ln_store *const *store,
-                      const struct ln_members_prefix *last);
-
 #endif

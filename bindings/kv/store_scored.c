@@ -1,9 +1,5 @@
 /* store:scored: members with scores on their way from sorted sets into another one, or into a
  * reply, without a string of Lua's for each. */
-#include "store_scored.h"
-
-#include "common.h"
-#include "pieces.h"
 #include "resp_value.h"
 #include "scored.h"
 #include "store_combine.h"
@@ -11,23 +7,19 @@
 #include <errno.h>
 #include <math.h>
 #include <string.h>
-#include <xxhash.h>
-
-#define SCORED_TYPE "lunode.scored"
 
 enum { WIDTH = 3 }; /* of an input: prefix, count, weight */
 
+static const struct ln_accessor_type box_type;
+
 struct scored_box {
-    struct ln_store *const *store;
+    struct ln_accessor base;
     struct ln_scored members;
     struct ln_buffer name; /* scratch */
 };
 
 static struct scored_box *check_box(lua_State *L) {
-    struct scored_box *box = luaL_checkudata(L, 1, SCORED_TYPE);
-    if (!*box->store)
-        luaL_error(L, "store is closed");
-    return box;
+    return ln_check_accessor(L, &box_type);
 }
 
 static int scored_combine(lua_State *L) {
@@ -46,7 +38,7 @@ static int scored_combine(lua_State *L) {
         weights[i] = luaL_checknumber(L, -1);
         lua_pop(L, 1);
     }
-    ln_merge_init(&merge, *box->store, how, inputs, count);
+    ln_merge_init(&merge, *box->base.store, how, inputs, count);
     int rc = ln_scored_merge(&box->members, &merge, weights, aggregate, UINT64_MAX, &detail);
     ln_merge_free(&merge);
     return ln_check_bulk(L, rc, &detail);
@@ -54,13 +46,7 @@ static int scored_combine(lua_State *L) {
 
 /* A member whose name is still to be made. */
 static int add(struct scored_box *box, double score, const char *member, size_t len) {
-    uint32_t hash = XXH32(len ? member : "", len, 0);
-    char bytes[LN_HASH_BYTES] = {(char)(hash >> 24), (char)(hash >> 16), (char)(hash >> 8),
-                                 (char)hash};
-    ln_buffer_truncate(&box->name, 0);
-    int rc = ln_buffer_append(&box->name, bytes, sizeof bytes);
-    if (rc == LN_OK)
-        rc = ln_buffer_append(&box->name, member, len);
+    int rc = ln_member_set(&box->name, member, len);
     return rc == LN_OK ? ln_scored_add(&box->members, score, ln_buffer_data(&box->name),
                                        ln_buffer_len(&box->name))
                        : rc;
@@ -92,7 +78,8 @@ static int scored_collect(lua_State *L) {
     lua_Integer skip = luaL_checkinteger(L, 4), limit = luaL_optinteger(L, 5, LUA_MAXINTEGER);
     lua_Integer offset = luaL_optinteger(L, 6, 0);
     luaL_argcheck(L, skip >= 0, 4, "at least 0 expected");
-    int rc = ln_store_scan(*box->store, from, from_len, to, to_len, lua_toboolean(L, 7), &scan);
+    int rc =
+        ln_store_scan(*box->base.store, from, from_len, to, to_len, lua_toboolean(L, 7), &scan);
     if (rc == LN_OK) {
         rc = walk(box, scan, (size_t)skip, limit, offset, &detail);
         ln_scan_close(scan);
@@ -173,32 +160,26 @@ static int scored_reply(lua_State *L) {
 
 static int scored_put(lua_State *L) {
     struct scored_box *box = check_box(L);
-    struct ln_scored_rows rows = {.store = *box->store};
+    struct ln_scored_rows rows = {.store = *box->base.store};
     size_t nodes = 0;
     rows.members = luaL_checklstring(L, 2, &rows.members_len);
     rows.scores = luaL_checklstring(L, 3, &rows.scores_len);
     rows.nodes = luaL_checklstring(L, 4, &rows.nodes_len);
-    int rc = ln_scored_put(&box->members, &rows, &nodes);
-    if (rc != LN_OK)
-        return luaL_error(L, "cannot write: %s", ln_status_text(rc));
+    ln_check_written(L, ln_scored_put(&box->members, &rows, &nodes));
     lua_pushinteger(L, (lua_Integer)nodes);
     return 1;
 }
 
 /* A million members take tens of megabytes: who has what was wanted gives them back at once. */
 static int scored_close(lua_State *L) {
-    struct scored_box *box = luaL_checkudata(L, 1, SCORED_TYPE);
+    struct scored_box *box = luaL_checkudata(L, 1, box_type.name);
     ln_scored_free(&box->members);
     ln_buffer_free(&box->name);
     return 0;
 }
 
-int ln_store_scored_new(lua_State *L, struct ln_store *const *store) {
-    struct scored_box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    *box = (struct scored_box){.store = store};
-    luaL_setmetatable(L, SCORED_TYPE);
-    lua_pushvalue(L, 1);
-    lua_setiuservalue(L, -2, 1); /* the store's box lives as long */
+int ln_store_scored_new(lua_State *L) {
+    (void)ln_accessor_new(L, &box_type);
     return 1;
 }
 
@@ -208,6 +189,5 @@ static const luaL_Reg scored_methods[] = {
     {"close", scored_close},     {"pack", scored_pack},       {NULL, NULL},
 };
 
-void ln_store_scored_type(lua_State *L) {
-    ln_new_type(L, SCORED_TYPE, scored_methods, scored_close);
-}
+static const struct ln_accessor_type box_type = {"lunode.scored", sizeof(struct scored_box),
+                                                 scored_methods, scored_close};

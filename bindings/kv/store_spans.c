@@ -1,10 +1,10 @@
-#include "store_spans.h"
-
-#include "common.h"
-
-#include <endian.h>
-#include <errno.h>
-#include <string.h>
+/* store:read_span and store:write_span: a long byte string that is stored in rows of a fixed size.
+ *
+ *   row = prefix index:u32be → the bytes from index × size on
+ *
+ * Bytes that no row has, because it is missing or short, are zeros. store:put_part changes a part
+ * of one row. */
+#include "store_methods.h"
 
 enum { MAX_PREFIX = 32, MAX_ROW_SIZE = 16 << 10, MAX_PATCHED = 32 << 10 };
 
@@ -27,13 +27,6 @@ static bool advance(struct cursor *c) {
     return c->len > 0;
 }
 
-static size_t check_size(lua_State *L, int index) {
-    lua_Integer n = luaL_checkinteger(L, index);
-    luaL_argcheck(L, n >= 0 && (lua_Unsigned)n <= LN_STORE_MAX_BYTES, index,
-                  "from 0 to 1 GiB expected");
-    return (size_t)n;
-}
-
 /* (self, prefix, size, offset, …) */
 static struct cursor check_span(lua_State *L, size_t len) {
     size_t prefix_len;
@@ -43,22 +36,10 @@ static struct cursor check_span(lua_State *L, size_t len) {
     luaL_argcheck(L, size > 0 && size <= MAX_ROW_SIZE, 3, "from 1 to 16384 expected");
     struct cursor c = {.key_len = prefix_len + sizeof(uint32_t),
                        .row_size = (size_t)size,
-                       .offset = check_size(L, 4),
+                       .offset = ln_check_size(L, 4),
                        .left = len};
     memcpy(c.key, prefix, prefix_len);
     return c;
-}
-
-/* The caller releases the value, which is empty if there is no such row. */
-static bool get_row(lua_State *L, struct ln_store *store, const char *key, size_t key_len,
-                    struct ln_value *value) {
-    struct ln_detail detail;
-    detail.text[0] = '\0';
-    *value = (struct ln_value){.data = ""};
-    int rc = ln_store_get(store, key, key_len, &detail, value);
-    if (rc != LN_OK && rc != -ENOENT)
-        luaL_error(L, "the store failed: %s", detail.text[0] ? detail.text : ln_status_text(rc));
-    return rc == LN_OK;
 }
 
 static void copy_padded(char *out, size_t len, const struct ln_value *value, size_t start) {
@@ -69,14 +50,15 @@ static void copy_padded(char *out, size_t len, const struct ln_value *value, siz
     memset(out + stored, 0, len - stored);
 }
 
-int ln_store_read_span(lua_State *L, struct ln_store *store) {
-    size_t len = check_size(L, 5);
+int ln_store_read_span(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
+    size_t len = ln_check_size(L, 5);
     struct cursor c = check_span(L, len);
     luaL_Buffer buffer;
     char *out = luaL_buffinitsize(L, &buffer, len);
     for (; advance(&c); out += c.len) {
-        struct ln_value value;
-        (void)get_row(L, store, c.key, c.key_len, &value);
+        struct ln_value value = {0};
+        (void)ln_read_row(L, store, c.key, c.key_len, &value);
         copy_padded(out, c.len, &value, c.start);
         ln_value_release(&value);
     }
@@ -84,29 +66,23 @@ int ln_store_read_span(lua_State *L, struct ln_store *store) {
     return 1;
 }
 
-static void put_row(lua_State *L, struct ln_store *store, const char *key, size_t key_len,
-                    const char *bytes, size_t len) {
-    int rc = ln_store_put(store, key, key_len, bytes, len);
-    if (rc != LN_OK)
-        luaL_error(L, "cannot write: %s", ln_status_text(rc));
-}
-
 /* Returns whether the row is new. */
 static bool patch_row(lua_State *L, struct ln_store *store, const struct cursor *c,
                       const char *bytes) {
     char row[MAX_ROW_SIZE];
-    struct ln_value value;
-    bool found = get_row(L, store, c->key, c->key_len, &value);
+    struct ln_value value = {0};
+    bool found = ln_read_row(L, store, c->key, c->key_len, &value);
     size_t kept = value.len < c->row_size ? value.len : c->row_size;
     size_t len = kept > c->start + c->len ? kept : c->start + c->len;
     copy_padded(row, len, &value, 0);
     ln_value_release(&value);
     memcpy(row + c->start, bytes, c->len);
-    put_row(L, store, c->key, c->key_len, row, len);
+    ln_check_written(L, ln_store_put(store, c->key, c->key_len, row, len));
     return !found;
 }
 
-int ln_store_write_span(lua_State *L, struct ln_store *store) {
+int ln_store_write_span(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     size_t len;
     const char *bytes = luaL_checklstring(L, 5, &len);
     struct cursor c = check_span(L, len);
@@ -115,35 +91,22 @@ int ln_store_write_span(lua_State *L, struct ln_store *store) {
     lua_Integer created = 0;
     for (; advance(&c); bytes += c.len) {
         if (replaces)
-            put_row(L, store, c.key, c.key_len, bytes, c.len);
+            ln_check_written(L, ln_store_put(store, c.key, c.key_len, bytes, c.len));
         created += replaces || patch_row(L, store, &c, bytes);
     }
     lua_pushinteger(L, created);
     return 1;
 }
 
-int ln_store_get_part(lua_State *L, struct ln_store *store, struct ln_value *value) {
-    size_t key_len;
-    const char *key = luaL_checklstring(L, 2, &key_len);
-    size_t offset = check_size(L, 3), len = check_size(L, 4);
-    ln_value_release(value);
-    if (!get_row(L, store, key, key_len, value))
-        return 0;
-    offset = offset < value->len ? offset : value->len;
-    lua_pushlstring(L, value->data + offset, len < value->len - offset ? len : value->len - offset);
-    lua_pushinteger(L, (lua_Integer)value->len);
-    ln_value_release(value);
-    return 2;
-}
-
-int ln_store_put_part(lua_State *L, struct ln_store *store) {
+int ln_store_put_part(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     char row[MAX_PATCHED];
     size_t key_len, len;
     const char *key = luaL_checklstring(L, 2, &key_len);
-    size_t offset = check_size(L, 3);
+    size_t offset = ln_check_size(L, 3);
     const char *bytes = luaL_checklstring(L, 4, &len);
-    struct ln_value value;
-    (void)get_row(L, store, key, key_len, &value);
+    struct ln_value value = {0};
+    (void)ln_read_row(L, store, key, key_len, &value);
     size_t size = value.len > offset + len ? value.len : offset + len;
     if (size <= sizeof row)
         copy_padded(row, size, &value, 0);
@@ -151,7 +114,7 @@ int ln_store_put_part(lua_State *L, struct ln_store *store) {
     if (size > sizeof row)
         return luaL_error(L, "put_part: the value would be longer than 32 KiB; use put");
     memcpy(row + offset, bytes, len);
-    put_row(L, store, key, key_len, row, size);
+    ln_check_written(L, ln_store_put(store, key, key_len, row, size));
     lua_pushinteger(L, (lua_Integer)size);
     return 1;
 }

@@ -1,23 +1,12 @@
 /* lunode.store: the ordered store as Lua sees it. Types in lunode.meta.lua. */
 #include "store.h"
 #include "lua_loop.h"
-#include "pieces.h"
-#include "store_chunks.h"
-#include "store_combine.h"
 #include "store_dir.h"
-#include "store_elements.h"
 #include "store_health.h"
-#include "store_many.h"
-#include "store_members.h"
-#include "store_packed.h"
-#include "store_places.h"
+#include "store_methods.h"
 #include "store_reply.h"
-#include "store_rows.h"
-#include "store_scored.h"
 #include "store_simulator.h"
-#include "store_spans.h"
 #include "store_thread.h"
-#include "store_track.h"
 
 #include <errno.h>
 #include <string.h>
@@ -87,9 +76,19 @@ static struct snapshot_box *check_snapshot(lua_State *L) {
     return box;
 }
 
-/* Failures of writes to memory are the caller's mistake, or the end. */
-static int check_written(lua_State *L, int status) {
-    return status == LN_OK ? 0 : luaL_error(L, "cannot write: %s", ln_status_text(status));
+struct ln_store *ln_check_store(lua_State *L) {
+    return check_store(L)->store;
+}
+
+void *ln_accessor_new(lua_State *L, const struct ln_accessor_type *type) {
+    struct store_box *box = check_store(L);
+    ln_new_type(L, type->name, type->methods, type->close);
+    struct ln_accessor *a = memset(lua_newuserdatauv(L, type->size, 1), 0, type->size);
+    *a = (struct ln_accessor){.type = type, .store = &box->store, .asked = &box->last};
+    luaL_setmetatable(L, type->name);
+    lua_pushvalue(L, 1);
+    lua_setiuservalue(L, -2, 1);
+    return a;
 }
 
 static int push_result(lua_State *L, int rc, const struct ln_detail *detail) {
@@ -130,39 +129,29 @@ static int store_put(lua_State *L) {
     size_t key_len, value_len;
     const char *key = luaL_checklstring(L, 2, &key_len);
     const char *value = luaL_checklstring(L, 3, &value_len);
-    return check_written(L, ln_store_put(box->store, key, key_len, value, value_len));
+    return ln_check_written(L, ln_store_put(box->store, key, key_len, value, value_len));
 }
 
 static int store_delete(lua_State *L) {
     struct store_box *box = check_store(L);
     size_t len;
     const char *key = luaL_checklstring(L, 2, &len);
-    return check_written(L, ln_store_delete(box->store, key, len));
-}
-
-static int store_take_all(lua_State *L) {
-    return ln_store_take_all(L, check_store(L)->store);
+    return ln_check_written(L, ln_store_delete(box->store, key, len));
 }
 
 static int store_get_part(lua_State *L) {
     struct store_box *box = check_store(L);
-    return ln_store_get_part(L, box->store, &box->value);
-}
-
-static int store_put_part(lua_State *L) {
-    return ln_store_put_part(L, check_store(L)->store);
-}
-
-static int store_read_span(lua_State *L) {
-    return ln_store_read_span(L, check_store(L)->store);
-}
-
-static int store_write_span(lua_State *L) {
-    return ln_store_write_span(L, check_store(L)->store);
-}
-
-static int store_put_all(lua_State *L) {
-    return ln_store_put_all(L, check_store(L)->store);
+    size_t key_len;
+    const char *key = luaL_checklstring(L, 2, &key_len);
+    size_t offset = ln_check_size(L, 3), len = ln_check_size(L, 4);
+    struct ln_value *value = &box->value;
+    if (!ln_read_row(L, box->store, key, key_len, value))
+        return 0;
+    offset = offset < value->len ? offset : value->len;
+    lua_pushlstring(L, value->data + offset, len < value->len - offset ? len : value->len - offset);
+    lua_pushinteger(L, (lua_Integer)value->len);
+    ln_value_release(value);
+    return 2;
 }
 
 static int store_delete_range(lua_State *L) {
@@ -170,7 +159,8 @@ static int store_delete_range(lua_State *L) {
     size_t from_len, to_len = 0;
     const char *from = luaL_checklstring(L, 2, &from_len);
     const char *to = luaL_optlstring(L, 3, NULL, &to_len);
-    return check_written(L, ln_store_delete_range(box->store, from, from_len, to, to ? to_len : 0));
+    return ln_check_written(L,
+                            ln_store_delete_range(box->store, from, from_len, to, to ? to_len : 0));
 }
 
 static int store_begin(lua_State *L) {
@@ -652,10 +642,6 @@ static int store_reply(lua_State *L) {
 
 /* ---- rows of users' keys */
 
-static int store_track(lua_State *L) {
-    return ln_store_track_new(L, check_store(L)->store);
-}
-
 static int store_mark_use(lua_State *L) {
     struct ln_store *store = check_store(L)->store;
     lua_Integer mark = luaL_checkinteger(L, 2);
@@ -669,47 +655,6 @@ static int store_last_use(lua_State *L) {
     const char *key = luaL_checklstring(L, 2, &len);
     lua_pushinteger(L, ln_store_last_use(store, key, len));
     return 1;
-}
-
-static int store_elements(lua_State *L) {
-    return ln_store_elements_new(L, &check_store(L)->store);
-}
-
-static int store_chunks(lua_State *L) {
-    return ln_store_chunks_new(L, &check_store(L)->store);
-}
-
-static int store_members(lua_State *L) {
-    struct store_box *box = check_store(L);
-    return ln_store_members_new(L, &box->store, &box->last);
-}
-
-static int store_rows(lua_State *L) {
-    struct store_box *box = check_store(L);
-    return ln_store_rows_new(L, &box->store, &box->last);
-}
-
-static int store_packed(lua_State *L) {
-    struct store_box *box = check_store(L);
-    return ln_store_packed_new(L, &box->store, &box->last);
-}
-
-static int store_scored(lua_State *L) {
-    return ln_store_scored_new(L, &check_store(L)->store);
-}
-
-/* ---- many rows */
-
-static int store_copy(lua_State *L) {
-    return ln_store_copy_prefix(L, check_store(L)->store);
-}
-
-static int store_combine(lua_State *L) {
-    return ln_store_combine(L, check_store(L)->store);
-}
-
-static int store_places(lua_State *L) {
-    return ln_store_places(L, check_store(L)->store);
 }
 
 /* ---- figures */
@@ -907,21 +852,21 @@ static const luaL_Reg store_methods[] = {
     {"put", store_put},
     {"delete", store_delete},
     {"delete_range", store_delete_range},
-    {"take_all", store_take_all},
-    {"put_all", store_put_all},
+    {"take_all", ln_store_take_all},
+    {"put_all", ln_store_put_all},
     {"get_part", store_get_part},
-    {"put_part", store_put_part},
-    {"read_span", store_read_span},
-    {"write_span", store_write_span},
+    {"put_part", ln_store_put_part},
+    {"read_span", ln_store_read_span},
+    {"write_span", ln_store_write_span},
     {"begin", store_begin},
     {"rollback", store_rollback},
     {"scan", store_scan},
     {"snapshot", store_snapshot},
-    {"rows", store_rows},
-    {"elements", store_elements},
-    {"chunks", store_chunks},
-    {"members", store_members},
-    {"packed", store_packed},
+    {"rows", ln_store_rows_new},
+    {"elements", ln_store_elements_new},
+    {"chunks", ln_store_chunks_new},
+    {"members", ln_store_members_new},
+    {"packed", ln_store_packed_new},
     {"collect", store_collect},
     {"count", store_count},
     {"pending", store_pending},
@@ -937,12 +882,12 @@ static const luaL_Reg store_methods[] = {
     {"room", store_room},
     {"flush", store_flush},
     {"stats", store_stats},
-    {"copy", store_copy},
-    {"combine", store_combine},
-    {"places", store_places},
-    {"scored", store_scored},
+    {"copy", ln_store_copy_prefix},
+    {"combine", ln_store_combine},
+    {"places", ln_store_places},
+    {"scored", ln_store_scored_new},
     {"pack", store_pack},
-    {"track", store_track},
+    {"track", ln_store_track_new},
     {"mark_use", store_mark_use},
     {"last_use", store_last_use},
     {"close", store_close},
@@ -986,14 +931,7 @@ int luaopen_lunode_store(lua_State *L) {
     luaL_getmetatable(L, STORE_TYPE);
     lua_pushcfunction(L, store_gc);
     lua_setfield(L, -2, "__gc");
-    ln_store_rows_type(L);
-    ln_store_elements_type(L);
-    ln_store_chunks_type(L);
-    ln_store_members_type(L);
-    ln_store_packed_type(L);
-    ln_store_scored_type(L);
     ln_new_type(L, SNAPSHOT_TYPE, snapshot_methods, snapshot_close);
-    ln_store_track_type(L);
     luaL_newmetatable(L, SCAN_TYPE);
     luaL_setfuncs(L, scan_meta, 0);
     luaL_newlib(L, store_functions);

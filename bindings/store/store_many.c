@@ -1,8 +1,6 @@
-#include "store_many.h"
+/* store:take_all and store:put_all: rows that differ only in how their keys end, in one call. */
+#include "store_methods.h"
 
-#include "common.h"
-
-#include <errno.h>
 #include <string.h>
 
 /* The keys: a prefix, and ends of one length. */
@@ -32,29 +30,21 @@ static void end_with(const struct many *m, size_t i) {
     memcpy(m->key + m->prefix, m->ends + i * m->width, m->width);
 }
 
-static void check(lua_State *L, int rc, const struct ln_detail *detail) {
-    if (rc != LN_OK)
-        luaL_error(L, "the store failed: %s", detail->text[0] ? detail->text : ln_status_text(rc));
-}
-
 /* A value without its first bytes; false: there is no row. */
 static bool push_value(lua_State *L, struct ln_store *store, const struct many *m, size_t skip) {
-    struct ln_detail detail = {.text = {0}};
     struct ln_value value = {0};
-    int rc = ln_store_get(store, m->key, m->prefix + m->width, &detail, &value);
-    if (rc == -ENOENT) {
+    if (!ln_read_row(L, store, m->key, m->prefix + m->width, &value)) {
         lua_pushboolean(L, 0);
         return false;
     }
-    check(L, rc, &detail);
     skip = skip < value.len ? skip : value.len;
     lua_pushlstring(L, value.data + skip, value.len - skip); /* raises without memory only */
     ln_value_release(&value);
     return true;
 }
 
-int ln_store_take_all(lua_State *L, struct ln_store *store) {
-    static const struct ln_detail none = {.text = {0}};
+int ln_store_take_all(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     bool wanted = !lua_isnoneornil(L, 5);
     lua_Integer skip = luaL_optinteger(L, 5, 0);
     luaL_argcheck(L, skip >= 0, 5, "at least 0 expected");
@@ -67,19 +57,19 @@ int ln_store_take_all(lua_State *L, struct ln_store *store) {
         if (wanted)
             lua_rawseti(L, -2, (lua_Integer)i + 1);
         if (there)
-            check(L, ln_store_delete(store, m.key, m.prefix + m.width), &none);
+            ln_check_written(L, ln_store_delete(store, m.key, m.prefix + m.width));
     }
     return wanted;
 }
 
-int ln_store_put_all(lua_State *L, struct ln_store *store) {
-    static const struct ln_detail none = {.text = {0}};
+int ln_store_put_all(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
     size_t len;
     const char *value = luaL_checklstring(L, 5, &len);
     struct many m = check_keys(L);
     for (size_t i = 0; i < m.count; i++) {
         end_with(&m, i);
-        check(L, ln_store_put(store, m.key, m.prefix + m.width, value, len), &none);
+        ln_check_written(L, ln_store_put(store, m.key, m.prefix + m.width, value, len));
     }
     return 0;
 }

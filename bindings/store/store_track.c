@@ -1,29 +1,11 @@
-#include "store_track.h"
-
-#include "common.h"
-
-#include <lauxlib.h>
+/* store:track: which rows of a range have changed. */
+#include "store_methods.h"
 
 #define TRACKER_TYPE "lunode.tracker"
 
 struct tracker_box {
     struct ln_tracker *tracker; /* NULL: closed */
 };
-
-int ln_store_track_new(lua_State *L, struct ln_store *store) {
-    size_t from_len, to_len;
-    const char *from = luaL_checklstring(L, 2, &from_len);
-    const char *to = luaL_checklstring(L, 3, &to_len);
-    lua_Integer limit = luaL_optinteger(L, 4, 16 << 20);
-    luaL_argcheck(L, limit >= 0, 4, "a number of bytes expected");
-    struct ln_detail detail;
-    struct tracker_box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    box->tracker = NULL;
-    luaL_setmetatable(L, TRACKER_TYPE);
-    int rc =
-        ln_store_track(store, from, from_len, to, to_len, (size_t)limit, &detail, &box->tracker);
-    return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
-}
 
 static struct ln_tracker *check_tracker(lua_State *L) {
     const struct tracker_box *box = luaL_checkudata(L, 1, TRACKER_TYPE);
@@ -69,6 +51,19 @@ static const luaL_Reg tracker_methods[] = {
     {NULL, NULL},
 };
 
-void ln_store_track_type(lua_State *L) {
+int ln_store_track_new(lua_State *L) {
+    struct ln_store *store = ln_check_store(L);
+    size_t from_len, to_len;
+    const char *from = luaL_checklstring(L, 2, &from_len);
+    const char *to = luaL_checklstring(L, 3, &to_len);
+    lua_Integer limit = luaL_optinteger(L, 4, 16 << 20);
+    luaL_argcheck(L, limit >= 0, 4, "a number of bytes expected");
+    struct ln_detail detail;
     ln_new_type(L, TRACKER_TYPE, tracker_methods, tracker_close);
+    struct tracker_box *box = lua_newuserdatauv(L, sizeof *box, 0);
+    box->tracker = NULL;
+    luaL_setmetatable(L, TRACKER_TYPE);
+    int rc =
+        ln_store_track(store, from, from_len, to, to_len, (size_t)limit, &detail, &box->tracker);
+    return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
 }

@@ -6,6 +6,7 @@
 #ifndef LUNODE_SCORED_H
 #define LUNODE_SCORED_H
 
+#include "kv_row.h"
 #include "store.h"
 #include "store_bulk.h"
 
@@ -13,7 +14,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { LN_SCORE_BYTES = 8, LN_HASH_BYTES = 4 };
+enum { LN_SCORE_BYTES = 8 };
 
 /* Eight bytes that are ordered as the numbers are; there is one zero. */
 void ln_score_encode(double score, char out[LN_SCORE_BYTES]);

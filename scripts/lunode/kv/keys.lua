@@ -112,14 +112,14 @@ M.ELEMENT_PREFIX_BYTES = 11
 M.STRING, M.LIST, M.SET, M.ZSET, M.HASH, M.STREAM = 0, 1, 2, 3, 4, 5
 M.TYPE_NAMES = { [0] = "string", "list", "set", "zset", "hash", "stream" }
 
-local TYPE, HAS_EXPIRY, IS_COLLECTION, IS_PACKED = 0x0F, 0x10, 0x20, 0x40
+local TYPE, HAS_EXPIRY, IS_COLLECTION, IS_PACKED = slot.TYPE, slot.HAS_EXPIRY, slot.IS_LARGE, slot.IS_PACKED
 M.HAS_EXPIRY, M.IS_COLLECTION = HAS_EXPIRY, IS_COLLECTION
-local HAS_DEADLINES = 0x80
+local HAS_DEADLINES = slot.HAS_DEADLINES
 M.HAS_DEADLINES = HAS_DEADLINES
 
 M.MOST_PACKED, M.MOST_PACKED_BYTES = 128, 8 << 10 -- of a small collection: elements, and bytes of its payload
 
-M.MAX_INLINE_STRING, M.STRING_CHUNK = 32 << 10, 8 << 10 -- bytes; bindings/kv/store_rows.c has the former, too
+M.MAX_INLINE_STRING, M.STRING_CHUNK = slot.MAX_INLINE, 8 << 10 -- bytes
 
 M.slot = slot.of
 
