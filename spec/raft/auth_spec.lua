@@ -97,6 +97,16 @@ describe("the handshake", function()
     end)
   end
 
+  it("is refused by the newer side, whichever connects, if the other cannot read what it writes", function()
+    local old, new = credentials("n1", { format = 3 }), credentials("n2", { oldest_format = 4 })
+    for side, pair in ipairs { { new, old }, { old, new } } do
+      local _, verdicts, values = meet(table.unpack(pair))
+      assert.equal("refuse", verdicts[side])
+      assert.matches("up to format 3, .* only consecutive releases can share a cluster", values[side])
+    end
+    assert.same({ "known", "known" }, (select(2, meet(credentials("n1", { format = 4 }), new))))
+  end)
+
   it("lets in a server that does not know its cluster's number yet, and tells it", function()
     local _, verdicts, values = meet(credentials("n1", { group = "" }), credentials "n2", nil, "")
     assert.same({ "known", "known" }, verdicts)

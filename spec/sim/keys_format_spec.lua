@@ -37,14 +37,41 @@ local function formats(world, cluster)
 end
 
 describe("the newest keys format", function()
-  for old = 3, 4 do
-    sim_it("comes into force when the last member is upgraded from format " .. old, { seeds = 1 }, function(world)
-      local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", old) })
-      assert.equal(tostring(old):rep(3), formats(world, cluster))
+  sim_it("comes into force when the last member is upgraded from format 4", { seeds = 1 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", 4) })
+    assert.equal("444", formats(world, cluster))
+    upgrade(world, cluster, "n3")
+    assert.equal("555", formats(world, cluster))
+  end)
+
+  sim_it("comes into force when a whole cluster of format 3 is stopped and upgraded", { seeds = 2 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members "n" })
+    assert.equal("333", formats(world, cluster))
+    kit.ask_at(world, cluster.places[1], { "RPUSH", "l", "a", "b" }, { "INCR", "n" })
+    for _, name in ipairs(cluster.names) do
+      world:crash(name)
+    end
+    for _, name in ipairs(cluster.names) do
+      cluster.states[name].is_upgraded = true
+      world:restart(name)
+    end
+    assert.equal("555", formats(world, cluster))
+    assert.same({ { "a", "b" }, 2 }, kit.ask_at(world, cluster.places[2], { "LRANGE", "l", 0, -1 }, { "INCR", "n" }))
+  end)
+
+  sim_it("is not held back by a member of format 3, which is refused until it is upgraded", { seeds = 1 },
+    function(world)
+      local cluster = cluster_kit.cluster(world, 3, { prepare = old_members "n" })
+      assert.equal("333", formats(world, cluster))
+      upgrade(world, cluster, "n1")
+      upgrade(world, cluster, "n2")
+      world:run(5)
+      assert.same({ 1 }, kit.ask_at(world, cluster.places[1], { "INCR", "n" }))
+      assert.matches("n3[^\n]* is refused: [^\n]*only consecutive releases can share a cluster", world:trace())
+      assert.same({ "4", "3" }, { cluster:is_up("n1").db.format, cluster:is_up("n3").db.format })
       upgrade(world, cluster, "n3")
       assert.equal("555", formats(world, cluster))
     end)
-  end
 
   sim_it("holds back slots that move to a group of an older format, but not from one", { seeds = 1 }, function(world)
     local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = old_members "^g2" })

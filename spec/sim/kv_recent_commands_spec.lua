@@ -84,13 +84,13 @@ describe("the commands of Redis 7.2 and 7.4", function()
     assert.not_equal(ids[1], ids[2])
   end)
 
-  sim_it("stay out of the log, and out of its scripts, until the last member is upgraded", { seeds = 1 },
+  sim_it("stay out of the scripts in entries of format 3, and work after the upgrade", { seeds = 1 },
     function(world)
       local cluster, ask = start(world, { prepare = function(state)
         local driver = require "lunode.raft.driver"
         local open = driver.open
         function driver.open(options)
-          options.format = state.id == "n3" and not state.is_upgraded and 3 or options.format
+          options.format = not state.is_upgraded and 3 or options.format
           return open(options)
         end
       end })
@@ -105,7 +105,7 @@ describe("the commands of Redis 7.2 and 7.4", function()
         { "ERR syntax error", "HSCAN", "h", 0, "NOVALUES" },
         { "ERR This Redis command is not allowed from script", "XREAD", "STREAMS", "x", 0 },
       }
-      local REFUSED = {
+      local RECENT = {
         { { "MULTI" }, { "SET", "a", 1 }, { "WAITAOF", 0, 0, 0 }, { "EXEC" } },
         { { "HEXPIRE", "h", 1000, "FIELDS", 1, "f" } },
         { { "ONCE", "id", "HPERSIST", "h", "FIELDS", 1, "f" } },
@@ -116,25 +116,24 @@ describe("the commands of Redis 7.2 and 7.4", function()
       for _, case in ipairs(OLD_ERRORS) do
         assert.equal(case[1], in_script({ table.unpack(case, 2) }).err)
       end
-      for _, commands in ipairs(REFUSED) do
-        assert.matches("^TRYAGAIN .* all members", ask("n1", table.unpack(commands))[#commands].err)
-      end
       assert.equal("ERR Unknown Redis command called from script", in_script({ "WAITAOF", 0, 0, 0 }).err)
       local VERSION = { "EVAL", "return redis.REDIS_VERSION", 0 }
       ask("n1", { "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('Name', function() return 1 end)" })
       assert.same({ "7.0.11", { err = "ERR Function not found" } }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       assert.same({ { 0, "1" } }, ask("n1", { "ZRANK", "z", "a", "WITHSCORE" })) -- a read is not in the log
 
-      cluster.states.n3.is_upgraded = true
-      world:kill "n3"
-      world:restart "n3"
+      for _, name in ipairs(cluster.names) do
+        cluster.states[name].is_upgraded = true
+        world:kill(name)
+        world:restart(name)
+      end
       cluster:leader()
       world:run(2)
       assert.same({ "7.4.0", 1 }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       for _, case in ipairs(OLD_ERRORS) do
         assert.not_matches("^%-", recent.render(in_script { table.unpack(case, 2) }))
       end
-      for _, commands in ipairs(REFUSED) do
+      for _, commands in ipairs(RECENT) do
         assert.not_matches("^%-", recent.render(ask("n1", table.unpack(commands))[#commands]))
       end
       cluster:agree()

@@ -115,29 +115,6 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
-  sim_it("waits for a member that has never reported, while the log has the old format", { seeds = 1 }, function(world)
-    local cluster = kit.cluster(world, 3, {
-      prepare = function(state)
-        local driver = require "lunode.raft.driver"
-        local open = driver.open
-        function driver.open(options)
-          options.format = 3
-          return open(options)
-        end
-        state.knows = true
-        prepare(state)
-      end,
-    })
-    local leader = cluster:leader()
-    world:run(2)
-    assert.equal("OK", ask(world, leader, { "RAFT", "ADD", "n4", "n4:7001" }).ok)
-    local reply, set = ask(world, leader, { "DOUBLE", "k" }, { "SET", "k", "1" })
-    assert.matches("^TRYAGAIN the member n4 has not reported whether it knows 'double'", reply.err)
-    assert.equal("OK", set.ok)
-    assert.equal("OK", ask(world, leader, { "RAFT", "REMOVE", "n4" }).ok)
-    assert.equal("11", ask(world, leader, { "DOUBLE", "k" }))
-  end)
-
   sim_it("is taken once all have got it while they run", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     for i, name in ipairs(cluster.names) do

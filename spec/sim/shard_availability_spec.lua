@@ -218,27 +218,6 @@ describe("a subscriber of a shard channel", function()
     world:pause "g1-1"
     assert.matches("^CLUSTERDOWN", subscribe(world, "g2-1", "SSUBSCRIBE", KEY).reply)
   end)
-
-  sim_it("is served by a node of release 0.1.0, which has no history", { seeds = 1 }, function(world)
-    local moving = kit.start(world, { g1 = 1, g2 = 1 }, { prepare = function()
-      require "lunode.kv"
-      local peers = require "lunode.kv.groups.peers"
-      local find = peers.find
-      function peers.find(name, args)
-        return not name:find "listen$" and find(name, args) or nil
-      end
-    end })
-    local messages = subscribe(world, "g2-1", "SSUBSCRIBE", KEY)
-    for _, way in ipairs { { "g1", "g2" }, { "g2", "g1" } } do
-      ask(world, "g1-1", { "SPUBLISH", KEY, way[1] })
-      moving:move(5, 5, table.unpack(way))
-      moving:wait()
-      moving:run(0.5)
-    end
-    ask(world, "g1-1", { "SPUBLISH", KEY, "back" })
-    moving:run(0.5)
-    assert.same({ "g1", "g2", "back" }, { table.unpack(messages) })
-  end)
 end)
 
 describe("a script that EVAL has cached", function()

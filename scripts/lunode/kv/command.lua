@@ -64,7 +64,7 @@ local M = {}
 ---@field refused? fun(refusal: any): table  returns the command definition to run if a call is refused
 ---@field may_replicate? boolean  a write pause delays the command
 ---@field touches? boolean  false if the command reports the keys that it changes itself (kv.path.changes)
----@field gated? boolean          release 0.1.0 lacks it, so logged commands can use it only with keys format 4
+---@field gated? boolean          release 0.1.0 lacks it, so the scripts in its log entries cannot call it
 
 local FIELDS = {
   arity = "number", run = "function", variadic = "boolean", flags = "table", keys = "table", access = "any",
@@ -324,28 +324,15 @@ function M.is_built_in_hidden()
   return false
 end
 
-local hides_gated = false
-
----Whether a function succeeds while `find_logged` lacks the gated commands, as it does in release 0.1.0.
----@param fn function
----@param ... any
----@return boolean
-function M.succeeds_without_gated(fn, ...)
-  hides_gated = true
-  local ok = pcall(fn, ...)
-  hides_gated = false
-  return ok
-end
-
 ---The entry of a command as the log calls it: by its own name, whatever it is called now.
 ---@param name string
 ---@return table? entry
 function M.find_logged(name)
   local entry = M.find_registered(name)
   if pinned then
-    entry = pinned[name:upper()] or M.built_in(entry)
+    return pinned[name:upper()] or M.built_in(entry)
   end
-  return not (hides_gated and entry and entry.options.gated) and entry or nil
+  return entry
 end
 
 ---The names of all that the log may have, subcommands and those that no client can find any more among them; sorted.

@@ -37,6 +37,7 @@ local MAX_TEXT = 300 -- bytes of a field
 ---@field newest integer   version of the protocol
 ---@field oldest integer
 ---@field format integer   of the payloads of entries, the newest that it knows
+---@field oldest_format? integer  that it writes; a peer that does not know it is refused
 
 ---@class lunode.raft.acquaintance  whom the other side has proved to be
 ---@field id string
@@ -101,6 +102,14 @@ local function group_fault(mine, theirs)
   end
 end
 
+local function format_fault(known, theirs)
+  if theirs < (known.oldest_format or 1) then
+    return ("the older member reads log entries up to format %d, and the newer one writes format %d or later: only "
+      .. "consecutive releases can share a cluster; stop all members, and upgrade them"):format(theirs,
+      known.oldest_format)
+  end
+end
+
 local WRONG_SECRET = "it does not know the secret of this cluster: give every member the same secret"
 
 -- ---------------------------------------------------------------- who connects
@@ -144,6 +153,7 @@ local function challenge_fault(self, frame)
     return ("it is %s, and not %s"):format(frame[4], self.to)
   end
   return group_fault(known.group, frame[3]) or secret_fault(known.secret ~= nil, frame[7] == true)
+    or format_fault(known, frame[8])
 end
 
 function initiator:step(frame)
@@ -210,6 +220,7 @@ local function hello_fault(self, frame)
     return ("it has the id %s, the same as this member: give every member a unique id"):format(frame[7])
   end
   return group_fault(known.group, frame[6]) or secret_fault(known.secret ~= nil, frame[12] == true)
+    or format_fault(known, frame[13])
 end
 
 function responder:step(frame)

@@ -107,6 +107,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field heartbeat? number  seconds (default: a tenth of the election timeout)
 ---@field format? integer  1 … 255: the newest payload format that `apply` supports, along with all older ones (default
 ---  1)
+---@field oldest_format? integer  the oldest one that is proposed; a member that lacks it is refused (default 1)
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  size of a log segment in bytes
 
@@ -217,8 +218,8 @@ end
 
 local OPTIONS = {
   "address", "cluster", "dir", "election_timeout", "format", "heartbeat", "id", "join", "listen", "log_keep", "machine",
-  "members", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told", "protocol", "secret",
-  "segment_size", "self_repair", "snapshot_bytes", "store", "tls",
+  "members", "oldest_format", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told", "protocol",
+  "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tls",
 }
 
 local function check(options)
@@ -323,6 +324,7 @@ function M.open(options)
   o.snapshot_bytes = options.snapshot_bytes or buggify.value("raft snapshot_bytes", 64 << 20, 1, 300, 3000)
   o.log_keep = options.log_keep or buggify.value("raft log_keep", 64 << 20, 1, 300, 3000)
   o.format = options.format or 1
+  o.oldest_format = math.min(options.oldest_format or 1, o.format)
   local disk, err, code, reason = storage.open {
     dir = options.dir, cluster = options.cluster, id = options.id, founders = founders,
     segment_size = options.segment_size,
@@ -502,7 +504,7 @@ function methods:format()
   for _, id in ipairs(self:config().ids) do
     format = id == self.id and format or math.min(format, self.transport:format_of(id))
   end
-  return math.max(format, self.applied_format)
+  return math.max(format, self.applied_format, self.options.oldest_format)
 end
 
 ---Returns the member's view of the cluster and of itself; see `status` in raft/core.lua.

@@ -258,7 +258,7 @@ function M:open_transport()
   local o = self.options
   return transport.open {
     id = self.id, cluster = o.cluster, disk = self.storage.disk, secret = o.secret, tls = o.tls, newest = o.protocol,
-    format = o.format,
+    format = o.format, oldest_format = o.oldest_format,
     listen = o.listen,
     group = function()
       return self.storage.group

@@ -47,6 +47,7 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@field secret? string  that all members share
 ---@field tls? lunode.raft.tls_options
 ---@field format integer  of the payloads of entries, the newest that this member knows
+---@field oldest_format? integer  that it writes
 ---@field newest? integer  version of the protocol to speak at most (default M.NEWEST)
 ---@field listen string  "HOST:PORT"
 ---@field address string  where others reach this member
@@ -100,7 +101,7 @@ function methods:credentials()
   return {
     cluster = options.cluster, group = options.group(), id = options.id, disk = options.disk, address = options.address,
     secrets = self.secrets, newest = options.newest or M.NEWEST, oldest = M.OLDEST,
-    format = options.format,
+    format = options.format, oldest_format = options.oldest_format,
   }
 end
 

@@ -27,6 +27,7 @@ M.NAME = NAME
 -- reply that a script sees depends on the member, an unsharded cluster has all databases, and keys have format 4.
 -- From 5 on, keys have format 5.
 local FORMAT = 5
+local OLDEST_FORMAT = 4 -- that is written: the previous release's. Entries of all formats are applied
 local LOOK = 60 -- seconds: how often it is seen after what was watched and then forgotten
 
 -- ---------------------------------------------------------------- what the driver tells
@@ -121,7 +122,8 @@ function M.open(node, options)
   local given, talk = options.cluster, places.parts()
   local err, code, reason
   node.cluster, err, code, reason = places.open(given, talk, {
-    id = options.id, cluster = given.name or NAME, dir = options.dir, format = FORMAT, segment_size = options.segment,
+    id = options.id, cluster = given.name or NAME, dir = options.dir, format = FORMAT, oldest_format = OLDEST_FORMAT,
+    segment_size = options.segment,
     store = { cache = options.cache, engine = options.engine, overlay = options.overlay, limit = options.limit },
     machine = {
       attach = function(store)

@@ -33,7 +33,6 @@ local frees = require "lunode.kv.path.freeing"
 local log_commands = require "lunode.kv.path.log_commands"
 local loop = require "lunode.loop"
 local proposals = require "lunode.kv.cluster.proposals"
-local reach = require "lunode.kv.cluster.reach"
 local reads = require "lunode.kv.cluster.reads"
 local recording = require "lunode.kv.custom.recording"
 local recordings = require "lunode.kv.cluster.recordings"
@@ -142,13 +141,13 @@ function methods:prepare(session, entry, args)
   return entry, args
 end
 
----Not in a shard, and only once all members support them.
+---Not in a shard, and not in an entry of release 0.1.0.
 function methods:has_databases()
   local node, executor = self.node, self.node.executor
   if node.db.writing or node.ctx.in_transaction and executor.ordinal then -- all members must decide alike
     return not (executor.is_legacy or executor.groups)
   end
-  return not node.groups and self:has_current_format()
+  return not node.groups
 end
 
 function methods:may_slice()
@@ -194,24 +193,14 @@ end
 
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry lunode.kv.entry
----@param args string[]
 ---@return lunode.resp.raw?
-function methods:log_refusal(entry, args)
-  if not (self.node.db.format_4 or self:has_current_format()) and vocabulary.is_gated(entry, args) then
-    return errors.NOT_UPGRADED
-  end
-  return self.vocabulary:refusal(entry, self) or reach.refusal(self.node.db, entry, args)
-end
-
----Whether all members support recordings and databases.
----@return boolean
-function methods:has_current_format()
-  return self.driver:format() >= RECORDED
+function methods:log_refusal(entry)
+  return self.vocabulary:refusal(entry)
 end
 
 local function encode(self, request, entry, args)
   local name = entry.log_name
-  if declarations.any() and recording.may_be_needed(entry) and self:has_current_format() then
+  if declarations.any() and recording.may_be_needed(entry) then
     name, args = recording.NAME, recording.wrap(entry, args, "")
   end
   self.batch:add_list(log_commands.name_in(request.database or 0, name), args)
@@ -225,7 +214,7 @@ end
 local function take_write(self, request)
   local session, entry, args = request.session, acl.encode(request.entry, request.args)
   local is_freeing = frees(entry, args or NO_ARGS)
-  local refusal = self:log_refusal(entry, args) or not is_freeing and is_full(self)
+  local refusal = self:log_refusal(entry) or not is_freeing and is_full(self)
     or session and self.driver:is_behind() and BEHIND
   local bytes = not refusal and (request.payload or encode(self, request, entry, args))
   if refusal or #bytes > LARGEST then

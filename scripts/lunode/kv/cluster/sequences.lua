@@ -6,7 +6,6 @@ local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
 local frees = require "lunode.kv.path.freeing"
-local reach = require "lunode.kv.cluster.reach"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
@@ -83,7 +82,7 @@ function methods:index()
   for _, name in ipairs(command.logged_names()) do
     local entry = command.find_logged(name)
     if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
-      and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry) or reach.limits(entry)) then
+      and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry)) then
       self.kinds[entry] = entry.reads and "read" or frees(entry, NO_ARGS) and "free" or "write"
       command.bind(entry.reads and self.reads or self.writes, name, entry)
     end
@@ -108,7 +107,7 @@ function methods:accepts(session, entry)
   end
   if not kind or not session.is_plain or session.order.state ~= "ready" or entry.reads and session.read_mode
     or self.log.standing:is_sent_away(session, entry)
-    or entry.write and (session.database ~= 0 or self.log:log_refusal(entry, NO_ARGS)) then
+    or entry.write and (session.database ~= 0 or self.log:log_refusal(entry)) then
     return nil
   end
   self.session, self.entry, self.is_mixed = session, self.entry or entry, self.entry ~= nil

@@ -3,10 +3,9 @@
 -- other, or get a script that adds commands. Runs none.
 --
 -- Each member tells each other one its commands (raft/facts.lua). The last report is stored, so it still counts after
--- a restart while that member is down. A member that has never reported counts as knowing the built-in commands. Custom
--- commands wait for it while the log has no recordings, because it would have to run them itself.
+-- a restart while that member is down. A member that has never reported counts as knowing all commands: the
+-- previous release has the built-in ones, and the log carries the recordings of custom ones.
 local command = require "lunode.kv.command"
-local errors = require "lunode.kv.errors"
 local facts = require "lunode.raft.facts"
 local log_commands = require "lunode.kv.path.log_commands"
 local logger = require "lunode.logger"
@@ -102,32 +101,10 @@ function methods:link_changed(id, up)
   self.facts:link_changed(id, up)
 end
 
-local function names_gated_command(acl_rules)
-  for name in table.concat(acl_rules, " "):gmatch "[+-]([%w|-]+)" do
-    local entry = command.resolve(name)
-    if entry and entry.options.gated then
-      return true
-    end
-  end
-  return false
-end
-
----Whether a member of release 0.1.0 would fail to apply a command, because it is a gated one or holds one.
----@param entry lunode.kv.entry
----@param args string[]?
----@return boolean
-function M.is_gated(entry, args)
-  local own = entry.log_name:match "^%z(.*)" -- a transaction is queued under another entry than the log's
-  local options = (own and log_commands.find_own(own) or entry).options
-  return options.gated or own == "acl" and names_gated_command(args)
-    or options.verify ~= nil and not command.succeeds_without_gated(options.verify, args)
-end
-
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry table
----@param writes table  the node's write path
 ---@return lunode.resp.raw?
-function methods:refusal(entry, writes)
+function methods:refusal(entry)
   if self.known[entry] then
     return nil
   end
@@ -136,9 +113,6 @@ function methods:refusal(entry, writes)
     local set = commands_of(self, id)
     if set and not set[name] then
       return resp.error(("ERR the member %s does not know '%s' yet: it runs another version, or lacks a script")
-        :format(id, entry.name))
-    elseif not set and id ~= self.member.id and not command.built_in(entry) and not writes:has_current_format() then
-      return errors.refusal("TRYAGAIN", ("the member %s has not reported whether it knows '%s': start it, or remove it")
         :format(id, entry.name))
     end
   end

@@ -1,5 +1,5 @@
 -- DUMP and RESTORE. The payload is Redis's (lunode.redis.rdb). Release 0.1.0 had the format below, which RESTORE still
--- accepts. Until keys format 4 is in force, it is the only one, because all members must get the same results.
+-- accepts. It is the only one while that release's log entries are replayed.
 --
 --   dump     = body checksum:u64be          checksum: lunode.hash of the body
 --   body     = "LUNO" version:u8 type:u8 content
@@ -62,7 +62,7 @@ command.command("DUMP", {
     local _, value = db:find(key)
     if value == nil then
       return nil
-    elseif ctx:will_be_7_4() then -- otherwise RESTORE would refuse the payload
+    elseif ctx:is_7_4() then
       return outputs.payload(function(output)
         rdb_values.write(output, db, key, value, MOST)
       end, MOST, TOO_LARGE)

@@ -233,9 +233,7 @@ function methods:has_locks()
 end
 
 function methods:hold_transactions()
-  if self.node.writes:has_current_format() then -- release 0.1.0 does not know the entry
-    self:submit "hold"
-  end
+  self:submit "hold"
 end
 
 methods.let_no_lock = parts.let_no_lock

@@ -15,7 +15,6 @@ local M = {}
 local CHECKS = 10 -- per request timeout
 local PING_AFTER = 3 -- checks without a message
 
--- Release 0.1.0 replies with an error, which serves equally well.
 local PING = peers.add_command(entries.new("link_ping", {
   counted_as = false, log_name = "\0ping", flags = { "admin", "allow_busy" },
   run = function()

@@ -15,6 +15,7 @@ local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 local wakeups = require "lunode.kv.groups.wakeups"
+local wire = require "lunode.kv.groups.wire"
 
 local M = {}
 
@@ -27,8 +28,6 @@ M.TYPES = {
 local POLL = 1 -- seconds between two looks without a notification
 local MINUS, STAR = ("-*"):byte(1, 2)
 local FOUND, WRONG_TYPE = resp.encode(wakeups.FOUND), resp.encode(wakeups.WRONG_TYPE)
-local OLD_RELEASE = resp.encode(resp.error("CROSSSLOT Keys in request don't hash to the same slot, and a group that "
-  .. "has one of them still runs release 0.1.0"))
 
 ---@class lunode.kv.pop
 ---@field call lunode.kv.group_call
@@ -131,7 +130,7 @@ end
 local function conclude(self, pop, replies, confirms)
   for i, bytes in ipairs(replies) do
     if bytes:byte() == MINUS and not pop.has_slept then -- a client that waits already outlasts a failover
-      return finish(self, pop, bytes:find "^%-ERR unknown command" and OLD_RELEASE or bytes)
+      return finish(self, pop, wire.explain(bytes))
     elseif bytes == FOUND or bytes == WRONG_TYPE and not pop.has_slept then -- as in Redis, only at first an error
       if i == 1 or i == confirms then
         return take(self, pop, pop.keys[i])

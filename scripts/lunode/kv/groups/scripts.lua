@@ -4,7 +4,7 @@
 --
 -- A script is sent to all groups before the first EVAL of it that this node routes for a client that is not
 -- cluster-aware. The source of a migration sends its scripts to the target before any rows. A failure is no error: that
--- group then answers NOSCRIPT, and SCRIPT EXISTS says 0. Release 0.1.0 refuses the command.
+-- group then answers NOSCRIPT, and SCRIPT EXISTS says 0.
 local errands = require "lunode.kv.groups.errands"
 local key_slots = require "lunode.kv.groups.key_slots"
 local log_commands = require "lunode.kv.path.log_commands"
@@ -164,7 +164,7 @@ function methods:copy(to, move, fn)
   local left, has_failed = #texts, false
   for _, text in ipairs(texts) do
     errands.send(self.router, to, "script", { text }, function(bytes)
-      left, has_failed = left - 1, has_failed or bytes:find "^%-" ~= nil and not bytes:find "^%-ERR unknown command"
+      left, has_failed = left - 1, has_failed or bytes:find "^%-" ~= nil
       if left == 0 then
         self.copied[to] = not has_failed and { move = move, next = next_number } or nil
         fn()

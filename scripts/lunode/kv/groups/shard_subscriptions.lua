@@ -12,8 +12,6 @@
 --   smessage channel message
 --   position index                      of all channels on the link, so that idle cursors do not age out of the history
 --   departed channel group move
---
--- Release 0.1.0 has no history. It is sent SSUBSCRIBE, and messages are lost while that subscription is renewed.
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local histories = require "lunode.kv.groups.shard_history"
@@ -43,7 +41,6 @@ local NOTHING = resp.raw ""
 ---@field asked {cursor: lunode.kv.shard_cursor, group: string}[]  in order; those after `answered` have no reply yet
 ---@field sent integer
 ---@field answered integer
----@field is_legacy boolean
 
 ---@class lunode.kv.shard_subscriptions
 ---@field private router lunode.kv.shard_router
@@ -141,9 +138,7 @@ local function detach(cursor)
   local source = cursor.source
   if source then
     source.cursors[cursor.channel], cursor.source, cursor.is_live = nil, nil, false
-    if not source.is_legacy then
-      source.link:say(resp.command(UNLISTEN.log_name, cursor.channel))
-    end
+    source.link:say(resp.command(UNLISTEN.log_name, cursor.channel))
   end
 end
 
@@ -204,10 +199,7 @@ function methods:on_reply(source, reply)
     if address then
       self.groups:leads_at(address, slot_of(cursor.channel))
     end
-    source.is_legacy = source.is_legacy or reply.err:find "^ERR unknown command" ~= nil
     self:take(cursor, asked.group, { "behind" })
-  elseif source.is_legacy then
-    cursor.is_live = true
   else
     self:take(cursor, asked.group, reply)
   end
@@ -231,9 +223,9 @@ function methods:on_link_message(source, message)
       cursor.count = cursor.count and cursor.count + 1
       self.node.channels:deliver_shard(cursor.channel, message[3], is_plain)
     end
-  elseif kind == "departed" or kind == "sunsubscribe" then
+  elseif kind == "departed" then
     if cursor then
-      self:replace(cursor.channel, kind == "departed" and { group = message[3], move = message[4] } or {})
+      self:replace(cursor.channel, { group = message[3], move = message[4] })
     end
   else
     self:on_reply(source, message)
@@ -245,7 +237,7 @@ end
 ---@return lunode.kv.shard_source
 function methods:source_at(address)
   if not self.sources[address] then
-    local source = { cursors = {}, asked = {}, sent = 0, answered = 0, is_legacy = false }
+    local source = { cursors = {}, asked = {}, sent = 0, answered = 0 }
     source.link = links.new(self.node, address, 3, ignore, ignore, function(bytes)
       self:on_link_message(source, resp.decode(bytes))
     end)
@@ -277,12 +269,7 @@ function methods:advance(cursor)
   detach(cursor)
   source.sent, source.cursors[channel], cursor.source = source.sent + 1, cursor, source
   source.asked[source.sent] = { cursor = cursor, group = name --[[@as string]] }
-  if source.is_legacy then
-    cursor.group, cursor.number, cursor.index, cursor.count, cursor.move = nil, nil, nil, nil, nil
-    source.link:say(resp.command("ssubscribe", channel))
-  else
-    source.link:say(resp.command(LISTEN.log_name, channel, cursor.index or "", cursor.count or "", cursor.move or ""))
-  end
+  source.link:say(resp.command(LISTEN.log_name, channel, cursor.index or "", cursor.count or "", cursor.move or ""))
 end
 
 ---Brings the cursors in line with the subscribers, the map and the links.
@@ -322,7 +309,7 @@ function methods:admit()
     local is_ready = true
     for _, channel in ipairs(call.args) do
       local cursor = self.cursors[channel]
-      is_ready = is_ready and (cursor and (cursor.group ~= nil or cursor.is_live == true) or self:is_local(channel))
+      is_ready = is_ready and (cursor and cursor.group ~= nil or self:is_local(channel))
     end
     if is_ready then
       self.router:run_locally(call)

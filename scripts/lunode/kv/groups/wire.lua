@@ -1,8 +1,7 @@
 -- Encodes requests and replies for the links between shards. Sends nothing.
 --
 -- A link carries plain RESP, in which an error's code is the only sign that a command did not run. A script can write
--- and then fail with any code, so such an error travels with a space in front of the code. A node of an earlier release
--- does not retry it either, and gives it to its client with the space.
+-- and then fail with any code, so such an error travels with a space in front of the code.
 local acl = require "lunode.kv.acl"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
@@ -20,6 +19,16 @@ function M.encode_request(request)
     return resp.command(entry.log_name, table.unpack(args))
   end
   return resp.encode(table.move(args, 1, #args, 2, { entry.log_name }))
+end
+
+local OLD_RELEASE = resp.encode(resp.error("CROSSSLOT Keys in request don't hash to the same slot, and a group that "
+  .. "has one of them still runs release 0.1.0, which is not supported: upgrade it"))
+
+---The error for a client whose cross-slot command has failed with this reply to an internal request.
+---@param bytes string
+---@return string
+function M.explain(bytes)
+  return bytes:find "^%-ERR unknown command" and OLD_RELEASE or bytes
 end
 
 ---Encodes the reply of a command that has run.

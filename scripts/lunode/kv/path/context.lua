@@ -137,17 +137,17 @@ function methods:is_logged()
   return self.db.writing and not self.node.executor.is_legacy
 end
 
----Whether the running command may behave as in Redis 7.4. A logged command must have the outcome that it has in release
----0.1.0 until keys format 4 is in force, because such members may apply it too, or may have written the log.
+---Whether the running command may behave as in Redis 7.4. An entry that release 0.1.0 has logged, before keys format 4,
+---must replay with its old outcome.
 ---@return boolean
 function methods:is_7_4()
   return self.db.format_4 or not self.db.writing
 end
 
----Whether the next write will run with keys format 4. A standalone node switches with its first one.
+---As `is_7_4`: every new entry has keys format 4.
 ---@return boolean
 function methods:will_be_7_4()
-  return self.db.format_4 or not (self.db.writing or self.node.writes.is_replicated)
+  return self:is_7_4()
 end
 
 ---Raises unless `is_7_4`.

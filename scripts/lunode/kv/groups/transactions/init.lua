@@ -2,7 +2,7 @@
 -- a node is started with --cross-slot. As long as one group has all the keys, the command goes there as it is.
 -- Otherwise this node coordinates it, and retries it until its deadline:
 --
---   it only reads   reads.lua, without locks. After repeated conflicts, or if a group runs release 0.1.0: as a write
+--   it only reads   reads.lua, without locks. After repeated conflicts: as a write
 --   it writes       waits for its turn in queue.lua, and then goes through the two-phase commit of commit.lua
 local buggify = require "lunode.buggify"
 local commits = require "lunode.kv.groups.transactions.commit"
@@ -16,6 +16,7 @@ local resp = require "lunode.resp"
 local slot = require "lunode.slot"
 local sorted = require "lunode.sorted"
 local ways = require "lunode.kv.groups.transactions.ways"
+local wire = require "lunode.kv.groups.wire"
 
 local M = {}
 
@@ -264,11 +265,8 @@ local function read(self, tx, plan)
   self.reads:attempt(plan, tx.pivot, tx.call.protocol, function(replies, failure, group)
     if replies then
       return succeed(self, { tx }, plan, replies)
-    elseif failure:find "^%-ERR unknown command" then -- release 0.1.0
-      tx.may_lock = false -- so that an error of the locked read is final
-      return lock(self, tx, plan)
     elseif failure:byte() == MINUS then
-      return finish(self, tx, failure)
+      return finish(self, tx, wire.explain(failure))
     end
     learn(self, failure)
     tx.pivot, tx.conflicts = group, tx.conflicts + (failure:find "^%+MOVED" and 0 or 1)
