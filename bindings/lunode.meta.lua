@@ -839,6 +839,11 @@ function file_io.read(path, max, callback) end
 ---@return string? err, lunode.code? code
 function file_io.read_now(path, max) end
 
+---Returns the absolute path without symbolic links, or `path` itself if that fails.
+---@param path string
+---@return string
+function file_io.resolve(path) end
+
 ---@param path string
 ---@param data string
 ---@param mode integer?  nil: an existing file keeps its mode, and a new file gets 0644 less the umask

@@ -3,6 +3,7 @@
 #include "whole_file.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -106,6 +107,14 @@ static int file_read_now(lua_State *L) {
     return rc == LUA_OK ? lua_gettop(L) - top : lua_error(L);
 }
 
+static int file_resolve(lua_State *L) {
+    char resolved[PATH_MAX];
+    check_path(L);
+    const char *path = lua_tostring(L, 1);
+    lua_pushstring(L, realpath(path, resolved) ? resolved : path);
+    return 1;
+}
+
 static int file_write(lua_State *L) {
     size_t len = 0;
     check_path(L);
@@ -121,8 +130,11 @@ static int file_write(lua_State *L) {
     return submit(L, (struct job){.writes = true, .mode = mode}, data, len);
 }
 
-static const luaL_Reg functions[] = {
-    {"read", file_read}, {"read_now", file_read_now}, {"write", file_write}, {NULL, NULL}};
+static const luaL_Reg functions[] = {{"read", file_read},
+                                     {"read_now", file_read_now},
+                                     {"resolve", file_resolve},
+                                     {"write", file_write},
+                                     {NULL, NULL}};
 
 int luaopen_lunode_file_io(lua_State *L) {
     ln_blocking_module(L, functions);

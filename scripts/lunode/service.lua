@@ -3,9 +3,19 @@
 
 local client = require "lunode.service.client"
 local member = require "lunode.service.member"
+local settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
+
+---Declares a required secret in `settings`.
+---@type lunode.setting
+M.secret = settings.secret
+
+---The values of the service's `settings` on this member, by name. They are read-only, and available to the script and
+---its modules in every function, but not at their top level.
+---@type table<string, any>
+M.settings = settings.view(function() end)
 
 ---A service definition: write operations, read operations and timers.
 ---@class lunode.service.definition
@@ -16,6 +26,9 @@ local M = {}
 ---@field migrate_row? fun(key: string, value: any, from: integer, shard_key: string?): any  converts one row of version
 ---  `from`, in the background and when the row is read. Returns the new value, or changes `value` in place. It may
 ---  receive a row several times and on any member, so it must be a pure function. It requires a raised `version`
+---@field settings? table<string, string|number|boolean|lunode.setting>  for each setting its default,
+---  `service.secret`, or a table with `default`, `type` and `help`. Each has an option, an environment variable and a
+---  config key; `service.settings` has the values
 ---@field serve? fun(node: lunode.service.node)  runs as a task on each member, and opens listeners. What it opens is
 ---  closed when the code is replaced or the member stops
 ---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  operations that run on the leader, which
@@ -54,6 +67,7 @@ local M = {}
 ---@field migrate? function
 ---@field migrate_row? function
 ---@field serve? function
+---@field settings lunode.node.setting[]
 ---@field figures? function
 ---@field check? function
 ---@field frees table<string, boolean>
@@ -66,7 +80,7 @@ local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "read",
-  "serve", "sharded", "spread", "timers", "version", "watch", "write",
+  "serve", "settings", "sharded", "spread", "timers", "version", "watch", "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -209,6 +223,10 @@ function M.define(definition)
   if not fault then
     operations, fault = union(write, read)
   end
+  local declared
+  if not fault then
+    declared, fault = settings.declare(definition.settings)
+  end
   if fault then
     error("service.define: " .. fault, 2)
   end
@@ -216,7 +234,7 @@ function M.define(definition)
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     migrate = definition.migrate, figures = definition.metrics or definition.figures, check = definition.check,
     effects = definition.effects or {},
-    migrate_row = definition.migrate_row, serve = definition.serve,
+    migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,
@@ -261,6 +279,13 @@ end
 ---@field idempotency_window? number  as for `service.start`
 ---@field election_timeout? number  in seconds; a longer one means fewer heartbeats, so idle time is cheaper
 ---@field pure? string[]  C modules to allow besides cjson, lpeg and mime.core, as for `world:node`
+---@field settings? table<string, string|number|boolean>  values of the script's settings; a reload reads them again
+---@field env? table<string, string>  each member's environment variables, as for `world:node`
+---@field files? table<string, string>  each member's files, as for `world:node`
+---@field programs? table<string, function>  each member's programs, as for `world:node`
+---@field http? boolean  also serve HTTP with JSON, as --http-listen does, at port 8000 of each member
+---@field requirepass? string  as for `service.start`
+---@field users? string  the text of an ACL file
 
 ---Starts a cluster of the service in a deterministic simulation, for specs. The nodes run the unmodified script.
 ---@param world lunode.sim.world

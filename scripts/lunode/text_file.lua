@@ -70,12 +70,32 @@ function M.load(path, mode, ...)
   return load(text, path and "@" .. path or "=stdin", mode, ...)
 end
 
----The text of a script that `require` would find, of somebody else's than lunode.
----@param name string  as for `require`
----@return string? text
-function M.find(name)
-  local path = not name:find "^lunode%f[%z.]" and package.searchpath(name, package.path)
-  return path and M.read(path) or nil
+---`package.path` with a script's directory, which precedes the working directory. Symbolic links are resolved now, so
+---that the script and all of its modules come from one release, even if a link is switched later.
+---@param script string
+---@return string search_path
+---@return string script  resolved
+function M.beside(script)
+  script = require("lunode.file_io").resolve(script)
+  local dir, path = script:match "^([^;?]*)/[^/]*$", package.path -- a search path cannot quote ; or ?
+  if not dir then
+    return path, script
+  end
+  local at = (";" .. path .. ";./"):find(";./", 1, true)
+  return ("%s;%s/?.lua;%s/?/init.lua;%s"):format(path:sub(1, math.max(at - 2, 0)), dir, dir, path:sub(at))
+    :match "^;*(.-);*$", script
+end
+
+---Finds the texts of the modules that a script requires, other than lunode's.
+---@param script string
+---@return fun(name: string): string? find
+---@return string script  resolved
+function M.finder(script)
+  local search_path, resolved = M.beside(script)
+  return function(name)
+    local path = not name:find "^lunode%f[%z.]" and package.searchpath(name, search_path)
+    return path and M.read(path) or nil
+  end, resolved
 end
 
 ---Has `require` read scripts in this way, too.

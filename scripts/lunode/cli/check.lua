@@ -16,7 +16,7 @@ local view = require "lunode.cli.view"
 local M = {}
 
 M.help = [[
-usage: lunode check [--format text|json] DATA
+usage: lunode check [--format text|json] [--config FILE] DATA
 
 Checks a data directory for corruption without changing it. The command verifies the checksum and the commands of every
 log record, reads every row of the store (whose blocks also have checksums), and compares the keys with the expiry index
@@ -31,6 +31,7 @@ be restored.
 
 options:
   --format text|json  output format (default text)
+  --config FILE       a service's config file, if its own `check` needs settings that the environment lacks
   --help              show this help
 
 examples:
@@ -138,7 +139,7 @@ local function open_data(report)
   return opened
 end
 
-local function check_store(report, on_interrupt)
+local function check_store(report, on_interrupt, config)
   local opened, err, code = open_data(report)
   if code == "ENOSYS" then -- this build lacks the engine, which says nothing about the data
     report.unreadable = err
@@ -152,13 +153,13 @@ local function check_store(report, on_interrupt)
     interrupted = true
   end)
   local check = check_service.is_due(opened.store) and check_service or check_rows
-  local ok, result = pcall(check.check, opened.store, function(why)
+  local ok, result, skipped = pcall(check.check, opened.store, function(why)
     return opened:explain(why)
   end, function(so_far)
     progress:tell(so_far.rows, so_far.bytes)
     task.yield()
     return interrupted
-  end)
+  end, config)
   progress:close()
   opened:close()
   if not ok then
@@ -169,6 +170,7 @@ local function check_store(report, on_interrupt)
     end
     result.damages = nil
     report.store = result
+    report.not_checked[#report.not_checked + 1] = skipped and "the service's own check, because " .. skipped
     check_both(report)
   end
 end
@@ -224,7 +226,7 @@ local function describe_store(report)
 end
 
 -- Each copy with what came after it, and then how far back one can go.
-local function run_history(dir, format, run)
+local function run_history(dir, format, run, config)
   local code, from, to, gaps = 0, nil, nil, {}
   for _, name in ipairs((history.list(dir))) do
     local path = dir .. "/" .. name
@@ -236,7 +238,7 @@ local function run_history(dir, format, run)
       gaps[#gaps + 1] = ("%s: has a gap from %s to %s\n"):format(dir, history.describe(to), history.describe(span.from))
     end
     from, to = from or span.from, span.to
-    local result = run(path, format, span)
+    local result = run(path, format, span, config)
     if result == files.EXIT_INTERRUPTED then
       return result
     end
@@ -249,7 +251,7 @@ local function run_history(dir, format, run)
   return code
 end
 
-local function run(dir, format, span)
+local function run(dir, format, span, config)
   local report = {
     dir = dir, ok = true, damages = {}, notes = {}, log = nil, store = nil, member = nil, foreign = nil,
     not_checked = {}, span = span,
@@ -268,7 +270,7 @@ local function run(dir, format, span)
         .. "check that"):format(info.pid or "?", dir)
     else
       code = interruptible.run(function(on_interrupt)
-        check_store(report, on_interrupt)
+        check_store(report, on_interrupt, config)
         return 0
       end)
     end
@@ -288,14 +290,15 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, given = files.read(words, 1, "DATA is", { format = { "text", "json" } })
+  local names, given = files.read(words, 1, "DATA is", { format = { "text", "json" }, config = "text" })
   if names == "help" then
     print(M.help)
     return 0
   elseif not names then
     return files.complain(given .. " (see `lunode help check`)", files.EXIT_USAGE)
   end
-  return history.is_one(names[1]) and run_history(names[1], given.format, run) or run(names[1], given.format)
+  return history.is_one(names[1]) and run_history(names[1], given.format, run, given.config)
+    or run(names[1], given.format, nil, given.config)
 end
 
 return M

@@ -37,20 +37,28 @@ local function check_row(report, store, row, value)
   end
 end
 
--- What the service itself says about its rows.
-local function own_check(store)
+-- The problems that the service itself finds in its rows. A script or a setting that is unavailable here says nothing
+-- about the data, so then the second result is why the check could not run.
+local function own_check(store, config)
   local machine, group = machines.new {}, store:get "\xFFgroups"
   local ok, err = pcall(function()
     -- With its slots, so that ctx:keys() skips the keys that have only partly arrived.
     machine.groups = group and require("lunode.service.groups").of_copy(machine, (("s1"):unpack(group)))
     machine:attach(store)
   end)
-  if not ok or machine.code_failure then
-    return { tostring(machine.code_failure or err) }
-  elseif not machine.code.definition.check then
-    return {}
+  local code = machine.code
+  if not ok then
+    return { tostring(err) }
+  elseif not code or not code.definition.check then
+    return {}, machine.code_failure and "the script does not load here: " .. machine.code_failure
   end
-  local list, failure = executors.observe(machine, nil, machine.code.definition.check, TIMES)
+  local values, missing = require("lunode.cli.service").source { config and "--config=" .. config }
+    :read(code.definition.settings)
+  code.settings = values or {}
+  local list, failure = executors.observe(machine, nil, code.definition.check, TIMES)
+  if failure and missing then
+    return {}, missing
+  end
   return failure and { "the service's check failed: " .. failure.message } or type(list) == "table" and list
     or {}
 end
@@ -58,8 +66,10 @@ end
 ---@param store lunode.store_handle
 ---@param explain fun(err: any): string
 ---@param yield fun(report: lunode.cli.rows_report): boolean?  is called now and then; true ends the check
+---@param config string?  the service's config file
 ---@return lunode.cli.rows_report? report  nil: ended before
-function M.check(store, explain, yield)
+---@return string? skipped  why the service's own check could not run
+function M.check(store, explain, yield, config)
   local saved = store:get(keys.SAVED_ROW)
   local report = {
     rows = 0, bytes = 0, keys = 0, expires = 0, unknown = 0, unreadable = 0, applied = store:applied(),
@@ -87,10 +97,11 @@ function M.check(store, explain, yield)
   if store:get(keys.FORMAT_ROW) == keys.UNFINISHED then
     report.damages[#report.damages + 1] = "it is a backup that was never finished; make the backup again"
   end
-  for _, damage in ipairs(own_check(store)) do
+  local problems, skipped = own_check(store, config)
+  for _, damage in ipairs(problems) do
     report.damages[#report.damages + 1] = tostring(damage)
   end
-  return report
+  return report, skipped
 end
 
 return M

@@ -130,6 +130,8 @@ function M.main(words)
   if not from_stdin and is_service(file) then
     return run_service(require("lunode.service.code").reader(file), nil, file, with_prompt)
   end
+  local search_path = package.path
+  package.path = from_stdin and search_path or text_file.beside(file)
   local ok, result = xpcall(chunk, describe, table.unpack(arg))
   if not ok then
     complain(result)
@@ -137,6 +139,7 @@ function M.main(words)
   end
   local service = package.loaded["lunode.service"]
   if service and service.is_service(result) then -- it was another script's, say
+    package.path = search_path -- each reload resolves the script's directory again
     return run_service(require("lunode.service.code").reader(file), result, file, with_prompt)
   end
   if with_prompt then

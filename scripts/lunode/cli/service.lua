@@ -6,12 +6,14 @@ local contexts = require "lunode.service.context"
 local errors = require "lunode.rpc.errors"
 local cors = require "lunode.http.cors"
 local figures = require "lunode.service.figures"
+local file_io = require "lunode.file_io"
 local followed = require "lunode.service.followed"
 local http = require "lunode.node.process.http"
 local members = require "lunode.service.member"
 local node_options = require "lunode.node.process.options"
 local nodes = require "lunode.node.process"
 local options = require "lunode.options.parser"
+local script_settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local topology_options = require "lunode.cli.topology_options"
@@ -117,6 +119,21 @@ local function option_list()
     end
   end
   return node_options.with("127.0.0.1:7000", OWN, of_members)
+end
+
+---Where `lunode run` with these options finds the values of a service's settings.
+---@param words string[]
+---@param fixed? fun(): table?  the options that were read before, if they cannot be read again
+---@return lunode.node.settings_source
+function M.source(words, fixed)
+  local base = option_list()
+  base.other_format = require "lunode.cli.redis_config"
+  return script_settings.source(base, function(list)
+    if fixed and fixed() then
+      return fixed()
+    end
+    return options.read(list, words, os.getenv)
+  end)
 end
 
 local HELP = [[
@@ -252,6 +269,10 @@ local function console(member)
       return operations["service.failures"](operations, ...)
     end,
     figures = metrics, -- the older name
+    require = function(module)
+      local value = (member.machine.code or member.upgrades.own).modules[module]
+      return value or require(module)
+    end,
     status = function()
       return member.driver:status()
     end,
@@ -325,8 +346,15 @@ end
 ---@param words string[] what stands behind it
 ---@return integer code
 function M.main(read_code, definition, file, words)
-  local list = option_list()
-  list.other_format = require "lunode.cli.redis_config"
+  local from_pipe
+  local source = M.source(words, function()
+    return from_pipe
+  end)
+  local list, conflict = source:options(definition.settings)
+  if not list then
+    nodes.complain(conflict)
+    return options.EXIT_USAGE
+  end
   return nodes.main({
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = function(member)
@@ -336,6 +364,11 @@ function M.main(read_code, definition, file, words)
       return require "lunode.groups.overview"
     end,
     changes = CHANGES, renew = read_script, set_tls = members.methods.set_tls,
+    options_now = function()
+      local code = read_code()
+      list = code and source:options(code.definition.settings) or list
+      return list
+    end,
     help = function()
       return HELP:format(file, definition.name, definition.version, table.concat(definition.operations, ", "),
         options.help(list), file, definition.name, file)
@@ -346,12 +379,13 @@ function M.main(read_code, definition, file, words)
       if fault then
         return nil, ("%s (see `lunode run %s --help`)"):format(fault, file), options.EXIT_USAGE
       end
+      from_pipe = settings.config and not file_io.read_now(settings.config, 1 << 20) and settings or nil
       local member, err, code = members.start(read_code, {
         dir = settings.data, listen = text_of(settings.listen), redis_listen = text_of(settings.redis_listen),
         http_listen = text_of(settings.http_listen), id = settings.id, cluster = settings.cluster,
         engine = settings.engine, requirepass = settings.requirepass, tls = settings.tls,
         aclfile = node_options.aclfile(settings.aclfile), idempotency_window = settings.idempotency_window,
-        http_origins = settings.http_origins, http_max_body = settings.http_max_body,
+        http_origins = settings.http_origins, http_max_body = settings.http_max_body, source = source,
         limits = {
           instructions = settings.operation_instructions, memory = settings.operation_memory,
           seconds = settings.operation_seconds,

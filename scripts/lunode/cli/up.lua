@@ -77,6 +77,7 @@ exit codes:
 ---@field data string
 ---@field listen {host: string, port: integer}?
 ---@field extra string[]  options for every node
+---@field ports? fun(index: integer): string[]  options for the port settings of a node
 
 ---@param words string[]
 ---@return lunode.cli.up.request|"help"|nil request
@@ -210,9 +211,10 @@ local function commands_of(request, layout)
     add("etcd", layouts.etcd_command(layout, request.data))
   end
   local binary = assert(files.shell(("readlink -f /proc/%s/exe"):format(children.own_pid())))
-  for _, node in ipairs(layouts.nodes(layout)) do
+  for i, node in ipairs(layouts.nodes(layout)) do
     local words = request.script and { binary, "run", request.script } or { binary, "kv" }
-    for _, list in ipairs { layouts.node_options(layout, node, request.data), request.extra } do
+    local ports = request.ports and request.ports(i)
+    for _, list in ipairs { layouts.node_options(layout, node, request.data), request.extra, ports } do
       table.move(list, 1, #list, #words + 1, words)
     end
     add(node.id, words)
@@ -228,11 +230,14 @@ local function summary(request, layout)
   local lines = { ("%s is ready: %s%s, data in %s"):format(layouts.name(layout),
     layout.groups > 1 and ("%d groups of "):format(layout.groups) or "", files.count(layout.members, "member"),
     request.data) }
-  for _, node in ipairs(nodes) do
+  for i, node in ipairs(nodes) do
     local parts = { (layout.service and "RPC " or "clients ") .. node.listen }
     parts[#parts + 1] = node.redis and (layout.service and "Redis " or "cluster-aware ") .. node.redis
     parts[#parts + 1] = node.http and "HTTP " .. node.http
     parts[#parts + 1] = "status page http://" .. node.status
+    for _, word in ipairs(request.ports and request.ports(i) or {}) do
+      parts[#parts + 1] = word:sub(3):gsub("=", " ")
+    end
     lines[#lines + 1] = ("%s %s: %s"):format(node.group or "node", node.id, table.concat(parts, ", "))
   end
   local redis_port = (layout.service and nodes[1].redis or nodes[1].listen):match "%d+$"
@@ -351,6 +356,13 @@ function M.main(words)
     definition, err = load_service(request.script)
     if not definition then
       return files.complain(("cannot load a service from %s: %s"):format(request.script, err))
+    end
+    local values, fault, code = require("lunode.cli.service").source(request.extra):read(definition.settings)
+    if not values then
+      return files.complain(fault or "the options after -- cannot include --help", code)
+    end
+    function request.ports(index)
+      return require("lunode.node.settings").ports(definition.settings, values, index)
     end
   end
   return task.run(function()

@@ -223,7 +223,7 @@ end
 ---@return lunode.options.option[]? list
 ---@return string? err
 function methods:options(declared)
-  local list, taken = {}, {}
+  local list, taken = { other_format = self.base.other_format }, {}
   for i, option in ipairs(self.base) do
     list[i], taken[option.name] = option, true
   end

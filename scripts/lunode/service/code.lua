@@ -1,11 +1,13 @@
 -- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
 -- log, and all members switch to it at the same entry.
 
+local file_io = require "lunode.file_io"
 local globals = require "lunode.service.globals"
 local hash = require "lunode.hash"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
 local resources = require "lunode.service.resources"
+local settings = require "lunode.node.settings"
 
 local M = {}
 
@@ -18,13 +20,12 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field id integer     the same for the same text
 ---@field definition lunode.service
 ---@field resources lunode.service.resources  what it has opened outside of `serve`
+---@field modules table<string, any>  the values of its own modules, by name
+---@field settings table<string, any>?  on this member; nil until `configure` has read them
 
----Finds the text of a script that a service requires; nil: it is none of the service's own. The simulator replaces it.
----@param name string
----@return string?
-function M.find(name)
-  return require("lunode.text_file").find(name)
-end
+---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
+---@type fun(name: string): string?
+function M.find() end
 
 -- Whether `install` of lunode.socket has replaced the module: LuaSec's own script cannot use those sockets.
 local function is_replaced(name)
@@ -34,8 +35,11 @@ end
 
 -- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
 -- this member's files then.
-local function run(file, text, scripts, find, opened)
-  local loaded, own, texts = {}, nil, {}
+local function run(code, text, scripts, find)
+  local file, loaded, own, texts = code.file, code.modules, nil, {}
+  local view = settings.view(function()
+    return code.settings
+  end)
   for _, script in ipairs(scripts) do
     texts[script[1]] = script[2]
   end
@@ -50,7 +54,8 @@ local function run(file, text, scripts, find, opened)
       scripts[#scripts + 1] = texts[name] and { name, texts[name] }
     end
     if not texts[name] or is_replaced(name) then -- its text stays among the scripts, so all members agree on the id
-      return opened:require(name)
+      local module = code.resources:require(name)
+      return name == "lunode.service" and rawset(module, "settings", view) or module
     end
     local chunk, err = compile(texts[name], name:gsub("%.", "/") .. ".lua")
     local value = (chunk or error(err, 0))(name)
@@ -67,7 +72,8 @@ end
 local last -- what was loaded last: the log often brings what the file had, and no script runs twice for that
 
 local function evaluate(file, text, scripts, find, opened)
-  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, file, text, scripts, find, opened)
+  local code = { file = file, packed = nil, id = nil, definition = nil, resources = opened, modules = {} }
+  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, scripts, find)
   if passed then
     return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
       .. "check it for an infinite loop"):format(file)
@@ -83,8 +89,8 @@ local function evaluate(file, text, scripts, find, opened)
   if #packed > MOST then
     return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
   end
-  last = { file = file, packed = packed, id = hash.of(0, packed), definition = result, resources = opened }
-  return last
+  code.packed, code.id, code.definition, last = packed, hash.of(0, packed), result, code
+  return code
 end
 
 local function make(file, text, scripts, find)
@@ -105,6 +111,11 @@ function M.load(path, text, find)
   return make(path:match "[^/]+$" or path, text, {}, find or function() end)
 end
 
+local function load_packed(packed)
+  local parts = msgpack.decode(packed)
+  return make(parts[1], parts[2], parts[3])
+end
+
 ---@param packed string  as in the log
 ---@return lunode.service.code?
 ---@return string? err
@@ -112,11 +123,44 @@ function M.unpack(packed)
   if last and last.packed == packed then
     return last
   end
-  local parts = msgpack.decode(packed)
-  return make(parts[1], parts[2], parts[3])
+  return load_packed(packed)
 end
 
--- Whether a text, and those of what it requires, are still what they were.
+local function is_equal(one, other)
+  for key, value in next, one do
+    if other[key] ~= value then
+      return false
+    end
+  end
+  return true
+end
+
+---Gives code the settings of this member. The settings of loaded code never change: for other values the script runs
+---again, so that the old code keeps its own until the new one takes over.
+---@param code lunode.service.code
+---@param source lunode.node.settings_source
+---@param current lunode.service.code?  is returned instead if it has the same text, files and settings
+---@return lunode.service.code?
+---@return string? err
+function M.configure(code, source, current)
+  local values, err = source:read(code.definition.settings)
+  if values and current and current.id == code.id and is_equal(values, current.settings)
+    and is_equal(code.resources.files, current.resources.files) then
+    return current
+  elseif not values and not code.settings then
+    code.resources:discard()
+  end
+  if values and code.settings then
+    code, err = load_packed(code.packed)
+  end
+  if not (values and code) then
+    return nil, err
+  end
+  code.settings = values
+  return code
+end
+
+-- Whether a text, the modules that it requires and the files that it has read are unchanged.
 local function is_same(code, text, find)
   local parts = msgpack.decode(code.packed)
   if parts[2] ~= text then
@@ -124,6 +168,11 @@ local function is_same(code, text, find)
   end
   for _, script in ipairs(parts[3]) do
     if find(script[1]) ~= script[2] then
+      return false
+    end
+  end
+  for path, content in next, code.resources.files do -- the result does not depend on the order
+    if (file_io.read_now(path, content and #content + 1 or MOST) or false) ~= content then
       return false
     end
   end
@@ -150,11 +199,13 @@ end
 function M.reader(path)
   local text_file, known = require "lunode.text_file", nil
   return function()
-    local text, err = text_file.read(path)
+    local find, script = text_file.finder(path)
+    local text, err = text_file.read(script)
+    M.find = find
     if not text then
       return nil, err
-    elseif not known or not is_same(known, text, text_file.find) then
-      known, err = M.load(path, text, text_file.find)
+    elseif not known or known.resources.is_discarded or not is_same(known, text, find) then
+      known, err = M.load(path, text, find)
     end
     return known, err
   end

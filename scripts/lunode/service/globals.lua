@@ -17,7 +17,8 @@ local REMEDIES = {
 }
 local UNAVAILABLE = {
   os = "%s is not available in a service: it would block or end the member",
-  io = "%s is not available in a service: keep data in ctx.store; print and lunode.logger write to the log",
+  io = "%s is not available in a service: keep data in ctx.store, read files with lunode.file, and log with print or "
+    .. "lunode.logger",
   math = "%s is not available in a service: it would affect the whole member",
 }
 local ALLOWED = { clock = true, date = true, difftime = true, getenv = true, time = true, random = true }

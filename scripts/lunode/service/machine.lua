@@ -61,6 +61,7 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 
 ---@class lunode.service.machine_options
 ---@field is_copy? boolean  nobody is served: a copy of a member gets what its log has
+---@field load_code? fun(packed: string): lunode.service.code?, string?  (default: without settings)
 ---@field on_applied? fun(term: integer, number: integer, index: integer)  a write set
 ---@field on_rows? fun(rows: any[])  a segment of a write set is in the store: row, value, row, …
 ---@field on_slots? fun()  the slots that this group serves may have changed
@@ -94,7 +95,7 @@ local function load_code(self)
   local packed = self.store:get "c"
   self.code, self.code_id, self.code_failure = nil, packed and hash.of(0, packed), nil
   if packed and not self.options.is_copy then
-    self.code, self.code_failure = codes.unpack(packed)
+    self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
   end
 end
 

@@ -6,6 +6,7 @@ local access = require "lunode.service.access"
 local admin = require "lunode.raft.admin"
 local calls = require "lunode.service.calls"
 local check_wait = require("lunode.task.scheduler").check_wait
+local codes = require "lunode.service.code"
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.figures"
@@ -28,6 +29,7 @@ local rpc = require "lunode.rpc"
 local rpc_methods = require "lunode.service.rpc_methods"
 local schedulers = require "lunode.service.scheduler"
 local serving = require "lunode.service.serving"
+local settings = require "lunode.node.settings"
 local starts = require "lunode.service.starts"
 local suggest = require "lunode.options.suggest"
 local sweeper = require "lunode.service.sweeper"
@@ -65,6 +67,8 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field tls? lunode.tls_options  TLS options for clients of all protocols
 ---@field limits? lunode.service.limits  limits of one operation
 ---@field idempotency_window? number  seconds for which an idempotency key is remembered (default 24 hours)
+---@field settings? table<string, string|number|boolean>  values of the script's settings
+---@field source? lunode.node.settings_source  instead of `settings`
 
 ---A running member of a service.
 ---@class lunode.service.member
@@ -374,7 +378,7 @@ local function check_options(options)
   end
 end
 
-local function new(options)
+local function new(options, load_code)
   local self = setmetatable({
     driver = nil, cluster = nil, groups = nil, machine = nil, upgrades = nil, timers = nil, servers = {},
     gate = nil, calls = nil, reads = nil, forwarding = nil, legacy_calls = nil, writer = nil, pump = nil,
@@ -398,7 +402,7 @@ local function new(options)
     self.watchers:reset(only_moved)
   end
   self.machine = machines.new {
-    legacy_calls = self.legacy_calls,
+    legacy_calls = self.legacy_calls, load_code = load_code,
     on_rows = function(rows)
       self.waiters:was_written(rows)
       self.watchers:was_written(rows)
@@ -467,12 +471,30 @@ end
 ---@return lunode.service.member?
 ---@return string? err, lunode.code? code
 function M.start(read_code, options)
-  local own, err = read_code()
+  local source, self = options.source or settings.given(options.settings), nil
+  local function read_configured(current)
+    local code, err = read_code()
+    if not code then
+      return nil, err
+    end
+    return codes.configure(code, source, current)
+  end
+  local own, err = read_configured()
   if not own then
     return nil, err
   end
   check_options(options)
-  local self = new(options)
+  self = new(options, function(packed)
+    local in_file = self.upgrades and self.upgrades.own or own
+    if in_file.packed == packed and not in_file.resources.is_displaced then
+      return in_file
+    end
+    local code, failure = codes.unpack(packed)
+    if not code or code.settings then
+      return code, failure
+    end
+    return codes.configure(code, source)
+  end)
   local talk, given = places.parts(), options.cluster and options.cluster.groups
   local code
   if given then
@@ -502,7 +524,7 @@ function M.start(read_code, options)
   end, function()
     return 0
   end, self.health)
-  self.upgrades = upgrades.new(self.driver, self.writer, read_code, own, function()
+  self.upgrades = upgrades.new(self.driver, self.writer, read_configured, own, function()
     return self:client_address()
   end)
   talk:add(self.admin, "admin")

@@ -4,6 +4,7 @@
 -- An object belongs to the set of the task that opens it, and to the set of the code if no task does. What other tasks
 -- open, such as effects, is not tracked.
 
+local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
 local task = require "lunode.task"
 
@@ -13,6 +14,7 @@ M.GRACE = 2 -- seconds that requests in progress get when their set is closed
 local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
 local ENDED = { done = true, failed = true, cancelled = true }
 local MIN_PRUNED = 64
+local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 
 ---@class lunode.service.resource
 ---@field object any  a weak reference: the loop holds an object while it is active
@@ -26,6 +28,9 @@ local MIN_PRUNED = 64
 ---@field prune_at integer
 ---@field compact_at integer
 ---@field taken lunode.service.top_listener[]  of other code, closed to free their addresses
+---@field files table<string, string|false>  what the script has read while it loaded, by path
+---@field is_discarded boolean
+---@field is_displaced boolean  other code has taken one of its top-level listeners
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.resources" }
 
@@ -43,7 +48,7 @@ local in_use = {} ---@type lunode.service.resources[]  the sets of code that has
 function M.new()
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
-    taken = {},
+    taken = {}, files = {}, is_discarded = false, is_displaced = false,
   }, metatable)
 end
 
@@ -165,16 +170,22 @@ end
 
 -- ---------------------------------------------------------------- loading
 
----The top level of the script has ended.
----@param name string?  of its service; nil: it has failed, so the listeners that it displaced open again
-function methods:was_loaded(name)
+---The code will not run: closes what it has opened, and reopens the listeners that it has displaced.
+function methods:discard()
   local taken = self.taken
-  self.name, self.is_loading, self.taken = name or "", false, {}
+  self.name, self.taken, self.is_discarded = "", {}, true
+  M.close_unused ""
+  for _, listener in ipairs(taken) do
+    listener.open()
+  end
+end
+
+---The top level of the script has ended.
+---@param name string?  of its service; nil: it has failed
+function methods:was_loaded(name)
+  self.name, self.is_loading = name, false
   if not name then
-    M.close_unused ""
-    for _, listener in ipairs(taken) do
-      listener.open()
-    end
+    self:discard()
   end
 end
 
@@ -184,7 +195,7 @@ local function listen_at_top(self, address, stop, open)
   local before = top_listeners[address]
   if before and before.set ~= self then
     before.stop(before.object)
-    self.taken[#self.taken + 1] = before
+    self.taken[#self.taken + 1], before.set.taken, before.set.is_displaced = before, {}, true
   end
   local listener = { set = self, stop = stop }
   function listener.open()
@@ -244,7 +255,18 @@ local function callback(self, fn, ...)
   return add(self, close, fn(...))
 end
 
+-- A script cannot wait while it loads.
+local function read_file(self, fn, path, options)
+  if not self.is_loading or type(path) ~= "string" or options and options.callback then
+    return fn(path, options)
+  end
+  local text, err, code = file_io.read_now(path, options and options.max or MAX_FILE)
+  self.files[path] = text or false
+  return text, err, code
+end
+
 local WRAPPERS = {
+  ["lunode.file"] = { read = read_file },
   ["lunode.etcd"] = { connect = client },
   ["lunode.loop"] = { timer = callback, before_sleep = callback, signal = callback },
   ["lunode.redis"] = { connect = client },

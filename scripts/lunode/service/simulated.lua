@@ -7,13 +7,33 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
-local CLIENTS, MEMBERS = ":7000", ":7001"
+local CLIENTS, MEMBERS, HTTP = ":7000", ":7001", ":8000"
+
+local OPTIONS = {
+  "election_timeout", "env", "files", "http", "idempotency_window", "limits", "programs", "pure", "requirepass",
+  "settings", "users",
+}
 
 -- Modules in C that a service may use: they reach nothing outside of the node. socket.http loads mime.core.
 local PURE = { "cjson", "cjson.safe", "lpeg", "mime.core" }
 
 -- What a node gets of the real world: the files of the service's modules, and the calendar.
-local HOST = { find = text_file.find, date = os.date, time = os.time, difftime = os.difftime }
+local function host_of(file)
+  return { find = (text_file.finder(file)), date = os.date, time = os.time, difftime = os.difftime }
+end
+
+local function aclfile_of(text)
+  return text and {
+    path = "users",
+    read = function()
+      return text
+    end,
+    write = function(new)
+      text = new
+      return true
+    end,
+  }
+end
 
 -- The main chunk of a node. What it needs is loaded in there.
 local function main(file, files, name, options, host)
@@ -24,6 +44,7 @@ local function main(file, files, name, options, host)
     print(level .. ": " .. line)
   end
   codes.find = host.find
+  options.source = require("lunode.node.settings").given(options.settings, os.getenv)
   require("lunode.service.simulated_library").install(os, math, host)
   local member = assert(require("lunode.service.member").start(function()
     return codes.load(file, files[name], host.find)
@@ -55,8 +76,10 @@ local function start(world, file, files, text, names, options, groups)
       cluster = {
         listen = "0.0.0.0" .. MEMBERS, init = init, groups = groups, election_timeout = options.election_timeout,
       },
-      limits = options.limits, idempotency_window = options.idempotency_window,
-    }, HOST }, { pure = pure, env = {} })
+      limits = options.limits, idempotency_window = options.idempotency_window, settings = options.settings,
+      http_listen = options.http and "0.0.0.0" .. HTTP or nil, requirepass = options.requirepass,
+      aclfile = aclfile_of(options.users),
+    }, host_of(file) }, { pure = pure, env = options.env or {}, files = options.files, programs = options.programs })
   end
   return addresses
 end
@@ -78,7 +101,7 @@ end
 ---@return lunode.service.simulated_groups?
 function M.start(world, file, members, options)
   options = options or {}
-  suggest.check("service.simulate", options, { "election_timeout", "idempotency_window", "limits", "pure" }, 3)
+  suggest.check("service.simulate", options, OPTIONS, 3)
   local timeout = options.election_timeout
   if timeout ~= nil and not (type(timeout) == "number" and timeout >= 0.05 and timeout <= 60) then
     error(("service.simulate: election_timeout must be seconds from 0.05 to 60, got %s"):format(tostring(timeout)), 3)

@@ -35,7 +35,7 @@ local metatable = { __index = methods, __name = "lunode.service.upgrades" }
 
 ---@param driver lunode.raft.driver
 ---@param writer lunode.service.writer
----@param read_code fun(): lunode.service.code?, string?
+---@param read_code fun(current: lunode.service.code): lunode.service.code?, string?
 ---@param own lunode.service.code
 ---@param address fun(): string  where clients reach this member
 ---@return lunode.service.upgrades
@@ -158,14 +158,18 @@ end
 ---@return lunode.service.code?
 ---@return string? err
 function methods:read()
-  local code, err = self.read_code()
+  local code, err = self.read_code(self.own)
   local name = self.own.definition.name
   if code and code.definition.name ~= name then
     code, err = nil,
     ("%s now defines another service, %s; this is a member of %s"):format(code.file, code.definition.name,
       name)
-  elseif code and code.id ~= self.own.id then
+  elseif code and code ~= self.own then
     self.own = code
+    if code.id == self.machine.code_id and self.machine.has_write_sets then -- only this member's settings are new
+      self.machine.code, self.machine.code_failure = code, nil
+      self.machine:notify("on_code", code.id, code.definition.version)
+    end
     self.facts:tell_all()
     self:look()
   end

@@ -70,6 +70,9 @@ function M.module(node)
       end
       return text
     end,
+    resolve = function(path)
+      return path
+    end,
     write = function(path, text, _, callback)
       finish(path, "write", callback, function()
         files[path] = text

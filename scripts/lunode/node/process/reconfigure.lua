@@ -46,6 +46,9 @@ local function paths_of(settings)
   for _, key in ipairs(FILE_KEYS) do
     paths[#paths + 1] = settings[key]
   end
+  for key, value in pairs(settings) do -- files of a script's secrets
+    paths[#paths + 1] = key:find "^settings%..*_file$" and type(value) == "string" and value or nil
+  end
   return paths
 end
 
@@ -122,7 +125,7 @@ local function apply_options(self, read)
   end
   for _, option in ipairs(self.kind.options) do
     local key = option.setting or options.config_key(option.name)
-    if not (INDIRECT[key] or of_certificates[key] or is_same(settings[key], read[key]))
+    if not (option.type or INDIRECT[key] or of_certificates[key] or is_same(settings[key], read[key]))
       and change(self, key, CHANGES[key] or self.kind.changes[key], self.node, read[key], read) then
       settings[key] = read[key]
     end
@@ -165,7 +168,8 @@ local function reload(self)
   local err = blocking_file { self.settings.config } ---@type string?
   local read
   if not err then
-    read, err = node_options.read(self.kind.options, self.words, function(given)
+    local kind = self.kind -- a new version of its script may have other settings
+    read, err = node_options.read(kind.options_now and kind.options_now() or kind.options, self.words, function(given)
       return blocking_file(paths_of(given))
     end)
   end

@@ -1,0 +1,135 @@
+-- A service's settings, files and modules: the same in `run`, `simulate` and `check`, and read again by a reload.
+local http = require "lunode.http"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local SECRET = "sk_live_4242"
+
+local SHOP = [[
+local prices = require "lib.prices"
+local service = require "lunode.service"
+return service.define {
+  name = "shop", settings = { vat = { default = 19, help = "tax rate" }, api_key = service.secret, MORE },
+  write = { put = function(ctx) ctx.store:put("a", 1) end },
+  read = {
+    price = prices.gross,
+    is_key = function(_, key) return key == service.settings.api_key end,
+    setting = function(_, name) return service.settings[name] end,
+    env = function(_, name) return os.getenv(name) end,
+  },
+  check = function() return { service.settings.vat ~= 19 and service.settings.api_key and "wrong rate" or nil } end,
+}]]
+local PRICES = [[
+local service = require "lunode.service"
+return { net = NET, gross = function() return NET + service.settings.vat end }]]
+
+local function release(dir, net, more)
+  assert.equal(0, (process.run { "mkdir", "-p", dir .. "/lib" }))
+  tmp.write(dir .. "/shop.lua", (SHOP:gsub("MORE", more or "")))
+  tmp.write(dir .. "/lib/prices.lua", (PRICES:gsub("NET", net)))
+  return dir .. "/shop.lua"
+end
+
+describe("lunode run, with settings,", function()
+  local dir, address
+
+  before_each(function()
+    dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
+  end)
+
+  local function get(path)
+    local response = http.get(("http://%s/%s"):format(address, path))
+    return response and response.body
+  end
+
+  local function start(script, ...)
+    local node = lunode.start {
+      "run", script, "--data", dir .. "/data", "--listen", "127.0.0.1:0", "--http-listen", address, ...
+    }
+    wait.till(function() return tonumber(get "price") end)
+    return node
+  end
+
+  local function run(...)
+    local code, output, errors = lunode.run { ... }
+    return code .. " " .. output .. errors
+  end
+
+  it("lists them in --help, and does not start without a required one, alone or in `lunode up`", function()
+    local script = release(dir, 100)
+    assert.matches("%-%-vat N +tax rate %(default 19%)", run("run", script, "--help"))
+    assert.matches("^[12] .*the setting api_key is missing", run("run", script, "--data", dir .. "/data"))
+    assert.matches("^2 .*the setting api_key is missing", run("up", script, "--data", dir .. "/up"))
+  end)
+
+  it("deploys by a symbolic link, reads the settings again, and changes nothing if one is missing", function()
+    local function deploy(name)
+      assert.equal(0, (process.run { "ln", "-sfn", name, dir .. "/current" }))
+      return run("reload", dir .. "/data")
+    end
+    release(dir .. "/one", 100)
+    release(dir .. "/two", 200, "region = { type = 'string' }")
+    deploy "one"
+    tmp.write(dir .. "/key", SECRET .. "\n")
+    tmp.write(dir .. "/conf", "vat = 7")
+    local node = start(dir .. "/current/shop.lua", "--config", dir .. "/conf", "--api-key-file", dir .. "/key")
+    assert.same({ "107", "true" }, { get "price", get("is_key/" .. SECRET) })
+
+    tmp.write(dir .. "/key", "rotated")
+    assert.matches("^0 ", deploy "one")
+    assert.equal("true", get "is_key/rotated")
+
+    assert.matches("^1 .*the old code stays: the setting region is missing", deploy "two")
+    assert.equal("107", get "price")
+
+    tmp.write(dir .. "/conf", "vat = 8\nregion = 'eu'")
+    node:kill "HUP"
+    wait.till(function() return get "price" == "208" end)
+    assert.equal('"eu"', get "setting/region")
+    assert.matches("^0 200", run("attach", dir .. "/data", "-e", 'require("lib.prices").net'))
+    assert.not_matches("requires a restart", node:stderr())
+  end)
+
+  it("is checked with its settings, and not called damaged without them", function()
+    local node = start(release(dir, 100), "--api-key", SECRET)
+    assert.equal(200, assert(http.request("POST", "http://" .. address .. "/put")).status)
+    node:kill "TERM"
+    assert.equal(0, node:wait(30))
+    assert.matches("^0 .*not checked: the service's own check, because the setting api_key is missing",
+      run("check", dir .. "/data"))
+    tmp.write(dir .. "/conf", "vat = 7\napi_key = 'abcd'")
+    assert.matches("^1 .*wrong rate", run("check", "--config", dir .. "/conf", dir .. "/data"))
+  end)
+end)
+
+describe("service.simulate", function()
+  sim_it("takes settings, an environment, files, users and HTTP", { seeds = 1 }, function(world)
+    local given = { vat = 5 }
+    service.simulate(world, release(tmp.dir(), 100), 3, {
+      settings = given, env = { LUNODE_API_KEY_FILE = "key", HOME = "/root" }, files = { key = SECRET }, http = true,
+      users = "user default on nopass +@all ~* -put",
+    })
+    local seen = {}
+    world:node("client", function()
+      local web, task = require "lunode.http", require "lunode.task"
+      task.spawn(function()
+        task.sleep(3)
+        for _, path in ipairs { "price", "is_key/" .. SECRET, "env/HOME" } do
+          seen[#seen + 1] = assert(web.get("http://n2:8000/" .. path)).body
+        end
+        seen[#seen + 1] = assert(web.request("POST", "http://n2:8000/put")).status
+        given.vat = 6
+        task.sleep(2)
+        seen[#seen + 1] = assert(web.get "http://n2:8000/price").body
+      end)
+    end)
+    assert(world:run_until(function() return seen[4] end, 30))
+    world:get("n2"):signal "HUP"
+    assert(world:run_until(function() return seen[5] end, 30))
+    assert.same({ "105", "true", '"/root"', 403, "106" }, seen)
+  end)
+end)
