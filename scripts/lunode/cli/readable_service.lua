@@ -100,6 +100,11 @@ function kinds.h(id, bytes)
   return ("%s has %d counted starts"):format(work, (select(2, (">i8B"):unpack(bytes))))
 end
 
+function kinds.i(_, bytes)
+  local catalog = msgpack.decode(bytes)
+  return ("tables of format %d, with %d indexes"):format(catalog.format, #catalog.tags)
+end
+
 function kinds.m(row, bytes)
   if row ~= "" then
     return ("migration: %q was written by the new version"):format(row)

@@ -17,6 +17,7 @@ local op = NONE ---@type lunode.service.operation
 
 ---@class lunode.service.context
 ---@field store lunode.service.store
+---@field tables table<string, lunode.service.table>  the `tables` of the definition
 ---@field now number  the service's clock in seconds since the epoch; it never decreases
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.context", __metatable = false }
@@ -26,6 +27,10 @@ setmetatable(methods, { __index = function(_, name)
   if name == "now" then
     op.has_seen_time = true
     return op.ctx and op.now or error("ctx.now: " .. rows.FINISHED, 2)
+  elseif name == "tables" then
+    local schema = (op.ctx or error("ctx.tables: " .. rows.FINISHED, 2))
+      and (op.definition or op.machine.code.definition).tables
+    return schema and schema.tables
   end
 end })
 

@@ -27,6 +27,7 @@ local NO_SLOTS = "no group has any slots yet: `lunode cluster add-group %s` assi
 local NO_USERS = "group %s is new, and has not reached the others yet"
 local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
 local MIGRATING = 512 -- added, too, while some rows are of the version before
+local INDEXES = 1024 -- times the fingerprint of the indexes: a slot must arrive with the entries of all of them
 local CHECKED = { BEGIN = true, NEXT = true, LEAVE = true } -- where both have to have the same version of the rows
 
 ---@class lunode.service.groups: lunode.groups.place
@@ -228,9 +229,9 @@ function methods:meet(handshake, frame)
 end
 
 local function version_of(self)
-  local machine = self.member.machine
+  local machine, schema = self.member.machine, self.member:definition().tables
   return self.member:definition().version + (machine.has_write_sets and WITH_WRITE_SETS or 0)
-    + (machine.is_migrating and MIGRATING or 0)
+    + (machine.is_migrating and MIGRATING or 0) + (schema and schema.fingerprint * INDEXES or 0)
 end
 
 function methods:ask_node(address, words)
@@ -264,6 +265,9 @@ function methods:answer(version, what, group, ...)
   elseif CHECKED[what] and (version | own) & MIGRATING ~= 0 then
     error(errors.definite("EVERSION", ("slots move between %s and %s once both have finished migrating their rows")
       :format(group, self.name)), 0)
+  elseif CHECKED[what] and version // INDEXES ~= own // INDEXES then
+    error(errors.definite("EVERSION", ("slots move between %s and %s once both have the same indexes"):format(
+      group, self.name)), 0)
   elseif CHECKED[what] and version // WITH_WRITE_SETS ~= own // WITH_WRITE_SETS then
     error(errors.definite("EVERSION", ("slots move between %s and %s once all members of both are upgraded"):format(
       group, self.name)), 0)

@@ -1,11 +1,12 @@
 -- Online migration: which rows are still of the earlier version, and their conversion by `migrate_row`. Handlers
--- convert the rows that they read; migrator.lua rewrites all of them in the order of their keys.
+-- convert the rows that they read; migrator.lua rewrites all of them in key order, and fills new indexes.
 --
 --   "m"      → from:u8 rows:i64be cursor     rows before the cursor are converted; `rows` counts them
 --   "m" row  → ""                            the row is after the cursor, and the new code has written it
 --
 -- Row "m" exists from the entry at which the new code takes over until the last row is converted.
 
+local indexes = require "lunode.service.tables.indexes"
 local msgpack = require "lunode.msgpack"
 local write_set = require "lunode.service.write_set"
 
@@ -66,8 +67,10 @@ end
 ---@param bytes string
 ---@return string bytes
 function M.convert(machine, from, row, bytes)
-  local at, expiry, _ = 1, nil, nil
-  if byte(bytes) == EXPIRES then
+  local definition, at, expiry, _ = machine.code.definition, 1, nil, nil
+  if not definition.migrate_row then -- the migration only fills indexes
+    return bytes
+  elseif byte(bytes) == EXPIRES then
     _, expiry, at = HEAD:unpack(bytes)
     if expiry * 1000 < machine.time then
       return bytes
@@ -79,14 +82,22 @@ function M.convert(machine, from, row, bytes)
   else
     key = sub(row, 2)
   end
+  if indexes.is_entry(key) then
+    return bytes
+  end
   local value = decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)
-  local new, message, code = machine.code.definition.migrate_row(key, value, from, shard_key)
+  local table_ = definition.tables and indexes.table_of(definition.tables, key)
+  local entries = table_ and indexes.complete_entries(machine, table_, value)
+  local new, message, code = definition.migrate_row(key, value, from, shard_key)
   if new == nil and message ~= nil then
     error({ code = code, message = message }, 0)
   elseif new == false and value ~= false then -- `return condition and value` would overwrite all other rows
     error("migrate_row returned false; return nil to keep the row, or use `migrate` to store false", 0)
   elseif new == nil then
     new = value
+  end
+  if table_ and entries ~= indexes.complete_entries(machine, table_, new) then -- lookups would miss unconverted rows
+    error("migrate_row cannot change a field of an existing index; store the result in a new field, and index that", 0)
   end
   return expiry and sub(bytes, 1, at - 1) .. encode(new) or encode(new)
 end
@@ -128,8 +139,8 @@ function M.note_write(view, row)
   end
 end
 
-local function is_needed(machine, definition)
-  return definition.migrate_row ~= nil and definition.version > (machine.version or definition.version)
+local function is_raised(machine, definition)
+  return definition.version > (machine.version or definition.version)
 end
 
 ---Starts a migration, if new code needs one. REQUIRES: the same write set makes that code take over.
@@ -137,7 +148,9 @@ end
 ---@param view lunode.service.view
 ---@param definition lunode.service
 function M.start(machine, view, definition)
-  if is_needed(machine, definition) then
+  local added, first, has_removed = indexes.changes(machine, view, definition)
+  indexes.write_catalog(machine, view, definition, added)
+  if (definition.migrate_row or first or has_removed) and is_raised(machine, definition) then
     view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, definition.spread and "" or "d"))
   end
 end
@@ -147,19 +160,27 @@ end
 ---@param definition lunode.service
 ---@return boolean
 function M.is_too_early(machine, definition)
-  return not machine.has_write_sets and is_needed(machine, definition)
+  return not machine.has_write_sets and (definition.migrate_row or definition.tables) ~= nil
+    and is_raised(machine, definition)
 end
 
 ---Why new code cannot take over yet.
 ---@param machine lunode.service.machine
+---@param view lunode.service.view
 ---@param definition lunode.service
 ---@return string?
-function M.refusal(machine, definition)
-  if not machine.is_migrating then
+function M.refusal(machine, view, definition)
+  local _, added = indexes.changes(machine, view, definition)
+  local is_fill_only = (indexes.catalog(machine) or {}).is_fill_only
+  if added and not is_raised(machine, definition) then
+    return ("the index %s of %s is new: raise `version`, so that it is filled"):format(added.name, added.table.name)
+  elseif not machine.is_migrating then
     return nil
   elseif definition.version > machine.version or definition.spread ~= machine.is_spread then
     return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
-  elseif not definition.migrate_row then
+  elseif is_fill_only and definition.migrate_row then
+    return "indexes are still being filled; add `migrate_row` with a higher version when that has finished"
+  elseif not is_fill_only and not definition.migrate_row then
     return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
   end
 end

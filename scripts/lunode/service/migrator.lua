@@ -2,9 +2,11 @@
 -- steps. A step commits with its cursor, so any later leader continues behind it.
 
 local buggify = require "lunode.buggify"
+local indexes = require "lunode.service.tables.indexes"
 local keyed = require "lunode.service.keyed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local maintenance = require "lunode.service.tables.maintenance"
 local migration = require "lunode.service.migration"
 local rows = require "lunode.service.rows"
 local starts = require "lunode.service.starts"
@@ -54,6 +56,7 @@ local function convert_some(job, machine, pending)
   assert(from, "a migration is in progress")
   local left, bytes_left = job.rows, job.rows * ROW_BYTES
   local is_written, is_spread, values = migration.written_from(pending.store, cursor), machine.is_spread, pending.values
+  local has_catalog = indexes.catalog(machine) ~= nil
   for row, stored in pending.store:scan(cursor, is_spread and "\x40" or keyed.behind(rows.PREFIX)) do
     if left <= 0 or bytes_left <= 0 then
       return pending:put(migration.ROW, migration.encode(from, count, row))
@@ -65,6 +68,9 @@ local function convert_some(job, machine, pending)
     end
     if bytes ~= stored then
       pending:put(row, bytes)
+    end
+    if has_catalog and job.row == row then
+      maintenance.migrate(machine, pending, row, (migration.key_of(row)))
     end
     left, bytes_left = left - 1, bytes_left - (#stored > #bytes and #stored or #bytes)
   end

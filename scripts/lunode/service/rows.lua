@@ -7,6 +7,7 @@
 -- In a sharded service (keyed.lua) a handler sees the rows of one key alone, and the prefix is not "d". No operation
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
+local indexes = require "lunode.service.tables.indexes"
 local keyed = require "lunode.service.keyed"
 local migration = require "lunode.service.migration"
 local msgpack = require "lunode.msgpack"
@@ -42,11 +43,18 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field wait_seconds number?
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
 local op = { ctx = false, store = false }
-local is_migrating = false -- it changes only between two time slices
+local is_migrating, has_tables = false, false -- they change only between two time slices
 
 ---@param operation lunode.service.operation
 function M.enter(operation)
-  op, is_migrating = operation, operation.machine and operation.machine.is_migrating
+  local machine = operation.machine
+  op, is_migrating = operation, machine and machine.is_migrating
+  has_tables = machine and machine.code and machine.code.definition.tables ~= nil or false
+end
+
+---@return lunode.service.operation
+function M.current()
+  return op
 end
 
 ---@class lunode.service.store
@@ -71,10 +79,27 @@ local function refuse_write(what)
   error(what .. ": a `read` operation or the prompt cannot write; use a `write` operation", 3)
 end
 
+---Raises if the running handler has no rows, or must not write them.
+---@param what string
+---@param writes boolean?
+function M.require_access(what, writes)
+  prefix_of(op.store or {}, "", what)
+  return writes and not op.is_writable and refuse_write(what)
+end
+
+-- A direct write to a table's rows would bypass its validation and its indexes.
+local function check_unowned(key, what)
+  local table_ = indexes.table_of((op.definition or op.machine.code.definition).tables, key)
+  if (table_ or indexes.is_entry(key)) and not op.is_resharding then
+    error(("%s: this key belongs to a table; use ctx.tables%s"):format(what, table_ and "." .. table_.name or ""), 3)
+  end
+end
+
 local function fail(err)
   op.failure = err
   error("the store failed: " .. err, 0)
 end
+M.fail = fail
 
 -- The value, unless it has expired, and the seconds until it does.
 local function value_of(bytes)
@@ -87,6 +112,7 @@ local function value_of(bytes)
     return (decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)), expiry - op.now
   end
 end
+M.value_of = value_of
 
 ---When a row expires, by its value.
 ---@param bytes string
@@ -145,7 +171,10 @@ function methods:put(key, value, seconds)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:put")
   if not op.is_writable then
     refuse_write "store:put"
-  elseif value == nil then
+  elseif has_tables then
+    check_unowned(key, "store:put")
+  end
+  if value == nil then
     return op.rows:delete(prefix .. key)
   end
   local row, bytes = prefix .. key, encode(value)
@@ -172,7 +201,10 @@ function methods:delete(key)
   local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:delete")
   if not op.is_writable then
     refuse_write "store:delete"
-  elseif #key < MAX_BYTES - SMALL then -- a longer one cannot exist
+  elseif has_tables then
+    check_unowned(key, "store:delete")
+  end
+  if #key < MAX_BYTES - SMALL then -- a longer one cannot exist
     op.rows:delete(prefix .. key)
   end
 end
@@ -184,7 +216,33 @@ function M.is_exhaustion(err)
   return (err:find("not enough memory", 1, true) or err:find("stack overflow", 1, true)) ~= nil
 end
 
+---Advances a scan of the store, and tells the store's failures from the handler's limits.
+---@param step fun(): string?, string?
+---@return string? row
+---@return string bytes
+function M.step(step)
+  local ok, row, bytes = pcall(step)
+  if not ok and M.is_exhaustion(row --[[@as string]]) then
+    error(row, 0)
+  end
+  return ok and row or not ok and fail(row) or nil, bytes --[[@as string]]
+end
+
 local REVERSE = { reverse = true }
+
+-- Like a scan of the store, without the entries of indexes.
+local function scan_around_indexes(prefix, from, to, options)
+  local view, low, high = op.rows, prefix .. indexes.PREFIX, prefix .. indexes.PAST
+  local step = view:scan(from, to, options)
+  return function()
+    local row, bytes = step()
+    if row and row >= low and row < high then
+      step = options and view:scan(from, low, options) or view:scan(high, to)
+      return step()
+    end
+    return row, bytes
+  end
+end
 
 local function walk(prefix, from, to, options)
   local left = type(options) == "table" and options.limit or math.huge
@@ -195,7 +253,8 @@ local function walk(prefix, from, to, options)
         suggest.non_number(options.limit)), 2)
     end
   end
-  local step, first, ctx = op.rows:scan(from, to, options and options.reverse and REVERSE or nil), #prefix + 1, op.ctx
+  local order, first, ctx = options and options.reverse and REVERSE or nil, #prefix + 1, op.ctx
+  local step = to >= prefix .. "\xFF" and scan_around_indexes(prefix, from, to, order) or op.rows:scan(from, to, order)
   return function()
     if op.ctx ~= ctx then
       error("store:scan: " .. M.FINISHED, 2)

@@ -31,7 +31,7 @@ function M.plan(machine, view, definition)
     return ("the rows have version %d, but the code has version %d; to roll back to this code, give it version %d")
       :format(from, to, from)
   end
-  local refusal = migration.refusal(machine, definition)
+  local refusal = migration.refusal(machine, view, definition)
   return refusal, not refusal and migrate or nil, is_other and definition.spread
 end
 

@@ -1,0 +1,191 @@
+-- The rows of tables (format 1): their layout, and which indexes are complete. All but the catalog are rows of
+-- `ctx.store`, so they are replicated, backed up and moved with their slot like any other.
+--
+--   name "/" id                      → the record without its id
+--   "\xFFindex1" tag:i64be key [id]  → id: an index entry. The id is appended unless the index is unique
+--   "i"                              → the catalog: {format, tags, filling, is_fill_only}, as the running code set it
+--
+-- The tag is a hash of the table's name, the fields and the uniqueness, so all groups agree on it. A key concatenates
+-- its values, in an encoding that sorts as they do:
+--
+--   1 false | 2 true | 3 ~f64be rest:u16be (negative) | 4 f64be rest:u16be | 5 string 0, with each 0 as 0 255
+--
+-- `rest` is 0x8000 plus the difference between an integer and the nearest float.
+
+local hash = require "lunode.hash"
+local msgpack = require "lunode.msgpack"
+
+local find, pack, unpack, type = string.find, string.pack, string.unpack, type
+
+local M = {}
+
+M.PREFIX, M.PAST, M.CATALOG = "\xFFindex1", "\xFFindex2", "i"
+M.TAG_END = #M.PREFIX + 8
+M.MAX_KEY = 1024 -- bytes
+local FORMAT = 1
+local NONE = {}
+
+---@class lunode.service.index
+---@field table lunode.service.table
+---@field name string
+---@field parts string[]
+---@field is_unique boolean
+---@field tag string  the prefix of its entries
+
+---@param table_ lunode.service.table
+---@param name string
+---@param parts string[]
+---@param is_unique boolean
+---@return lunode.service.index
+function M.new(table_, name, parts, is_unique)
+  local signature = ("%s %s %s"):format(table_.name, is_unique and "unique" or "index", table.concat(parts, ","))
+  local tag = M.PREFIX .. pack(">i8", hash.of(0, signature))
+  return { table = table_, name = name, parts = parts, is_unique = is_unique, tag = tag }
+end
+
+---@param value any
+---@return string?  nil: the value is missing, or has no order
+function M.encode(value)
+  local kind = type(value)
+  if kind == "string" then
+    return "\5" .. (find(value, "\0", 1, true) and value:gsub("\0", "\0\xFF") or value) .. "\0"
+  elseif kind == "number" and value == value then
+    local float, rest = value + 0.0, 0x8000 -- the addition also turns -0.0 into 0.0
+    if float ~= value then -- the float may be 2^63, which wraps around
+      rest = rest + (value - (math.tointeger(float) or math.mininteger))
+    end
+    return float >= 0 and pack(">BdI2", 4, float, rest) or pack(">Bi8I2", 3, ~unpack(">i8", pack(">d", float)), rest)
+  elseif kind == "boolean" then
+    return value and "\2" or "\1"
+  end
+end
+local encode = M.encode
+
+---The key of a record's entry in `ctx.store`. A record that lacks one of the fields has none.
+---@param index lunode.service.index
+---@param record any
+---@param id string
+---@return string?
+function M.entry(index, record, id)
+  if type(record) ~= "table" then
+    return nil
+  end
+  local key, parts = index.tag, index.parts
+  for i = 1, #parts do
+    local part = encode(record[parts[i]])
+    if not part then
+      return nil
+    end
+    key = key .. part
+  end
+  return index.is_unique and key or key .. id
+end
+
+---Whether the key of an entry exceeds the limit.
+---@param index lunode.service.index
+---@param entry string
+---@param id string
+---@return boolean
+function M.is_too_long(index, entry, id)
+  return #entry - M.TAG_END - (index.is_unique and 0 or #id) > M.MAX_KEY
+end
+
+---@param key string  in `ctx.store`
+---@return boolean
+function M.is_entry(key)
+  return key >= M.PREFIX and key < M.PAST
+end
+
+---@param schema lunode.service.schema?
+---@param key string  in `ctx.store`
+---@return lunode.service.table?  that has this row as a record
+---@return string id
+function M.table_of(schema, key)
+  local slash = schema and find(key, "/", 1, true)
+  local table_ = slash and schema and rawget(schema.tables, key:sub(1, slash - 1))
+  return table_, table_ and key:sub(slash + 1)
+end
+
+-- ---------------------------------------------------------------- the catalog
+
+local last_bytes, last_catalog
+
+---The committed catalog is also the leader's, because no handler runs until a change of code is applied.
+---@param machine lunode.service.machine
+---@return { format: integer, tags: string[], filling: table<string, boolean>, is_fill_only: boolean? }?
+function M.catalog(machine)
+  local bytes, err = machine.store:get(M.CATALOG)
+  if bytes ~= last_bytes or err then
+    last_catalog = err and error("the store failed: " .. err, 0) or bytes and msgpack.decode(bytes)
+    last_bytes = bytes
+  end
+  return last_catalog
+end
+
+---The tags of the indexes that the migration in progress is filling.
+---@param machine lunode.service.machine
+---@return table<string, boolean>
+function M.filling(machine)
+  local catalog = machine.is_migrating and M.catalog(machine)
+  return catalog and catalog.filling or NONE
+end
+
+---A record's entries in the complete indexes, as one string.
+---@param machine lunode.service.machine
+---@param table_ lunode.service.table
+---@param record any
+---@return string
+function M.complete_entries(machine, table_, record)
+  local filling, list = M.filling(machine), {}
+  for i, index in ipairs(table_.indexes) do
+    list[i] = not filling[index.tag] and M.entry(index, record, "") or ""
+  end
+  return table.concat(list)
+end
+
+local function is_unused(view, index)
+  local name, tag = "d" .. index.table.name, "d" .. index.tag
+  return not view:scan(name .. "/", name .. "0")() and not view:scan(tag, tag .. "\xFF")()
+end
+
+---What new code changes.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param definition lunode.service
+---@return table<string, boolean> added  the tags of the indexes that need to be filled
+---@return lunode.service.index? first  one of them
+---@return boolean has_removed
+function M.changes(machine, view, definition)
+  local schema, old, added, first = definition.tables or { tags = NONE, indexes = NONE }, {}, {}, nil
+  -- An entry of format 1 writes no catalog.
+  local before = M.catalog(machine) or machine.code and machine.code.definition.tables or { tags = NONE }
+  local migrates = definition.migrate and definition.version > (machine.version or definition.version)
+  local has_removed = false
+  for _, tag in ipairs(before.tags) do
+    old[tag] = not (migrates and definition.spread ~= machine.is_spread) -- resharding drops all entries
+    has_removed = has_removed or not schema.indexes[tag]
+  end
+  for _, tag in ipairs(machine.version and schema.tags or NONE) do
+    if not old[tag] and (migrates or machine.is_spread or not is_unused(view, schema.indexes[tag])) then
+      added[tag], first = true, first or schema.indexes[tag]
+    end
+  end
+  return added, first, has_removed
+end
+
+---Writes the catalog of new code, if the service has or had tables.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param definition lunode.service
+---@param added table<string, boolean>
+function M.write_catalog(machine, view, definition, added)
+  local old = M.catalog(machine)
+  if definition.tables or old then
+    view:put(M.CATALOG, msgpack.encode {
+      format = FORMAT, tags = definition.tables and definition.tables.tags or NONE,
+      filling = machine.is_migrating and M.filling(machine) or added, is_fill_only = not definition.migrate_row,
+    })
+  end
+end
+
+return M

@@ -1,0 +1,177 @@
+-- Compiles the `tables` of a service's definition, and validates records against them. Touches no rows.
+
+local hash = require "lunode.hash"
+local indexes = require "lunode.service.tables.indexes"
+local msgpack = require "lunode.msgpack"
+local suggest = require "lunode.options.suggest"
+
+local math_type, next, null, type = math.type, next, msgpack.null, type
+
+local M = {}
+
+local MAX_TABLES, MAX_FIELDS, MAX_INDEXES, MAX_PARTS = 256, 256, 16, 8
+local NAME = "^%a[%w_]*$"
+local TYPES = { "boolean", "integer", "number", "string", "table" }
+
+---@class lunode.service.table_definition
+---@field fields table<string, string|lunode.service.field>  the type of each field: "string", "integer", "number",
+---  "boolean" or "table", followed by "?" if the field is optional
+---@field unique? table<string|integer, string|string[]>  unique indexes: `{ "email" }` indexes a field under its own
+---  name, and `{ by_name = { "team", "name" } }` names a composite index
+---@field index? table<string|integer, string|string[]>  indexes whose keys may repeat, in the same form
+
+---@class lunode.service.field
+---@field type string
+---@field min? number  the minimum value, or the minimum length of a string in bytes
+---@field max? number
+---@field pattern? string  a Lua pattern that a string must match
+
+---@class lunode.service.schema
+---@field tables table<string, lunode.service.table>  raises an error for an unknown name
+---@field list lunode.service.table[]
+---@field indexes table<string, lunode.service.index>  by tag
+---@field tags string[]  sorted
+---@field fingerprint integer  identifies the set of indexes; 0: there are none
+
+---Raises the error that the caller of an operation gets.
+---@param table_ lunode.service.table
+---@param field string?
+---@param code string
+---@param message string
+function M.refuse(table_, field, code, message)
+  error({ code = code, field = field, message = table_.name .. (field and "." .. field .. " " or ": ") .. message })
+end
+
+local function require_that(condition, format, ...)
+  return condition or error(format:format(...), 0)
+end
+
+local function sorted_names(path, set, max)
+  require_that(type(set) == "table", "%s must be a table, got %s", path, type(set))
+  for name in next, set do
+    require_that(type(name) == "string" and name:find(NAME) and #name <= 64,
+      "%s: a name must consist of at most 64 letters, digits and _, got %s", path, tostring(name))
+  end
+  local names = suggest.names(set)
+  return require_that(#names <= max, "%s has %d entries; the limit is %d", path, #names, max) and names
+end
+
+local function compile_field(path, name, given)
+  given = type(given) == "table" and given or { type = given }
+  suggest.check(path, given, { "max", "min", "pattern", "type" }, 0)
+  local kind, mark = tostring(given.type):match "^(.-)(%??)$"
+  require_that(name ~= "id", "%s: every record has this field; do not declare it", path)
+  require_that(suggest.nearest(kind, TYPES) == kind, "%s: there is no type %s%s", path, kind, suggest.hint(kind, TYPES))
+  require_that(not (given.min or given.max) or kind ~= "boolean" and kind ~= "table" and math_type(given.min or 0)
+    and math_type(given.max or 0), "%s: min and max must be numbers, and apply only to numbers and strings", path)
+  require_that(not given.pattern or kind == "string" and type(given.pattern) == "string",
+    "%s: pattern must be a string, and applies only to strings", path)
+  return {
+    name = name, type = kind, is_optional = mark == "?", min = given.min, max = given.max, pattern = given.pattern,
+    plain = not (given.min or given.max or given.pattern) and kind, -- a value of this type needs no further check
+  }
+end
+
+local function compile_indexes(self, path, given, is_unique)
+  require_that(type(given) == "table", "%s must be a table, got %s", path, type(given))
+  local named = {}
+  for key, parts in next, given do
+    named[math_type(key) and parts or key] = type(parts) == "table" and parts or { parts }
+    require_that(not math_type(key) or type(parts) == "string", '%s: name a composite index: by_x = { "a", "b" }', path)
+  end
+  for _, name in ipairs(sorted_names(path, named, MAX_INDEXES - #self.indexes)) do
+    local parts = named[name]
+    require_that(name ~= "id" and not self.indexes[name], "%s.%s: the table has another index of this name", path, name)
+    require_that(#parts >= 1 and #parts <= MAX_PARTS, "%s.%s must list 1 to %d fields", path, name, MAX_PARTS)
+    for _, part in ipairs(parts) do
+      require_that(self.fields[part] and type(part) == "string" and self.fields[part].type ~= "table",
+        "%s.%s: %s must be a declared field, and not of the type table", path, name, tostring(part))
+    end
+    self.indexes[name] = indexes.new(self, name, parts, is_unique)
+    self.indexes[#self.indexes + 1] = self.indexes[name]
+  end
+end
+
+---Raises a string if the definition is invalid.
+---@param given table<string, lunode.service.table_definition>
+---@param metatable table  of each table
+---@return lunode.service.schema
+function M.compile(given, metatable)
+  local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, list = {}, indexes = {} }
+  for i, name in ipairs(names) do
+    local path, own = "tables." .. name, given[name]
+    local self = { name = name, prefix = name .. "/", fields = {}, indexes = {} }
+    suggest.check(path, own, { "fields", "index", "unique" }, 0)
+    for at, field in ipairs(sorted_names(path .. ".fields", own.fields, MAX_FIELDS)) do
+      self.fields[at] = compile_field(path .. ".fields." .. field, field, own.fields[field])
+      self.fields[field] = self.fields[at]
+    end
+    compile_indexes(self, path .. ".unique", own.unique or {}, true)
+    compile_indexes(self, path .. ".index", own.index or {}, false)
+    for _, index in ipairs(self.indexes) do
+      require_that(not schema.indexes[index.tag], "%s: two indexes have the fields of %s", path, index.name)
+      schema.indexes[index.tag] = index
+    end
+    schema.tables[name], schema.list[i] = setmetatable(self, metatable), self
+  end
+  schema.tags = suggest.names(schema.indexes)
+  schema.fingerprint = schema.tags[1] and hash.of(0, table.concat(schema.tags)) >> 24 | 1 or 0
+  setmetatable(schema.tables, { __index = function(_, name)
+    error(("there is no table %s%s"):format(tostring(name), suggest.hint(tostring(name), names)), 2)
+  end })
+  return schema
+end
+
+local function fault_of(field, value)
+  local kind, wanted = type(value), field.type
+  if wanted == "integer" and not (kind == "number" and math.tointeger(value)) then
+    return "must be an integer, got " .. (kind == "number" and tostring(value) or "a " .. kind)
+  elseif wanted ~= kind and wanted ~= "integer" or value ~= value then
+    return ("must be a %s, got %s"):format(wanted, value ~= value and "NaN" or "a " .. kind)
+  end
+  local size, unit = kind == "string" and #value or value, kind == "string" and " bytes" or ""
+  return field.min and size < field.min and ("must be at least %s%s"):format(field.min, unit)
+    or field.max and size > field.max and ("must be at most %s%s"):format(field.max, unit)
+    or field.pattern and not value:find(field.pattern) and "must match " .. field.pattern
+end
+
+---Returns the value to store, which lacks `id` and nulls. Raises EINVAL.
+---@param self lunode.service.table
+---@param record table
+---@param base? table  has the fields that `record` does not mention
+---@return table
+function M.validate(self, record, base)
+  if type(record) ~= "table" then
+    M.refuse(self, nil, "EINVAL", "a record must be a map of fields, got " .. type(record))
+  end
+  local fields, clean, unknown = self.fields, {}, nil
+  for name in next, record do
+    if name ~= "id" and (not fields[name] or type(name) ~= "string") then -- the least one: the order must not show
+      unknown = unknown and unknown < tostring(name) and unknown or tostring(name):sub(1, 64)
+    end
+  end
+  if unknown then
+    M.refuse(self, unknown, "EINVAL", "is not a field")
+  end
+  for i = 1, #fields do
+    local field = fields[i]
+    local name = field.name
+    local value = record[name]
+    local fault
+    if value == nil and base then
+      value = base[name]
+    end
+    if value == nil or value == null then
+      fault = not field.is_optional and "is required"
+    else
+      fault = field.plain ~= (type(value) == "number" and math_type(value) or type(value)) and fault_of(field, value)
+      clean[name] = not fault and field.type == "integer" and value | 0 or value
+    end
+    if fault then
+      M.refuse(self, name, "EINVAL", fault)
+    end
+  end
+  return clean
+end
+
+return M
