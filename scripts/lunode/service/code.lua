@@ -6,7 +6,7 @@ local globals = require "lunode.service.globals"
 local hash = require "lunode.hash"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
-local resources = require "lunode.service.resources"
+local resources = require "lunode.node.resources"
 local settings = require "lunode.node.settings"
 
 local M = {}
@@ -19,7 +19,7 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field packed string  all of it, as it is in the log
 ---@field id integer     the same for the same text
 ---@field definition lunode.service
----@field resources lunode.service.resources  what it has opened outside of `serve`
+---@field resources lunode.node.resources  what it has opened outside of `serve`
 ---@field modules table<string, any>  the values of its own modules, by name
 ---@field settings table<string, any>?  on this member; nil until `configure` has read them
 

@@ -4,7 +4,7 @@
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local nodes = require "lunode.service.node"
-local resources = require "lunode.service.resources"
+local resources = require "lunode.node.resources"
 local task = require "lunode.task"
 
 local M = {}
@@ -14,7 +14,7 @@ local MIN_BACKOFF, MAX_BACKOFF = 1, 30 -- seconds until `serve` runs again after
 ---@class lunode.service.serving
 ---@field member lunode.service.member
 ---@field code lunode.service.code?  whose `serve` should run
----@field set lunode.service.resources?  what it has opened; nil: it is not running
+---@field set lunode.node.resources?  what it has opened; nil: it is not running
 ---@field starts_at number
 ---@field backoff number
 ---@field warns_at number?  when to report that it waits for a rolling upgrade

@@ -1,5 +1,5 @@
--- Tracks the listeners, connections, timers and tasks that a service's code opens, so that the member can close them.
--- The code's `require` returns the I/O modules with their opening functions wrapped.
+-- Tracks the listeners, connections, timers and tasks that a script opens, so that the node can close them.
+-- The script's `require` returns the I/O modules with their opening functions wrapped.
 --
 -- An object belongs to the set of the task that opens it, and to the set of the code if no task does. What other tasks
 -- open, such as effects, is not tracked.
@@ -16,35 +16,35 @@ local ENDED = { done = true, failed = true, cancelled = true }
 local MIN_PRUNED = 64
 local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 
----@class lunode.service.resource
+---@class lunode.node.resource
 ---@field object any  a weak reference: the loop holds an object while it is active
 ---@field stop? fun(object: any)  ends it before the grace period
 
----@class lunode.service.resources
+---@class lunode.node.resources
 ---@field name string?  of the service, once its code is loaded
 ---@field is_loading boolean  the top level of the script is running
----@field opened lunode.service.resource[]
+---@field opened lunode.node.resource[]
 ---@field tasks lunode.task[]  some of them may have ended
 ---@field prune_at integer
 ---@field compact_at integer
----@field taken lunode.service.top_listener[]  of other code, closed to free their addresses
+---@field taken lunode.node.top_listener[]  of other code, closed to free their addresses
 ---@field files table<string, string|false>  what the script has read while it loaded, by path
 ---@field is_discarded boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.service.resources" }
+local metatable = { __index = methods, __name = "lunode.node.resources" }
 
----@class lunode.service.top_listener
----@field set lunode.service.resources
+---@class lunode.node.top_listener
+---@field set lunode.node.resources
 ---@field object any
 ---@field stop fun(object: any)
 ---@field open fun(): any, string?, string?
 
-local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.service.resources>
-local top_listeners = {} ---@type table<string, lunode.service.top_listener>  by address
-local in_use = {} ---@type lunode.service.resources[]  the sets of code that has opened something
+local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.node.resources>
+local top_listeners = {} ---@type table<string, lunode.node.top_listener>  by address
+local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 
----@return lunode.service.resources
+---@return lunode.node.resources
 function M.new()
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
@@ -157,8 +157,8 @@ end
 
 ---Closes the sets of a service's code, except for those given.
 ---@param name string
----@param running? lunode.service.resources
----@param upcoming? lunode.service.resources
+---@param running? lunode.node.resources
+---@param upcoming? lunode.node.resources
 function M.close_unused(name, running, upcoming)
   for i = #in_use, 1, -1 do
     local set = in_use[i]
