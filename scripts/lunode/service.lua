@@ -36,6 +36,7 @@ M.settings = settings.view(function() end)
 ---  message, its writes are rolled back and the caller receives the error
 ---@field read? table<string, fun(ctx: lunode.service.context, ...): any>  read-only operations, which run on the member
 ---  that receives the call
+---@field tables? table<string, lunode.service.table_definition>  validated records with indexes, for `ctx.tables`
 ---@field timers? table<string, number>  interval in seconds for each write operation that runs periodically, without
 ---  arguments, once for the whole cluster
 ---@field effects? table<string, fun(id: string, ...): any>  functions that `ctx:effect` queues. They run on the leader
@@ -62,6 +63,7 @@ M.settings = settings.view(function() end)
 ---@field version integer
 ---@field write table<string, function>
 ---@field read table<string, function>
+---@field tables lunode.service.schema?
 ---@field timers table<string, number>
 ---@field effects table<string, function>
 ---@field migrate? function
@@ -80,7 +82,7 @@ local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "read",
-  "serve", "settings", "sharded", "spread", "timers", "version", "watch", "write",
+  "serve", "settings", "sharded", "spread", "tables", "timers", "version", "watch", "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -227,12 +229,18 @@ function M.define(definition)
   if not fault then
     declared, fault = settings.declare(definition.settings)
   end
+  local is_valid, tables, check = true, nil, definition.check
+  if not fault and definition.tables ~= nil then
+    is_valid, tables, check = pcall(require("lunode.service.tables").compile, definition)
+  end
+  fault = is_valid and fault or not is_valid and tables
   if fault then
     error("service.define: " .. fault, 2)
   end
   return setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
-    migrate = definition.migrate, figures = definition.metrics or definition.figures, check = definition.check,
+    migrate = definition.migrate, figures = definition.metrics or definition.figures, check = check,
+    tables = tables,
     effects = definition.effects or {},
     migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},

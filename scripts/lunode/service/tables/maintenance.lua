@@ -94,11 +94,18 @@ end
 ---@return string[] problems
 function M.check(machine, ctx)
   local problems = {}
-  for key in machine.is_spread and ctx:keys() or ipairs { true } do
-    check_rows(machine, machine:prefix(machine.is_spread and key or nil), function(index, text)
+  local function check(key)
+    check_rows(machine, machine:prefix(key), function(index, text)
       problems[#problems + 1] = #problems < MAX_PROBLEMS and ("the index %s of %s%s %s"):format(index.name,
-        index.table.name, machine.is_spread and (" of the key %q"):format(key) or "", text) or nil
+        index.table.name, key and (" of the key %q"):format(key) or "", text) or nil
     end)
+  end
+  if machine.is_spread then
+    for key in ctx:keys() do
+      check(key)
+    end
+  else
+    check(nil)
   end
   return problems
 end
