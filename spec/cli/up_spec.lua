@@ -57,6 +57,24 @@ local function is_running(pid)
 end
 
 describe("lunode up", function()
+  it("has a directory on which `lunode attach` evaluates on every member", function()
+    local here = workspace()
+    here.start()
+    local function attach(...)
+      return { lunode.run { "attach", "cluster", cwd = here.dir, ... } }
+    end
+    assert.same({ 0, "MEMBER  RESULT\nn1      7001, 1\nn2      7002, 1\nn3      7003, 1\n", "" },
+      attach("-e", "x = 1", "-e", "node.port, x"))
+    local pid = here.pid "n2"
+    assert(tonumber(pid) > 1 and os.execute("kill -9 " .. pid))
+    wait.till(function() return not is_running(pid) end, 30)
+    local code, out, err = table.unpack(attach("-e", "assert(node.port == 7001, 'no')"))
+    assert.same({ 1, "failed on n2, n3\n" }, { code, err })
+    assert.matches("\nn1 +true, \"no\"\nn2 +down: nothing is listening[^\n]*\nn3 +error: prompt:1: no\n$", out)
+    assert.matches('^{"member":"n1","status":"ok","results":%[7001,2%]}\n{"member":"n2","status":"down","error":"',
+      attach("--format", "json", "-e", "node.port, 2")[2])
+  end)
+
   it("runs a sharded service, reports a dead group, takes its children with it, and restarts on its data", function()
     local here = workspace()
     tmp.write(here.dir .. "/pages.lua", SHARDED)

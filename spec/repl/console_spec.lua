@@ -380,3 +380,29 @@ describe("a console", function()
     assert.matches("^lunode: cannot open the console: [^\n]*%(%-%-console PATH, %-%-no%-console%)\n$", err)
   end)
 end)
+
+describe("assigning at an attached prompt", function()
+  it("says that it changes only the session, and patch changes the node", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/node.lua", [[
+      local function inner() return "old inner" end
+      function outer() return "old outer" end
+      function both() return inner(), outer() end
+      assert(require("lunode.repl").listen "console.sock")
+      print "ready"
+      io.stdout:flush()]])
+    local script, node = lunode.start { "run", "node.lua", cwd = dir }, { dir = dir }
+    wait.till(function() return script:stdout() ~= "" end, 30)
+    local _, out, err = attach(node, "-e", "function outer() return 1 end", "-e", "function mine() end", "-e", "both()")
+    assert.equal('"old inner", "old outer"\n', out)
+    assert.matches('^note: outer is defined only at this prompt; patch%("outer", outer%)[^\n]*\n$', err)
+    evaluate(node, 'patch("outer", function() return 1 end) patch("inner", function() return 2 end)')
+    assert.equal("2, 1\n", evaluate(node, "both()"))
+    assert.matches("the node has no global 'other'", (select(3, attach(node, "-e", 'patch("other", print)'))))
+
+    local t = terminal.start { lunode.bin, "attach", dir }
+    t:wait "node>"
+    t:run "function inner() end"
+    t:wait "note: inner is defined only at this prompt"
+  end)
+end)

@@ -281,3 +281,33 @@ describe("several peers", function()
     assert.is_nil(s.printed():find("\nr  ", before, true))
   end)
 end)
+
+describe("raw clients", function()
+  it("tcp sends and reads the messages of a decoder", function()
+    local server <close> = assert(tcp_server.listen("127.0.0.1", 0, {
+      decoder = "msgpack", on_message = function(_, value) return { got = value } end,
+    }))
+    local s, port = open(), select(2, server:sock())
+    s.eval(('t = tcp(%d, { decoder = "msgpack" }) t:send { 1, "two" } t:send(3)'):format(port))
+    assert.equal('{ got = { 1, "two" } }, { got = 3 }', s.eval "t:read(), (t:read())")
+    s.eval(("t = tcp(%d, { decoder = function(data) return #data, #data end }) t:send '\\1'"):format(port))
+    assert.equal("6", s.eval "t:read()")
+    assert.matches("decoder", select(2, pcall(s.eval, ('tcp(%d, { decoder = "nothing" })'):format(port))))
+    assert.matches("unknown option 'decoder'", select(2, pcall(s.eval, 'redis(1, { decoder = "line" })')))
+  end)
+
+  it("udp sends and reads datagrams, raw or decoded", function()
+    local echo = assert(require("lunode.udp").bind("127.0.0.1", 0, {
+      on_message = function(socket, data, host, port) socket:send(data, host, port) end,
+    }))
+    cleanup.add(function() echo:close() end)
+    local s, port = open(), select(2, echo:sock())
+    assert.equal('"one", ""', s.eval(('u = udp(%d) u:send "one" u:send "" return u:read(), u:read()'):format(port)))
+    assert.equal('nil, "timed out", "ETIMEDOUT"', s.eval "u:read(0)")
+    s.eval(('u = udp(%d, { decoder = "msgpack" }) u:send { a = 1 } peers()'):format(port))
+    assert.equal("{ a = 1 }", s.eval "u:read()")
+    assert.matches("\nu +udp +127.0.0.1:%d+ +open", s.printed())
+    assert.matches("expected a numeric address", select(2, pcall(s.eval, 'udp "unix:/x"')))
+    assert.matches("unknown option 'tls'", select(2, pcall(s.eval, "udp(1, { tls = true })")))
+  end)
+end)

@@ -14,7 +14,10 @@ usage: lunode attach [-e CODE] [-f FILE|-] [--format lua|json] [--timeout SECOND
 
 Opens a Lua prompt inside a running node, through the console socket in its data directory (default ./data) or the given
 socket. Code runs in the node and can use node, sessions(), and the read-only db and store. To write, use
-command("SET", "key", "value"), which runs a command as a client would. Each session has its own globals.
+command("SET", "key", "value"), which runs a command as a client would. Each session has its own globals, so
+assigning a function changes only the session; patch("name", value) replaces a variable of the node's script.
+
+With the data directory of `lunode up`, code runs on every member, and the results are printed as a table.
 
 The node logs each evaluation and keeps serving; code that blocks it for more than a second is aborted. help() lists the
 available functions, such as tasks(), connections() and profile(seconds).
@@ -28,6 +31,7 @@ options:
 
 examples:
   lunode attach
+  lunode attach cluster -e 'status().role'
   lunode attach /var/lib/lunode -e 'node.stats'
   lunode attach unix:/run/lunode/console.sock --format json -f report.lua
 
@@ -52,8 +56,21 @@ local function path_of(word)
   return (word:gsub("(.)/+$", "%1")) .. "/console.sock"
 end
 
+local function open(path, seconds)
+  local dir, layouts = path:match "^(.*)/console%.sock$", require "lunode.cli.up_layout"
+  local layout = dir and require("lunode.cli.files").exists(dir .. "/cluster.json") and layouts.read(dir)
+  if not layout then
+    return require("lunode.repl.remote").open(path, seconds)
+  end
+  local list = {}
+  for i, node in ipairs(layouts.nodes(layout)) do
+    list[i] = { id = node.id, path = ("%s/%s/console.sock"):format(dir, node.id) }
+  end
+  return require("lunode.repl.members").open(list, seconds)
+end
+
 local function run(path, options)
-  local remote, err = require("lunode.repl.remote").open(path, options.timeout or SECONDS)
+  local remote, err = open(path, options.timeout or SECONDS)
   if not remote then
     complain(err)
     return 1
@@ -64,6 +81,7 @@ local function run(path, options)
     interactive = #options.steps == 0,
   })
   local left = false
+  ---@cast remote lunode.repl.remote
   remote.on_gone = function(why)
     left = true
     prompt:leave()

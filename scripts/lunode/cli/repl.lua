@@ -10,15 +10,22 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 M.help = [[
-usage: lunode repl [-e CODE] [-f FILE|-] [--format lua|json] [FILE…]
+usage: lunode repl [-e CODE] [-f FILE|-] [--format lua|json] [--sim SCRIPT|kv] [--members N] [--seed N] [FILE…]
 
 Opens a Lua prompt that shares the event loop, so timers and connections keep running while you type. Each FILE is run
 first, and its globals are available at the prompt. Without a terminal, standard input is evaluated line by line.
+
+With --sim, the prompt controls a simulated cluster of a custom node, a service or kv in virtual time. redis "n1" and
+the other clients reach its nodes, partition, crash and heal inject faults, back goes back in time, and
+save "x_spec.lua" writes the session as a spec. help() lists these commands.
 
 options:
   -e CODE            evaluate CODE and print its results instead of opening a prompt; may be repeated
   -f FILE            evaluate FILE (- for standard input) as one chunk and print its results
   --format lua|json  output format; with json, errors on standard error are JSON too (default lua)
+  --sim SCRIPT|kv    simulate a cluster of this script, or of `lunode kv`
+  --members N        number of simulated members, named n1, n2, … (default 3)
+  --seed N           seed of the simulation (default 1)
   --help             show this help
 
 at the prompt:
@@ -26,6 +33,7 @@ at the prompt:
   redis "HOST:PORT"   connects to a Redis server: r = redis "127.0.0.1:6379", then r:set("k", "v"), r:get("k")
   peer "HOST:PORT"    connects to a MessagePack-RPC node: n = peer "127.0.0.1:7000", then n:call("ping")
   tcp "HOST:PORT"     opens a raw connection: t:send(bytes), t:read(), t:line()
+  udp "HOST:PORT"     opens a UDP socket: u:send(bytes), u:read()
   peers()             lists these connections with their state and latency
   broadcast(fn)       calls fn(peer) for all peers concurrently; returns the results by name, then the errors
   help(), help(x)     lists the available functions; shows the reference for a function, module or object
@@ -41,6 +49,7 @@ examples:
   lunode repl
   lunode repl -e 'r = redis "127.0.0.1:6380"' -e 'r:incr("visits")'
   lunode repl --format json -f queries.lua
+  lunode repl --sim kv --members 5
 
 exit codes:
   0    success
@@ -87,6 +96,20 @@ local function new_session(json)
   return session, peers
 end
 
+local function open_simulation(options)
+  local out = options.json and io.stderr or io.stdout
+  local ok, backend = pcall(require("lunode.repl.simulated").open, options.sim, options, function(text)
+    out:write(text)
+  end)
+  if not ok then
+    complain("--sim: " .. tostring(backend))
+    return nil
+  elseif #options.steps == 0 or backend.timeline.ended then
+    backend:show(0)
+  end
+  return backend
+end
+
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
@@ -103,10 +126,11 @@ function M.main(words)
   budget.set(nil, true)
   local session, peers = new_session(options.json)
   local code = task.run(function()
-    if not run_files(session, options.files) then
+    local backend = not options.sim and session or open_simulation(options)
+    if not backend or not run_files(backend.session or session, options.files) then
       return 1
     end
-    local prompt = require("lunode.repl.prompt").open(session, {
+    local prompt = require("lunode.repl.prompt").open(backend, {
       name = "lunode",
       json = options.json,
       interactive = #options.steps == 0,

@@ -9,6 +9,9 @@ local M = {}
 ---@field json boolean
 ---@field files string[]   the other words
 ---@field timeout number?  seconds
+---@field sim string?  a script's path, or "kv"
+---@field members integer?
+---@field seed integer?
 
 local MAX_FILE = 1 << 20
 
@@ -41,20 +44,35 @@ takers["--timeout"] = function(options, value)
   options.timeout = seconds + 0.0
 end
 
+takers["--sim"] = function(options, value)
+  options.sim = value
+end
+
+for name, range in pairs { members = { 1, 100 }, seed = { 0, math.maxinteger } } do
+  takers["--" .. name] = function(options, value)
+    options[name] = value:find "^%d+$" and math.tointeger(value) or -1
+    if options[name] < range[1] or options[name] > range[2] then
+      return ("--%s: %q is not acceptable; give an integer from %d to %d"):format(name, value, range[1], range[2])
+    end
+  end
+end
+
+local VERB_OF = { ["--timeout"] = "attach", ["--sim"] = "repl", ["--members"] = "repl", ["--seed"] = "repl" }
+
 ---@param words string[]
 ---@param first integer   the first word behind the verb
----@param with_timeout? boolean
+---@param is_attach? boolean
 ---@return lunode.cli.repl_options|"help"|nil options
 ---@return string? message
 ---@return integer? code  where it is not wrong usage
-function M.read(words, first, with_timeout)
+function M.read(words, first, is_attach)
   local options = { steps = {}, json = false, files = {}, timeout = nil }
   local i = first
   while i <= #words do
     local word = words[i]
     local name, value = word:match "^(%-%-[^=]+)=(.*)$"
     name = name or word
-    local taker = (name ~= "--timeout" or with_timeout) and takers[name]
+    local taker = VERB_OF[name] ~= (is_attach and "repl" or "attach") and takers[name]
     if word == "--help" or word == "-h" then
       return "help"
     elseif word == "--" then
@@ -78,6 +96,9 @@ function M.read(words, first, with_timeout)
       options.files[#options.files + 1] = word
     end
     i = i + 1
+  end
+  if (options.members or options.seed) and not options.sim then
+    return nil, "--members and --seed need --sim"
   end
   return options
 end

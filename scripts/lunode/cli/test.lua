@@ -13,6 +13,9 @@ can wait, and it can run the event loop itself. See docs/testing.md.
 
 options:
   --filter PATTERN   run only tests whose full name matches this Lua pattern
+  --tags TAG,…       run only tests with one of these #tags in their full name
+  --exclude-tags TAG,…
+                     skip tests with one of these #tags
   --jobs N           number of files, or with --for of seeds, to run in parallel (default 1)
   --timeout SECONDS  time limit per test and per sim_it seed (default 30); extended on a busy machine
   --shuffle[=SEED]   run tests and files in random order, and print the seed
@@ -21,6 +24,7 @@ options:
   --random           sim_it: start at a random seed instead of 1
   --for DURATION     run only sim_it tests, with new seeds, for a time such as 60s, 30m or 2h, or until one fails
   --keep ID,…        sim_it: inject only these of a seed's faults; "none" injects no faults
+  --repl             sim_it: open the first test that fails under --seed at a prompt, where help() lists the commands
   --trace            sim_it: print the whole transcript
   --trace-html FILE  sim_it: write the transcript as an HTML page
   --rewrite          update the golden files
@@ -33,7 +37,7 @@ examples:
   lunode test --jobs 2
   lunode test --filter 'keeps order' spec/echo_spec.lua
   lunode test --for 10m --jobs 4 --random
-  lunode test --seed 1234 --trace spec/register_spec.lua
+  lunode test --seed 1234 --repl spec/register_spec.lua
 
 exit codes:
   0    all tests passed
@@ -91,6 +95,17 @@ local function ids(text)
   return list
 end
 
+local function tags(text)
+  local list = {}
+  for word in (text .. ","):gmatch "#?([^,]*)," do
+    if not word:find "^[%w_.:-]+$" then
+      return nil
+    end
+    list[#list + 1] = word:gsub("%p", "%%%0") .. "%f[^%w_-]" -- busted takes a pattern, and would accept a prefix
+  end
+  return list
+end
+
 local function path(text)
   return text ~= "" and text or nil
 end
@@ -99,6 +114,9 @@ local SEED = "an integer from 0 to 9223372036854775807"
 
 local OPTIONS = {
   filter = { parse = pattern, accepts = "a Lua pattern (escape a literal ( or % with %)" },
+  tags = { parse = tags, accepts = "names such as slow,net" },
+  ["exclude-tags"] = { parse = tags, accepts = "names such as slow,net" },
+  repl = { flag = true },
   jobs = { parse = integer(1, 256), accepts = "an integer from 1 to 256" },
   timeout = { parse = seconds, accepts = "seconds, at most 86400" },
   shuffle = { parse = integer(0, (1 << 31) - 1), accepts = "an integer from 0 to 2147483647", optional = true },
@@ -117,7 +135,8 @@ local OPTIONS = {
 
 local EXCLUSIVE = {
   { "seed", "seeds" }, { "seed", "random" }, { "seed", "for" }, { "for", "coverage" }, { "for", "trace" },
-  { "for", "trace-html" }, { "for", "rewrite" },
+  { "for", "trace-html" }, { "for", "rewrite" }, { "repl", "trace" }, { "repl", "trace-html" }, { "repl", "tap" },
+  { "repl", "junit" }, { "repl", "coverage" }, { "repl", "rewrite" }, { "repl", "shuffle" }, { "repl", "jobs" },
 }
 
 local function refuse(format, ...)
@@ -189,7 +208,9 @@ local function read(words)
       refuse("--%s and --%s cannot be combined; give only one of them", pair[1], pair[2])
     end
   end
-  if settings.random and settings.seeds and settings.seeds.first then
+  if settings.repl and not settings.seed then
+    refuse "--repl needs --seed; the report of a failure ends with the whole command"
+  elseif settings.random and settings.seeds and settings.seeds.first then
     refuse "--random and a range of seeds cannot be combined; give --seeds a number"
   end
   return settings, paths
@@ -249,6 +270,7 @@ local function finish(total, interrupted, settings, report)
   elseif total.passed + total.failed + total.skipped == 0 then
     local kind = settings["for"] and "sim_it test" or "test"
     complain(settings.filter and ("no %s has %q in its name"):format(kind, settings.filter)
+      or (settings.tags or settings["exclude-tags"]) and ("the tags select no %s"):format(kind)
       or ("these files contain no %ss"):format(kind))
     return 1
   end
@@ -265,6 +287,11 @@ local function run(settings, paths)
   if not files then
     complain(err)
     return 1
+  elseif settings.repl then
+    return require("lunode.test.debug").run(files, {
+      filter = settings.filter, tags = settings.tags, exclude_tags = settings["exclude-tags"], seed = settings.seed,
+      keep = settings.keep,
+    })
   end
   local shuffle = settings.shuffle
   if shuffle == true then
@@ -276,6 +303,8 @@ local function run(settings, paths)
     jobs = settings.jobs or 1,
     timeout = settings.timeout or 30,
     filter = settings.filter,
+    tags = settings.tags,
+    exclude_tags = settings["exclude-tags"],
     shuffle = shuffle,
     rewrite = settings.rewrite,
     seed = settings.seed,

@@ -1,8 +1,6 @@
 -- What a process is doing: the prompt's tasks() and connections(). Both yield to the loop during a long list.
 
 local listing = require "lunode.repl.listing"
-local loop = require "lunode.loop"
-local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 
 local M = {}
@@ -32,9 +30,9 @@ local function name_in(container, fn)
 end
 
 -- The call into lunode.task at a level of the stack, such as "task.sleep(5)" or "stream:read_line from 10.0.0.1:7000".
-local function describe_wait(thread, level, info)
+local function describe_wait(module, thread, level, info)
   local _, first = debug.getlocal(thread, level, 1)
-  local name = name_in(task, info.func)
+  local name = name_in(module, info.func)
   if name then
     return ("task.%s(%s)"):format(name, type(first) == "number" and first or "")
   end
@@ -45,7 +43,7 @@ local function describe_wait(thread, level, info)
   return ("%s:%s()%s"):format(kind, name, peer and " with " .. peer or "")
 end
 
-local function describe_task(one, id)
+local function describe_task(module, one, id)
   local thread, stack, wait = one.thread, {}, nil
   for level = 0, MAX_FRAMES do
     local info = debug.getinfo(thread, level, "Slnf")
@@ -53,7 +51,7 @@ local function describe_task(one, id)
       break
     elseif info.source:sub(1, #TASK_MODULES) == TASK_MODULES then
       wait = not stack[1] and one.state == "waiting" and not info.source:find "scheduler%.lua$"
-        and describe_wait(thread, level, info) or wait
+        and describe_wait(module, thread, level, info) or wait
     elseif info.what ~= "C" then
       local source = info.source:match "^@(.*)" or info.short_src
       stack[#stack + 1] = ("%s:%d%s"):format(listing.short_path(source), info.currentline,
@@ -92,16 +90,18 @@ local function format_tasks(tasks)
 end
 
 ---The tasks that have not ended, oldest first, except the caller and the prompt's own.
+---@param load? fun(name: string): any  the `require` of a simulated node
 ---@return { id: integer, state: string, waits_for: string?, has_timeout: boolean, stack: string[] }[]
-function M.tasks()
+function M.tasks(load)
+  load = load or require
   local by_id, ids, tasks = {}, {}, {}
-  for one, id in next, scheduler.live do
+  for one, id in next, load("lunode.task.scheduler").live do
     by_id[id], ids[#ids + 1] = one, id
   end
   table.sort(ids)
   for i, id in ipairs(ids) do
     local one = by_id[id]
-    local record = one.thread and one ~= task.current() and describe_task(one, id)
+    local record = one.thread and one ~= task.current() and describe_task(load "lunode.task", one, id)
     if record and not (record.stack[1] or ""):find "^lunode/repl/" then
       tasks[#tasks + 1] = record
     end
@@ -112,20 +112,12 @@ end
 
 -- ---------------------------------------------------------------- connections
 
-local function format_connections(connections)
-  local header = { "FD", "LOCAL", "PEER", "STATE", "TLS", "READ", "WRITTEN", "QUEUED" }
-  return listing.columns(connections, header, function(c)
-    return {
-      c.fd, c.address or "-", c.peer or "-", c.state, c.tls and "yes" or "no", c.bytes_read, c.bytes_written, c.queued,
-    }
-  end)
-end
-
 ---The connections of the process, as `conn:stats()` with `address`, `peer` and `tls`.
+---@param load? fun(name: string): any  the `require` of a simulated node
 ---@return table[]
-function M.connections()
+function M.connections(load)
   local connections = {}
-  for i, handle in ipairs(loop.handles()) do
+  for i, handle in ipairs((load or require)("lunode.loop").handles()) do
     if getmetatable(handle).__name == "lunode.conn" then
       local conn = handle --[[@as lunode.conn]]
       local record = conn:stats() --[[@as table]]
@@ -134,7 +126,12 @@ function M.connections()
     end
     take_turns(i)
   end
-  return listing.new(connections, format_connections)
+  local header = { "FD", "LOCAL", "PEER", "STATE", "TLS", "READ", "WRITTEN", "QUEUED" }
+  return listing.table(connections, header, function(c)
+    return {
+      c.fd, c.address or "-", c.peer or "-", c.state, c.tls and "yes" or "no", c.bytes_read, c.bytes_written, c.queued,
+    }
+  end)
 end
 
 return M

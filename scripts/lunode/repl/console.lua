@@ -69,6 +69,36 @@ local function guarded_libraries()
   return setmetatable(own_os, { __index = os }), setmetatable(own_io, { __index = io })
 end
 
+-- Callbacks that were registered with the old value keep it: only code that looks the variable up sees the new one.
+local function patch(name, value)
+  if type(name) ~= "string" or value == nil then
+    error('patch: expected the name of a variable and its new value, as in patch("handle", handle)', 0)
+  end
+  local old = rawget(_G, name)
+  if old ~= nil then
+    rawset(_G, name, value)
+    return old
+  end
+  local roots = { require("lunode.loop").handles(), _G }
+  local cell = require("lunode.repl.locals").find(roots).cells[name]
+    or error(("patch: the node has no global '%s', and no callback uses a local of that name"):format(name), 0)
+  old = select(2, debug.getupvalue(cell.fn, cell.index))
+  debug.setupvalue(cell.fn, cell.index, value)
+  return old
+end
+
+local NOTE = '%s is defined only at this prompt; patch("%s", %s) or `lunode reload` changes the node'
+
+-- Scripts define helper functions all the time, so they get a note only for a name that the node has too.
+local function note_on(env, before, is_terminal)
+  for name, value in next, env do
+    local is_new = type(value) == "function" and before[name] ~= value and type(name) == "string" and name ~= "_"
+    if is_new and (is_terminal or rawget(_G, name) ~= nil) then
+      return NOTE:format(name, name, name)
+    end
+  end
+end
+
 local function new_client(self, connection)
   local client = { who = who(connection), session = nil, peers = nil, dropped = 0 }
   -- Output that the client does not take in time is dropped, and counted: it may not fill our memory.
@@ -83,6 +113,7 @@ local function new_client(self, connection)
   local peers = require("lunode.repl.peers").new(print_text)
   local all = peers:objects()
   all.os, all.io = guarded_libraries()
+  all.patch = rawget(_G, "patch") == nil and patch or nil
   for name, value in pairs(self.objects) do
     all[name] = value
   end
@@ -111,6 +142,7 @@ local function check_format(format)
   return {
     json = format.json == true,
     color = format.color == true,
+    terminal = format.terminal == true,
     width = width and width >= 20 and width <= 1000 and width or nil,
   }, type(seconds) == "number" and seconds > 0 and seconds <= 3600 and seconds or nil
 end
@@ -127,12 +159,16 @@ local function eval(self, ctx, code, wanted)
   if self.options.prepare then
     self.options.prepare()
   end
-  local started = loop.time()
+  local started, before = loop.time(), {}
+  for name, value in next, client.session.env do
+    before[name] = value
+  end
   local outcome = client.session:eval(code, format)
   logger.info("console: %s: %s after %.1f ms", client.who, outcome.status, (loop.time() - started) * 1000)
   local dropped = client.dropped
   client.dropped = 0
-  return { status = outcome.status, text = outcome.text, dropped = dropped > 0 and dropped or nil }
+  local note = note_on(client.session.env, before, format.terminal)
+  return { status = outcome.status, text = outcome.text, dropped = dropped > 0 and dropped or nil, note = note }
 end
 
 local function methods_of(self)

@@ -16,9 +16,11 @@ local COMMANDS = {
   { "profile", "profile(seconds?, file?)", "profiles CPU time by function; writes folded stacks to the file" },
   { "redis", 'redis "HOST:PORT"', "connects to a Redis server; its commands are methods" },
   { "peer", 'peer "HOST:PORT"', "connects to a MessagePack-RPC server: n:call(method, …)" },
-  { "tcp", 'tcp "HOST:PORT"', "opens a raw connection: t:send(bytes), t:read(), t:line()" },
-  { "peers", "peers()", "the connections that these three have opened, with state and latency" },
+  { "tcp", 'tcp "HOST:PORT"', "opens a raw connection: t:send(bytes), t:read(), t:line(); option: decoder" },
+  { "udp", 'udp "HOST:PORT"', "opens a UDP socket: u:send(bytes), u:read()" },
+  { "peers", "peers()", "the connections that these four have opened, with state and latency" },
   { "broadcast", "broadcast(fn)", "calls fn(peer, name) for all peers concurrently" },
+  { "patch", 'patch("name", value)', "replaces a global or local variable of the node's script" },
   { "command", 'command("SET", "key", "value")', "runs a command as a client does" },
   { "sessions", "sessions()", "the clients of this node" },
   { "as", "as(user)", "makes calls with the permissions of a user" },
@@ -167,11 +169,22 @@ local function search(entries, word)
   return ("entries with %q in their names:\n%s"):format(word, table.concat(titles, "\n"))
 end
 
-local function overview(given)
+-- The entries of the commands that a session has, its own first.
+local function commands_of(given, own)
+  local list, is_own = {}, {}
+  for _, commands in ipairs { own, COMMANDS } do
+    for _, command in ipairs(commands) do
+      list[#list + 1] = rawget(given, command[1]) and (commands == own or not is_own[command[1]]) and command or nil
+      is_own[command[1]] = commands == own
+    end
+  end
+  return list
+end
+
+local function overview(given, commands)
   local lines, others, is_listed = {}, {}, {}
-  for _, command in ipairs(COMMANDS) do
-    is_listed[command[1]] = true
-    lines[#lines + 1] = given[command[1]] and ("%-31s %s"):format(command[2], command[3]) or nil
+  for i, command in ipairs(commands) do
+    is_listed[command[1]], lines[i] = true, ("%-31s %s"):format(command[2], command[3])
   end
   for _, name in ipairs(sorted.keys(given)) do
     others[#others + 1] = not is_listed[name] and name or nil
@@ -182,13 +195,15 @@ end
 
 ---@param given table<string, any>  what the session has beside the globals
 ---@param topic? any  a value, or its name
+---@param own? string[][]  the session's own commands: name, usage, description
 ---@return string
-function M.text(given, topic)
+function M.text(given, topic, own)
+  local commands = commands_of(given, own or {})
   if topic == nil then
-    return overview(given)
+    return overview(given, commands)
   end
-  for _, command in ipairs(COMMANDS) do
-    if given[command[1]] and (topic == command[1] or rawequal(topic, given[command[1]])) then
+  for _, command in ipairs(commands) do
+    if topic == command[1] or rawequal(topic, given[command[1]]) then
       return ("%s\n\n%s"):format(command[2], command[3])
     end
   end
@@ -204,7 +219,7 @@ function M.text(given, topic)
     return look_up(entries, { topic, name }) or look_up_field(entries, name) or search(entries, topic)
   end
   local names = names_of(topic)
-  local key = key_of(given.loop, topic) -- the session wraps some of the loop's functions
+  local key = key_of(rawget(given, "loop"), topic) -- the session wraps some of the loop's functions
   names[#names + 1] = key and "loop." .. key or nil
   local meta = debug.getmetatable(topic)
   local describe_itself = meta and rawget(meta, "__help")

@@ -49,6 +49,18 @@ function M.columns(records, header, cells_of)
   return table.concat(lines, "\n")
 end
 
+---Records that the prompt prints as columns.
+---@generic T: table
+---@param records T
+---@param header string[]
+---@param cells_of fun(record: table): any[]
+---@return T records
+function M.table(records, header, cells_of)
+  return M.new(records, function()
+    return M.columns(records, header, cells_of)
+  end)
+end
+
 ---A source's path without the directory in which the modules are installed.
 ---@param path string
 ---@return string

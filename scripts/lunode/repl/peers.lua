@@ -1,5 +1,5 @@
 -- The peers that are poked from a prompt: makes them, lists them, asks them all at once. What each kind speaks is in
--- redis_peer, rpc_peer and tcp_peer.
+-- redis_peer, rpc_peer, tcp_peer and udp_peer.
 --
 -- A kind is a module with `new(address, options, tell) → object, link`. The object is what the user has. The link:
 --   kind, address, state() → string, ping() → seconds (in a task; raises), close(), closed: boolean
@@ -23,16 +23,18 @@ local metatable = { __index = methods, __name = "lunode.repl.peers" }
 
 local OPTIONS = { name = "string", timeout = "number", password = "string", user = "string", tls = "table" }
 
+local IS_RAW = { tcp = true, udp = true }
+
 local function check_options(options, what)
   if options ~= nil and type(options) ~= "table" then
     error(("%s: options must be a table, such as { timeout = 10 }, got a %s"):format(what, type(options)), 0)
   end
   for name, value in pairs(options or {}) do
-    if not OPTIONS[name] then
-      error(("%s: unknown option '%s'; expected one of name, timeout, user, password, tls"):format(what,
-        tostring(name)), 0)
-    elseif name == "tls" and value == true then
+    if name == "decoder" and IS_RAW[what] or name == "tls" and value == true and what ~= "udp" then
       goto continue
+    elseif not OPTIONS[name] or what == "udp" and name ~= "name" and name ~= "timeout" then
+      error(("%s: unknown option '%s'; expected one of name, timeout%s%s"):format(what, tostring(name),
+        what == "udp" and "" or ", user, password, tls", IS_RAW[what] and ", decoder" or ""), 0)
     elseif type(value) ~= OPTIONS[name] or value ~= value or name == "timeout" and value <= 0 then
       error(("%s: option '%s' must be a %s%s"):format(what, name, name == "timeout" and "positive " or "",
         OPTIONS[name]), 0)
@@ -205,7 +207,7 @@ end
 ---@return table<string, function>
 function methods:objects()
   local objects = {}
-  for name, module in pairs { redis = "redis_peer", peer = "rpc_peer", tcp = "tcp_peer" } do
+  for name, module in pairs { redis = "redis_peer", peer = "rpc_peer", tcp = "tcp_peer", udp = "udp_peer" } do
     objects[name] = function(address, options)
       return make(self, require("lunode.repl." .. module), name, address, options)
     end

@@ -15,6 +15,7 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 ---@class lunode.repl.backend
+---@field name? string  replaces the prompt's name
 ---@field eval fun(self, code: string, format: lunode.repl.format): lunode.repl.outcome  in a task
 ---@field complete fun(self, before: string): lunode.repl.completion  in a task
 
@@ -195,13 +196,16 @@ local function show(self, outcome, code)
   elseif text ~= "" then
     print(text)
   end
+  if outcome.note then
+    io.stderr:write("note: ", outcome.note, "\n")
+  end
 end
 
 ---Evaluates code and prints the outcome.
 ---@param code string
 ---@return lunode.repl.outcome
 function methods:eval(code)
-  local format = { json = self.json, color = self.color, width = (edit.size()) }
+  local format = { json = self.json, color = self.color, width = (edit.size()), terminal = self.screen ~= nil }
   local worker = task.spawn(self.backend.eval, self.backend, code, format)
   self.evaluation = worker
   local outcome, err = worker:join()
@@ -216,7 +220,8 @@ local function read_code(self)
   local lines = 0
   self.unfinished = ""
   while true do
-    local prompt = self.unfinished == "" and self.name .. "> " or (" "):rep(utf8.len(self.name) or 0) .. ">> "
+    local name = self.backend.name or self.name
+    local prompt = self.unfinished == "" and name .. "> " or (" "):rep(utf8.len(name) or 0) .. ">> "
     local kind, line = read_line(self, self.color and ("\1\27[1m\1%s\1\27[0m\1"):format(prompt) or prompt)
     if kind == "end" then
       return self.unfinished ~= "" and not self.screen and self.unfinished or nil

@@ -51,9 +51,10 @@ end
 ---Attaches. In a task.
 ---@param path string
 ---@param seconds number  that an evaluation may take
+---@param prefix? string  for each line that the node prints
 ---@return lunode.repl.remote? remote
 ---@return string? err  one line
-function M.open(path, seconds)
+function M.open(path, seconds, prefix)
   local self = setmetatable({ name = "node", gone = false, on_gone = nil, seconds = seconds, peer = nil }, metatable)
   local attached = false
   self.peer = rpc.peer("unix:" .. path, {
@@ -61,7 +62,7 @@ function M.open(path, seconds)
     max_message = 32 << 20,
     methods = {
       print = function(_, text)
-        io.stdout:write(inspect.escape_painted(tostring(text)))
+        io.stdout:write((inspect.escape_painted(tostring(text)):gsub("[^\n]+", (prefix or "") .. "%0")))
       end,
     },
     on_state = function(peer, state, err)
@@ -105,7 +106,8 @@ function methods:eval(code, format)
     io.stderr:write(note:format(result.dropped))
   end
   local text = type(result.text) == "string" and result.text or ""
-  return { status = STATUS[result.status] or "error", text = inspect.escape_painted(text) }
+  local note = type(result.note) == "string" and inspect.escape(result.note) or nil
+  return { status = STATUS[result.status] or "error", text = inspect.escape_painted(text), note = note }
 end
 
 ---@param before string

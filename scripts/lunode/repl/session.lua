@@ -18,14 +18,17 @@ M.MAX_CODE = 1 << 20
 ---@class lunode.repl.format
 ---@field json? boolean   results as JSON, one a line (default: as Lua, to be read)
 ---@field color? boolean
+---@field terminal? boolean  a person is typing
 ---@field width? integer  columns
 
 ---@class lunode.repl.outcome
 ---@field status "ok"|"error"|"interrupted"|"timeout"
 ---@field text string  the results or the error; "" if there is no output
+---@field note? string  a warning for the user
 
 ---@class lunode.repl.session
 ---@field env table
+---@field results table?  of the last evaluation that succeeded, as table.pack has them
 ---@field private print fun(text: string)
 ---@field private seconds number?  that an evaluation may take
 ---@field private columns (fun(): integer?)?
@@ -134,6 +137,7 @@ end
 local function work(self, chunk, format)
   budget.arm()
   local values = table.pack(chunk())
+  self.results = values
   if values.n > 0 then
     self.env._ = values[1]
   end
@@ -277,18 +281,19 @@ local function guarded_loop()
 end
 
 ---@param objects table  what is at hand beside the globals
----@param options { print: fun(text: string), seconds: number?, columns: (fun(): integer?)? }
----  columns: of the terminal, where what is printed goes to one
+---@param options { print: fun(text: string), seconds: number?, columns: function?, globals: table?, commands: table? }
+---  columns: of the terminal, where what is printed goes to one. globals: of a simulation, in place of this process's
+---  and its loop. commands: further entries for help()
 ---@return lunode.repl.session
 function M.new(objects, options)
   local self = setmetatable({
-    env = nil, print = options.print, seconds = options.seconds, columns = options.columns,
+    env = nil, results = nil, print = options.print, seconds = options.seconds, columns = options.columns,
   }, metatable)
   local proxy = guarded_loop()
   local given
   given = {
     help = function(topic)
-      self.print(require("lunode.repl.help").text(given, topic) .. "\n")
+      self.print(require("lunode.repl.help").text(given, topic, options.commands) .. "\n")
     end,
     tasks = function()
       return require("lunode.repl.activity").tasks()
@@ -326,7 +331,10 @@ function M.new(objects, options)
       given[name] = nil
     end
   end
-  self.env = setmetatable({}, { __index = setmetatable(given, { __index = _G }) })
+  if options.globals then
+    given.loop, given.task, given.profile, given.watch = nil, nil, nil, nil
+  end
+  self.env = setmetatable({}, { __index = setmetatable(given, { __index = options.globals or _G }) })
   return self
 end
 

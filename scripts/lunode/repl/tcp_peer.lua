@@ -19,19 +19,23 @@ local function within(link, seconds, fn, ...)
   return task.with_timeout(seconds or link.timeout, fn, link.stream, ...)
 end
 
----Sends bytes.
+---Sends bytes, or a message of the decoder. A decoder that is a function has no encoder.
 function own.send(link, data)
-  if type(data) ~= "string" then
+  if link.decoder and type(link.decoder) ~= "function" then
+    return within(link, nil, link.stream.send, data)
+  elseif type(data) ~= "string" then
     error(("send: expected a string, got a %s"):format(type(data)), 0)
   end
   return within(link, nil, link.stream.write, data)
 end
 
----What has arrived, or arrives within the seconds; `bytes`: exactly so many.
+---What has arrived, or arrives within the seconds; `bytes`: exactly so many. With a decoder, the next message.
 ---@param bytes? integer
 ---@param seconds? number
 function own.read(link, bytes, seconds)
-  if bytes then
+  if link.decoder and not bytes then
+    return within(link, seconds, link.stream.receive)
+  elseif bytes then
     return within(link, seconds, link.stream.read_exactly, bytes)
   end
   return within(link, seconds, link.stream.read)
@@ -55,7 +59,7 @@ end
 local function open(link)
   local started = loop.time()
   local stream, err = task.connect(link.host, link.port, {
-    connect_timeout = link.timeout, read_limit = READ_LIMIT, tls = link.tls,
+    connect_timeout = link.timeout, read_limit = READ_LIMIT, tls = link.tls, decoder = link.decoder,
   })
   if not stream then
     error(("cannot connect to %s: %s"):format(link.address, err), 0)
@@ -77,12 +81,13 @@ end
 local new_object = proxy.type("tcp", "t", own)
 
 ---@param where { address: string, host: string, port: integer? }
----@param options { timeout: number?, tls: true|lunode.tls_options|nil }
+---@param options { timeout: number?, tls: true|lunode.tls_options|nil, decoder: any }
 ---@param tell fun(format: string, ...: any)
 function M.new(where, options, tell)
   local link = {
     kind = "tcp", address = where.address, host = where.host, port = where.port, tell = tell,
     timeout = options.timeout or TIMEOUT, tls = options.tls or false, stream = nil, latency = nil, closed = false,
+    decoder = options.decoder,
   }
   function link.state()
     if link.closed then

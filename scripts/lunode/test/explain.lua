@@ -139,7 +139,8 @@ function M.failure(failure, drawn, name)
   local hangs = failure.late or world.timed_out_at == world.now and not M.violated_at(failure)
   parts[#parts + 1] = hangs and waiting_tasks(world) or nil
   parts[#parts + 1] = transcript(failure)
-  parts[#parts + 1] = "to see it again:\n  " .. replay_command(failure, name)
+  local command = replay_command(failure, name)
+  parts[#parts + 1] = ("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command)
   return table.concat(parts, "\n")
 end
 

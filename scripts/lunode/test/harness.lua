@@ -11,6 +11,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
+M.pass = 1 -- over the files: `--repl` makes two
 M.simulated = {} ---@type table<function, true>  the functions of sim_it tests
 
 -- What runs as a task of its own, with a deadline.
@@ -29,6 +30,10 @@ local HOSTED = {
 ---@field file string      path of the spec file
 ---@field timeout number   seconds for each test
 ---@field filter? string   Lua pattern: only tests with it in their full names
+---@field tags? string[]   only tests with one of these `#tags` in their full names
+---@field exclude_tags? string[]
+---@field files? string[]  with `repl`, in place of `file`
+---@field repl? boolean  see lunode.test.debug
 ---@field shuffle? integer  seed of the order
 ---@field coverage? boolean
 ---@field share? lunode.test.share  set in a search, which runs only sim_it tests
@@ -193,12 +198,12 @@ local function new_busted(options)
   busted.randomize = options.shuffle ~= nil
   busted.randomseed = options.shuffle
   require "busted.modules.filter_loader"()(busted, {
-    tags = {},
-    excludeTags = {},
+    tags = options.tags or {},
+    excludeTags = options.exclude_tags or {},
     filter = options.filter and { options.filter } or {},
     filterOut = {},
   })
-  for _, descriptor in ipairs(options.share and { "it", "pending" } or {}) do
+  for _, descriptor in ipairs((options.share or options.repl) and { "it", "pending" } or {}) do
     busted.subscribe({ "register", descriptor }, function(_, fn)
       return nil, M.simulated[fn] == true
     end, { priority = 1 })
@@ -321,9 +326,19 @@ function M.run(options)
   add_globals()
   busted.api.before_each(guard.begin_test)
   busted.api.after_each(end_test)
-  load(options.file)
+  for _, file in ipairs(options.files or { options.file }) do
+    load(file)
+  end
+  busted.subscribe({ "suite", "start" }, function(_, pass)
+    M.pass = pass
+    return nil, true
+  end)
+  busted.subscribe({ "file", "start" }, function(file)
+    body.file = file.name
+    return nil, true
+  end)
   guard.begin_file()
-  require "busted.execute"(busted)(1, { seed = options.shuffle })
+  require "busted.execute"(busted)(options.repl and 2 or 1, { seed = options.shuffle })
   end_file(signal)
   if stop_coverage then
     for path, lines in pairs(stop_coverage()) do

@@ -7,6 +7,7 @@ local M = {
   first_seed = nil, ---@type integer?
   share = nil, ---@type lunode.test.share?  set in a search
   keep = nil, ---@type integer[]?
+  repl = false,
   trace = false,
   trace_html = nil, ---@type string?
 }

@@ -44,6 +44,8 @@ local KILL_AFTER = 3
 ---@field jobs integer
 ---@field timeout number    seconds for each test
 ---@field filter? string
+---@field tags? string[]
+---@field exclude_tags? string[]
 ---@field shuffle? integer  seed
 ---@field rewrite? boolean
 ---@field seed? integer     sim_it: this one only
@@ -99,6 +101,8 @@ function methods:start()
     file = self.file,
     timeout = options.timeout,
     filter = options.filter,
+    tags = options.tags,
+    exclude_tags = options.exclude_tags,
     shuffle = options.shuffle,
     seed = options.seed,
     seeds = options.seeds,
@@ -363,7 +367,7 @@ local function remember(self)
   for file, result in pairs(self.results) do
     measured[file] = result.seconds
   end
-  if not self.options.filter and not self.deadline then
+  if not (self.options.filter or self.options.tags or self.options.exclude_tags or self.deadline) then
     times.write(measured, self.files)
   end
 end

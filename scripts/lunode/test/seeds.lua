@@ -24,6 +24,7 @@ local M = {}
 
 local DEFAULT_SEEDS = 10
 local SHRINK_SECONDS = 20 -- of CPU time
+local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 
 ---@class lunode.test.sim_options
@@ -74,7 +75,7 @@ local function prepare()
 end
 
 ---@return lunode.test.attempt
-local function attempt(self, seed, keep, records)
+local function attempt(self, seed, keep, records, attach)
   body.extend()
   local options = {}
   for key, value in pairs(self.options.world or {}) do
@@ -84,6 +85,9 @@ local function attempt(self, seed, keep, records)
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = require("lunode.sim").new(options), late = false }
   result.world:on_load(keep_tasks)
+  if attach then
+    attach(result.world)
+  end
   function result.world.watch()
     result.late = true -- unless it returns
     body.check()
@@ -290,6 +294,11 @@ function M.it(name, options, fn)
   check(name, options or {}, fn)
   local self = { options = options or {}, fn = fn, is_used = false }
   local function test()
+    if options_of_run.repl then
+      return require("lunode.test.debug").test(harness.current_name(), function(attach, keep)
+        return attempt(self, options_of_run.seed, keep, PROMPT_RECORDS, attach)
+      end)
+    end
     local share = options_of_run.share
     local run = share and search or run_all
     run(self, harness.current_name(), share)

@@ -1,0 +1,78 @@
+-- `peer`, `redis`, `tcp` and `udp` at a simulated prompt. The clients of lunode.repl.peers run in a node of their own.
+-- Each call is an action of the timeline, so a replay repeats it, and the objects at the prompt outlive their worlds.
+
+local M = {}
+
+local NODE, PORT = "prompt", 7000
+
+local clients_of = setmetatable({}, { __mode = "k" }) -- by world: the constructors by name, and the clients by handle
+
+local function clients_in(world)
+  if not clients_of[world] then
+    local node = world:node(NODE)
+    clients_of[world] = node:require("lunode.repl.peers").new(node.env.io.write):objects()
+  end
+  return clients_of[world]
+end
+
+-- Calls fn(clients) in a task of the node, and runs the world until it returns.
+local function call(timeline, fn)
+  local results
+  timeline:act(function(world)
+    local clients = clients_in(world)
+    world:get(NODE):require("lunode.task").spawn(function()
+      results = table.pack(pcall(fn, clients))
+    end)
+  end)
+  timeline:scan(function()
+    return results
+  end)
+  if not results then
+    error(("the run has ended during the call%s"):format(timeline.failure and ": " .. timeline.failure or ""), 0)
+  elseif not results[1] then
+    error(tostring(results[2]), 0)
+  end
+  return table.unpack(results, 2, results.n)
+end
+
+local function new_handle(timeline, name)
+  return setmetatable({}, {
+    __index = function(handle, method)
+      return function(self, ...)
+        local args = table.pack(...)
+        if self ~= handle then
+          error(("call it as a method: c:%s(…)"):format(method), 0)
+        end
+        return call(timeline, function(clients)
+          local client = clients[handle] or error("this client does not exist at this event; create it again", 0)
+          local fn = client[method] or error(("%s has no method '%s'"):format(name, method), 0)
+          return fn(client, table.unpack(args, 1, args.n))
+        end)
+      end
+    end,
+    __tostring = function()
+      return name
+    end,
+  })
+end
+
+---@param timeline lunode.repl.timeline
+---@param ports table<string, integer>  by kind of client, for an address that is only a node's name (default 7000)
+---@return table<string, function>
+function M.objects(timeline, ports)
+  local objects = {}
+  for _, kind in ipairs { "peer", "redis", "tcp", "udp" } do
+    objects[kind] = function(address, options)
+      local node = timeline.world.by_name[address]
+      address = node and ("%s:%d"):format(node.address, ports[kind] or PORT) or address
+      local handle = new_handle(timeline, ("%s %s"):format(kind, address))
+      call(timeline, function(clients)
+        clients[handle] = clients[kind](address, options)
+      end)
+      return handle
+    end
+  end
+  return objects
+end
+
+return M

@@ -1,0 +1,149 @@
+-- What a prompt sees of a simulated world: the variables and rows of its nodes, the messages in flight and the faults.
+-- Moves nothing.
+
+local inspect = require "lunode.repl.inspect"
+local listing = require "lunode.repl.listing"
+local locals = require "lunode.repl.locals"
+local traces = require "lunode.sim.trace"
+
+local M = {}
+
+local MAX_ROWS = 10000
+
+local lives = setmetatable({}, { __mode = "k" }) -- the locals that were found, by the globals of a node's life
+
+local function check_alive(node)
+  if node.state ~= "up" and node.state ~= "paused" then
+    error(("%s is down at this event"):format(node.name), 0)
+  end
+end
+
+local function find_locals(node)
+  local known = lives[node.env]
+  local found = locals.find { node.main, node:require("lunode.loop").handles(), node.loop.holders, node.env }
+  lives[node.env] = { cells = found.cells, misses = known and known.misses or 0 }
+  return found
+end
+
+local function on_stack(node)
+  local values = {}
+  if node.main then
+    locals.each_on_stack(node.main, function(name, value)
+      values[name or "_"] = value
+    end)
+  end
+  return values
+end
+
+---The value of a global or local variable of a node's script.
+---@param node lunode.sim.node
+---@param name string
+---@param is_scan? boolean  it is asked after each event, so an unknown name is searched ever less often
+---@return any
+function M.variable(node, name, is_scan)
+  check_alive(node)
+  local known = lives[node.env]
+  if not (known and known.cells[name]) then
+    local value = node.env[name]
+    if value == nil then
+      value = on_stack(node)[name]
+    end
+    if value ~= nil or node.waiting == "start" then
+      return value
+    elseif known and is_scan then
+      known.misses = known.misses + 1
+    end
+    if not known or not is_scan or known.misses & (known.misses - 1) == 0 then
+      find_locals(node)
+    end
+  end
+  local cell = lives[node.env].cells[name]
+  return cell and (select(2, debug.getupvalue(cell.fn, cell.index)))
+end
+
+---All variables of a node's script, without Lua's own globals.
+---@param node lunode.sim.node
+---@return table<string, any>
+function M.variables(node)
+  check_alive(node)
+  local values = on_stack(node)
+  for name, cell in pairs(find_locals(node).cells) do
+    values[name] = select(2, debug.getupvalue(cell.fn, cell.index))
+  end
+  for name, value in next, node.env do
+    if _G[name] == nil and name ~= "arg" then
+      values[name] = value
+    end
+  end
+  values._ = nil
+  return values
+end
+
+---@param node lunode.sim.node
+---@param prefix string
+---@return { key: string, value: string }[]
+function M.rows(node, prefix)
+  check_alive(node)
+  local rows = {}
+  for _, store in ipairs(find_locals(node).stores) do
+    local is_open, scan = pcall(store.scan, store, prefix)
+    for key, value in is_open and scan or next, {} do
+      if key:sub(1, #prefix) ~= prefix or #rows == MAX_ROWS then
+        break
+      end
+      rows[#rows + 1] = { key = key, value = value }
+    end
+  end
+  return listing.table(rows, { "KEY", "VALUE" }, function(row)
+    return { (inspect.inspect(row.key, { bytes = 60 })), (inspect.inspect(row.value, { bytes = 100 })) }
+  end)
+end
+
+-- The ids of the TCP segments that a socket will send again.
+local function retransmissions(world)
+  local ids = {}
+  for _, host in ipairs(world.net.hosts) do
+    for _, socket in ipairs(host:list_sockets()) do
+      for _, id in ipairs(socket.lost_ids) do
+        ids[id] = true
+      end
+    end
+  end
+  return ids
+end
+
+---The "send" records of the messages that are on their way, or that TCP will retransmit.
+---@param world lunode.sim.world
+---@return lunode.sim.record[]
+function M.messages(world)
+  local records, waiting, fates, broken, list = world:records(), retransmissions(world), {}, {}, {}
+  for _, record in ipairs(records) do
+    fates[record.id or false] = record.kind ~= "send" and record.kind or nil
+  end
+  for _, record in ipairs(records) do
+    local id, stream = record.id, record.conn and record.kind == "send" and record.conn .. record.from
+    if stream and fates[id] == "lost" and not waiting[id] then
+      broken[stream] = true -- its socket is gone, and nothing that follows arrives
+    elseif record.kind == "send" and (waiting[id] or not fates[id] and not broken[stream]) then
+      list[#list + 1] = record
+    end
+  end
+  return listing.table(list, { "SENT", "STATE", "FROM", "MESSAGE" }, function(record)
+    return { ("%.6f"):format(record.t), waiting[record.id] and "stalled" or "sent", record.from,
+      traces.describe(record) }
+  end)
+end
+
+---@param world lunode.sim.world
+---@return { name: string, address: string, state: string, boot: integer }[]
+function M.nodes(world)
+  local list = {}
+  for i, node in ipairs(world.nodes) do
+    list[i] = { name = node.name, address = node.address, state = node.state, boot = node.boot }
+  end
+  return listing.table(list, { "NAME", "ADDRESS", "STATE", "STARTS" }, function(node)
+    return { node.name, node.address, node.state, node.boot }
+  end)
+end
+
+return M
