@@ -46,18 +46,4 @@ function M.start(objects, on_end)
   return prompt
 end
 
----Starts a simulated cluster as `lunode repl --sim` does, and returns the globals of that prompt, for the specs that
----its `save` writes. Declare the result with `<close>`, which ends the simulation.
----@param script string  the path of a custom node or a service, or "kv"
----@param options? lunode.repl.simulate_options
----@return table globals
-function M.simulate(script, options)
-  require("lunode.options.suggest").check("repl.simulate", options or {}, { "members", "seed" }, 2)
-  local backend = require("lunode.repl.simulated").open(script, options or {}, function() end)
-  getmetatable(backend.session.env).__close = function()
-    backend.timeline:close()
-  end
-  return backend.session.env
-end
-
 return M

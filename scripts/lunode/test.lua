@@ -56,9 +56,23 @@ end
 ---command that replays it. `before_each` and `after_each` run for each seed.
 ---@param name string
 ---@param options? lunode.test.sim_options
----@param fn fun(world: table)
+---@param fn fun(world: lunode.sim.world)
 function M.sim_it(name, options, fn)
   return require("lunode.test.seeds").it(name, options, fn)
+end
+
+---Starts a simulated cluster as `lunode repl --sim` does, and returns the globals of that prompt. The specs that its
+---`save` writes begin with this. Declare the result with `<close>`, which ends the simulation.
+---@param script string  the path of a custom node or a service, or "kv"
+---@param options? lunode.test.prompt_options
+---@return table globals
+function M.prompt(script, options)
+  require("lunode.options.suggest").check("test.prompt", options or {}, { "members", "seed" }, 2)
+  local backend = require("lunode.test.cluster_prompt").open(script, options or {}, function() end)
+  getmetatable(backend.session.env).__close = function()
+    backend.timeline:close()
+  end
+  return backend.session.env
 end
 
 return M

@@ -98,7 +98,7 @@ end
 
 local function open_simulation(options)
   local out = options.json and io.stderr or io.stdout
-  local ok, backend = pcall(require("lunode.repl.simulated").open, options.sim, options, function(text)
+  local ok, backend = pcall(require("lunode.test.cluster_prompt").open, options.sim, options, function(text)
     out:write(text)
   end)
   if not ok then

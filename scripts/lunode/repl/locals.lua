@@ -17,7 +17,7 @@ end
 
 -- The variables of the simulator lead to other nodes, and those of the prompt to its sessions.
 local function is_hidden(source)
-  return is_library(source, "sim/") or is_library(source, "repl/") and not is_library(source, "repl/simulated")
+  return is_library(source, "sim/") or is_library(source, "repl/")
 end
 
 ---Calls `fn(name, value)` for the functions and local variables on a coroutine's stack, outermost last.

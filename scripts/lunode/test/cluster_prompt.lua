@@ -112,7 +112,7 @@ end
 local SPEC = [[
 it("replays a session of `lunode repl --sim`", function()
   local assert = assert
-  local _ENV <close> = require("lunode.repl").simulate(%q, { members = %d, seed = %d })
+  local _ENV <close> = require("lunode.test").prompt(%q, { members = %d, seed = %d })
 %s
 end)
 ]]
@@ -132,12 +132,12 @@ local function save(path, text)
   return err and error("save: " .. err, 0)
 end
 
----@class lunode.repl.simulate_options
+---@class lunode.test.prompt_options
 ---@field members? integer  (default 3)
 ---@field seed? integer  (default 1)
 
 ---@param file string  a script's path, or "kv"
----@param options lunode.repl.simulate_options
+---@param options lunode.test.prompt_options
 ---@param print_text fun(text: string)
 ---@return lunode.repl.debugger
 function M.open(file, options, print_text)
