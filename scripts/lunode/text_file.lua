@@ -98,6 +98,16 @@ function M.finder(script)
   end, resolved
 end
 
+---Reads a script together with the `finder` of its modules.
+---@param path string
+---@return string? text
+---@return (fun(name: string): string?)|string? find_or_error
+function M.script(path)
+  local find, script = M.finder(path)
+  local text, err = M.read(script)
+  return text, err or find
+end
+
 ---Has `require` read scripts in this way, too.
 function M.install()
   package.searchers[2] = function(name)

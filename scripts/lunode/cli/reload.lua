@@ -1,7 +1,8 @@
--- `lunode reload`: has the members of a service read their scripts again, and take what is there.
+-- `lunode reload`: makes the members of a service or a custom node read their scripts again and switch to them.
 
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
+local layouts = require "lunode.cli.up_layout"
 
 local M = {}
 
@@ -12,6 +13,9 @@ Hot-reloads a service (`lunode run FILE`) through the console of a running membe
 scripts, then switch at the same log position. Data, connections and timers are kept. If a member's script is invalid or
 differs from the others, all members keep the old code, and the message names that member. The command waits for a data
 migration to finish. In a sharded service it reloads only the group of that member.
+
+A custom node switches one member at a time, and keeps its connections and `self.state`. DATA is the directory of one
+member, or that of `lunode up` for all of them. A script with an error leaves the old code running.
 
 options:
   --spec FILE  run this spec first (`lunode test FILE`), and do not reload if it fails
@@ -46,8 +50,8 @@ local function ask(path, on_interrupt)
     result, failure = peer:call("reload", { SECONDS })
   until not (failure and failure.code == "EINPROGRESS")
   if failure then
-    return nil, failure.code == "ENOMETHOD" and "the process behind this console is not a service" or failure.message,
-      not failure.definite
+    return nil, failure.code == "ENOMETHOD" and "the process behind this console is not a service or a custom node"
+      or failure.message, not failure.definite
   end
   return result
 end
@@ -71,6 +75,24 @@ local function read(words)
   return rest, spec
 end
 
+local function reload(path, on_interrupt)
+  local result, err, is_unknown = ask(path, on_interrupt)
+  if is_unknown then
+    return files.complain(("the new code is not confirmed, and may still take over: %s"):format(err), EXIT_UNKNOWN)
+  elseif not result then
+    return files.complain(("the old code stays: %s"):format(err))
+  elseif result.member then
+    print(("%s runs the new code of %s"):format(result.member, result.name))
+    return 0
+  end
+  local absent = table.concat(result.absent or {}, ", ")
+  print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,
+    result.group and " of group " .. result.group or "",
+    absent ~= "" and (" except %s, which cannot be reached"):format(absent) or "",
+    result.group and "; reload each of the other groups too" or ""))
+  return 0
+end
+
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
@@ -86,18 +108,20 @@ function M.main(words)
     return files.complain(("the old code stays: %s fails"):format(spec))
   end
   return interruptible.run(function(on_interrupt)
-    local result, err, is_unknown = ask(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
-    if is_unknown then
-      return files.complain(("the new code is not confirmed, and may still take over: %s"):format(err), EXIT_UNKNOWN)
-    elseif not result then
-      return files.complain(("the old code stays: %s"):format(err))
+    local layout = files.exists(names[1] .. "/cluster.json") and layouts.read(names[1])
+    if not (layout and layout.custom) then
+      return reload(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
     end
-    local absent = table.concat(result.absent or {}, ", ")
-    print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,
-      result.group and " of group " .. result.group or "",
-      absent ~= "" and (" except %s, which cannot be reached"):format(absent) or "",
-      result.group and "; reload each of the other groups too" or ""))
-    return 0
+    local code
+    for _, node in ipairs(layouts.nodes(layout)) do
+      local dir = names[1] .. "/" .. node.id
+      if (require("lunode.store").inspect(dir .. "/store") or {}).locked then
+        code = (code or 0) ~= 0 and code or reload(dir .. "/console.sock", on_interrupt)
+      else
+        print(node.id .. " is not running; it loads the script when it starts")
+      end
+    end
+    return code or files.complain(("no member of %s is running"):format(names[1]))
   end)
 end
 

@@ -13,8 +13,8 @@ usage: lunode run [--repl] [--log-format text|json] FILE [ARGUMENT…]
 Runs the Lua script FILE (- for standard input), then the event loop until nothing is active or the script calls
 loop.stop(). The script receives its arguments in `...` and in the table `arg`, as with the standard `lua`.
 
-If the script returns a service (lunode.service), the process runs it as a standalone node or a cluster member. The
-service's options follow the file name; `lunode run FILE --help` lists them.
+If the script returns a custom node (lunode.node) or a service (lunode.service), the process runs it standalone or as a
+cluster member. Its options follow the file name; `lunode run FILE --help` lists them.
 
 With --repl, a prompt opens in the same process after the script has run (see `lunode help repl`). The script's globals
 are available there. Ctrl-D exits the process.
@@ -127,7 +127,13 @@ function M.main(words)
   arg = number_words(words, position)
   log.open(format)
   text_file.install()
-  if not from_stdin and is_service(file) then
+  if not from_stdin and require("lunode.node.custom.code").is_node(text_file.read(file) or "") then
+    if with_prompt then
+      complain(("run --repl: %s returns a node; use `lunode attach` for a prompt"):format(file))
+      return 2
+    end
+    return require("lunode.cli.custom").main(file, table.pack(table.unpack(arg)))
+  elseif not from_stdin and is_service(file) then
     return run_service(require("lunode.service.code").reader(file), nil, file, with_prompt)
   end
   local search_path = package.path

@@ -1,4 +1,4 @@
--- `lunode up`: runs a local cluster of kv nodes or of a service in the foreground, one process per node.
+-- `lunode up`: runs a local cluster of kv nodes, a service or a custom node in the foreground, one process per node.
 local children = require "lunode.cli.up_child"
 local files = require "lunode.cli.files"
 local layouts = require "lunode.cli.up_layout"
@@ -32,7 +32,7 @@ local OPTIONS = {
   },
   {
     name = "listen", value = "HOST:PORT", instead_of = { "--port", "-p" },
-    help = "loopback address of the first node (default 127.0.0.1:6380; for a service 127.0.0.1:7000)",
+    help = "loopback address of the first node (default 127.0.0.1:6380; for a script 127.0.0.1:7000)",
     accepts = "an IPv4 loopback address and a port, as in 127.0.0.1:7001",
     parse = function(text)
       local address = options.address((text:gsub("^localhost:", "127.0.0.1:")))
@@ -44,9 +44,9 @@ local OPTIONS = {
 M.help = ([[
 usage: lunode up [SCRIPT] [OPTION…] [-- NODE_OPTION…]
 
-Runs a cluster on this machine, in the foreground, for development and tests: `lunode kv` nodes, or the service in
-SCRIPT. With more than one group it also starts etcd and divides the slots among the groups. It prints the addresses
-to standard output once every node is ready. The logs of all processes go to standard error.
+Runs a cluster on this machine, in the foreground, for development and tests: `lunode kv` nodes, or the custom node or
+service in SCRIPT. With more than one group it also starts etcd and divides the slots among the groups. It prints the
+addresses to standard output once every node is ready. The logs of all processes go to standard error.
 
 The next run on the same directory restarts the same cluster with its data; the counts and addresses cannot change.
 Options after -- are passed to every node.
@@ -60,6 +60,7 @@ options:
 examples:
   lunode up
   lunode up --members 3 --groups 3 -- --cross-slot yes
+  lunode up examples/dynamo.lua --members 5
   lunode up votes.lua -- --watch
 
 exit codes:
@@ -72,6 +73,7 @@ exit codes:
 
 ---@class lunode.cli.up.request
 ---@field script string?
+---@field is_custom boolean?  the script is a custom node
 ---@field members integer?
 ---@field groups integer?
 ---@field data string
@@ -109,11 +111,16 @@ local function read_request(words)
   return request
 end
 
----@param script string
----@return lunode.service? definition
+---@param request lunode.cli.up.request
+---@return table? definition  of a service or a custom node
 ---@return string? err
-local function load_service(script)
+local function load_script(request)
+  local script, custom = assert(request.script), require "lunode.node.custom.code"
   text_file.install()
+  request.is_custom = custom.is_node(text_file.read(script) or "")
+  if request.is_custom then
+    return custom.load(script)
+  end
   local code, err = require("lunode.service.code").reader(script)()
   return code and code.definition, err
 end
@@ -122,19 +129,20 @@ end
 ---@return string
 local function describe(layout)
   return ("%s with --members %d --groups %d --listen %s:%d"):format(
-    layout.service and "the service " .. layout.service or "lunode kv", layout.members, layout.groups, layout.host,
-    layout.port)
+    layout.service and "the service " .. layout.service or layout.custom and "the node " .. layout.custom
+    or "lunode kv", layout.members, layout.groups, layout.host, layout.port)
 end
 
 ---@param request lunode.cli.up.request
----@param service string?
+---@param name string?  of the script's definition
 ---@param stored lunode.cli.up.layout?
 ---@return lunode.cli.up.layout
-local function layout_of(request, service, stored)
-  local default = stored or { members = 3, groups = 1, host = "127.0.0.1", port = service and 7000 or 6380 }
+local function layout_of(request, name, stored)
+  local default = stored or { members = 3, groups = 1, host = "127.0.0.1", port = name and 7000 or 6380 }
   local address = request.listen or default
   return {
-    service = service, members = request.members or default.members, groups = request.groups or default.groups,
+    service = not request.is_custom and name or nil, custom = request.is_custom and name or nil,
+    members = request.members or default.members, groups = request.groups or default.groups,
     host = address.host, port = address.port,
   }
 end
@@ -176,6 +184,8 @@ local function prepare(request, definition)
   elseif layout.members * layout.groups > layouts.MAX_NODES then
     return nil, ("--members times --groups is %d; the limit is %d nodes")
       :format(layout.members * layout.groups, layouts.MAX_NODES)
+  elseif layout.groups > 1 and layout.custom then
+    return nil, "--groups does not apply to a custom node; give only --members"
   elseif layout.groups > 1 and definition and not definition.spread then
     return nil, ("--groups %d needs a sharded service: add `sharded = true` and `keys` to the definition in %s")
       :format(layout.groups, request.script)
@@ -240,11 +250,15 @@ local function summary(request, layout)
     end
     lines[#lines + 1] = ("%s %s: %s"):format(node.group or "node", node.id, table.concat(parts, ", "))
   end
-  local redis_port = (layout.service and nodes[1].redis or nodes[1].listen):match "%d+$"
-  lines[#lines + 1] = layout.groups > 1 and "etcd:    " .. layouts.etcd(layout) or nil
-  lines[#lines + 1] = ("connect: redis-cli -h %s -p %s"):format(layout.host, redis_port)
-  lines[#lines + 1] = ("inspect: lunode cluster %s --node %s"):format(layout.groups > 1 and "groups" or "status",
-    nodes[1].listen)
+  if layout.custom then
+    lines[#lines + 1] = ("inspect: lunode attach %s/n1\nreload:  lunode reload %s"):format(request.data, request.data)
+  else
+    local redis_port = (layout.service and nodes[1].redis or nodes[1].listen):match "%d+$"
+    lines[#lines + 1] = layout.groups > 1 and "etcd:    " .. layouts.etcd(layout) or nil
+    lines[#lines + 1] = ("connect: redis-cli -h %s -p %s"):format(layout.host, redis_port)
+    lines[#lines + 1] = ("inspect: lunode cluster %s --node %s"):format(layout.groups > 1 and "groups" or "status",
+      nodes[1].listen)
+  end
   lines[#lines + 1] = "stop:    Ctrl-C"
   return table.concat(lines, "\n")
 end
@@ -353,11 +367,13 @@ function M.main(words)
   ---@cast request lunode.cli.up.request
   local definition
   if request.script then
-    definition, err = load_service(request.script)
+    definition, err = load_script(request)
     if not definition then
-      return files.complain(("cannot load a service from %s: %s"):format(request.script, err))
+      return files.complain(("cannot load a %s from %s: %s"):format(request.is_custom and "node" or "service",
+        request.script, err))
     end
-    local values, fault, code = require("lunode.cli.service").source(request.extra):read(definition.settings)
+    local kind = require(request.is_custom and "lunode.cli.custom" or "lunode.cli.service")
+    local values, fault, code = kind.source(request.extra):read(definition.settings)
     if not values then
       return files.complain(fault or "the options after -- cannot include --help", code)
     end

@@ -22,6 +22,7 @@ M.RESERVED = {
 
 ---@class lunode.cli.up.layout
 ---@field service string?  its name; nil for kv
+---@field custom string?  the name of a custom node
 ---@field members integer  of each group
 ---@field groups integer   1: not sharded
 ---@field host string
@@ -56,7 +57,7 @@ end
 ---@param layout lunode.cli.up.layout
 ---@return string  the name of the sharded deployment
 function M.name(layout)
-  return layout.service or "kv"
+  return layout.service or layout.custom or "kv"
 end
 
 ---@param layout lunode.cli.up.layout
@@ -156,11 +157,11 @@ function M.read(dir)
   end
   if not (type(stored) == "table" and stored.format == FORMAT and is_between("members", 1, M.MAX_NODES)
     and is_between("groups", 1, M.MAX_NODES) and is_between("port", 1, 65535) and type(stored.host) == "string"
-    and type(stored.service or "") == "string") then
+    and type(stored.service or stored.custom or "") == "string") then
     return nil, ("%s is corrupt or from a newer release; choose another --data"):format(path)
   end
-  return { service = stored.service, members = stored.members, groups = stored.groups, host = stored.host,
-    port = stored.port }
+  return { service = stored.service, custom = stored.custom, members = stored.members, groups = stored.groups,
+    host = stored.host, port = stored.port }
 end
 
 ---Creates the directory with its manifest. Runs in a task.
@@ -174,7 +175,7 @@ function M.create(dir, layout)
   end
   return select(2, file.write(dir .. "/" .. MANIFEST, json.encode({
     format = FORMAT, service = layout.service, members = layout.members, groups = layout.groups, host = layout.host,
-    port = layout.port,
+    port = layout.port, custom = layout.custom,
   }, "  ") .. "\n"))
 end
 

@@ -72,6 +72,14 @@ local function lacks_routes(node, map)
   end
 end
 
+---@param node lunode.cli.up.node  of a custom node, whose /readyz does not depend on the other members
+---@return string? reason
+local function lacks_peer(node)
+  local text, err = get(node, "/metrics")
+  local id = text and text:match '\nlunode_node_peer_connected{peer="([^"]*)"} 0'
+  return err or id and ("%s is not connected to %s"):format(node.id, id)
+end
+
 ---Takes the next step towards a usable store. Runs in a task; call it until it returns nil.
 ---@param layout lunode.cli.up.layout
 ---@return string? reason  why the store is not ready
@@ -87,6 +95,7 @@ function M.step(layout)
   end
   for _, node in ipairs(layouts.nodes(layout)) do
     reason = select(2, get(node, "/readyz")) or map and lacks_routes(node, map) -- /readyz makes a linearizable read
+      or layout.custom and lacks_peer(node) or nil
     if reason then
       return reason
     end

@@ -60,6 +60,9 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@field on_frame fun(id: string, frame: any[], reply: fun(frame: any[]), disk: string)  it has said something
 ---@field on_question fun(id: string, frame: any[], reply: fun(frame: any[]))  the same, on a connection for that alone
 ---@field on_reply fun(id: string, frame: any[])  it has answered something
+---@field on_writable? fun(conn: lunode.conn)  for connections in both directions, like the next
+---@field on_close? fun(conn: lunode.conn, err: string?, code: lunode.code?)
+---@field label? string  the prefix of its log messages (default "raft")
 
 ---@class lunode.raft.peer
 ---@field id string
@@ -89,7 +92,7 @@ local function tell(self, key, format, ...)
     self.told[key] = text
     self.lines = self.lines + 1
     if self.lines <= MAX_LINES then
-      logger.warn("raft: %s", text)
+      logger.warn("%s: %s", self.options.label or "raft", text)
     end
   end
 end
@@ -225,7 +228,11 @@ function connect(self, peer)
       on_answer(self, peer, conn, frame)
     end,
     on_bad_message = function() end, -- it closes
+    on_writable = options.on_writable,
     on_close = function(conn, why, code)
+      if options.on_close then
+        options.on_close(conn, why, code)
+      end
       on_lost(self, peer, conn, why, code)
     end,
   })
@@ -471,7 +478,11 @@ local function listen(self)
       local who = conn.data.id or conn:peer() or "?"
       tell(self, "from " .. who, "cannot decode a message from %s: %s", who, err)
     end,
-    on_close = function(conn)
+    on_writable = self.options.on_writable,
+    on_close = function(conn, why, code)
+      if self.options.on_close then
+        self.options.on_close(conn, why, code)
+      end
       self.connections[conn] = nil
       local id = conn.data.id
       if id and self.incoming[id] == conn then
@@ -484,7 +495,8 @@ end
 -- Pings, and ends connections on which nobody has said who he is, however slowly he speaks.
 local function tick(self)
   if self.lines > MAX_LINES then
-    logger.warn("raft: %d more messages about refused connections or data were suppressed", self.lines - MAX_LINES)
+    logger.warn("%s: %d more messages about refused connections or data were suppressed", self.options.label or "raft",
+      self.lines - MAX_LINES)
   end
   self.lines = 0
   for _, peer in pairs(self.peers) do -- on different connections: no order can be seen

@@ -86,8 +86,16 @@ local function new(table_of_methods, given)
   }, metatable)
 end
 
+---What `wire.new` needs to serve a connection that no server has accepted.
+---@param table_of_methods table<string, fun(ctx: lunode.rpc.context, ...): ...>
+---@param opts table?
+---@return table
+function M.settings(table_of_methods, opts)
+  return new(table_of_methods, options.check(opts, OPTIONS, "rpc server.settings")).settings
+end
+
 ---A server for somebody else's listener, which has to have these callbacks.
----@param listener lunode.server
+---@param listener lunode.server?  nil if only the callbacks and `is_busy` are used
 ---@param table_of_methods table<string, fun(ctx: lunode.rpc.context, ...): ...>
 ---@param opts table?
 ---@return lunode.rpc.server server
@@ -134,6 +142,12 @@ function methods:stats()
     copy[name] = value
   end
   return copy
+end
+
+---Whether a handler is running.
+---@return boolean
+function methods:is_busy()
+  return self.settings.gate.active > 0
 end
 
 ---Changes the TLS options for new connections. Files that have changed are read again.

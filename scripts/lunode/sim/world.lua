@@ -232,6 +232,15 @@ function methods:node(name, source, args, options)
   return node
 end
 
+---Starts the members n1, n2 and so on of a custom node. Their `start` runs with the next events.
+---@param path string  a script that returns `node.define { … }`
+---@param members? integer  (default 3)
+---@param options? lunode.sim.cluster_options
+---@return lunode.sim.cluster
+function methods:cluster(path, members, options)
+  return (require("lunode.sim.cluster").start(self, path, members or 3, options or {}))
+end
+
 ---Returns a node, given its name, its address or the node itself.
 ---@param which lunode.sim.node|string
 ---@return lunode.sim.node

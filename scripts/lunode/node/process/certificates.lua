@@ -110,7 +110,7 @@ function methods:reload(read)
     return err
   end
   if members then
-    node.cluster:set_tls(members)
+    (node.cluster or node.links):set_tls(members)
   end
   if clients or node.server and node.server.redirecting then -- a shard's second port has the members' certificate
     self.kind.set_tls(node, clients)

@@ -26,7 +26,8 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field failed string?        why it had to end
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
----@field copies lunode.node.copies
+---@field links lunode.node.custom.links?  the connections between members that have no Raft driver
+---@field copies lunode.node.copies?
 ---@field followed { since: number, to: number }?  what a continuous backup covers, in seconds since the epoch
 
 ---What one kind of node brings.
@@ -99,19 +100,7 @@ end
 
 -- ---------------------------------------------------------------- what people look at
 
--- Whether it can go on: without a console that nobody has asked for by name it can.
-local function open_console(kind, node, settings)
-  if settings.no_console then
-    return true
-  end
-  require("lunode.repl.secrets").hide(function(text)
-    return text == node.requirepass or node.cluster ~= nil and text == node.cluster:secret()
-      or text == settings.alternate_secret
-  end)
-  local objects, given = kind.console(node, settings)
-  -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
-  given.turn = node.cluster and node.cluster:election_timeout() / 3
-  given.methods = given.methods or {}
+local function add_backups(node, given)
   local source = given.followed
   given.followed = nil
   function given.methods.backup(ctx, request)
@@ -130,6 +119,24 @@ local function open_console(kind, node, settings)
   given.frequent = { backed_up = true }
   function given.methods.backed_up(_, since, to)
     following.acknowledge(source, since, to)
+  end
+end
+
+-- Whether it can go on: without a console that nobody has asked for by name it can.
+local function open_console(kind, node, settings)
+  if settings.no_console then
+    return true
+  end
+  require("lunode.repl.secrets").hide(function(text)
+    return text == node.requirepass or settings.cluster ~= nil and text == settings.cluster.secret
+      or text == settings.alternate_secret
+  end)
+  local objects, given = kind.console(node, settings)
+  -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
+  given.turn = node.cluster and node.cluster:election_timeout() / 3
+  given.methods = given.methods or {}
+  if given.followed then
+    add_backups(node, given)
   end
   local path = settings.console or settings.data .. "/console.sock"
   local console, err = require("lunode.repl.console").listen(path, objects, given)
@@ -150,7 +157,7 @@ local function open_http(kind, node, settings)
   local ready = readiness.new(node.cluster or node.driver, function()
     local lacks_map = node.groups and node.groups.map.version == 0
     local topology = node.groups and (node.topology or node.groups.topology)
-    return node.health:problem() or topology and topology.admission and topology.admission.trouble
+    return node.health and node.health:problem() or topology and topology.admission and topology.admission.trouble
       or lacks_map and "this node has no shard map yet; check that it can reach etcd" or view.about().problem
   end)
   local overview = node.groups and kind.overview()
@@ -161,7 +168,9 @@ local function open_http(kind, node, settings)
   end
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
-    require("lunode.metrics.parts").health(writer, node.health)
+    if node.health then
+      require("lunode.metrics.parts").health(writer, node.health)
+    end
     if overview and not node.closed then
       overview.collect(view.shards(), writer)
     end
@@ -278,7 +287,7 @@ function M.main(kind, words)
     return options.EXIT_FAILURE
   end
   if settings.cluster then
-    reconfigure.set_secrets(node.cluster, settings)
+    reconfigure.set_secrets(node.cluster or node.links, settings)
   end
   local reloader = reconfigure.new(kind, node, words, settings, watch_certificates(kind, node, settings))
   signals, on_hangup = on_signals(node, settings, reloader)

@@ -159,7 +159,8 @@ local function apply_secrets(self, read)
   if old == new and settings.alternate_secret == read.alternate_secret then
     return
   end
-  if change(self, "the cluster secret", old and new and M.set_secrets, self.node.cluster, read) then
+  local member = self.node.cluster or self.node.links
+  if change(self, "the cluster secret", old and new and M.set_secrets, member, read) then
     settings.cluster.secret, settings.alternate_secret = new, read.alternate_secret
   end
 end

@@ -1,0 +1,109 @@
+-- A distributed key-value store in the style of Dynamo (DeCandia et al., 2007), for Redis clients: GET, SET and DEL.
+-- Consistent hashing gives each key its replicas, reads and writes use a majority of them, and reads repair the
+-- replicas that are behind.
+--
+--   lunode up examples/dynamo.lua --members 5
+--   redis-cli -p 7000 set greeting hello
+--
+-- Unlike Dynamo, it orders writes by version and has no sloppy quorums, so GET and SET are linearizable (Attiya,
+-- Bar-Noy and Dolev, 1995). DEL leaves a tombstone, and its count is not atomic. The members must not change, because
+-- keys are not moved.
+local hash = require "lunode.hash"
+local loop = require "lunode.loop"
+local node = require "lunode.node"
+local resp = require "lunode.resp"
+local task = require "lunode.task"
+
+local POINTS = 64 -- on the ring, for each member
+local NONE = { version = 0, tag = 0 } -- the record of a key that was never written
+
+local function ring_of(members)
+  local ring = {}
+  for _, id in ipairs(members) do
+    for i = 1, POINTS do ring[#ring + 1] = { at = hash.of(i, id), id = id } end
+  end
+  table.sort(ring, function(a, b) return a.at < b.at end)
+  return ring
+end
+
+-- The first `count` distinct members at or after the key's position.
+local function replicas_of(ring, key, count)
+  local at, low, high = hash.of(0, key), 1, #ring + 1
+  while low < high do
+    local middle = (low + high) // 2
+    if ring[middle].at < at then low = middle + 1 else high = middle end
+  end
+  local ids, seen = {}, {}
+  for i = low, low + #ring - 1 do
+    local id = ring[(i - 1) % #ring + 1].id
+    if not seen[id] then ids[#ids + 1], seen[id] = id, true end
+    if #ids == count then break end
+  end
+  return ids
+end
+
+-- The random tag orders concurrent writes that chose the same version.
+local function is_newer(a, b) return a.version > b.version or a.version == b.version and a.tag > b.tag end
+
+local function start(self)
+  local ring = ring_of(self.members)
+
+  self.peers:serve {
+    get = function(_, key) return self.store:get(key) or NONE end,
+    put = function(_, key, record)
+      if is_newer(record, self.store:get(key) or NONE) then self.store:put(key, record) end
+      return true -- sent after the write is on disk
+    end,
+  }
+
+  local function quorum(method, key, record)
+    local members = replicas_of(ring, key, self.settings.replicas)
+    return assert(self.peers:quorum(method, { key, record }, { members = members }))
+  end
+
+  -- Returns the newest record of a majority, and whether some of that majority lack it.
+  local function newest(key)
+    local replies, best, oldest = quorum("get", key), NONE, nil
+    for _, reply in ipairs(replies) do
+      best = is_newer(reply.value, best) and reply.value or best
+      oldest = (not oldest or is_newer(oldest, reply.value)) and reply.value or oldest
+    end
+    return best, is_newer(best, oldest)
+  end
+
+  local function write(key, value)
+    local old = newest(key)
+    quorum("put", key, { version = old.version + 1, tag = loop.random(1, math.maxinteger), value = value })
+    return old.value
+  end
+
+  local commands = {} -- by name and number of arguments
+  commands["PING 0"] = function() return resp.status "PONG" end
+  commands["DEL 1"] = function(key) return write(key, nil) and 1 or 0 end
+  commands["SET 2"] = function(key, value)
+    write(key, value)
+    return resp.status "OK"
+  end
+  commands["GET 1"] = function(key)
+    local record, is_partial = newest(key)
+    if is_partial then quorum("put", key, record) end -- read repair: no later read can return an older value
+    return record.value
+  end
+
+  self:listen {
+    decoder = "resp",
+    on_message = function(conn, name, ...)
+      local command = commands[("%s %d"):format(name:upper(), select("#", ...))]
+      if not command then return resp.error "ERR expected GET key, SET key value or DEL key" end
+      conn:pause() -- one command at a time, so that the replies keep their order
+      task.spawn(function(...)
+        local ok, reply = pcall(command, ...)
+        resp.reply(conn, not ok and resp.error("ERR " .. tostring(reply)) or reply)
+        conn:resume()
+      end, ...)
+      return resp.raw "" -- the task replies
+    end,
+  }
+end
+
+return node.define { name = "dynamo", settings = { replicas = 3 }, start = start }

@@ -1,0 +1,155 @@
+-- `lunode run FILE` for a script that returns a custom node: the kind of node (see node/process) that runs it.
+
+local cluster_options = require "lunode.node.process.cluster_options"
+local codes = require "lunode.node.custom.code"
+local logger = require "lunode.logger"
+local members = require "lunode.node.custom.member"
+local node_options = require "lunode.node.process.options"
+local options = require "lunode.options.parser"
+local process = require "lunode.node.process"
+local settings = require "lunode.node.settings"
+local shell = require "lunode.node.process.shell"
+local stores = require "lunode.node.custom.store"
+
+local M = {}
+
+-- These options are for users, Redis clients or Raft's membership changes, which a custom node does not have.
+local UNUSED = " requirepass requirepass-file aclfile cluster-address join announce redirect election-timeout "
+  .. "heartbeat-interval self-repair "
+
+local HELP = [[
+usage: lunode run %s [OPTION…]
+
+Runs one member of the custom node %s until SIGTERM or SIGINT. `lunode up %s` runs a local cluster.
+
+options (also --option=VALUE):
+%s
+
+Each option can also be set by an environment variable (LUNODE_LISTEN, LUNODE_DATA, …) or in the config file, a Lua file
+that sets values. `lunode reload DATA` reloads the script and its settings.
+
+exit codes:
+  0    clean shutdown
+  1    the node could not start, or stopped after an error; see the error message
+  2    invalid option, environment variable or config key
+  130  a second SIGINT aborted the shutdown]]
+
+---@param words string[]  the command line after the script
+---@return lunode.node.settings_source
+function M.source(words)
+  local base = {}
+  for _, option in ipairs(node_options.with("127.0.0.1:7000", {}, cluster_options.options)) do
+    base[#base + 1] = not UNUSED:find(" " .. option.name .. " ", 1, true) and option or nil
+  end
+  return settings.source(base, function(list)
+    return options.read(list, words, os.getenv)
+  end)
+end
+
+local function console(member)
+  local function reload()
+    local err = member:reload()
+    if err then
+      return nil, ("%s: %s"):format(member.id, err)
+    end
+    return { name = member.name, member = member.id }
+  end
+  return { self = member.self }, { name = ("%s %s"):format(member.name, member.id), methods = { reload = reload } }
+end
+
+-- The other members, if the script uses `peers`.
+local function each_peer(member, fn)
+  for _, id in ipairs(member.links.transport and member.ids or {}) do
+    if id ~= member.id then
+      fn(id, member.links.outgoing[id] ~= nil)
+    end
+  end
+end
+
+local function collect(member, writer)
+  local parts, clients = require "lunode.metrics.parts", member:clients()
+  parts.store(writer, stores.stats(member.self.store))
+  if member.cluster then
+    parts.raft(writer, member.cluster)
+  end
+  writer:put("lunode_node_clients", "gauge", "Open client connections", clients and clients.object:connections() or 0)
+  each_peer(member, function(id, is_up)
+    writer:put("lunode_node_peer_connected", "gauge", "Whether this member is connected to the other one",
+      is_up and 1 or 0, { peer = id })
+  end)
+end
+
+local function view(member)
+  return {
+    about = function()
+      return { name = member.id, kind = member.name, service = member.name, address = member.self.address }
+    end,
+    tables = function()
+      local rows = {}
+      each_peer(member, function(id, is_up)
+        rows[#rows + 1] = { id, member.is_member[id], is_up and "connected" or "not connected" }
+      end)
+      return { rows[1] and { title = "Peers", rows = rows, columns = {
+        { name = "Id", unit = "text" }, { name = "Address", unit = "text" }, { name = "State", unit = "text" },
+      } } }
+    end,
+  }
+end
+
+local function on_failure(err)
+  logger.error("%s", err)
+  os.exit(options.EXIT_FAILURE) -- at once, because queued replies may depend on what was not stored
+end
+
+---@param file string
+---@param words string[]  the command line after the script
+---@return integer code
+function M.main(file, words)
+  local source, list = M.source(words), nil
+  local code, err = codes.load(file)
+  if code then
+    list, err = source:options(code.settings)
+  end
+  if not (code and list) then
+    process.complain(err --[[@as string]])
+    return options.EXIT_FAILURE
+  end
+  return process.main({
+    asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
+    view = view, changes = {},
+    options_now = function()
+      local new = codes.load(file)
+      return new and source:options(new.settings)
+    end,
+    help = function()
+      return HELP:format(file, code.name, file, options.help(list))
+    end,
+    start = function(given)
+      if given.cluster and not given.cluster.init then
+        return nil, "a member needs --cluster-init, with the ids and addresses of all members", options.EXIT_USAGE
+      end
+      local _, fault = shell.run(("test -d %s || mkdir -m 700 -- %s"):format(shell.quote(given.data),
+        shell.quote(given.data)))
+      if fault then
+        return nil, fault .. " (--data DIR)"
+      end
+      return members.start({
+        file = file, settings = source, id = given.id or "n1", dir = given.data, engine = given.engine,
+        listen = process.join(given.listen.host, given.listen.port), tls = given.tls, cluster = given.cluster,
+        on_failure = on_failure,
+      }, code)
+    end,
+    greeting = function(member, given)
+      return ("%s %s listens on %s, data in %s"):format(code.name, member.id, member.self.address, given.data)
+    end,
+    renew = function(member)
+      local fault = member:reload()
+      return fault and "the old code stays: " .. fault
+    end,
+    set_tls = function(member, tls)
+      member:clients().object:set_tls(tls)
+    end,
+  }, words)
+end
+
+return M

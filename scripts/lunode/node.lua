@@ -1,0 +1,40 @@
+-- Custom nodes: a script provides the protocol, and lunode provides identity, peers, storage, options, the console,
+-- metrics and shutdown. Guide: docs/guide/node.md.
+
+local settings = require "lunode.node.settings"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+---@class lunode.node.definition
+---@field name string  letters, digits, _ and -. Members with different names refuse each other
+---@field settings? table<string, string|number|boolean|lunode.setting>  the defaults of `self.settings`; each setting
+---  is also an option, an environment variable and a config key
+---@field start fun(self: lunode.node.self)  runs when the process starts, and again at each reload. It cannot wait
+
+---The value of a setting that has no default and is never logged.
+---@type lunode.setting
+M.secret = settings.secret
+
+---Defines a custom node. A script that returns the result runs with `lunode run`, `lunode up` and `world:cluster`.
+---@param definition lunode.node.definition
+---@return table
+function M.define(definition)
+  if type(definition) ~= "table" then
+    error(("node.define: expected a table with name and start, got a %s"):format(type(definition)), 2)
+  end
+  suggest.check("node.define", definition, { "name", "settings", "start" }, 2)
+  local name = definition.name
+  local declared, err = settings.declare(definition.settings)
+  if type(name) ~= "string" or #name > 64 or not name:find "^%a[%w_-]*$" then
+    err = "name must be a letter followed by at most 63 letters, digits, _ or -"
+  elseif type(definition.start) ~= "function" then
+    err = "start must be a function, as in start = function(self) … end"
+  end
+  if err then
+    error("node.define: " .. err, 2)
+  end
+  return setmetatable({ name = name, settings = declared, start = definition.start }, { __name = "lunode.node" })
+end
+
+return M

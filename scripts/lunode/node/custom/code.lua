@@ -1,0 +1,56 @@
+-- Loads the script of a custom node. Each load has its own globals and its own copies of the script's modules, so that
+-- a new version can fail beside the one that runs.
+
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+---Returns the script's text and a function that finds the texts of its modules; or nil and an error.
+---@alias lunode.node.custom.reader fun(path: string): string?, any
+
+---@class lunode.node.custom.code
+---@field name string
+---@field settings lunode.node.setting[]
+---@field start fun(self: lunode.node.self)
+
+---Whether a script defines a custom node, judged by its text, so that it does not have to run twice.
+---@param text string
+---@return boolean
+function M.is_node(text)
+  return text:gsub("%-%-[^\n]*", ""):find "require%s*%(?%s*[\"']lunode%.node[\"']" ~= nil
+end
+
+---@param path string
+---@param read? lunode.node.custom.reader  (default: from the file)
+---@return lunode.node.custom.code? code
+---@return string? err
+function M.load(path, read)
+  local script, find = (read or text_file.script)(path)
+  if not script then
+    return nil, find
+  end
+  local loaded, globals = {}, setmetatable({}, { __index = _ENV })
+  local function compile(text, name)
+    local chunk, err = load(text:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
+    return chunk or error(err, 0)
+  end
+  function globals.require(name)
+    if loaded[name] == nil then
+      local text = find(name)
+      local value = text and compile(text, name:gsub("%.", "/") .. ".lua")(name)
+      loaded[name] = not text and require(name) or value == nil or value
+    end
+    return loaded[name]
+  end
+  local ok, code = pcall(function()
+    return (compile(script, path)())
+  end)
+  if ok and type(code) == "table" and (getmetatable(code) or {}).__name == "lunode.node" then
+    return code
+  end
+  -- `return node.define …` is a tail call, so its errors have no line in the script.
+  return nil, ok and path .. " returns no node; end it with `return node.define { … }`"
+    or tostring(code):gsub("^%S*node/custom/code%.lua:%d+", function() return path end)
+end
+
+return M

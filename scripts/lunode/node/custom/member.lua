@@ -1,0 +1,301 @@
+-- A running custom node: it runs the script's `start`, switches to new code at a reload, and shuts down. The same code
+-- runs in a process (cli/custom) and in a simulation (sim/cluster).
+
+local codes = require "lunode.node.custom.code"
+local links = require "lunode.node.custom.links"
+local loop = require "lunode.loop"
+local peers = require "lunode.node.custom.peers"
+local ports = require "lunode.node.custom.ports"
+local settings = require "lunode.node.settings"
+local sorted = require "lunode.sorted"
+local stores = require "lunode.node.custom.store"
+local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
+
+local M = {}
+
+local GRACE = 2 -- seconds that calls in progress get at shutdown
+
+---@class lunode.node.custom.options
+---@field file string
+---@field read? lunode.node.custom.reader
+---@field settings lunode.node.settings_source
+---@field id string
+---@field dir string  must exist
+---@field listen string
+---@field engine? string
+---@field tls? lunode.tls_options  for clients
+---@field cluster? { listen: string, init: table<string, string>, secret: string?, tls: lunode.raft.tls_options? }
+---@field on_failure fun(err: string)  must end the process, so that no queued reply is sent
+
+---@class lunode.node.custom.member
+---@field self lunode.node.self
+---@field options lunode.node.custom.options
+---@field name string
+---@field id string
+---@field ids string[]
+---@field is_member table<string, string|true>
+---@field code lunode.node.custom.code?  once its `start` has succeeded
+---@field values table<string, any>?  of the settings
+---@field links lunode.node.custom.links
+---@field methods table<string, function>  the handlers of `self:serve`
+---@field ports table<string, lunode.node.custom.port>  by the method that opened them
+---@field shape table<string, string>  what the first `start` opened
+---@field staged table<string, table>?  what a `start` that is running has registered
+---@field cluster lunode.raft.driver?  of `self:replicate`
+---@field alive lunode.timer  keeps the process running if the script has opened nothing
+---@field is_stopping boolean
+---@field closed boolean
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.custom.member" }
+
+-- ---------------------------------------------------------------- what the script sees
+
+---The argument of `start`, and `self` at the prompt. It is the same table after a reload.
+---@class lunode.node.self
+---@field id string  this member's id: --id, or "n1"
+---@field members string[]  the ids of all members, including this one, sorted
+---@field address string  "HOST:PORT" for clients: --listen
+---@field settings table<string, any>  read-only
+---@field state table  for the script's own use. A reload keeps it; a restart does not
+---@field store lunode.node.store
+---@field peers lunode.node.peers
+local api = {}
+local members = setmetatable({}, { __mode = "k" }) -- by `self`, whose fields are all the script's
+
+local function member_of(self, what)
+  return members[self] or error(("call it with a colon, as in self:%s { … }"):format(what), 3)
+end
+
+---Accepts clients at `address`, with the callbacks and options of `tcp_server.listen`. Call it in `start`.
+---@param callbacks lunode.server_options
+function api:listen(callbacks)
+  member_of(self, "listen"):register("listen", callbacks)
+end
+
+---Answers RPC clients at `address`, as `rpc.serve` does. Call it in `start`, instead of `listen`.
+---@param handlers table<string, fun(ctx: lunode.rpc.context, ...): ...>
+function api:serve(handlers)
+  member_of(self, "serve"):register("serve", handlers)
+end
+
+---Receives UDP datagrams at `address`. Call it in `start`.
+---@param callbacks lunode.udp_options
+---@return lunode.udp_socket
+function api:bind(callbacks)
+  return (member_of(self, "bind"):register("bind", callbacks))
+end
+
+---Replicates a state machine among the members with Raft. Call it in `start`, instead of using `peers`.
+---@param machine lunode.raft.machine
+---@return lunode.raft.driver
+function api:replicate(machine)
+  return (member_of(self, "replicate"):register("replicate", machine))
+end
+
+-- ---------------------------------------------------------------- starting and reloading
+
+local SAME_ADDRESS = {
+  { "listen", "serve", "--listen" }, { "replicate", "peers:serve", "--cluster-listen" },
+  { "replicate", "peers:listen", "--cluster-listen" },
+}
+
+local function fault_of(staged, what, given)
+  if not staged then
+    return "can be called only while start runs"
+  elseif type(given) ~= "table" then
+    return ("expects a table, got a %s"):format(type(given))
+  elseif staged[what] then
+    return "was called twice; pass everything in one table"
+  end
+  for _, pair in ipairs(SAME_ADDRESS) do
+    local other = pair[1] == what and pair[2] or pair[2] == what and pair[1]
+    if staged[other] then
+      return ("cannot be used together with %s, because both need the address in %s"):format(other, pair[3])
+    end
+  end
+  for _, name in ipairs(suggest.names(given)) do
+    if type(name) ~= "string" or type(given[name]) ~= "function" and (what:find "serve" or what == "peers:listen") then
+      return ("expects functions by name, but %s is a %s"):format(tostring(name), type(given[name]))
+    end
+  end
+end
+
+---Takes the callbacks of a `start` that is running. They take effect when it has succeeded.
+---@param what string  the method that the script has called
+---@param given table
+---@return any object  of the port
+function methods:register(what, given)
+  local fault = fault_of(self.staged, what, given)
+  if fault then
+    error(("%s %s"):format(what, fault), 3)
+  elseif what == "peers:listen" then
+    suggest.check(what, given, { "on_close", "on_connect", "on_read", "on_writable" }, 3)
+  end
+  self.staged[what] = given
+  if ports[what] and not self.code then
+    local ok, port = pcall(ports[what], self, given)
+    self.ports[what] = ok and port or error(what .. ": " .. tostring(port):gsub("^%S+%.lua:%d+: ", ""), 3)
+  elseif ports[what] and not self.ports[what] then
+    error(what .. " is new in this version, which requires a restart", 3)
+  end
+  return self.ports[what] and self.ports[what].object
+end
+
+local function shape_of(staged)
+  local shape = { serve = staged.serve and "", peers = (staged["peers:serve"] or staged["peers:listen"]) and "" }
+  for _, what in ipairs { "listen", "bind", "replicate" } do
+    shape[what] = staged[what] and ports.shape(staged[what])
+  end
+  return shape
+end
+
+local function check_shape(self, shape)
+  for _, what in ipairs { "listen", "serve", "bind", "replicate", "peers" } do
+    local old, new = self.shape[what], shape[what]
+    if old ~= new then
+      return ("%s changes from %s to %s, which requires a restart"):format(what,
+        old and "{ " .. old .. " }" or "unused", new and "{ " .. new .. " }" or "unused")
+    end
+  end
+end
+
+local function open_links(self, shape)
+  local options = self.options
+  if options.tls and not (shape.listen or shape.serve) then
+    return "--tls-clients has no effect, because start calls neither self:listen nor self:serve"
+  elseif not (shape.peers and options.cluster) then
+    return nil
+  end
+  local err = self.links:open(self.name, options, function()
+    self.self.store:sync()
+  end)
+  for _, id in ipairs(err and {} or self.ids) do
+    self.links.transport:open(id)
+  end
+  return err
+end
+
+local function refill(target, source)
+  for name in pairs(target) do -- only removes
+    target[name] = nil
+  end
+  for name, value in pairs(source or {}) do -- into another table: the order does not show
+    target[name] = value
+  end
+end
+
+-- Runs `start`, and switches to what it has registered unless it fails.
+local function run(self, code)
+  local values, err, exit_code = self.options.settings:read(code.settings)
+  if not values then
+    return err, exit_code
+  end
+  local staged, old_values = {}, self.values
+  self.staged, self.values = staged, values
+  local ok, failure = pcall(code.start, self.self)
+  self.staged = nil
+  local shape = ok and shape_of(staged)
+  err = not ok and tostring(failure) or (self.code and check_shape or open_links)(self, shape)
+  if err then
+    self.values = old_values
+    return err
+  end
+  for _, what in ipairs { "listen", "bind", "replicate" } do
+    if staged[what] then
+      self.ports[what].callbacks = staged[what]
+    end
+  end
+  refill(self.methods, staged.serve)
+  refill(self.links.methods, staged["peers:serve"])
+  self.code, self.shape, self.links.callbacks = code, shape, staged["peers:listen"] or {}
+end
+
+---Reads the script and the settings again, and runs the new `start`.
+---@return string? err  why the old code keeps running
+function methods:reload()
+  if self.is_stopping then
+    return "the node is shutting down"
+  end
+  local code, err = codes.load(self.options.file, self.options.read)
+  if code and code.name ~= self.name then
+    return ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
+  end
+  return err or (run(self, code))
+end
+
+---@param options lunode.node.custom.options
+---@param code? lunode.node.custom.code  if it is loaded already
+---@return lunode.node.custom.member? member
+---@return string? err, integer? exit_code
+function M.start(options, code)
+  local store, err, exit_code
+  if not code then
+    code, err = codes.load(options.file, options.read)
+  end
+  if code then
+    store, err = stores.open(options, code.name)
+  end
+  if not (code and store) then
+    return nil, err
+  end
+  local is_member = options.cluster and options.cluster.init or { [options.id] = true }
+  local self = setmetatable({
+    options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
+    links = links.new(), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
+    alive = loop.timer(3600, function() end, 3600),
+  }, metatable)
+  self.self = setmetatable({
+    id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
+    peers = peers.new(self), settings = settings.view(function() return self.values end),
+  }, { __index = api, __name = "lunode.node.self" })
+  members[self.self] = self
+  err, exit_code = run(self, code)
+  if err then
+    self:close()
+    return nil, err, exit_code
+  end
+  return self
+end
+
+-- ---------------------------------------------------------------- shutting down
+
+---The port of TCP clients.
+---@return lunode.node.custom.port?
+function methods:clients()
+  return self.ports.listen or self.ports.serve
+end
+
+---Stops accepting clients, lets the calls in progress finish, and closes.
+function methods:stop()
+  local clients = self:clients()
+  self.is_stopping = true
+  if clients then
+    clients.object:close()
+  end
+  task.spawn(function()
+    local deadline = loop.now() + GRACE
+    while (self.links:is_busy() or clients and clients.server and clients.server:is_busy()) and loop.now() < deadline do
+      task.sleep(0.01)
+    end
+    self:close()
+  end)
+end
+
+function methods:close()
+  if self.closed then
+    return
+  end
+  self.closed, self.is_stopping = true, true
+  self.alive:close()
+  stores.close(self.self.store)
+  self.links:close()
+  for _, what in ipairs(sorted.keys(self.ports)) do
+    self.ports[what].object:close()
+    for conn in pairs(self.ports[what].conns or {}) do -- each closes later, in the loop's order
+      conn:close()
+    end
+  end
+end
+
+return M
