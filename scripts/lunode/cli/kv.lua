@@ -389,7 +389,7 @@ local function replace_users(node, path, text)
   end }
   local words, err = configured_users(file, node.requirepass)
   if words then
-    node.acl:replace(words)
+    node.gate:replace_users(words)
   end
   return err
 end

@@ -7,7 +7,6 @@ local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local log = require "lunode.acl.log"
 local log_commands = require "lunode.kv.path.log_commands"
-local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local rules = require "lunode.acl.rules"
@@ -37,8 +36,6 @@ local IN_SCRIPT = {
 ---@field denied table<string, integer>  the number of refusals, by reason
 ---@field private node lunode.kv.node
 ---@field users lunode.acl.store
----@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
----@field private submitted string?  the words of the first of them, once they were sent to the log
 local methods = {}
 local metatable = { __name = "lunode.kv.acl", __index = methods }
 
@@ -47,7 +44,7 @@ local metatable = { __name = "lunode.kv.acl", __index = methods }
 function M.new(node)
   local users = stores.new(ROW, check, "~* &* +@all")
   users:set_password(node.requirepass)
-  return setmetatable({ node = node, users = users, log = {}, pending = {}, submitted = nil,
+  return setmetatable({ node = node, users = users, log = {},
     denied = { auth = 0, command = 0, key = 0, channel = 0 } }, metatable)
 end
 
@@ -329,85 +326,12 @@ function methods:load()
   end
 end
 
--- ---- changes that the node's configuration asks for
-
----Whether the users are as the node's options and files want them.
----@return boolean
-function methods:is_configured()
-  for _, words_of in ipairs(self.pending) do
-    if words_of() then
-      return false
-    end
-  end
-  return true
-end
-
----Submits the next pending change. A member's own commands can be lost, so kv.node.gate calls this until it succeeds.
----REQUIRES: the users are current.
----@return boolean done  no change is pending
-function methods:configure()
-  local writes = self.node.writes
-  while self.pending[1] do
-    local words = self.pending[1]()
-    if not words then
-      table.remove(self.pending, 1)
-    elseif writes.submit_own or writes:ready() then
-      local submit = writes.submit_own or writes.internal
-      self.submitted = table.concat(words, "\n")
-      submit(writes, "acl", table.unpack(words))
-      if self.submitted then
-        return false
-      end
-    else
-      return false
-    end
-  end
-  self.submitted = nil
-  return true
-end
-
-local function add_pending(self, words_of)
-  self.pending[#self.pending + 1] = words_of
-  if self.node.cluster or not self:configure() then
-    self.node.gate:wake()
-  end
-end
-
----These, and no others, from now on.
----@param users string[]  (name, rules)…
-function methods:replace(users)
-  add_pending(self, function()
-    return self.users:words_of_replace(users)
-  end)
-end
-
----At the start: `requirepass` replaces the stored passwords of `default`, unless it is one of them.
-function methods:enforce_password()
-  local has_warned = false
-  if not self.node.requirepass then
-    return
-  end
-  add_pending(self, function()
-    local words = self.users:words_of_password(true)
-    if words and not has_warned then
-      has_warned = true
-      logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
-        .. "passwords; its other rules stay")
-    end
-    return words
-  end)
-end
-
 ---The node has another `requirepass`.
 function methods:password_changed()
   self.users:set_password(self.node.requirepass)
   update_sessions(self, DEFAULT)
-  add_pending(self, function()
-    return self.users:words_of_password()
-  end)
+  self.node.gate:password_changed()
 end
-
--- ---- changes in the log
 
 ---Writes a user's row. REQUIRES: an entry of the log says so.
 ---@param name string
@@ -424,11 +348,7 @@ end
 ---What changes users, in the log: ("set" | "default" | "delete" | "replace", …).
 M.CHANGE = log_commands.add("acl", function(ctx, args)
   local self = ctx.node.acl
-  if self.submitted and self.submitted == table.concat(args, "\n") then
-    self.submitted = nil
-    table.remove(self.pending, 1)
-    ctx.node.gate:wake()
-  end
+  ctx.node.gate:was_applied(args)
   local deleted, fault = self.users:apply(ctx.db.store, args, function(...)
     self:take(...)
   end)

@@ -336,6 +336,7 @@ function methods:fail(err)
   for _, session in ipairs(self:list_sessions()) do
     session.conn:abort()
   end
+  self.gate:close()
   self.copies:close()
   self.server:close()
   self.channels:close()
@@ -507,9 +508,9 @@ function M.start(options)
     node:commit()
   end)
   if users then
-    node.acl:replace(users)
+    node.gate:replace_users(users)
   else
-    node.acl:enforce_password()
+    node.gate:enforce_password()
   end
   start_timers(node)
   start_log()
@@ -550,6 +551,7 @@ function methods:close()
     timer:close()
   end
   self.timers = {}
+  self.gate:close()
   self.blocking:close()
   self.writes:stop()
   local open = self:list_sessions()

@@ -3,27 +3,41 @@
 
 local access = require "lunode.service.access"
 local errors = require "lunode.rpc.errors"
-local files = require "lunode.acl.file"
-local loop = require "lunode.loop"
 local rules = require "lunode.acl.rules"
+local subcommands = require "lunode.acl.commands"
 local suggest = require "lunode.options.suggest"
 local users = require "lunode.service.users"
 
 local M = {}
 
-local LOGGED = 10
-
 local function fail(format, ...)
   error(errors.definite("EINVAL", format:format(...)), 0)
 end
 
-local function user_called(member, name)
-  return member.machine.users:find(name or "") or fail("there is no user %s", name)
+local function as_map(list)
+  local map = {}
+  for i = 1, #list, 2 do
+    map[list[i]] = list[i + 1]
+  end
+  return map
 end
 
-local function change(member, request, args)
-  args.n = #args
-  local outcome, err = member:change_users(args, request)
+local function as_set(list)
+  return list
+end
+
+local function host_of(member)
+  return {
+    users = member.machine.users, file = member.aclfile, no_file = "this member has no --aclfile", map = as_map,
+    set = as_set,
+  }
+end
+
+local function change(verb, member, request, ...)
+  local words, fault = subcommands.changes[verb](host_of(member), { verb, ... })
+  words = words or fail("%s", fault)
+  words.n = #words
+  local outcome, err = member:change_users(words, request)
   err = err or outcome.err
   if err then
     error(err, 0)
@@ -51,64 +65,33 @@ end
 local verbs = {}
 
 function verbs.SETUSER(member, request, name, ...)
-  local given = { ... }
-  check_names(member, given)
-  return change(member, request, member.machine.users:words_of_set(name or "", given))
+  check_names(member, { ... })
+  return change("SETUSER", member, request, name or "", ...)
 end
 
 function verbs.DELUSER(member, request, ...)
-  for _, name in ipairs { ... } do
-    if name == "default" then
-      fail "The 'default' user cannot be removed"
-    end
-  end
-  return change(member, request, { "delete", ... })
-end
-
-local function file_of(member)
-  return member.aclfile or fail "this member has no --aclfile"
+  return change("DELUSER", member, request, ...)
 end
 
 function verbs.LOAD(member, request)
-  local words, fault = files.load(file_of(member), users.VOCABULARY, member.requirepass)
-  return change(member, request, { "replace", table.unpack(words or fail("%s", fault)) })
+  return change("LOAD", member, request)
 end
 
 function verbs.SAVE(member)
-  local ok, err = files.save(file_of(member), member.machine.users:list())
+  local ok, err = subcommands.save(host_of(member))
   return ok and "OK" or fail("the users cannot be saved: %s", err)
 end
 
 function verbs.GETUSER(member, _, name)
-  local user = user_called(member, name)
-  local first = user.selectors[1]
-  local reply = {
-    flags = rules.flags(user), passwords = user.passwords, commands = rules.commands(first), keys = rules.keys(first),
-    channels = "", selectors = {},
-  }
-  for i = 2, #user.selectors do
-    local one = user.selectors[i]
-    reply.selectors[i - 1] = { commands = rules.commands(one), keys = rules.keys(one), channels = "" }
-  end
-  return reply
-end
-
-local function list(member, show)
-  local all = member.machine.users:list()
-  for i, user in ipairs(all) do
-    all[i] = show(user)
-  end
-  return all
+  return subcommands.get_user(host_of(member), name or "") or fail("there is no user %s", name)
 end
 
 function verbs.LIST(member)
-  return list(member, files.line)
+  return subcommands.list(host_of(member))
 end
 
 function verbs.USERS(member)
-  return list(member, function(user)
-    return user.name
-  end)
+  return subcommands.list(host_of(member), true)
 end
 
 function verbs.WHOAMI(member, request)
@@ -131,15 +114,7 @@ function verbs.LOG(member, _, count)
     member.refusals = {}
     return "OK"
   end
-  local shown = {}
-  for i = 1, math.min(math.tointeger(tonumber(count or LOGGED)) or LOGGED, #member.refusals) do
-    local one = member.refusals[i]
-    shown[i] = {
-      count = one.count, reason = one.reason, context = one.context, object = one.object, username = one.username,
-      ["age-seconds"] = loop.time() - one.at / 1000, ["client-info"] = one.client,
-    }
-  end
-  return shown
+  return subcommands.show_log(host_of(member), member.refusals, count and math.tointeger(tonumber(count)))
 end
 
 function verbs.DRYRUN(member, _, name, operation, ...)
@@ -148,9 +123,9 @@ function verbs.DRYRUN(member, _, name, operation, ...)
     fail("Command '%s' not found", operation)
   end
   local args = { ... }
-  local fault, at = users.fault(user_called(member, name), definition, operation, args)
-  return fault == "key" and ("This user has no permissions to access the '%s' key"):format(args[at])
-    or fault and ("This user has no permissions to run the '%s' command"):format(operation) or "OK"
+  local user = member.machine.users:find(name or "") or fail("there is no user %s", name)
+  local fault, at = users.fault(user, definition, operation, args)
+  return fault and subcommands.denial(fault, fault == "key" and args[at] or operation) or "OK"
 end
 
 local ANYBODY = { CAT = true, WHOAMI = true }

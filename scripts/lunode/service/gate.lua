@@ -1,154 +1,114 @@
--- Keeps clients out of a member that has just started until it knows the current users. The store may be behind the
--- log, and the log behind the cluster, so the rows alone do not show whether a password was set. Also brings the users
--- in line with the member's --aclfile and --requirepass.
+-- Keeps clients out of a member that has just started until it knows the current users (node/gate). Once open, it stays
+-- open.
 
-local core = require "lunode.raft.core"
 local effects = require "lunode.raft.effects"
 local errors = require "lunode.rpc.errors"
 local files = require "lunode.acl.file"
+local gates = require "lunode.node.gate"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local readiness = require "lunode.node.readiness"
 local task = require "lunode.task"
 local users = require "lunode.service.users"
 local write_set = require "lunode.service.write_set"
 
 local M = {}
 
-local AGAIN = 0.02 -- seconds between two attempts to reach the leader
-local AGAIN_REFUSED = 1 -- and to change the users
+local RETRY_INTERVAL = 1 -- seconds between two attempts to change the users
 M.CLOSED = errors.definite("ENOLEADER", "this member does not know the users yet: it has not caught up with a leader")
 
----@class lunode.service.gate
+---@class lunode.service.gate: lunode.node.gate
 ---@field is_open boolean
 ---@field member lunode.service.member
 ---@field opened lunode.task.event
----@field words string[]?  the users of the file: name, rules, …
----@field last_change integer  the index of the last entry in the log that changes users
----@field scanned integer  the last log index that was searched for such entries
----@field tasks lunode.task[]
-local methods = {}
+---@field private change lunode.task?  submits a change of users
+local methods = setmetatable({}, { __index = gates.methods })
 local metatable = { __index = methods, __name = "lunode.service.gate" }
 
 ---@param member lunode.service.member
 ---@return lunode.service.gate
 function M.new(member)
-  return setmetatable({
-    member = member, is_open = false, opened = task.event(), words = nil, last_change = 0, scanned = 0, tasks = {},
-  }, metatable)
+  return gates.init(setmetatable({ member = member, is_open = false, opened = task.event(), change = nil }, metatable))
 end
 
-local function changes_users(payload)
+function methods:driver()
+  return self.member.driver
+end
+
+function methods:users()
+  return self.member.machine.users
+end
+
+function methods.changes_users(_, payload)
   local _, head = write_set.open(payload, effects.HEAD:packsize() + 1)
   return head[1] == "writes" and head[5] ~= nil and head[5].users or head[2] == users.CHANGE
     or head[1] == "groups" and head[2] == "common"
 end
 
-local function is_log_applied(self)
-  local driver = self.member.driver
-  local log = driver:log()
-  while math.max(self.scanned, driver.applied) < log:last() do
-    local entries = log:read(math.max(self.scanned, driver.applied) + 1)
-    if not entries then
-      return false -- an unreadable entry may change the users
-    end
-    for _, entry in ipairs(entries) do
-      self.scanned = entry.index
-      self.last_change = entry.type == core.COMMAND and changes_users(entry.payload) and entry.index or self.last_change
-    end
-  end
-  return driver.applied >= self.last_change
+function methods:may_configure()
+  return self.member.machine.code_id ~= nil
 end
 
--- The change that the member's configuration asks for, as arguments of users.change.
-local function wanted_change(self, is_reload)
-  local known = self.member.machine.users
-  if self.words then
-    return known:words_of_replace(self.words)
+local function change_users(self, words)
+  local outcome, err = self.member:change_users(table.move(words, 1, #words, 1, { n = #words }))
+  err = outcome and outcome.err or err
+  if not err then
+    return self:was_applied(words)
   end
-  return known:words_of_password(not is_reload)
+  logger.warn("the configured users have not been applied yet: %s", err.message)
+  task.sleep(RETRY_INTERVAL)
+end
+
+function methods:submit(words)
+  if not self.change or self.change:status() == "done" then
+    self.change = task.spawn(change_users, self, words)
+  end
 end
 
 ---Whether the users here are the newest that this member has heard of. That is enough to show its status.
 ---@return boolean
 function methods:knows_own_users()
-  return self.is_open or not self.member.health.causes.blank and is_log_applied(self) and not wanted_change(self)
+  return self.is_open or self:has_logged_users() and self:is_configured()
 end
 
----Whether clients may be judged by the users here. A member that has a leader, or has heard of committed entries that
----it lacks, has to catch up first: on a slow link it loses the leader again and again.
+---Whether clients may be judged by the users here.
 ---@return boolean
 function methods:may_use_own_users()
-  local driver = self.member.driver
-  if not self.is_open and driver:is_catching_up() then
-    self.scanned = 0 -- the leader may replace entries
-    return false
+  return self.is_open or self:may_fall_back() and self:is_configured()
+end
+
+function methods:review()
+  local has_waited = loop.now() >= self.started + self.member.patience -- without a leader it still serves stale reads
+  if not self.is_open and self:may_configure()
+    and (self.has_caught_up and self:is_configured() or has_waited and self:may_use_own_users()) then
+    self.is_open = true
+    self.opened:resolve()
   end
-  return self:knows_own_users()
+  return not self.is_open
 end
 
-local function change(self, args)
-  args.n = #args
-  local outcome, err = self.member:change_users(args)
-  err = outcome and outcome.err or err
-  if err then
-    logger.warn("the configured users have not been applied yet: %s", err.message)
-    task.sleep(AGAIN_REFUSED)
-  end
-  return not err
-end
-
-local function open(self)
-  local member = self.member
-  local alone_at = loop.now() + member.patience -- without a leader it still serves stale reads
-  while true do
-    local is_current = readiness.confirm(member.driver, member.patience)
-    if member.driver.closed then -- that has ended the wait, before this task was cancelled
-      return
-    elseif member.machine.code_id and (is_current or loop.now() >= alone_at and self:may_use_own_users()) then
-      local args = wanted_change(self)
-      if args and not self.words then
-        logger.warn "the default user's password differed from requirepass; setting it to requirepass"
-      end
-      if not args or change(self, args) then
-        break
-      end
-    end
-    task.sleep(AGAIN)
-  end
-  self.is_open = true
-  self.opened:resolve()
-end
-
-local function read_file(self)
-  local member = self.member
-  local words, fault = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
-  self.words = words or self.words
-  return fault
-end
-
+---Has the users follow the member's --aclfile or --requirepass, in the background.
+---@param is_reload? boolean
 ---@return string? fault  of the --aclfile
-function methods:start()
-  local fault = self.member.aclfile and read_file(self)
-  self.tasks[1] = not fault and task.spawn(open, self) or nil
-  return fault
+function methods:start(is_reload)
+  local member = self.member
+  if member.aclfile then
+    local words, fault = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
+    if not words then
+      return fault
+    end
+    self:replace_users(words)
+  elseif is_reload then
+    self:password_changed()
+  else
+    self:enforce_password()
+  end
+  self:wake()
 end
 
----The password or the file of users has changed: the users follow, in the background.
+---The password or the file of users has changed.
 ---@return string? fault  of the --aclfile
 function methods:reconfigure()
-  local member = self.member
-  local fault = member.aclfile and read_file(self)
-  if fault or not self.is_open then
-    return fault
-  elseif self.tasks[2] then
-    self.tasks[2]:cancel()
-  end
-  self.tasks[2] = task.spawn(function()
-    repeat
-      local args = wanted_change(self, true)
-    until not args or change(self, args)
-  end)
+  return self:start(true)
 end
 
 ---Waits until it is open, in a task.
@@ -161,10 +121,9 @@ function methods:wait()
 end
 
 function methods:close()
-  for i = 1, 2 do
-    if self.tasks[i] then
-      self.tasks[i]:cancel()
-    end
+  gates.methods.close(self)
+  if self.change then
+    self.change:cancel()
   end
   self.opened:resolve()
 end

@@ -1,11 +1,12 @@
--- Calls of read operations. All that arrive in one loop iteration share one read index (Raft thesis, 6.4), and then run
--- on this member's committed rows.
+-- Calls of read operations. All that arrive in one loop iteration wait for a read index together (node/reads), and then
+-- run on this member's committed rows.
 
 local calls = require "lunode.service.calls"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
 local operations = require "lunode.service.operations"
+local queues = require "lunode.node.reads"
 
 local M = {}
 
@@ -13,19 +14,13 @@ local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; t
 
 ---@class lunode.service.reads
 ---@field member lunode.service.member
----@field waiting lunode.service.call[]  for a read index
----@field asked { calls: lunode.service.call[], deadline: number }[]  for which one was asked, oldest first
+---@field waiting lunode.service.call[]  not in `queue` yet
+---@field queue lunode.node.reads  of lists of calls
 ---@field ready lunode.service.call[]
 ---@field head integer  the next one of `ready`; those before it have run
 ---@field resumes_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.reads" }
-
----@param member lunode.service.member
----@return lunode.service.reads
-function M.new(member)
-  return setmetatable({ member = member, waiting = {}, asked = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
-end
 
 ---@param call lunode.service.call
 function methods:add(call)
@@ -45,62 +40,52 @@ local function make_ready(self, list)
   end
 end
 
+local function refuse(self, list, err)
+  for _, call in ipairs(list) do
+    call.refusal = err
+    self.member:finish(call)
+  end
+end
+
 local function retry(self, list, err)
   self.resumes_at = loop.now() + calls.BACKOFF
   for _, call in ipairs(list) do
     if calls.may_retry(call, err, self.member.patience) then
       self.waiting[#self.waiting + 1] = call
     else
-      call.refusal = err
-      self.member:finish(call)
+      refuse(self, { call }, err)
     end
   end
 end
 
-local function ask(self, list)
-  local question = { calls = list, deadline = loop.now() + self.member.patience }
-  self.asked[#self.asked + 1] = question
-  self.member.driver:read(function(ok, err)
-    local asked = question.calls
-    question.calls = {}
-    if not ok then
-      return retry(self, asked, err)
-    end
-    make_ready(self, asked)
-    self.member:wake()
+---@param member lunode.service.member
+---@return lunode.service.reads
+function M.new(member)
+  local self = setmetatable({ member = member, waiting = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
+  self.queue = queues.new(function(upto, err)
+    self.queue:drain(upto, err and retry or make_ready, self, err)
+    member:wake()
   end)
-end
-
--- The driver waits without a deadline for entries that this member cannot apply, as on a full disk.
-local function expire(self)
-  local asked = self.asked
-  while asked[1] and (not asked[1].calls[1] or loop.now() >= asked[1].deadline) do
-    local question = table.remove(asked, 1)
-    local list = question.calls
-    question.calls = {}
-    for _, call in ipairs(list) do
-      call.refusal = BEHIND
-      self.member:finish(call)
-    end
-  end
+  return self
 end
 
 ---Asks for a read index.
 ---@return boolean may_run  calls are ready
 function methods:prepare()
-  expire(self)
+  self.queue:expire(loop.now(), true, refuse, self, BEHIND)
   if self.member.health.refusal then
     self:close(assert(self.member:unsound()))
   end
-  local list, driver = self.waiting, self.member.driver
+  local list = self.waiting
   if list[1] and loop.now() >= self.resumes_at then
     self.waiting = {}
-    if driver:is_current() then
+    if self.member.driver:is_current() then
       make_ready(self, list)
     else
-      ask(self, list)
+      self.queue:add(list, self.member.patience)
     end
   end
+  self.queue:ask(self.member.driver, true)
   return self.ready[self.head] ~= nil
 end
 
@@ -142,14 +127,11 @@ end
 
 ---@param err lunode.rpc.error
 function methods:close(err)
-  local lists = { self.ready, self.waiting }
+  local ready, waiting = self.ready, self.waiting
   self.ready, self.waiting, self.head = {}, {}, 1
-  for _, list in ipairs(lists) do
-    for _, call in ipairs(list) do
-      call.refusal = err
-      self.member:finish(call)
-    end
-  end
+  refuse(self, ready, err)
+  self.queue:drain(self.queue.arrived, refuse, self, err)
+  refuse(self, waiting, err)
 end
 
 return M

@@ -89,7 +89,7 @@ function M.new(node, driver, patience)
     proposals = nil,
     filling = nil, -- the proposal of this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
-    reads = reads.new(node, driver),
+    reads = reads.new(node),
     own = {}, -- the node's own commands under way, as keys
     standing = standings.new(node, driver),
     watching = nil,
@@ -249,7 +249,8 @@ function methods:submit(request)
   elseif (not order or order.flying == 1) and self.standing:may_answer(session, request.entry) then
     committed.answer(self.node, request)
   else
-    self.reads:add(request, proposal, self.patience)
+    request.bound = proposal
+    self.reads:add(request, self.patience)
   end
 end
 
@@ -314,7 +315,7 @@ end
 ---@param reply any
 function methods:give_up(proposal, reply)
   self:release_waiting()
-  self.reads:fail(proposal.arrived)
+  self.reads:drain(proposal.arrived, committed.refuse, self.node, DOWN)
   for _, request in ipairs(proposal.requests) do
     committed.refuse(self.node, request, request.entry.write and reply or DOWN)
   end
@@ -385,7 +386,7 @@ function apply(self, entry)
   end
   entry.at = entry.at + TAG_BYTES
   if proposal then
-    self.reads:run(proposal.arrived)
+    self.reads:drain(proposal.arrived, reads.run, self.node)
   end
   committed.apply(self.node, entry, proposal and proposal.requests or entry.context)
   self.applying = nil
@@ -420,12 +421,12 @@ function methods:tick()
   if self:count_waiting() > 0 then
     self.proposals.pausing = false
     self.proposals:pump()
-    self.reads:ask(true)
+    self.reads:ask(self.driver, true)
     -- Where this member does not learn what is committed, nobody waits for that for long.
     local behind = not self.node.lasting and self.driver:is_behind()
     local now = loop.now() + (behind and 0.9 * self.patience or 0)
     self.proposals:expire(now, behind)
-    self.reads:expire(now, behind)
+    self.reads:expire(now, behind, committed.refuse, self.node, DOWN)
     self.node.dispatcher.end_turn()
   end
 end
@@ -451,7 +452,7 @@ function methods:end_turn()
   if self.proposals:count() > 0 then
     self.proposals:pump()
   end
-  self.reads:ask()
+  self.reads:ask(self.driver)
   self.applied, self.waiting = self.driver.applied, self:count_waiting()
 end
 

@@ -4,20 +4,19 @@ local acl = require "lunode.kv.acl"
 local check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local files = require "lunode.acl.file"
 local help = require "lunode.kv.commands.help"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
-local rules = require "lunode.acl.rules"
+local subcommands = require "lunode.acl.commands"
 
 local BAD_BITS = resp.error("ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
   .. "number up to 4096")
 
-local NO_FILE = resp.error("ERR This Redis instance is not configured to use an ACL file. You may want to specify "
+local NO_FILE = "This Redis instance is not configured to use an ACL file. You may want to specify "
   .. "users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file "
-  .. "set) in order to store users in the Redis configuration.")
+  .. "set) in order to store users in the Redis configuration."
 local NOT_SAVED = resp.error("ERR There was an error trying to save the ACLs. Please check the server logs for more "
   .. "information")
 
@@ -35,11 +34,24 @@ local function add(name, options)
   command.command("ACL|" .. name, options)
 end
 
+local function host_of(node)
+  return { users = node.acl.users, file = node.aclfile, no_file = NO_FILE, map = resp.map, set = resp.set }
+end
+
 -- ---------------------------------------------------------------- changes
 
 -- A change is another command in the log, with other arguments: it arrives as that, whatever the session's mode, and is
--- queued as that. `words_of` gives them, or why there are none.
-local function add_change(name, words_of, options)
+-- queued as that.
+local function add_change(name, options)
+  local function words_of(node, args, is_queued)
+    local refusal = name == "SETUSER" and not is_queued -- here, because it quotes a password as it was given
+      and node.acl:refusal_of_set(args[2], table.move(args, 3, #args, 1, {}))
+    if refusal then
+      return nil, refusal
+    end
+    local words, err = subcommands.changes[name](host_of(node), args)
+    return words, err and errors.quoting("ERR %s", err)
+  end
   options.variadic, options.flags = true, ADMIN
   function options.arrive(session, args)
     local words, refusal = words_of(session.node, args)
@@ -63,38 +75,15 @@ local function add_change(name, words_of, options)
   end
 end
 
-add_change("SETUSER", function(node, args, is_queued)
-  local name, given = args[2], table.move(args, 3, #args, 1, {})
-  local refusal = not is_queued and node.acl:refusal_of_set(name, given) -- which quotes a password as it was given
-  if refusal then
-    return nil, refusal
-  end
-  return node.acl.users:words_of_set(name, given)
-end, {
+add_change("SETUSER", {
   arity = -3, complexity = "O(N). Where N is the number of rules provided.",
   summary = "Modify or create the rules for a specific ACL user",
 })
-add_change("DELUSER", function(_, args)
-  return table.move(args, 2, #args, 2, { "delete" })
-end, {
+add_change("DELUSER", {
   arity = -3, complexity = "O(1) amortized time considering the typical user.",
   summary = "Remove the specified ACL users and the associated rules",
 })
-
--- ---------------------------------------------------------------- the file
-
-local function words_of_load(node)
-  if not node.aclfile then
-    return nil, NO_FILE
-  end
-  local words, err = files.load(node.aclfile, check, node.requirepass)
-  if not words then
-    return nil, errors.quoting("ERR %s", err)
-  end
-  return table.move(words, 1, #words, 2, { "replace" })
-end
-
-add_change("LOAD", words_of_load, {
+add_change("LOAD", {
   arity = 2, complexity = "O(N). Where N is the number of configured users.",
   summary = "Reload the ACLs from the configured ACL file",
 })
@@ -103,61 +92,37 @@ add("SAVE", {
   arity = 2, flags = ADMIN, complexity = "O(N). Where N is the number of configured users.",
   summary = "Save the current ACL rules in the configured ACL file",
   run = function(ctx)
-    local file = ctx.node.aclfile
-    if not file then
-      return NO_FILE
-    end
-    local ok, err = files.save(file, ctx.node.acl:list())
-    if not ok then
+    local ok, err = subcommands.save(host_of(ctx.node))
+    if not ok and ctx.node.aclfile then
       logger.error("ACL SAVE: %s", err)
       return NOT_SAVED
     end
-    return resp.OK
+    return ok and resp.OK or errors.quoting("ERR %s", err)
   end,
 })
 
 -- ---------------------------------------------------------------- what there is
-
-local function fields_of(selector)
-  return "commands", rules.commands(selector), "keys", rules.keys(selector), "channels", rules.channels(selector)
-end
 
 add("GETUSER", {
   arity = 3, flags = ADMIN, complexity = "O(N). Where N is the number of password, command and pattern rules that the "
     .. "user has.",
   summary = "Get the rules for a specific ACL user",
   run = function(ctx, name)
-    local user = ctx.node.acl:find(name)
-    if not user then
-      return nil
-    end
-    local reply, selectors = { "flags", resp.set(rules.flags(user)), "passwords", user.passwords }, {}
-    for i = 2, #user.selectors do
-      selectors[i - 1] = resp.map { fields_of(user.selectors[i]) }
-    end
-    table.move({ fields_of(user.selectors[1]) }, 1, 6, 5, reply)
-    reply[11], reply[12] = "selectors", selectors
-    return resp.map(reply)
+    return subcommands.get_user(host_of(ctx.node), name)
   end,
 })
 
-local function add_list(name, summary, show)
+local function add_list(name, summary)
   add(name, {
     arity = 2, flags = ADMIN, complexity = "O(N). Where N is the number of configured users.", summary = summary,
     run = function(ctx)
-      local list = ctx.node.acl:list()
-      for i, user in ipairs(list) do
-        list[i] = show(user)
-      end
-      return list
+      return subcommands.list(host_of(ctx.node), name == "USERS")
     end,
   })
 end
 
-add_list("LIST", "List the current ACL rules in ACL config file format", files.line)
-add_list("USERS", "List the username of all the configured ACL rules", function(user)
-  return user.name
-end)
+add_list("LIST", "List the current ACL rules in ACL config file format")
+add_list("USERS", "List the username of all the configured ACL rules")
 
 add("WHOAMI", {
   arity = 2, flags = ANYBODY, complexity = "O(1)",
@@ -200,38 +165,20 @@ add("GENPASS", {
   end,
 })
 
-local function log_fields(one, now)
-  return resp.map {
-    "count", one.count, "reason", one.reason, "context", one.context, "object", one.object, "username", one.username,
-    "age-seconds", (now - one.at) / 1000, "client-info", one.client, "entry-id", one.id,
-    "timestamp-created", one.created, "timestamp-last-updated", one.at,
-  }
-end
-
 add("LOG", {
   arity = -2, flags = ADMIN, complexity = "O(N) with N being the number of entries shown.",
   summary = "List latest events denied because of ACLs in place",
   run = function(ctx, text, more)
-    local log, list = ctx.node.acl.log, {}
     if more then
       return errors.subcommand_syntax(ctx, "ACL")
     elseif text and text:upper() == "RESET" then
       ctx.node.acl.log = {}
       return resp.OK
     end
-    local count = not text and 10 or numbers.parse(text) or error(errors.NOT_INTEGER, 0)
-    for i = 1, math.min(count, #log) do
-      list[i] = log_fields(log[i], math.floor(loop.time() * 1000))
-    end
-    return list
+    local count = text and (numbers.parse(text) or error(errors.NOT_INTEGER, 0))
+    return subcommands.show_log(host_of(ctx.node), ctx.node.acl.log, count)
   end,
 })
-
-local DENIED = {
-  command = "This user has no permissions to run the '%s' command",
-  key = "This user has no permissions to access the '%s' key",
-  channel = "This user has no permissions to access the '%s' channel",
-}
 
 add("DRYRUN", {
   arity = -4, variadic = true, flags = ADMIN, since = "7.0.0", complexity = "O(1).",
@@ -252,7 +199,7 @@ add("DRYRUN", {
       return entry.wrong_arity
     end
     local fault, at = check.fault(user, entry, own)
-    return fault and DENIED[fault]:format(fault == "command" and entry.name or own[at]) or resp.OK
+    return fault and subcommands.denial(fault, fault == "command" and entry.name or own[at]) or resp.OK
   end,
 })
 

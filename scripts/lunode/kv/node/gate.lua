@@ -1,18 +1,17 @@
 -- Holds a client's commands until the node knows by which users to judge them. Checks no password and no rule.
 --
--- Users are replicated state. A member that has restarted, joined or been cut off may have an old version of them, and
--- a new shard has none. A session that begins or authenticates at such a time has a `ticket`, in one of two stages:
+-- A member that has restarted, joined or been cut off may have an old version of the users (node/gate), and a new shard
+-- has none. A session that begins or authenticates at such a time has a `ticket`, in one of two stages:
 --
 --   waiting      The users are unknown. No command runs.
 --   provisional  The users are known but may be out of date. Commands that this member answers alone run; the others
 --                wait for a read index. If a change of users arrives first and the session's credentials no longer
 --                hold, kv.acl closes the session.
 --
--- A member knows its users once it has reached a read index. Without a leader it falls back on the users in its store,
--- provided that its log has no later change of them, so that operators can inspect a cluster that has lost its quorum.
--- So does a server that has not reached its cluster or its shard map yet, and has no data; it runs administrative
--- commands only for clients that have given a password.
+-- A server that has not reached its cluster or its shard map yet, and has no data, falls back on its own users. It runs
+-- administrative commands only for clients that have given a password.
 local errors = require "lunode.kv.errors"
+local gates = require "lunode.node.gate"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 
@@ -20,8 +19,6 @@ local M = {}
 
 ---Returned instead of a refusal if the command has to wait.
 M.HOLD = {}
-
-local STANDALONE_INTERVAL = 0.1 -- seconds
 
 local UNKNOWN_USERS = "this node does not know its current users yet"
 local LOADING = resp.error(("LOADING %s, and the command was not executed; retry, or use `lunode attach`")
@@ -35,65 +32,52 @@ local LOADING = resp.error(("LOADING %s, and the command was not executed; retry
 ---@field deadline number?    set while a command is held
 ---@field refuses_until number  commands are refused instead of held, so that a pipeline does not time out one by one
 
----@class lunode.kv.gate
+---@class lunode.kv.gate: lunode.node.gate
 ---@field private node lunode.kv.node
 ---@field private tickets lunode.kv.ticket[]  in the order of issue
----@field private started number
----@field private has_caught_up boolean  a read index has been reached since the start
----@field private is_reading boolean
----@field private scanned integer  the last log index that was searched for changes of users
----@field private last_change integer  the index of the last such change
-local methods = {}
+local methods = setmetatable({}, { __index = gates.methods })
 local metatable = { __index = methods, __name = "lunode.kv.gate" }
 
 ---@param node lunode.kv.node
 ---@return lunode.kv.gate
 function M.new(node)
-  return setmetatable({
-    node = node, tickets = {}, started = loop.now(), has_caught_up = false, is_reading = false, scanned = 0,
-    last_change = 0,
-  }, metatable)
+  return gates.init(setmetatable({ node = node, tickets = {} }, metatable))
+end
+
+function methods:driver()
+  return self.node.cluster
+end
+
+function methods:users()
+  return self.node.acl.users
+end
+
+-- Entries contain command names verbatim. A value that merely looks like one errs on the safe side.
+function methods.changes_users(_, payload)
+  return (payload:find("\0acl", 1, true) or payload:find("\0common", 1, true)) ~= nil
+end
+
+function methods:submit(words)
+  local writes = self.node.writes
+  if writes.submit_own then
+    writes:submit_own("acl", table.unpack(words))
+  elseif writes:ready() then
+    writes:internal("acl", table.unpack(words))
+  end
 end
 
 -- ---------------------------------------------------------------- what the node knows
-
--- Entries contain command names verbatim. A value that merely looks like one errs on the safe side.
-local function has_unapplied_change(self, driver)
-  local log = driver:log()
-  while math.max(self.scanned, driver.applied) < log:last() do
-    local entries = log:read(math.max(self.scanned, driver.applied) + 1)
-    if not entries then
-      return true -- an unreadable entry may be one
-    end
-    for _, entry in ipairs(entries) do
-      self.scanned = entry.index
-      if entry.payload:find("\0acl", 1, true) or entry.payload:find("\0common", 1, true) then
-        self.last_change = entry.index
-      end
-    end
-  end
-  return self.last_change > driver.applied
-end
 
 local function has_waited(self)
   return loop.now() >= self.started + self.node.writes.patience / 2
 end
 
-local function may_fall_back(self)
-  local node, driver = self.node, self.node.cluster
-  if not has_waited(self) or driver.closed or node.health.causes.blank then
-    return false
-  elseif not driver:is_started() then
-    return driver:is_bootstrapping()
-  elseif driver:is_catching_up() and not node.lasting then
-    self.scanned = 0 -- the leader may replace entries
-    return false -- it is catching up, even if it loses the leader now and then on a slow link
-  end
-  return not has_unapplied_change(self, driver)
-end
-
 local function awaits_other_shards(node)
   return node.groups ~= nil and not node.has_own_users and node.groups:is_new()
+end
+
+function methods:may_configure()
+  return not awaits_other_shards(self.node)
 end
 
 local function is_outsider(node)
@@ -107,9 +91,9 @@ end
 ---@return boolean
 function methods:knows_users()
   local node = self.node
-  return (not node.cluster or self.has_caught_up or may_fall_back(self))
+  return (not node.cluster or self.has_caught_up or has_waited(self) and self:may_fall_back(node.lasting ~= nil))
     and (not awaits_other_shards(node) or node.groups.map.version == 0 and has_waited(self))
-    and node.acl:is_configured()
+    and self:is_configured()
 end
 
 ---Why new clients are not served, if they are not.
@@ -211,62 +195,23 @@ local function advance(self, ticket, knows_users)
   return session.ticket == ticket
 end
 
--- ---------------------------------------------------------------- the timer
-
-local function request_read_index(self)
-  local asked = awaits_other_shards(self.node) and {} or table.move(self.tickets, 1, #self.tickets, 1, {})
-  self.is_reading = true
-  self.node.cluster:read(function(ok)
-    self.is_reading = false
-    if ok then
-      self.has_caught_up = true
-      for _, ticket in ipairs(asked) do
-        ticket.is_confirmed = true
-      end
-      self:wake()
-    end
-  end)
-end
-
-local function tick(self)
-  local node = self.node
-  local is_current = not node.cluster or self.has_caught_up
-  local is_done = is_current and not awaits_other_shards(node) and node.acl:configure()
-  local tickets, knows_users = self.tickets, self:knows_users()
+function methods:review()
+  local tickets, knows_users, unconfirmed = self.tickets, self:knows_users(), {}
   self.tickets = {}
   for _, ticket in ipairs(tickets) do
     if advance(self, ticket, knows_users) then
       self.tickets[#self.tickets + 1] = ticket
+      unconfirmed[#unconfirmed + 1] = not ticket.is_confirmed and ticket or nil
     end
   end
-  if node.closing then
-    return
-  elseif is_done and not self.tickets[1] and node.acl:is_configured() then
-    node.timers.gate:close()
-    node.timers.gate = nil
-    return
+  if unconfirmed[1] and not awaits_other_shards(self.node) then
+    self:request_read_index(function()
+      for _, ticket in ipairs(unconfirmed) do
+        ticket.is_confirmed = true
+      end
+    end)
   end
-  local needs_read = not is_current
-  for _, ticket in ipairs(self.tickets) do
-    needs_read = needs_read or not ticket.is_confirmed and not awaits_other_shards(node)
-  end
-  if needs_read and not self.is_reading then
-    request_read_index(self)
-  end
-end
-
----Has the gate look at its tickets and at the pending changes of users in the next iteration, and then periodically
----until none are left.
-function methods:wake()
-  local node = self.node
-  if node.closing or node.failed then
-    return
-  elseif node.timers.gate then
-    node.timers.gate:close()
-  end
-  node.timers.gate = loop.timer(0, function()
-    tick(self)
-  end, node.cluster and node.cluster:heartbeat() or STANDALONE_INTERVAL)
+  return self.tickets[1] ~= nil
 end
 
 return M

@@ -1,0 +1,221 @@
+-- The startup gate: whether a node knows the users by which to judge its clients. Checks no password and no rule.
+--
+-- Users are replicated state. The store may be behind the log, and the log behind the cluster, so the rows alone do not
+-- show whether a password was set. A member knows its users once it has reached a read index. Without a leader it may
+-- fall back on the users in its store, provided that its log has no later change of them, so that operators can inspect
+-- a cluster that has lost its quorum.
+--
+-- The gate also brings the users in line with the node's --aclfile and --requirepass. Each kind of node derives a class
+-- from it, which decides what happens to clients in the meantime.
+
+local core = require "lunode.raft.core"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+
+local M = {}
+
+local STANDALONE_INTERVAL = 0.1 -- seconds
+
+---The derived class defines the functions among these fields.
+---@class lunode.node.gate
+---@field driver fun(self): lunode.raft.driver?  nil without a replicated log
+---@field users fun(self): lunode.acl.store
+---@field changes_users fun(self, payload: string): boolean  whether a log entry may change users
+---@field may_configure fun(self): boolean  whether the users of a member that has caught up may be changed now
+---@field submit fun(self, words: string[])  logs a change (see acl.store), and calls `was_applied` afterwards. It is
+---  repeated until then, because a change can be lost
+---@field review fun(self): boolean  looks at the clients that wait; true if it has to be called again
+---@field started number
+---@field has_caught_up boolean  a read index has been reached since the start
+---@field private closed boolean
+---@field private timer lunode.timer?
+---@field private is_reading boolean
+---@field private scanned integer  the last log index that was searched for changes of users
+---@field private last_change integer  the index of the last such change
+---@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
+---@field private submitted string?  the words of the first of them, once they were submitted
+local methods = {}
+M.methods = methods
+
+---Adds the gate's own fields to an object of a derived class.
+---@generic T
+---@param self T
+---@return T
+function M.init(self)
+  self.started, self.has_caught_up, self.closed, self.is_reading = loop.now(), false, false, false
+  self.scanned, self.last_change, self.pending = 0, 0, {}
+  return self
+end
+
+-- ---------------------------------------------------------------- what a member knows
+
+---Whether the store has every change of users that is in the log.
+---@return boolean
+function methods:has_logged_users()
+  local driver = assert(self:driver())
+  if driver.closed or driver:get_health().causes.blank then
+    return false
+  end
+  local log = driver:log()
+  while math.max(self.scanned, driver.applied) < log:last() do
+    local entries = log:read(math.max(self.scanned, driver.applied) + 1)
+    if not entries then
+      return false -- an unreadable entry may change the users
+    end
+    for _, entry in ipairs(entries) do
+      self.scanned = entry.index
+      if entry.type == core.COMMAND and self:changes_users(entry.payload) then
+        self.last_change = entry.index
+      end
+    end
+  end
+  return driver.applied >= self.last_change
+end
+
+---Whether a member that has not caught up may judge clients by the users in its store.
+---@param is_stalled? boolean  it applies no entries for now, so waiting would not help
+---@return boolean
+function methods:may_fall_back(is_stalled)
+  local driver = assert(self:driver())
+  if not driver:is_started() and not driver:is_bootstrapping() then
+    return false
+  elseif driver:is_catching_up() and not is_stalled then
+    self.scanned = 0 -- the leader may replace entries
+    return false
+  end
+  return self:has_logged_users()
+end
+
+---Requests a read index, unless a request is in flight.
+---@param fn? fun()  called if the member reaches it
+function methods:request_read_index(fn)
+  if self.is_reading or self.closed then
+    return
+  end
+  self.is_reading = true
+  self:driver():read(function(ok)
+    self.is_reading = false
+    if ok then
+      self.has_caught_up = true
+      if fn then
+        fn()
+      end
+      self:wake()
+    end
+  end)
+end
+
+-- ---------------------------------------------------------------- changes that the configuration asks for
+
+---Whether the users are as the node's options and files want them.
+---@return boolean
+function methods:is_configured()
+  for _, words_of in ipairs(self.pending) do
+    if words_of() then
+      return false
+    end
+  end
+  return true
+end
+
+---A change of users was applied. If it is the gate's own, it is not submitted again, whatever changes follow it.
+---@param words string[]
+function methods:was_applied(words)
+  if self.submitted and self.submitted == table.concat(words, "\n") then
+    self.submitted = nil
+    table.remove(self.pending, 1)
+    self:wake()
+  end
+end
+
+-- Submits the next pending change, and returns whether none is left. REQUIRES: the users are current.
+local function configure(self)
+  while self.pending[1] do
+    local words = self.pending[1]()
+    self.submitted = words and table.concat(words, "\n")
+    if words then
+      self:submit(words)
+    else
+      table.remove(self.pending, 1)
+    end
+    if self.submitted then
+      return false
+    end
+  end
+  return true
+end
+
+local function add_pending(self, words_of)
+  self.pending[#self.pending + 1] = words_of
+  if self:driver() or not configure(self) then
+    self:wake()
+  end
+end
+
+---These users, and no others, from now on.
+---@param users string[]  (name, rules)…
+function methods:replace_users(users)
+  add_pending(self, function()
+    return self:users():words_of_replace(users)
+  end)
+end
+
+---At the start: `requirepass` replaces the stored passwords of `default`, unless it is one of them.
+function methods:enforce_password()
+  local has_warned = false
+  if not self:users().password then
+    return
+  end
+  add_pending(self, function()
+    local words = self:users():words_of_password(true)
+    if words and not has_warned then
+      has_warned = true
+      logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
+        .. "passwords; its other rules stay")
+    end
+    return words
+  end)
+end
+
+---The users' store has another `requirepass`, which becomes the only password of `default`.
+function methods:password_changed()
+  add_pending(self, function()
+    return self:users():words_of_password()
+  end)
+end
+
+-- ---------------------------------------------------------------- the timer
+
+local function stop_timer(self)
+  if self.timer then
+    self.timer:close()
+    self.timer = nil
+  end
+end
+
+local function tick(self)
+  local is_current = self.has_caught_up or not self:driver()
+  local is_done = is_current and self:may_configure() and configure(self)
+  if not self:review() and is_done and self:is_configured() then
+    stop_timer(self)
+  elseif not is_current then
+    self:request_read_index()
+  end
+end
+
+---Has the gate look at the waiting clients and the pending changes in the next iteration, and then periodically until
+---none are left.
+function methods:wake()
+  stop_timer(self)
+  local driver = self:driver()
+  self.timer = not self.closed and loop.timer(0, function()
+    tick(self)
+  end, driver and driver:heartbeat() or STANDALONE_INTERVAL) or nil
+end
+
+function methods:close()
+  self.closed = true
+  stop_timer(self)
+end
+
+return M
