@@ -181,6 +181,84 @@ describe("self.store", function()
   end)
 end)
 
+describe("a running member", function()
+  local VERSION = [[
+    local state = self.state
+    state.ticks = state.ticks or {}
+    local function tick() state.ticks.VERSION = (state.ticks.VERSION or 0) + 1 end
+    loop.timer(0.1, tick, 0.1)
+    task.spawn(function() while true do task.sleep(0.1) tick() end end)
+    assert(require("lunode.rpc").serve("0.0.0.0:8000", { version = function() return "VERSION" end }))
+    self.peers:serve { version = function() return "VERSION" end }
+    self:listen { decoder = "line", on_message = function(conn)
+      task.spawn(function()
+        task.sleep(1)
+        conn:write(("VERSION %s\n"):format(self.peers:call("n2", "version")))
+      end)
+    end }
+  ]]
+
+  local function version(name, more)
+    return script(VERSION:gsub("VERSION", name) .. (more or ""))
+  end
+
+  -- One connection, which sends a request and has its answer a second later.
+  local function begin()
+    local world, said = sim.new(), {}
+    local cluster = world:cluster(version "old", 2)
+    world:run(1)
+    world:node("client", function()
+      local task, rpc = require "lunode.task", require "lunode.rpc"
+      task.spawn(function()
+        local stream = assert(task.connect("n1", 7000))
+        for i = 1, 2 do
+          stream:write "ask\n"
+          said[i] = stream:read_line() or "closed"
+        end
+        said[3] = rpc.peer "n1:8000":call "version"
+      end)
+    end)
+    world:run(0.5)
+    return world, cluster, said
+  end
+
+  it("reloads: keeps connections, state and requests in progress, and stops the old timers", function()
+    local world, cluster, said = begin()
+    assert(cluster:reload(version "new"))
+    local ticks = cluster:get "n1".state.ticks
+    local old = ticks.old
+    world:run(3)
+    assert.same({ "old new", "new new", "new" }, said)
+    assert.is_true(old > 20 and ticks.old == old and ticks.new > 50)
+  end)
+
+  for more, message in pairs {
+    ["error 'broken'"] = "n1: .*node.lua:%d+: broken", ["end end"] = "node.lua:%d+: .* expected",
+    ["task.sleep(1)"] = "task.sleep", ["self:bind {}"] = "bind is new in this version, which requires a restart",
+  } do
+    it("keeps its old code if the new one has " .. more, function()
+      local world, cluster, said = begin()
+      assert.matches(message, select(2, cluster:reload(version("new", more))))
+      world:run(3)
+      assert.same({ "old old", "old old", "old" }, said)
+      assert.is_nil(cluster:get "n1".state.ticks.new)
+    end)
+  end
+
+  it("refuses to reload with another decoder", function()
+    local _, cluster = begin()
+    local _, err = cluster:reload(script((VERSION:gsub('"line"', '"resp"'))))
+    assert.matches('listen changes from { decoder = "line", on_message } to { decoder = "resp".*restart', err)
+  end)
+
+  it("lets SIGTERM finish a request before the process exits", function()
+    local world, _, said = begin()
+    world:get "n1":signal "TERM"
+    assert(world:run_until(function() return said[2] and world:get "n1".exit_code end, 3))
+    assert.same({ "old old", "closed", 0 }, { said[1], said[2], world:get "n1".exit_code })
+  end)
+end)
+
 describe("a workload", function()
   -- n1 has all the data.
   local function central(place)

@@ -3,6 +3,7 @@
 local cluster_options = require "lunode.node.process.cluster_options"
 local codes = require "lunode.node.custom.code"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
 local members = require "lunode.node.custom.member"
 local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
@@ -10,6 +11,7 @@ local process = require "lunode.node.process"
 local settings = require "lunode.node.settings"
 local shell = require "lunode.node.process.shell"
 local stores = require "lunode.node.custom.store"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -48,7 +50,11 @@ end
 
 local function console(member)
   local function reload()
-    local err = member:reload()
+    local done = task.event()
+    loop.defer(function()
+      done:resolve(member:reload() or false)
+    end)
+    local err = done:wait()
     if err then
       return nil, ("%s: %s"):format(member.id, err)
     end
@@ -59,7 +65,7 @@ end
 
 -- The other members, if the script uses `peers`.
 local function each_peer(member, fn)
-  for _, id in ipairs(member.links.transport and member.ids or {}) do
+  for _, id in ipairs(member.links.connector and member.ids or {}) do
     if id ~= member.id then
       fn(id, member.links.outgoing[id] ~= nil)
     end
@@ -119,6 +125,9 @@ function M.main(file, words)
     view = view, changes = {},
     options_now = function()
       local new = codes.load(file)
+      if new then
+        new.resources:discard()
+      end
       return new and source:options(new.settings)
     end,
     help = function()

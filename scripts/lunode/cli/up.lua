@@ -119,7 +119,8 @@ local function load_script(request)
   text_file.install()
   request.is_custom = custom.is_node(text_file.read(script) or "")
   if request.is_custom then
-    return custom.load(script)
+    local code, err = custom.load(script)
+    return code and code.resources:discard() or code, err
   end
   local code, err = require("lunode.service.code").reader(script)()
   return code and code.definition, err

@@ -29,6 +29,8 @@ local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 ---@field compact_at integer
 ---@field taken lunode.node.top_listener[]  of other code, closed to free their addresses
 ---@field files table<string, string|false>  what the script has read while it loaded, by path
+---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
+---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
 ---@field is_discarded boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
 local methods = {}
@@ -203,8 +205,10 @@ local function listen_at_top(self, address, stop, open)
     listener.object, top_listeners[address] = object, object and listener or top_listeners[address]
     return object, err, code
   end
-  logger.warn("the script listens on %s at its top level, so each version takes the address as soon as it is read; "
-    .. "open the listener in `serve = function(node) … end` instead", address)
+  if not self.is_whole then
+    logger.warn("the script listens on %s at its top level, so each version takes the address as soon as it is read; "
+      .. "open the listener in `serve = function(node) … end` instead", address)
+  end
   return listener.open()
 end
 
@@ -296,7 +300,7 @@ local WRAPPERS = {
   ["lunode.task"] = {
     connect = client,
     spawn = function(self, fn, ...)
-      return adopt(self, fn(...), cancel)
+      return adopt(self, fn(...), (self.is_loading or not self.is_whole) and cancel or nil)
     end,
     listen = function(self, fn, host, port, options, handler)
       return listen(self, join(host, port), close, fn, host, port, options, in_set(self, handler, cancel))
@@ -323,7 +327,7 @@ local WRAPPERS = {
 }
 
 local function set_of_caller(self)
-  local current = not self.is_loading and task.current()
+  local current = not (self.is_loading or self.is_whole) and task.current()
   if current then
     return owners[current]
   end

@@ -1,6 +1,7 @@
 -- Loads the script of a custom node. Each load has its own globals and its own copies of the script's modules, so that
 -- a new version can fail beside the one that runs.
 
+local resources = require "lunode.node.resources"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -12,6 +13,7 @@ local M = {}
 ---@field name string
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
+---@field resources lunode.node.resources  what it has opened; the caller calls `was_loaded` or `discard`
 
 ---Whether a script defines a custom node, judged by its text, so that it does not have to run twice.
 ---@param text string
@@ -30,6 +32,8 @@ function M.load(path, read)
     return nil, find
   end
   local loaded, globals = {}, setmetatable({}, { __index = _ENV })
+  local opened = resources.new()
+  opened.is_loading, opened.is_whole = true, true
   local function compile(text, name)
     local chunk, err = load(text:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
@@ -38,7 +42,7 @@ function M.load(path, read)
     if loaded[name] == nil then
       local text = find(name)
       local value = text and compile(text, name:gsub("%.", "/") .. ".lua")(name)
-      loaded[name] = not text and require(name) or value == nil or value
+      loaded[name] = not text and opened:require(name) or value == nil or value
     end
     return loaded[name]
   end
@@ -46,8 +50,9 @@ function M.load(path, read)
     return (compile(script, path)())
   end)
   if ok and type(code) == "table" and (getmetatable(code) or {}).__name == "lunode.node" then
-    return code
+    return { name = code.name, settings = code.settings, start = code.start, resources = opened }
   end
+  opened:discard()
   -- `return node.define …` is a tail call, so its errors have no line in the script.
   return nil, ok and path .. " returns no node; end it with `return node.define { … }`"
     or tostring(code):gsub("^%S*node/custom/code%.lua:%d+", function() return path end)

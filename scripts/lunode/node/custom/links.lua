@@ -19,7 +19,7 @@ local MAX_MESSAGE = 16 << 20
 ---@field methods table<string, function>  the handlers of calls
 ---@field callbacks lunode.node.peer_callbacks
 ---@field outgoing table<string, lunode.rpc.connection>  by id, while connected
----@field transport lunode.raft.transport?  nil without other members
+---@field connector lunode.raft.transport?  nil without other members
 ---@field private settings table  for rpc/wire
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.links" }
@@ -97,7 +97,7 @@ function methods:open(name, options, sync)
       return wire.by_conn[conn] and wire.by_conn[conn]:lost(why, code)
     end,
   }
-  self.transport = links
+  self.connector = links
   return err and ("cannot listen for members on %s: %s"):format(cluster.listen, err)
 end
 
@@ -125,18 +125,18 @@ end
 
 ---@param tls lunode.raft.tls_options
 function methods:set_tls(tls)
-  return self.transport and self.transport:set_tls(tls)
+  return self.connector and self.connector:set_tls(tls)
 end
 
 ---@param primary string?
 ---@param alternate string?
 function methods:set_secrets(primary, alternate)
-  return self.transport and self.transport.secrets:set(primary, alternate)
+  return self.connector and self.connector.secrets:set(primary, alternate)
 end
 
 function methods:close()
   self.callbacks, self.outgoing = {}, {}
-  return self.transport and self.transport:close()
+  return self.connector and self.connector:close()
 end
 
 return M

@@ -6,6 +6,7 @@ local links = require "lunode.node.custom.links"
 local loop = require "lunode.loop"
 local peers = require "lunode.node.custom.peers"
 local ports = require "lunode.node.custom.ports"
+local resources = require "lunode.node.resources"
 local settings = require "lunode.node.settings"
 local sorted = require "lunode.sorted"
 local stores = require "lunode.node.custom.store"
@@ -13,8 +14,6 @@ local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 
 local M = {}
-
-local GRACE = 2 -- seconds that calls in progress get at shutdown
 
 ---@class lunode.node.custom.options
 ---@field file string
@@ -171,7 +170,7 @@ local function open_links(self, shape)
     self.self.store:sync()
   end)
   for _, id in ipairs(err and {} or self.ids) do
-    self.links.transport:open(id)
+    self.links.connector:open(id)
   end
   return err
 end
@@ -209,9 +208,12 @@ local function run(self, code)
   refill(self.methods, staged.serve)
   refill(self.links.methods, staged["peers:serve"])
   self.code, self.shape, self.links.callbacks = code, shape, staged["peers:listen"] or {}
+  code.resources:was_loaded(self.name)
+  resources.close_unused(self.name, code.resources)
 end
 
----Reads the script and the settings again, and runs the new `start`.
+---Reads the script and the settings again, and runs the new `start`. REQUIRES: the caller is not a task, so that
+---`start` cannot wait.
 ---@return string? err  why the old code keeps running
 function methods:reload()
   if self.is_stopping then
@@ -219,9 +221,13 @@ function methods:reload()
   end
   local code, err = codes.load(self.options.file, self.options.read)
   if code and code.name ~= self.name then
-    return ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
+    err = ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
   end
-  return err or (run(self, code))
+  err = err or run(self, code)
+  if code and err then
+    code.resources:discard()
+  end
+  return err
 end
 
 ---@param options lunode.node.custom.options
@@ -252,6 +258,7 @@ function M.start(options, code)
   members[self.self] = self
   err, exit_code = run(self, code)
   if err then
+    code.resources:discard()
     self:close()
     return nil, err, exit_code
   end
@@ -274,8 +281,12 @@ function methods:stop()
     clients.object:close()
   end
   task.spawn(function()
-    local deadline = loop.now() + GRACE
-    while (self.links:is_busy() or clients and clients.server and clients.server:is_busy()) and loop.now() < deadline do
+    local deadline = loop.now() + resources.GRACE
+    while clients and clients.server and clients.server:is_busy() and loop.now() < deadline do
+      task.sleep(0.01)
+    end
+    self.code.resources:close():join()
+    while self.links:is_busy() and loop.now() < deadline do
       task.sleep(0.01)
     end
     self:close()
