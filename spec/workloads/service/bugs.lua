@@ -33,6 +33,11 @@ return {
     to = '"outvoted", state = "diverged", handicap = 0,', violation = "^a diverged member has served",
   },
   {
+    name = "a new index that lacks the last record of each step of the migration",
+    module = "lunode.service.migrator", from = "if has_catalog and job.row == row then",
+    to = "if has_catalog and job.row == row and left > 1 then", violation = "^an index differs from the journal",
+  },
+  {
     name = "a member without the code that leads",
     module = "lunode.raft.health", from = '"no code", handicap = 2', to = '"no code", handicap = 0',
     violation = "^the cluster does not serve: %S+ ECODE",

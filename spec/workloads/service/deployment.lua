@@ -114,8 +114,9 @@ end
 ---@param release table  the fields of RELEASE in ledger.lua
 function methods:release(release)
   self.version, self.is_sharded = self.version + 1, self.is_sharded or release.is_resharding == true
-  local line = ("{ version = %d, sharded = %s, is_online = %s, is_resharding = %s, slices = %d }")
-    :format(self.version, self.is_sharded, release.is_online, release.is_resharding, release.slices or 0)
+  local line = ("{ version = %d, sharded = %s, is_online = %s, is_resharding = %s, slices = %d, has_tables = %s }")
+    :format(self.version, self.is_sharded, release.is_online, release.is_resharding, release.slices or 0,
+      self.has_tables)
   self.script = SOURCE:gsub("{ version = 1, sharded = false }", line)
 end
 
@@ -138,6 +139,7 @@ function M.start(world, rng, topology)
   local self = setmetatable({
     world = world, topology = topology, hosts = {}, names = {}, group_names = {}, version = 0,
     is_sharded = topology == "sharded", min_offset = math.huge, max_offset = -math.huge,
+    has_tables = world:stream("tables"):chance(0.7),
   }, metatable)
   self.groups = self.is_sharded and groups_of.new(world, "service") or nil
   self:release {}

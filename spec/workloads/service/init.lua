@@ -4,6 +4,7 @@
 local damage = require "spec.workloads.service.damage"
 local deployments = require "spec.workloads.service.deployment"
 local finale = require "spec.workloads.service.finale"
+local indexes = require "lunode.service.tables.indexes"
 local journals = require "spec.workloads.service.journal"
 local operator = require "spec.workloads.service.operator"
 
@@ -77,6 +78,7 @@ local function observe_member(world, member)
     world:sometimes("batches are pipelined", writer.flight[2])
     world:sometimes("a deposed leader learns that its write has committed", writer.lost_at)
     world:sometimes("calls run during an online migration", machine.is_migrating and writer.flight[1])
+    world:sometimes("calls run while an index is filled", writer.flight[1] and next(indexes.filling(machine)))
     world:sometimes("a member applies entries without the code", machine.code_failure)
   end)
   precede(writer, "role_changed", function(_, role)

@@ -3,7 +3,10 @@
 --
 --   K/head       the number of entries          K/lease/SLOT   a token, until it expires     K.timed/TOKEN  a call's id
 --   K/log/N      an entry                       K/queue/N      a token for `pop`             K.seal         "sound"
---   K/brief/...  rows that only expire
+--   K/brief/...  rows that only expire    K.marked       the first position with a mark
+--
+-- If the release has tables, each write also changes the table `marks`, whose records follow from the journal's length.
+-- Even versions have two more indexes, so each reload adds or removes them.
 
 local service = require "lunode.service"
 local task = require "lunode.task"
@@ -48,6 +51,50 @@ local function leases(ctx, key)
   return table.concat(tokens, " ")
 end
 
+local MARKS = 12 -- of a key; the next one replaces the oldest
+local TABLES = { marks = {
+  fields = { key = "string", n = "integer", rank = "number" },
+  unique = { by_n = { "key", "n" }, added = VERSION % 2 == 0 and { "n", "key" } or nil },
+  index = { by_rank = VERSION % 2 == 0 and { "key", "rank" } or nil },
+} }
+
+-- Entries of format 1 have no tables.
+local function marks_of(ctx)
+  return RELEASE.has_tables and pcall(function() return ctx.tables.marks end) and ctx.tables.marks
+end
+
+local function mark(ctx, key, n)
+  local marks, id = marks_of(ctx), key .. n % MARKS
+  if marks and n % 5 == 0 then
+    marks:delete(id)
+  elseif marks and not marks:update(id, { n = n, rank = 2.5 - n }) then
+    marks:insert { id = id, key = key, n = n, rank = 2.5 - n }
+  end
+  if marks and not ctx.store:get(key .. ".marked") then
+    ctx.store:put(key .. ".marked", n)
+  end
+end
+
+local function check_marks(ctx, key, last)
+  local marks, expected, first = marks_of(ctx), {}, ctx.store:get(key .. ".marked")
+  for n = math.max(first or last + 1, last - MARKS + 1), last do
+    expected[#expected + 1] = n % 5 ~= 0 and n or nil
+  end
+  local index = TABLES.marks.index.by_rank and "by_rank" or "by_n"
+  local ok, err = pcall(function()
+    local found, options = {}, { where = { key }, limit = 5, reverse = index == "by_rank" }
+    repeat
+      local page = marks:page(index, options)
+      for _, record in ipairs(page.records) do
+        found[#found + 1] = record.n
+      end
+      options.after = page.cursor
+    until not page.cursor
+    assert(table.concat(found, " ") == table.concat(expected, " "), "an index differs from the journal")
+  end)
+  return marks and not ok and err.code ~= "EAGAIN" and error(err, 0)
+end
+
 -- Reads and writes reply alike: position, token, time, detail, seal.
 local function append(ctx, key, token, kind, detail, slices)
   local n, previous = last_entry(ctx, key)
@@ -56,6 +103,10 @@ local function append(ctx, key, token, kind, detail, slices)
     version = VERSION, leases = leases(ctx, key), seal = ctx.store:get(key .. ".seal") or "sound",
   }
   ctx.store:put(log_row(key, n + 1), entry)
+  mark(ctx, key, n + 1)
+  if n % 4 == 0 then -- on the leader's pending rows
+    check_marks(ctx, key, n + 1)
+  end
   work(slices)
   ctx.store:put(key .. "/head", n + 1)
   if n == 0 then
@@ -68,6 +119,7 @@ local function observe(ctx, key, detail, slices)
   local n, token = last_entry(ctx, key)
   work(slices)
   assert(last_entry(ctx, key) == n, "the rows have changed during a read")
+  check_marks(ctx, key, n)
   return { n, token, milliseconds(ctx), detail, ctx.store:get(key .. ".seal") or "sound" }
 end
 
@@ -194,7 +246,8 @@ end
 local function migrate(ctx, from)
   if RELEASE.is_resharding then
     for row, value, ttl in ctx.store:scan() do
-      ctx:at(row:sub(1, 1)):put(row, row:find "seal$" and "sound" or convert(row, value, from), ttl)
+      local key = row:match "^marks/(.)" or row:sub(1, 1)
+      ctx:at(key):put(row, row:find "seal$" and "sound" or convert(row, value, from), ttl)
     end
     return
   end
@@ -239,7 +292,7 @@ end
 
 return service.define {
   name = "ledger", version = VERSION, sharded = RELEASE.sharded, keys = keys, write = write, read = read, check = check,
-  watch = { "a/", "b/", "c/" }, timers = { tick = 1.3 },
+  watch = { "a/", "b/", "c/" }, timers = { tick = 1.3 }, tables = RELEASE.has_tables and TABLES or nil,
   migrate = not RELEASE.is_online and migrate or nil, migrate_row = RELEASE.is_online and convert or nil,
   serve = function(own)
     node = own

@@ -5,6 +5,7 @@ return {
   ["a diverged member that leads and serves"] = 49,
   ["a member with an older copy of its disk that never catches up"] = 96,
   ["a member without the code that leads"] = 40,
+  ["a new index that lacks the last record of each step of the migration"] = 2,
   ["an aborted read that runs again with the arguments that it has changed"] = 72,
   ["an expiry that a watch misses while its slot moves"] = 129,
 }
