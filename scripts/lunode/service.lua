@@ -2,6 +2,7 @@
 -- member. Guide: docs/guide/service.md.
 
 local client = require "lunode.service.client"
+local keyed = require "lunode.service.keyed"
 local member = require "lunode.service.member"
 local settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
@@ -46,6 +47,8 @@ M.settings = settings.view(function() end)
 ---  1 }`; ACL key patterns are checked against them
 ---@field sharded? boolean  stores the rows by shard key, so that they can be distributed over several Raft groups
 ---  (--topology). An operation sees only the rows of its own key
+---@field tags? boolean  false makes braces ordinary characters in shard keys. By default, all keys that contain the
+---  same `{tag}` share their rows, which is unsafe for names that users choose
 ---@field spread? boolean  older name of `sharded`, and the only one that release 0.1.0 accepts
 ---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
 ---@field metrics? fun(ctx: lunode.service.context): table<string, number>  returns custom metrics, which are exported
@@ -77,12 +80,13 @@ M.settings = settings.view(function() end)
 ---@field panels string[]
 ---@field watch string[]?  never empty
 ---@field spread boolean
+---@field tags boolean
 ---@field operations string[]   names, sorted
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "read",
-  "serve", "settings", "sharded", "spread", "tables", "timers", "version", "watch", "write",
+  "serve", "settings", "sharded", "spread", "tables", "tags", "timers", "version", "watch", "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -100,7 +104,7 @@ local function fault_of_head(given)
       return ("%s is the older name of %s; give only one of them"):format(names[2], names[1])
     end
   end
-  for _, what in ipairs { "sharded", "spread" } do
+  for _, what in ipairs { "sharded", "spread", "tags" } do
     if given[what] ~= nil and type(given[what]) ~= "boolean" then
       return ("%s must be true or false, got a %s"):format(what, type(given[what]))
     end
@@ -169,7 +173,7 @@ local function fault_of_watch(prefixes, write, read)
 end
 
 -- The positions as lists; or what is wrong.
-local function keys_of(keys, write, read)
+local function keys_of(keys, write, read, has_tags)
   local lists = {}
   for _, name in ipairs(suggest.names(keys)) do
     local list = type(keys[name]) == "table" and keys[name] or { keys[name] }
@@ -181,7 +185,7 @@ local function keys_of(keys, write, read)
         return nil, ("keys.%s must be an argument position, starting at 1, or a list of positions"):format(name)
       end
     end
-    lists[name] = list
+    lists[name] = has_tags and list or keyed.without_tags(list)
   end
   return lists
 end
@@ -220,7 +224,7 @@ function M.define(definition)
     or fault_of_panels(definition.panels or {}, read) or fault_of_watch(definition.watch or {}, write, read)
   local keys
   if not fault then
-    keys, fault = keys_of(definition.keys or {}, write, read)
+    keys, fault = keys_of(definition.keys or {}, write, read, definition.tags ~= false)
   end
   if not fault then
     operations, fault = union(write, read)
@@ -240,7 +244,7 @@ function M.define(definition)
   return setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     migrate = definition.migrate, figures = definition.metrics or definition.figures, check = check,
-    tables = tables,
+    tables = tables, tags = definition.tags ~= false,
     effects = definition.effects or {},
     migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},

@@ -9,6 +9,7 @@ local M = {}
 ---@class lunode.http.routes
 ---@field private exact table<string, table<string, function>>  path → method → handler
 ---@field private patterns table[]  those with names in them, the more definite ones first
+---@field private names table<function, string>  the routes of each handler
 local methods = {}
 local metatable = { __index = methods }
 
@@ -31,7 +32,7 @@ end
 ---@param what string  for errors
 ---@return lunode.http.routes
 function M.new(given, what)
-  local self = setmetatable({ exact = {}, patterns = {} }, metatable)
+  local self = setmetatable({ exact = {}, patterns = {}, names = {} }, metatable)
   local by_path, shapes = {}, {}
   for _, route in ipairs(suggest.names(given)) do
     local method, path = tostring(route):match "^(%u+) (/%S*)$"
@@ -51,6 +52,7 @@ function M.new(given, what)
       end
     end
     entries[key][method] = given[route]
+    self.names[given[route]] = self.names[given[route]] and self.names[given[route]] .. " or " .. route or route
     local shape = method .. " " .. (entries[key].pattern or key)
     if shapes[shape] then
       logger.warn("%s: the routes %s and %s match the same requests, so only one of them is ever called", what,
@@ -81,6 +83,14 @@ local function allowed(self, path)
     add(path:find(entry.pattern) and entry)
   end
   return next(found) and table.concat(suggest.names(found), ", ")
+end
+
+---The route of a request, for the log. The path itself may contain a token.
+---@param method string
+---@param path string
+---@return string?
+function methods:name(method, path)
+  return self.names[self:find(method, path) or false]
 end
 
 ---Finds the most specific of the routes that have the method.

@@ -151,10 +151,13 @@ local function answer(self, request, is_whole)
 end
 
 -- Tells an error of a handler's, with the traceback that its task has kept of it.
-local function report(err)
+local function report(err, route)
   local current = scheduler.current()
   local kept = current.values
-  loop.report(kept and rawequal(kept[1], err) and scheduler.failure_text(current) or tostring(err))
+  local text = kept and rawequal(kept[1], err) and scheduler.failure_text(current) or tostring(err)
+  loop.report(route and text:gsub("^[^\n]*", function(line)
+    return ("%s (in the route %s)"):format(line, route)
+  end) or text)
 end
 
 -- Returns false if the client has left, which is not an error of the server.
@@ -173,7 +176,7 @@ local function recover(self, request, err)
   end
   local refused = requests.is_refusal(err)
   if not refused then
-    report(err)
+    report(err, self.routes:name(request.method, request.path))
   end
   if request.begun or refused and not err.status then
     requests.abort(request)

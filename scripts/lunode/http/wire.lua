@@ -177,7 +177,8 @@ end
 function M.encode_body(body, what)
   local kind = type(body)
   if kind == "table" or body == json.null then
-    return json.encode(body), "application/json"
+    local ok, text = pcall(json.encode, body)
+    return ok and text or error(require("lunode.blame").path(text, body, json.encode), 0), "application/json"
   elseif kind == "string" then
     return body, "text/plain; charset=utf-8"
   elseif body ~= nil then

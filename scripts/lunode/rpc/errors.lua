@@ -27,8 +27,12 @@ local function new(code, message, definite, data)
   return setmetatable({ code = code, message = message, definite = definite, data = data }, metatable)
 end
 
-function M.definite(code, message)
-  return new(code, message, true)
+---@param code string
+---@param message string
+---@param data? table<string, any>  further fields for the caller
+---@return lunode.rpc.error
+function M.definite(code, message, data)
+  return new(code, message, true, type(data) == "table" and data or nil)
 end
 
 function M.indefinite(code, message)
@@ -62,7 +66,13 @@ function M.to_wire(err, lunode, code, definite)
     if getmetatable(err) ~= metatable then
       return err
     end
-    return { code = err.code, message = err.message, definite = err.definite }
+    local value = { code = err.code, message = err.message, definite = err.definite }
+    for name, field in next, type(err.data) == "table" and err.data or {} do -- into another table
+      if value[name] == nil and type(name) == "string" then
+        value[name] = field
+      end
+    end
+    return value
   elseif err == nil or err == null then
     err = "the handler raised nil"
   elseif type(err) ~= "string" then

@@ -1,6 +1,7 @@
 -- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
 -- log, and all members switch to it at the same entry.
 
+local blame = require "lunode.blame"
 local file_io = require "lunode.file_io"
 local globals = require "lunode.service.globals"
 local hash = require "lunode.hash"
@@ -73,17 +74,17 @@ local last -- what was loaded last: the log often brings what the file had, and 
 
 local function evaluate(file, text, scripts, find, opened)
   local code = { file = file, packed = nil, id = nil, definition = nil, resources = opened, modules = {} }
-  local ok, result, _, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, scripts, find)
+  local ok, result, traceback, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, scripts, find)
   if passed then
     return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
       .. "check it for an infinite loop"):format(file)
   elseif not ok then
     local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
     result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
-    -- `return service.define …` is a tail call, which has no line of its own.
-    return nil, (result:gsub("^%S*lunode/service/code%.lua:%d+", file))
+    return nil, blame.line(result, traceback, file)
   elseif not require("lunode.service").is_service(result) then
-    return nil, ("%s returns no service: end it with `return service.define { … }`"):format(file)
+    return nil, ("%s returns %s: end it with `return service.define { … }`"):format(file,
+      type(result) == "table" and "a plain table, and no service" or "no service")
   end
   local packed = msgpack.encode { file, text, msgpack.array(scripts) }
   if #packed > MOST then

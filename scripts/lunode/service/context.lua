@@ -187,7 +187,7 @@ function methods:at(key)
   if not op.is_resharding then
     error("ctx:at is only for the `migrate` that makes a service sharded", 2)
   end
-  local text, err = keyed.key({ 1 }, "ctx:at", { key })
+  local text, err = keyed.named(op.definition, "ctx:at", key)
   if not text then
     error(err.message, 2)
   end
@@ -196,29 +196,48 @@ end
 
 ---A read-only `ctx.store` that stays valid, for the console.
 ---@param machine lunode.service.machine
+---@param key string?  whose rows it has, in a sharded service
 ---@return lunode.service.store
-function M.viewer(machine)
+function M.viewer(machine, key)
   local own = M.new(machine)
   M.enter(own)
-  local store = M.begin().store
+  local ctx = M.begin()
   M.enter()
   local function leave(ok, first, ...)
     M.enter()
     return not ok and error(first, 0) or first, ...
   end
   local function inside(fn, ...)
-    own.rows, own.now, own.prefix = machine.store, machine:now() / 1000, machine:prefix(nil)
+    own.rows, own.now, own.prefix = machine.store, machine:now() / 1000, machine:prefix(key)
     M.enter(own)
     return leave(pcall(fn, ...))
+  end
+  local function call(fn, ...)
+    local result = inside(fn, ...)
+    return type(result) == "function" and function()
+      return inside(result)
+    end or result
   end
   local viewer = {}
   for name, method in pairs(rows.metatable.__index) do -- from a table to a table
     viewer[name] = function(_, ...)
-      local result = inside(method, store, ...)
-      return type(result) == "function" and function()
-        return inside(result)
-      end or result
+      if machine.is_spread and not key then
+        error(("store:%s: the rows of a sharded service belong to keys; use store:at(KEY):%s(…), and "
+          .. "`for key in store:keys() do` to list them"):format(name, name), 2)
+      end
+      return call(method, ctx.store, ...)
     end
+  end
+  function viewer.keys()
+    return call(methods.keys, ctx)
+  end
+  function viewer.at(_, name)
+    local text, err = keyed.named(machine.code and machine.code.definition, "store:at", name)
+    if not (text and machine.is_spread and machine:has(text)) then
+      error(err and err.message or machine.is_spread and ("store:at: %s belongs to another group"):format(text)
+        or "store:at: this service is not sharded; use `store` itself", 2)
+    end
+    return M.viewer(machine, text)
   end
   return setmetatable({}, { __index = viewer, __name = "lunode.service.store" })
 end

@@ -1,13 +1,16 @@
 -- Runs handlers, one at a time, under limits and in time slices (lunode.runner). Whatever a handler does, returns or
 -- raises becomes the outcome of that one call. Does not decide what runs, or on which rows.
 
+local blame = require "lunode.blame"
 local buggify = require "lunode.buggify"
 local contexts = require "lunode.service.context"
 local errors = require "lunode.rpc.errors"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local runners = require "lunode.runner"
 local scheduler = require "lunode.task.scheduler"
+local secrets = require "lunode.secrets"
 local write_set = require "lunode.service.write_set"
 
 local begin, type, unpack = contexts.begin, type, table.unpack
@@ -19,7 +22,7 @@ M.BETWEEN_CHECKS = buggify.value("service handlers between checks", 8, 1)
 
 local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between members
 local SMALL_RESULT = 256 << 10
-local MAX_TEXT = 4096 -- bytes of an error's message
+local MAX_TEXT = 4096 -- bytes of an error's message, and of its other fields
 local ENVELOPE = 2 -- arrays around a result in a reply
 local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
 local CANNOT_WAIT = "inside a service operation: operations cannot wait or call other nodes. Use ctx:after to continue "
@@ -118,6 +121,22 @@ end
 
 -- ---------------------------------------------------------------- one handler
 
+local STANDARD_FIELDS = { code = true, message = true, definite = true, data = true }
+
+-- A copy of an error's other fields, unless they cannot be sent, are too large, or contain a secret.
+local function other_fields(err)
+  local fields = {}
+  for name, value in next, err do
+    if type(name) == "string" and not STANDARD_FIELDS[name] then
+      fields[name] = value
+    end
+  end
+  local ok, bytes = pcall(msgpack.encode_within, MAX_TEXT, { { fields } })
+  if next(fields) and ok and bytes and secrets.redact(bytes) == bytes then
+    return msgpack.decode(bytes, ENVELOPE + 1)
+  end
+end
+
 -- Runs under the limits, as it calls the handler's metamethods.
 local function describe(err, message, code)
   if message == nil and type(err) == "table" then
@@ -125,17 +144,32 @@ local function describe(err, message, code)
   elseif message == nil then
     message = err
   elseif type(message) == "table" and message.message then -- `return nil, err`, with an error as `error` takes it
-    code, message = code or message.code, message.message
+    err, code, message = message, code or message.code, message.message
   end
-  return type(code) == "string" and code:sub(1, 64) or "EHANDLER", tostring(message):sub(1, MAX_TEXT)
+  return type(code) == "string" and code:sub(1, 64) or "EHANDLER", secrets.redact(tostring(message)):sub(1, MAX_TEXT),
+    type(err) == "table" and other_fields(err) or nil
 end
 
 local function error_of(self, ...)
-  local ok, code, message = self.runner:call(describe, ...)
+  local ok, code, message, data = self.runner:call(describe, ...)
   if not ok then
     return errors.definite("EHANDLER", "it failed with an error value that cannot be converted to a string")
   end
-  return errors.definite(code, message)
+  return errors.definite(code, message, data)
+end
+
+-- A programming error, as opposed to a refusal: HTTP answers it with 500.
+local function crash(message)
+  return errors.definite("EHANDLER", secrets.redact(message):sub(1, MAX_TEXT), { crashed = true })
+end
+
+local warned = setmetatable({}, { __mode = "k" }) -- handlers
+
+local function warn_of_false(handler, message)
+  warned[handler] = true
+  logger.warn("the operation at %s returned false and a message (%s). That is a success: its writes are committed, and "
+    .. "the caller gets only false. To fail, return nil and the message", blame.definition(handler),
+    type(message) == "string" and secrets.redact(message):sub(1, MAX_TEXT) or type(message))
 end
 
 -- A result is encoded at once: a later call might change the same table.
@@ -148,7 +182,8 @@ local function encode_result(self, result)
   if not ok and exceeded then
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[exceeded]:format(self.scaled[exceeded]))
   elseif not ok then
-    return nil, nil, errors.definite("EHANDLER", "the result cannot be sent: " .. bytes)
+    local is_found, located = self.runner:call(blame.path, bytes, result, msgpack.encode)
+    return nil, nil, crash("the result cannot be sent: " .. (is_found and located or bytes))
   elseif not bytes then
     return nil, nil, errors.definite("EMSGSIZE", ("the result is larger than %d bytes"):format(MAX_RESULT))
   end
@@ -171,13 +206,17 @@ function methods:run(handler, args, is_quiet)
     error("the store failed: " .. op.failure, 0)
   elseif not ok and code then
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
-  elseif not ok then
-    if type(result) == "string" and not is_quiet then -- a programming error
-      loop.report(result:sub(1, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
+  elseif not ok and type(result) == "string" then
+    if not is_quiet then
+      loop.report(secrets.redact(result):sub(1, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
     end
+    return nil, nil, crash(blame.line(result, message, blame.definition(handler)))
+  elseif not ok then
     return nil, nil, error_of(self, result)
-  elseif result == nil and message ~= nil then
+  elseif message ~= nil and result == nil then
     return nil, nil, error_of(self, nil, message, code)
+  elseif message ~= nil and result == false and not warned[handler] then
+    warn_of_false(handler, message)
   end
   local kind = type(result)
   if kind == "number" or kind == "nil" or kind == "boolean" or kind == "string" and #result <= MAX_TEXT then

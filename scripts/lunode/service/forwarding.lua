@@ -94,8 +94,8 @@ end
 function methods:was_answered(_, what)
   local list = {}
   for i = 3, #what do
-    local number, mark, bytes, code, message, is_definite, is_refusal = table.unpack(what[i])
-    local err = code and (is_definite and errors.definite or errors.indefinite)(code, message) or nil
+    local number, mark, bytes, code, message, is_definite, is_refusal, data = table.unpack(what[i])
+    local err = code and (is_definite and errors.definite or errors.indefinite)(code, message, data) or nil
     if self.asked[number] and is_refusal then
       settle(self, number, err)
     elseif self.asked[number] then
@@ -130,6 +130,7 @@ local function add_answer(call)
   asker.items[#asker.items + 1] = {
     call.number, call.mark or member.machine.time, not err and (call.bytes or msgpack.encode(call.value)),
     err and err.code or false, err and err.message or false, err and err.definite or false, call.refusal ~= nil,
+    err and err.data,
   }
 end
 

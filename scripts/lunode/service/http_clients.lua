@@ -13,6 +13,7 @@
 local access = require "lunode.service.access"
 local acl = require "lunode.service.acl"
 local authorization = require "lunode.http.authorization"
+local blame = require "lunode.blame"
 local cors = require "lunode.http.cors"
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http"
@@ -28,7 +29,7 @@ local watch_tokens = require "lunode.service.watch_tokens"
 
 local M = {}
 
--- Of what the service itself refuses; where an operation does, it is 422.
+-- Of what the service itself refuses; where an operation does, it is 422, and 500 if it has crashed.
 local STATUS = {
   EINVAL = 400, EAUTH = 401, ENOAUTH = 401, ENOMETHOD = 404, EMSGSIZE = 413, ENOSPC = 507,
   EPERM = 403,
@@ -45,8 +46,10 @@ local function valid_text(text)
 end
 
 local function refuse(err, status)
-  return { code = valid_text(err.code), message = valid_text(err.message), definite = err.definite }, status,
-    status == 401 and CHALLENGE or nil
+  local body = pcall(json.encode, err.data) and errors.to_wire(err, true)
+  body = body ~= err and body or { definite = err.definite }
+  body.code, body.message = valid_text(err.code), valid_text(err.message)
+  return body, status, status == 401 and CHALLENGE or nil
 end
 
 local function caller_of(request)
@@ -70,12 +73,13 @@ local function invoke(member, name, args, request)
   if err then
     return refuse(err, STATUS[err.code] or 503)
   elseif outcome.err then
-    return refuse(outcome.err, 422)
+    return refuse(outcome.err, outcome.err.data and outcome.err.data.crashed and 500 or 422)
   end
   local ok, text = pcall(json.encode, outcome.value)
   if not ok then
     return refuse((writes(member, name, args) and errors.indefinite or errors.definite)("ERESULT",
-      "the operation succeeded, but its result cannot be encoded as JSON: " .. text), 500)
+      "the operation succeeded, but its result cannot be encoded as JSON: "
+      .. blame.path(text, outcome.value, json.encode)), 500)
   end
   return text, 200, { ["Content-Type"] = "application/json" }
 end

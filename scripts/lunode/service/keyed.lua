@@ -1,5 +1,6 @@
 -- Where a service that is spread keeps what: all rows of a key are neighbours, and so are those of its slot, by which
--- they move between groups (lunode.groups). Keys with the same {tag} are one.
+-- they move between groups (lunode.groups). Keys with the same {tag} are one, unless the service has `tags = false`;
+-- then they only share a slot, so that clients route alike in both cases.
 --
 --   slot:u16be "d" length:u16be key …   what the operations with that key have stored there
 --   slot:u16be "q" …                    its requests that were done: requests.lua
@@ -29,6 +30,17 @@ local function tag_of(key)
   return tag and tag ~= "" and tag or key
 end
 
+local without_tags = setmetatable({}, { __mode = "k" })
+
+---Makes braces ordinary characters in the keys at these positions.
+---@param positions integer[]
+---@return integer[] copy
+function M.without_tags(positions)
+  local copy = { table.unpack(positions) }
+  without_tags[copy] = true
+  return copy
+end
+
 ---The key of a call: what decides where it runs, and which rows it sees.
 ---@param positions integer[]?  of the operation's keys
 ---@param name string
@@ -46,14 +58,24 @@ function M.key(positions, name, args)
         errors.definite("EINVAL", ("argument %d of %s is a key, and must be a string of at most %d bytes or a number")
         :format(at, name, MAX_KEY))
     end
-    key = tag_of(key)
+    key = without_tags[positions] and key or tag_of(key)
     if found and found ~= key then
-      return nil, errors.definite("EINVAL", ("%s has keys that may belong to different groups, %s and %s: "
-        .. "give them the same {tag}"):format(name, found, key))
+      return nil, errors.definite("EINVAL", ("%s has keys that may belong to different groups, %s and %s: %s"):format(
+        name, found, key, without_tags[positions] and "call it once for each" or "give them the same {tag}"))
     end
     found = key
   end
   return found
+end
+
+---The key that a watch, a repair or the prompt names.
+---@param definition lunode.service?
+---@param what string
+---@param key any
+---@return string? key
+---@return lunode.rpc.error? err
+function M.named(definition, what, key)
+  return M.key(definition and not definition.tags and M.without_tags { 1 } or { 1 }, what, { key })
 end
 
 ---The key of a call to a service. The operations of a transaction must all have the same.

@@ -108,7 +108,7 @@ end
 function M.run(member, fn, options)
   local key, err
   if options.key ~= nil then
-    key, err = keyed.key({ 1 }, "repair", { options.key })
+    key, err = keyed.named(member:definition(), "repair", options.key)
   end
   if err then
     return nil, err

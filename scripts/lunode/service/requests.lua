@@ -2,6 +2,7 @@
 --
 --   slot:u16be "q" id  → a record; its time is when it expires. The slot is that of the call's key, so the record
 --                        moves with it; NO_SLOT without one. The result is MessagePack, or 0xC1 {code, message}
+--                        and the error's other fields as a third element, if it has any
 --                        The id of an idempotency key is followed by a hash of its owner, i64be
 --                        Records from before the service was sharded have no known key, so each group that takes
 --                        slots gets copies of all that have NO_SLOT, under NO_SLOT + 1
@@ -73,7 +74,7 @@ local function recall(call, result)
     call.err = errors.definite("EREUSED", "this idempotency key or request id was used with other arguments")
   elseif result:sub(1, 1) == M.FAILED then
     local failure = msgpack.decode(result, 2)
-    call.err = errors.definite(failure[1], failure[2])
+    call.err = errors.definite(failure[1], failure[2], failure[3])
   else
     call.bytes = result
   end
@@ -123,8 +124,8 @@ end
 function M.remember(rows, record, call, now, key_window)
   local err, is_keyed = call.err, call.request.key ~= nil
   records:remember(rows.put, rows, record.id, now + (is_keyed and math.ceil(key_window * 1000) or M.RETRY_WINDOW),
-    record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message } or call.bytes
-    or msgpack.encode(call.value))
+    record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message, err.data }
+    or call.bytes or msgpack.encode(call.value))
   call.mark = not is_keyed and now or nil
 end
 

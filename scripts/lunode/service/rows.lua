@@ -7,6 +7,7 @@
 -- In a sharded service (keyed.lua) a handler sees the rows of one key alone, and the prefix is not "d". No operation
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
+local blame = require "lunode.blame"
 local indexes = require "lunode.service.tables.indexes"
 local keyed = require "lunode.service.keyed"
 local migration = require "lunode.service.migration"
@@ -163,6 +164,11 @@ function methods:get(key)
   end
 end
 
+local function encode_table(value)
+  local ok, bytes = pcall(encode, value)
+  return ok and bytes or error(blame.path(bytes, value, encode), M.is_exhaustion(tostring(bytes)) and 0 or 3)
+end
+
 ---Stores a value, replacing any existing one.
 ---@param key string
 ---@param value any  any value that MessagePack can encode; nil deletes the row
@@ -177,7 +183,7 @@ function methods:put(key, value, seconds)
   if value == nil then
     return op.rows:delete(prefix .. key)
   end
-  local row, bytes = prefix .. key, encode(value)
+  local row, bytes = prefix .. key, (type(value) == "table" and encode_table or encode)(value)
   if #row + #bytes >= MAX_BYTES - SMALL then -- no member could apply it
     error("store:put: a row must be smaller than 1 GiB", 2)
   elseif seconds ~= nil then

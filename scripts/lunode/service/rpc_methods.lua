@@ -160,7 +160,7 @@ local function start_identified(member, conn, msgid, params, caller)
     reply = function(call)
       complete(conn, msgid, call.refusal, msgpack.array {
         n = call.moved and 4 or 3, call.mark or member.machine:mark(member.driver.applied),
-        executors.value_of(call.value, call.bytes, KEEP_BIN), call.err, call.moved,
+        executors.value_of(call.value, call.bytes, KEEP_BIN), call.err and errors.to_wire(call.err, true), call.moved,
       })
     end,
   }

@@ -39,7 +39,7 @@ function M.handler(definition, op)
       op.is_writable = definition.write[name] ~= nil
       local result, message, code = handler(ctx, table.unpack(args, 1, args.n))
       if result == nil and type(message) == "table" and message.message then -- as the executor reads it
-        error { code = code or message.code, message = message.message }
+        error(code and { code = code, message = message.message } or message)
       elseif result == nil and message ~= nil then
         error { code = code, message = message }
       end

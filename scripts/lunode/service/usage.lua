@@ -3,6 +3,7 @@
 -- or in replication is not included.
 
 local loop = require "lunode.loop"
+local secrets = require "lunode.secrets"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -47,9 +48,10 @@ local function shorten(args)
   for i = 1, math.min(count, MAX_ARGUMENTS) do
     local value = rawget(args, i)
     local kind = type(value)
-    if kind == "string" and #value > MAX_STRING then
-      value = ("%s… (%d bytes)"):format(value:sub(1, MAX_STRING), #value)
-    elseif kind ~= "string" and kind ~= "number" and kind ~= "boolean" then
+    if kind == "string" then
+      local shown = secrets.redact(value)
+      value = #shown > MAX_STRING and ("%s… (%d bytes)"):format(shown:sub(1, MAX_STRING), #value) or shown
+    elseif kind ~= "number" and kind ~= "boolean" then
       value = ("(%s)"):format(kind)
     end
     kept[i] = value

@@ -272,7 +272,7 @@ function methods:reset(only_moved)
   local relayed = not only_moved and self.relays.first
   while relayed do
     local watcher, following = relayed.watcher, relayed.next
-    local key = keyed.key({ 1 }, "the watch", { watcher.key })
+    local key = keyed.named(self.member:definition(), "the watch", watcher.key)
     if access.refusal(self.member, watcher.caller, users.WATCH, { key }) then
       relayed:cancel()
     end
@@ -304,7 +304,7 @@ local function admit(member, watcher)
     return nil, errors.definite("EINVAL", machine.is_spread and "a watch of a sharded service needs the option `key`"
       or "the option `key` is for sharded services")
   elseif machine.is_spread then
-    key, err = keyed.key({ 1 }, "the watch", { watcher.key })
+    key, err = keyed.named(member:definition(), "the watch", watcher.key)
   end
   err = err or access.refusal(member, watcher.caller, users.WATCH, { key or prefix, is_prefix = not key })
   if err then

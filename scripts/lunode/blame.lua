@@ -1,0 +1,70 @@
+-- Makes an error point at its cause in a user's script: the line, or the place inside a value that cannot be encoded.
+
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+local MAX_DEPTH = 8
+
+local function is_ours(source)
+  return source:find "%f[%w]lunode/[%w_/]+%.lua$" ~= nil
+end
+
+---Replaces a position inside lunode at the start of a message by the innermost one in the script.
+---@param message string
+---@param traceback string?
+---@param fallback string  if a tail call has removed the script's frames
+---@return string
+function M.line(message, traceback, fallback)
+  local source, rest = message:match "^(%S+%.lua):%d+(: .*)$"
+  if not (source and is_ours(source)) then
+    return message
+  end
+  for frame, line in (traceback or ""):gmatch "\n\t([^\n:]+%.lua):(%d+):" do
+    if not is_ours(frame) then
+      return ("%s:%s%s"):format(frame, line, rest)
+    end
+  end
+  return fallback .. rest
+end
+
+---Where a function is defined, as in "shop.lua:12".
+---@param fn function
+---@return string
+function M.definition(fn)
+  local info = debug.getinfo(fn, "S")
+  return ("%s:%d"):format(info.short_src, info.linedefined)
+end
+
+local function failing_key(value, encode)
+  for _, key in ipairs(suggest.names(value)) do
+    if not pcall(encode, rawget(value, key)) then
+      return key
+    end
+  end
+end
+
+---Adds the path of the part that `encode` refuses to its error, as in "… (at items[2].on_done)".
+---@param err any
+---@param value any
+---@param encode fun(value: any): string
+---@return any err
+function M.path(err, value, encode)
+  if type(err) ~= "string" or not err:find "cannot encode" or err:find "GiB" or err:find "so many" then
+    return err -- for a value that is too large, the search would be as slow, and find no single part
+  end
+  local steps = {}
+  while type(value) == "table" and #steps < MAX_DEPTH do
+    local key = failing_key(value, encode)
+    if key == nil then
+      break
+    end
+    local text = tostring(key):sub(1, 64)
+    steps[#steps + 1] = type(key) ~= "string" and ("[%s]"):format(text) or text:find "^[%a_][%w_]*$" and "." .. text
+      or ("[%q]"):format(text)
+    value = rawget(value, key)
+  end
+  return steps[1] and ("%s (at %s)"):format(err, (table.concat(steps):gsub("^%.", ""))) or err
+end
+
+return M

@@ -1,0 +1,118 @@
+-- What the author and the callers of a service see after common mistakes.
+local kit = require "spec.service.kit"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local ACCOUNTS = [[sharded = true, tags = TAGS, keys = { add = 1, get = 1, pay = 1, typo = 1 }, watch = { "" },
+  write = {
+    add = function(ctx, _, n) ctx.store:put("sum", (ctx.store:get "sum" or 0) + n) end,
+    pay = function() return nil, { code = "EFUNDS", message = "too little", missing = 7, at = { "a" } } end,
+    typo = function(ctx) ctx.stoer:put("a", 1) end,
+  },
+  read = { get = function(ctx) return ctx.store:get "sum" or 0 end }]]
+
+local function accounts(tags)
+  return kit.script((ACCOUNTS:gsub("TAGS", tostring(tags))))
+end
+
+describe("a sharded service", function()
+  for tags, expected in pairs { [true] = { 101, 101, 101 }, [false] = { 100, 1, 1 } } do
+    sim_it(("with tags = %s shares rows accordingly, also after a move"):format(tags), { seeds = 1 }, function(world)
+      local cluster = kit.start(world, accounts(tags), { members = { g1 = 1, g2 = 1 } })
+      cluster.groups:order("add-group", "g1")
+      cluster:wait_for_moves()
+      cluster:run(function(client)
+        client:add("ann", 100)
+        client:add("fans of {ann}", 1)
+      end)
+      cluster:move("ann", "g2")
+      cluster:wait_for_moves()
+      assert.same(expected, cluster:run(function(client)
+        local watch = assert(client:watch("", { key = "fans of {ann}" }))
+        return { client:get "ann", client:get "fans of {ann}", watch:next().changes[1].value }
+      end))
+    end)
+  end
+
+  sim_it("returns an error's fields, and 500 for a crash, through any member", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, accounts(false), { members = { g1 = 2, g2 = 1 } })
+    cluster.groups:order("add-group", "g1")
+    cluster:wait_for_moves()
+    local refusal = { code = "EFUNDS", message = "too little", definite = true, missing = 7, at = { "a" } }
+    assert.equal(7, cluster:run(function(client) return select(2, client:pay "ann").data.missing end))
+    for _, name in ipairs { "g1-1", "g1-2", "g2-1" } do -- all but the first are answered from its record
+      assert.same({ refusal, 422 }, { cluster:http(name, "/pay", { "ann" }, { ["Idempotency-Key"] = "k" }) })
+    end
+    for _, name in ipairs { "g1-1", "g1-2" } do
+      world:get(name):require("lunode.loop").on_error(function() end)
+    end
+    for _, name in ipairs { "g1-1", "g1-2", "g2-1" } do
+      assert.equal(500, (select(2, cluster:http(name, "/typo", { "ann" }))))
+    end
+  end)
+
+  it("has its rows at the prompt", function()
+    local dir, address = tmp.dir() .. "/data", "127.0.0.1:" .. ports.free()
+    local node = lunode.start { "run", accounts(false), "--data", dir, "--listen", address }
+    wait.till(function() return node:stderr():find "is now running" end)
+    local function attach(code)
+      local _, output, errors = lunode.run { "attach", dir, "-e", code }
+      return output .. errors
+    end
+    attach 's:add("a {b}", 7)'
+    assert.matches("store:at(KEY):get", attach 'store:get "sum"', 1, true)
+    assert.matches("a {b}%s+7", attach 'for key in store:keys() do print(key, store:at(key):get "sum") end')
+  end)
+end)
+
+describe("an operation's error", function()
+  local loop, logger = require "lunode.loop", require "lunode.logger"
+  local member, client
+
+  before_each(function()
+    loop.on_error(function() end)
+    member = assert(service.start(kit.script([[settings = { key = service.secret }, write = {
+      date = function() local day = os.date("!%F", 0.5) return day end,
+      module = function() return require "lib.missing" end,
+      put = function(ctx) ctx.store:put("a", { items = { 1, { ["on done"] = print } } }) end,
+      result = function() return { user = { greet = print } } end,
+      pay = function() return false, "not enough" end,
+      leak = function() error("bad key " .. service.settings.key) end,
+      field = function() error { message = "no", key = service.settings.key } end,
+    }]]), { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
+    client = service.connect { member:address() }
+  end)
+
+  after_each(function()
+    client:close()
+    member:close()
+    loop.on_error(nil)
+  end)
+
+  local function error_of(name)
+    return (select(2, client:call(name)))
+  end
+
+  it("names the script's line, and the part of a value that cannot be encoded", function()
+    assert.matches("^script.lua:4: bad argument", error_of("date").message)
+    assert.matches("^script.lua:5: module 'lib.missing' not found", error_of("module").message)
+    assert.equal('script.lua:6: cannot encode a function (at items[2]["on done"])', error_of("put").message)
+    assert.matches("cannot encode a function (at user.greet)", error_of("result").message, 1, true)
+  end)
+
+  it("has no secret in it", function()
+    assert.equal("script.lua:9: bad key (redacted)", error_of("leak").message)
+    assert.is_nil(error_of("field").data.key)
+  end)
+
+  it("is not `false, message`, and the log says so once", function()
+    assert.is_false(client:pay())
+    logger.info "between"
+    assert.is_false(client:pay())
+    assert.equal("between", logger.recent()[1].text)
+    assert.matches("script.lua:8 returned false and a message (not enough)", logger.recent()[2].text, 1, true)
+  end)
+end)
