@@ -156,7 +156,9 @@ function conn:pause() end
 ---Resumes reading.
 function conn:resume() end
 
+-- The field [string] makes lua-language-server flag a misspelled option. It works only in a class without a parent.
 ---@class lunode.conn_options
+---@field [string] "no such option"?
 ---@field low? integer  low watermark in bytes; `on_writable` is called below it (default 64 KiB)
 ---@field high? integer  high watermark in bytes; `write` returns false above it (default 1 MiB)
 ---@field cap? integer  hard limit in bytes; above it, `write` fails and the connection closes (default 64 MiB)
@@ -411,6 +413,7 @@ function server:release(mark) end
 local udp = {}
 
 ---@class lunode.udp_options
+---@field [string] "no such option"?
 ---@field on_message? fun(socket: lunode.udp_socket, data: string, host: string, port: integer)  called for each datagram with its source address. An error goes to `loop.on_error`, and the socket stays open
 
 ---Opens a UDP socket, which keeps the loop running until it is closed. The socket uses only the address family of `host`.

@@ -258,14 +258,35 @@ function methods:has_fault(kind)
   return kinds[kind] ~= nil or self.net ~= nil and self.net.faults ~= nil and self.net.faults[kind] ~= nil
 end
 
+---@class lunode.sim.fault_options
+---@field kind string
+---@field nodes? (lunode.sim.node|string)[]  the nodes that it hits (default for node and disk faults: all). For
+---  "latency", "bandwidth", "udp", "reset" and "half_open", one node means all its links, and several mean the links
+---  between them
+---@field duration? number  seconds after which it ends (default: until its `stop()` or `world:heal()`)
+---@field groups? (lunode.sim.node|string)[][]  "split", "bridge", "flapping": the sides of the partition. A node in no
+---  group reaches all
+---@field from? (lunode.sim.node|string)[]  "one_way": the senders whose packets are lost
+---@field to? (lunode.sim.node|string)[]  "one_way": the receivers
+---@field period? number  "flapping": seconds between the changes of the partition, at least 0.001 (default 1)
+---@field latency? any  "latency": seconds, as for the world's option `latency`
+---@field bandwidth? number  "bandwidth": bytes per second of each link; "slow_reader": bytes per second read
+---@field loss? number  "udp": probability that a datagram is lost (default 0)
+---@field duplicate? number  "udp": probability that a datagram arrives twice (default 0)
+---@field reorder? number  "udp": probability that a datagram is delayed by up to 0.25 s (default 0)
+---@field seconds? number  "clock_jump": the jump (default 60); "disk_latency": the delay of each access (default 0.05)
+---@field drift? number  "clock_drift": seconds gained per second (default 0.1)
+---@field text? string  its description in the trace
+---@field id? integer  its number in the trace
+
 ---Injects a fault. Node and disk faults: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds;
 ---instantaneous), "clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc",
 ---"disk_torn", "read_error" (reads that miss the caches fail with EIO), "bit_rot" (instantaneous: one of the next rows
 ---or log entries that are read from the disk fails with ECORRUPT from then on), "disk_lost" (a power cut; the node
 ---restarts with an empty disk) and "disk_rollback" (when the fault ends, the node restarts with the disk that it had
 ---when the fault began). Network faults: "split", "bridge", "isolate", "one_way", "flapping", "latency", "bandwidth",
----"udp", "reset", "half_open", "slow_reader" and "accept_failures"; their options are in sim/net/faults.lua.
----@param options {kind: string, nodes: (lunode.sim.node|string)[]?, duration: number?, text: string?, id: integer?}
+---"udp", "reset", "half_open", "slow_reader" and "accept_failures".
+---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault
 function methods:fault(options)
   local kind = kinds[options.kind]

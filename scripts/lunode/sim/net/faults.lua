@@ -109,28 +109,12 @@ local function begin(net, options, level)
   return fault_objects.begin(kind, net.world, net, net.active, fault)
 end
 
----@class lunode.sim.net_fault_options
----@field kind string
----@field nodes? any[]
----@field groups? any[][]
----@field from? any[]
----@field to? any[]
----@field period? number      seconds
----@field latency? lunode.sim.latency
----@field bandwidth? number   bytes a second
----@field loss? number        probability that a datagram is lost
----@field duplicate? number   probability that a datagram arrives twice
----@field reorder? number     probability that a datagram is delayed by up to 0.25 s
----@field duration? number    seconds, after which it ends by itself
----@field text? string        for the trace
----@field id? integer
-
 ---A fault of the network. Kinds and their options: "split" (groups), "bridge" (groups, beside those that reach all),
 ---"flapping" (groups, period), "isolate" (nodes), "one_way" (from, to), "latency" (nodes, latency), "bandwidth" (nodes,
 ---bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" (nodes), "udp" (nodes, loss, duplicate, reorder);
 ---at once and over: "reset", "half_open" (nodes). Two nodes mean what is between them; one means all it has with
 ---others.
----@param options lunode.sim.net_fault_options
+---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault  with `stop`
 function methods:fault(options)
   local fault = begin(self, options, 2)
