@@ -9,6 +9,7 @@ local traces = require "lunode.sim.trace"
 local M = {}
 
 local MAX_ROWS = 10000
+local CELL = { bytes = 60, size = 200, width = math.huge }
 
 local lives = setmetatable({}, { __mode = "k" }) -- the locals that were found, by the globals of a node's life
 
@@ -18,15 +19,20 @@ local function check_alive(node)
   end
 end
 
+-- The member that world:cluster has started in this life of the node.
+local function member_of(node)
+  return node.member_boot == node.boot and node.member or {}
+end
+
 local function find_locals(node)
-  local known = lives[node.env]
-  local found = locals.find { node.main, node:require("lunode.loop").handles(), node.loop.holders, node.env }
+  local known, handles = lives[node.env], node:require("lunode.loop").handles()
+  local found = locals.find { node.main, member_of(node), handles, node.loop.holders, node.env }
   lives[node.env] = { cells = found.cells, misses = known and known.misses or 0 }
   return found
 end
 
 local function on_stack(node)
-  local values = {}
+  local values = { self = member_of(node).self }
   if node.main then
     locals.each_on_stack(node.main, function(name, value)
       values[name or "_"] = value
@@ -48,8 +54,10 @@ function M.variable(node, name, is_scan)
     if value == nil then
       value = on_stack(node)[name]
     end
-    if value ~= nil or node.waiting == "start" then
+    if value ~= nil then
       return value
+    elseif node.waiting == "start" then
+      error(("%s has not started at this event"):format(node.name), 0)
     elseif known and is_scan then
       known.misses = known.misses + 1
     end
@@ -81,11 +89,11 @@ end
 
 ---@param node lunode.sim.node
 ---@param prefix string
----@return { key: string, value: string }[]
+---@return { key: string, value: any }[]
 function M.rows(node, prefix)
   check_alive(node)
-  local rows = {}
-  for _, store in ipairs(find_locals(node).stores) do
+  local rows, self = {}, member_of(node).self
+  for _, store in ipairs(self and { self.store } or find_locals(node).stores) do
     local is_open, scan = pcall(store.scan, store, prefix)
     for key, value in is_open and scan or next, {} do
       if key:sub(1, #prefix) ~= prefix or #rows == MAX_ROWS then
@@ -95,7 +103,7 @@ function M.rows(node, prefix)
     end
   end
   return listing.table(rows, { "KEY", "VALUE" }, function(row)
-    return { (inspect.inspect(row.key, { bytes = 60 })), (inspect.inspect(row.value, { bytes = 100 })) }
+    return { (inspect.inspect(row.key, CELL)), (inspect.inspect(row.value, CELL)) }
   end)
 end
 

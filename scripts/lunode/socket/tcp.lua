@@ -370,7 +370,7 @@ function methods:setoption(name, enabled)
   end
   self.settings[key] = value
   if self.link and not self.link.failure then
-    self.link.conn:set { [key] = value }
+    self.link.conn:set({ [key] = value } --[[@as table]])
   end
   return 1
 end

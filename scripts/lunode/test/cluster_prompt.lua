@@ -15,6 +15,7 @@ local LITERAL = { depth = 16, items = 1000, bytes = 1 << 16, size = 1 << 20, wid
 -- ---------------------------------------------------------------- the cluster
 
 local function kv_main(id, init)
+  ---@diagnostic disable-next-line: duplicate-set-field
   require("lunode.logger").sink = function(level, line)
     print(level .. ": " .. line)
   end
@@ -49,17 +50,20 @@ local function start_custom(world, file, members)
   world:cluster(file, members)
 end
 
+local function start_of(file)
+  if file == "kv" then
+    return start_kv
+  end
+  local text, err = text_file.read(file)
+  return require("lunode.service.code").is_service(text or error(err, 0)) and start_service or start_custom
+end
+
 local function tick(world, count)
   world:at(count / TICKS, tick, world, count + 1)
 end
 
 local function new_timeline(file, members, seed)
-  local text, err = "", nil
-  if file ~= "kv" then
-    text, err = text_file.read(file)
-  end
-  local start = file == "kv" and start_kv
-    or require("lunode.service.code").is_service(text or error(err, 0)) and start_service or start_custom
+  local start = start_of(file)
   local timeline = timelines.new(function(attach)
     local world = sim.new { seed = seed }
     attach(world)
