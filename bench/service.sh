@@ -32,9 +32,10 @@ launch_services() { # NAME
   name=$contender # start_all goes on with this one
 }
 
-measure_service() { # NAME add|get CONNECTIONS DEPTH CALLS -> as measure_echo
+measure_service() { # NAME OPERATION CONNECTIONS DEPTH CALLS [ROWS] -> as measure_echo
   case $1 in tarantool) protocol=iproto ;; resp) protocol=resp ;; *) protocol=msgpack ;; esac
-  "$build/bench/service_load" "$(address_of "$1")" "$(pid_of "$1")" "$protocol" "$2" "$3" "$4" "$5" 2>>"$work/$1/log"
+  "$build/bench/service_load" "$(address_of "$1")" "$(pid_of "$1")" "$protocol" "$2" "$3" "$4" "$5" ${6:+"$6"} \
+    2>>"$work/$1/log"
 }
 
 start_service() {

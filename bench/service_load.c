@@ -1,5 +1,8 @@
-/* service_load HOST:PORT SERVER_PID msgpack|resp|iproto add|get CONNECTIONS DEPTH CALLS: loads a
- * service of counters, and checks that every response is a success.
+/* service_load HOST:PORT SERVER_PID msgpack|resp|iproto OPERATION CONNECTIONS DEPTH CALLS [ROWS]:
+ * loads a service, and checks that every response is a success.
+ *
+ * The operations add and get work on counters. For a table that has ROWS records, ins names new
+ * ones in sequence, and fnd existing ones at random.
  *
  * A closed loop: each connection has DEPTH calls in flight, and sends as many in one write as one
  * read has answered. Each call names one of KEYS counters. The run begins and ends in silence, so
@@ -34,6 +37,8 @@ static struct connection connections[MAX_CONNECTIONS];
 static struct pollfd fds[MAX_CONNECTIONS];
 static enum protocol protocol;
 static const char *operation;
+static uint32_t state = 1;
+static long rows = -1; /* for a table */
 
 #define fail(...)                                                                                  \
     ((void)fprintf(stderr, "service_load: " __VA_ARGS__), (void)fputc('\n', stderr), exit(1))
@@ -46,17 +51,17 @@ static int64_t now(void) {
 
 /* ---- protocols */
 
-static size_t put_request(char *to, uint32_t id, unsigned key) {
+static size_t put_request(char *to, uint32_t id, const char *key) {
     int a = (int)(id >> 24), b = (int)(id >> 16 & 0xff), c = (int)(id >> 8 & 0xff),
         d = (int)(id & 0xff);
     if (protocol == RESP)
-        return (size_t)sprintf(to, "*2\r\n$3\r\n%s\r\n$9\r\npage%05u\r\n", operation, key);
+        return (size_t)sprintf(to, "*2\r\n$3\r\n%s\r\n$9\r\n%s\r\n", operation, key);
     if (protocol == MSGPACK) /* [0, id, operation, [key]] */
-        return (size_t)sprintf(to, "\x94%c\xce%c%c%c%c\xa3%s\x91\xa9page%05u", 0, a, b, c, d,
-                               operation, key);
+        return (size_t)sprintf(to, "\x94%c\xce%c%c%c%c\xa3%s\x91\xa9%s", 0, a, b, c, d, operation,
+                               key);
     /* A length, {0: IPROTO_CALL, 1: id}, {0x22: operation, 0x21: [key]} */
-    return (size_t)sprintf(to, "\x1b\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3%s\x21\x91\xa9page%05u",
-                           0, a, b, c, d, operation, key);
+    return (size_t)sprintf(to, "\x1b\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3%s\x21\x91\xa9%s", 0, a,
+                           b, c, d, operation, key);
 }
 
 /* The size of the response at `at`, or 0 if it is incomplete. */
@@ -83,13 +88,18 @@ static size_t take_response(const unsigned char *at, size_t have) {
 
 static void send_calls(size_t i, size_t count) {
     static char out[MAX_DEPTH * MAX_MESSAGE];
-    static uint32_t id = FIRST_ID, state = 1;
+    static uint32_t id = FIRST_ID;
     struct connection *c = &connections[i];
     size_t size = 0;
     int64_t t = now();
     for (size_t n = 0; n < count; n++) {
         state = state * 1664525 + 1013904223;
-        size += put_request(out + size, id++, (state >> 8) % KEYS);
+        char key[24];
+        if (rows < 0)
+            (void)sprintf(key, "page%05u", (state >> 8) % KEYS);
+        else
+            (void)sprintf(key, "%09ld", operation[0] == 'i' ? rows++ : (state >> 8) % rows);
+        size += put_request(out + size, id++, key);
         c->sent_at[c->sent++ % MAX_DEPTH] = t;
     }
     if (count > 0 && write(fds[i].fd, out, size) != (ssize_t)size)
@@ -162,13 +172,19 @@ static size_t number(const char *text, long max) {
 
 int main(int argc, char **argv) {
     struct sockaddr_in addr;
-    if (argc != 8 || !parse_address(argv[1], &addr) || strlen(argv[4]) != 3)
-        fail("usage: HOST:PORT SERVER_PID msgpack|resp|iproto add|get CONNECTIONS DEPTH CALLS");
+    if (argc < 8 || argc > 9 || !parse_address(argv[1], &addr) || strlen(argv[4]) != 3)
+        fail(
+            "usage: HOST:PORT SERVER_PID msgpack|resp|iproto OPERATION CONNECTIONS DEPTH CALLS [ROWS]");
     pid_t server = (pid_t)atol(argv[2]);
     protocol = strcmp(argv[3], "resp") == 0     ? RESP
                : strcmp(argv[3], "iproto") == 0 ? IPROTO
                                                 : MSGPACK;
     operation = argv[4];
+    if (argc == 9) {
+        rows = atol(argv[8]);
+        state =
+            (uint32_t)rows + (uint32_t)atol(argv[7]); /* not the keys that the last run cached */
+    }
     size_t count = number(argv[5], MAX_CONNECTIONS), depth = number(argv[6], MAX_DEPTH),
            calls = number(argv[7], 1000000000);
     uint32_t *latencies = calloc(calls, sizeof *latencies);
