@@ -2,10 +2,10 @@
 
 local service = require "lunode.service"
 
-local ORDERS, SECONDS = 24, 8
+local ORDERS, SECONDS, RUNS = 24, 8, { seeds = 2, full = 100 }
 
 describe("examples/orders.lua", function()
-  sim_it("charges each paid order once, and lets the others expire", { seeds = 2, full = 100 }, function(world)
+  sim_it("charges and credits each paid order once, and lets the others expire", RUNS, function(world)
     local members = { "n1", "n2", "n3", "bank" }
     local bank = service.simulate(world, "examples/payments.lua", { "bank" })
     local shop, files = service.simulate(world, "examples/orders.lua")
@@ -52,7 +52,7 @@ describe("examples/orders.lua", function()
       end
     end)
 
-    local states, balance = {}, nil
+    local states, balance, revenue, refusal = {}, nil, nil, nil
     run("auditor", function(orders, payments, sleep)
       sleep(SECONDS)
       for n = 1, ORDERS do
@@ -61,10 +61,16 @@ describe("examples/orders.lua", function()
           sleep(states[n] == expected[n] and 0 or 1)
         until states[n] == "paid" or states[n] == "expired"
       end
-      balance = payments:balance "good"
+      while orders:call("service.failures", { "PENDING" })[1][1] do
+        sleep(1)
+      end
+      refusal = select(2, orders:credit("shop", 1))
+      balance, revenue = payments:balance "good", orders:revenue "shop"
     end)
     assert.same(expected, states)
     assert.is_true(spent > 0)
     assert.equal(100000 - spent, balance)
+    assert.equal(spent, revenue)
+    assert.equal("ENOMETHOD", refusal.code)
   end)
 end)

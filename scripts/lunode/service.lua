@@ -1,6 +1,7 @@
 -- Replicated services: a script defines the operations, and `lunode run` serves them, standalone or as a cluster
 -- member. Guide: docs/guide/service.md.
 
+local calendar = require "lunode.service.calendar"
 local client = require "lunode.service.client"
 local keyed = require "lunode.service.keyed"
 local member = require "lunode.service.member"
@@ -38,8 +39,10 @@ M.settings = settings.view(function() end)
 ---@field read? table<string, fun(ctx: lunode.service.context, ...): any>  read-only operations, which run on the member
 ---  that receives the call
 ---@field tables? table<string, lunode.service.table_definition>  validated records with indexes, for `ctx.tables`
----@field timers? table<string, number>  interval in seconds for each write operation that runs periodically, without
----  arguments, once for the whole cluster
+---@field public private? table<string, fun(ctx: lunode.service.context, ...): any>  write operations that no client can
+---  call: for timers, `ctx:after`, `ctx:send`, `done` and `failed`
+---@field timers? table<string, number|lunode.service.schedule>  the write operations that run periodically, once for
+---  the whole cluster: at an interval in seconds, or by a schedule, with the scheduled time as their argument
 ---@field effects? table<string, fun(id: string, ...): any>  functions that `ctx:effect` queues. They run on the leader
 ---  as tasks and may do I/O. One that raises an error, or returns nil and an error, is retried with the same id
 ---@field frees? string[]  write operations that free space, and are therefore accepted while a disk is full
@@ -67,7 +70,8 @@ M.settings = settings.view(function() end)
 ---@field write table<string, function>
 ---@field read table<string, function>
 ---@field tables lunode.service.schema?
----@field timers table<string, number>
+---@field deferrable table<string, function>  `write` and `private`
+---@field timers table<string, number|lunode.service.calendar>
 ---@field effects table<string, function>
 ---@field migrate? function
 ---@field migrate_row? function
@@ -85,8 +89,8 @@ M.settings = settings.view(function() end)
 local metatable = { __name = "lunode.service" }
 
 local FIELDS = {
-  "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "read",
-  "serve", "settings", "sharded", "spread", "tables", "tags", "timers", "version", "watch", "write",
+  "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "private",
+  "read", "serve", "settings", "sharded", "spread", "tables", "tags", "timers", "version", "watch", "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -114,7 +118,7 @@ local function fault_of_head(given)
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, kind in ipairs { "write", "read", "effects", "timers", "frees", "keys", "panels", "watch" } do
+  for _, kind in ipairs { "write", "read", "private", "effects", "timers", "frees", "keys", "panels", "watch" } do
     if given[kind] ~= nil and type(given[kind]) ~= "table" then
       return ("%s must be a table, got a %s"):format(kind, type(given[kind]))
     end
@@ -133,16 +137,41 @@ local function fault_of_operations(operations, kind)
   end
 end
 
-local function fault_of_timers(timers, write)
-  for _, name in ipairs(suggest.names(timers)) do
-    local seconds = timers[name]
+-- The intervals and calendars; or what is wrong.
+local function timers_of(given, write)
+  local timers = {}
+  for _, name in ipairs(suggest.names(given)) do
+    local schedule, fault = given[name], nil
     if not write[name] then
-      return ("timers.%s: there is no such operation in `write`%s"):format(tostring(name),
+      return nil, ("timers.%s: there is no such operation in `write` or `private`%s"):format(tostring(name),
         suggest.hint(tostring(name), suggest.names(write)))
-    elseif type(seconds) ~= "number" or not (seconds >= 0.01 and seconds < math.huge) then
-      return ("timers.%s must be at least 0.01 seconds, got %s"):format(name, tostring(seconds))
+    elseif type(schedule) == "table" then
+      schedule, fault = calendar.parse(schedule)
+    elseif type(schedule) ~= "number" or not (schedule >= 0.01 and schedule < math.huge) then
+      return nil, ('timers.%s must be at least 0.01 seconds, or a schedule such as { at = "03:00" }, got %s')
+        :format(name, tostring(schedule))
     end
+    if fault then
+      return nil, ("timers.%s: %s"):format(name, fault)
+    end
+    timers[name] = schedule
   end
+  return timers
+end
+
+-- The write operations with the private ones; or what is wrong.
+local function deferrable_of(write, read, private)
+  local all = {}
+  for _, name in ipairs(suggest.names(private)) do
+    if write[name] or read[name] then
+      return nil, ("%s is defined in both `private` and `%s`"):format(name, write[name] and "write" or "read")
+    end
+    all[name] = private[name]
+  end
+  for _, name in ipairs(suggest.names(write)) do
+    all[name] = write[name]
+  end
+  return all
 end
 
 local function fault_of_frees(frees, write)
@@ -217,14 +246,20 @@ end
 function M.define(definition)
   suggest.check("service.define", definition, FIELDS, 2)
   local fault, operations = fault_of_head(definition), nil
-  local write, read, timers = definition.write or {}, definition.read or {}, definition.timers or {}
+  local write, read, private = definition.write or {}, definition.read or {}, definition.private or {}
   fault = fault or fault_of_operations(write, "write") or fault_of_operations(read, "read")
     or fault_of_operations(definition.effects or {}, "effects")
-    or fault_of_timers(timers, write) or fault_of_frees(definition.frees or {}, write)
+    or fault_of_operations(private, "private") or fault_of_frees(definition.frees or {}, write)
     or fault_of_panels(definition.panels or {}, read) or fault_of_watch(definition.watch or {}, write, read)
-  local keys
+  local keys, deferrable, timers
   if not fault then
-    keys, fault = keys_of(definition.keys or {}, write, read, definition.tags ~= false)
+    deferrable, fault = deferrable_of(write, read, private)
+  end
+  if not fault then
+    timers, fault = timers_of(definition.timers or {}, deferrable)
+  end
+  if not fault then
+    keys, fault = keys_of(definition.keys or {}, deferrable, read, definition.tags ~= false)
   end
   if not fault then
     operations, fault = union(write, read)
@@ -245,7 +280,7 @@ function M.define(definition)
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     migrate = definition.migrate, figures = definition.metrics or definition.figures, check = check,
     tables = tables, tags = definition.tags ~= false,
-    effects = definition.effects or {},
+    effects = definition.effects or {}, deferrable = deferrable,
     migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
     frees = set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,

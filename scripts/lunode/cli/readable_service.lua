@@ -105,6 +105,14 @@ function kinds.i(_, bytes)
   return ("tables of format %d, with %d indexes"):format(catalog.format, #catalog.tags)
 end
 
+function kinds.l(name, bytes)
+  return ("timer %s counts from %.3f"):format(name, (">i8"):unpack(bytes) / 1000)
+end
+
+function kinds.v(_, bytes)
+  return ("all members have supported format %d"):format(bytes:byte())
+end
+
 function kinds.m(row, bytes)
   if row ~= "" then
     return ("migration: %q was written by the new version"):format(row)
@@ -141,7 +149,7 @@ deferred_mark(deferred.FAILED, "has failed")
 local function deferred_row(slot, record)
   assert(type(record.name) == "string" and deferred.arguments(record))
   return ("%s%s %s: %s %s %s %.3f%s"):format(record.key and ("slot %d key %q "):format(slot, record.key) or "",
-    record.effect and "effect" or "scheduled call", record.id, record.name, value(record.args, 1),
+    record.effect and deferred.kind(record) or "scheduled call", record.id, record.name, value(record.args, 1),
     record.has_failed and "failed at" or "due at", record.due / 1000,
     record.error and ", last error " .. inspect.inspect(record.error) or "")
 end
@@ -158,6 +166,10 @@ local function keyed_row(row, bytes)
       result:byte() == 0xC1 and "failed, " .. value(result, 2) or value(result, 1))
   elseif kind == "s" then
     return deferred_row(slot, deferred.decode(row, bytes))
+  elseif kind == "w" then
+    local key, name, at = (">s2s2"):unpack(row, 4)
+    return ("queue %q%s: %s"):format(name, slot < 0x4000 and (" of key %q"):format(key) or "",
+      at <= #row and bytes .. " waits" or ("%d active"):format((">i8"):unpack(bytes)))
   elseif kind == "r" then
     return ("slot %d request: %s"):format(slot, bytes:byte(9) == 0xC1 and "failed, " .. value(bytes, 10)
       or value(bytes, 9))

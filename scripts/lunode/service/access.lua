@@ -2,6 +2,7 @@
 
 local check = require "lunode.acl.check"
 local errors = require "lunode.rpc.errors"
+local keyed = require "lunode.service.keyed"
 local log = require "lunode.acl.log"
 local loop = require "lunode.loop"
 local rules = require "lunode.acl.rules"
@@ -110,6 +111,8 @@ end
 function M.refusal(member, caller, operation, args)
   if caller == M.CONSOLE then
     return nil
+  elseif operation == keyed.DELIVER then
+    return errors.definite("EPERM", operation .. " is only for the service's own members")
   elseif operation == transaction.NAME then
     return select(2, M.user_of(member, caller)) or transaction.each(args or {}, function(name, own)
       return M.refusal(member, caller, name, own)

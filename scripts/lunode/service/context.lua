@@ -120,10 +120,25 @@ end
 function methods:effect(name, args, options)
   check(self, "ctx:effect")
   check_writable "ctx:effect"
-  suggest.check("ctx:effect", options or {}, { "attempts", "done", "timeout" }, 2)
+  suggest.check("ctx:effect", options or {}, deferred.OPTIONS, 2)
   local id = deferred.unique(self:id())
   local fault = deferred.effect(op, id, name, args or {}, options or {})
   return fault and error("ctx:effect: " .. fault, 2) or id
+end
+
+---Calls a write operation of any key exactly once, after this operation has committed. If it raises an error table, or
+---returns nil and an error, the send has failed. If it crashes, it is retried as an effect is.
+---@param name string
+---@param args? any[]  at most 1 MiB as MessagePack
+---@param options? lunode.service.effect_options
+---@return string id  as service.failures shows it
+function methods:send(name, args, options)
+  check(self, "ctx:send")
+  check_writable "ctx:send"
+  suggest.check("ctx:send", options or {}, deferred.OPTIONS, 2)
+  local id = deferred.unique(self:id())
+  local fault = deferred.send(op, id, name, args or {}, options or {})
+  return fault and error("ctx:send: " .. fault, 2) or id
 end
 
 ---Cancels a scheduled call, or an effect's further attempts and its `done`. In a sharded service it finds those of
@@ -136,7 +151,8 @@ function methods:cancel(id)
   if type(id) ~= "string" then
     error(("ctx:cancel: expected an id that ctx:after or ctx:effect returned, got %s"):format(type(id)), 2)
   end
-  return deferred.cancel(op, id)
+  local was_pending, fault = deferred.cancel(op, id)
+  return fault and error("ctx:cancel: " .. fault, 2) or was_pending
 end
 
 ---Ends the handler, undoes its writes, and runs it again when a row under the prefix has changed:

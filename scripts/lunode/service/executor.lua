@@ -46,6 +46,7 @@ local EXCEEDED = {
 ---@field is_suspended boolean  in the middle of a handler: the rows must not change
 ---@field slices integer  counts the time slices, so a change shows that a handler has been suspended
 ---@field runner lunode.runner_object
+---@field rejection lunode.rpc.error?  the last error that a handler gave on purpose; any other is a crash
 ---@field args table|false  of the handler that is running
 ---@field private measuring any[]?  the arguments of `measure`
 ---@field private body fun()
@@ -212,9 +213,11 @@ function methods:run(handler, args, is_quiet)
     end
     return nil, nil, crash(blame.line(result, message, blame.definition(handler)))
   elseif not ok then
-    return nil, nil, error_of(self, result)
+    self.rejection = error_of(self, result)
+    return nil, nil, self.rejection
   elseif message ~= nil and result == nil then
-    return nil, nil, error_of(self, nil, message, code)
+    self.rejection = error_of(self, nil, message, code)
+    return nil, nil, self.rejection
   elseif message ~= nil and result == false and not warned[handler] then
     warn_of_false(handler, message)
   end

@@ -1,4 +1,4 @@
--- The built-in operation service.failures: lists, retries and drops the scheduled calls and effects that have failed.
+-- The built-in operation service.failures: lists deferred work, and retries and drops the work that has failed.
 -- It has no key, so in a sharded service each group answers for its own.
 
 local deferred = require "lunode.service.deferred"
@@ -9,16 +9,16 @@ local msgpack = require "lunode.msgpack"
 local M = {}
 
 M.NAME = "service.failures"
-local FAILED = deferred.FAILED
+local CALLS, EFFECTS, FAILED = deferred.CALLS, deferred.EFFECTS, deferred.FAILED
 local PAGE, PAGE_BYTES = 1000, 4 << 20 -- records, and bytes of their arguments, after which a list ends
 local USAGE = errors.definite("EINVAL", M.NAME .. ' takes "LIST" and optionally the id to continue after, '
-  .. 'or "RETRY" or "DROP" and an id')
+  .. '"PENDING" and optionally the cursor to continue after, or "RETRY" or "DROP" and an id')
 
 local function prefix_of(id)
   return FAILED .. ("s1"):pack(id)
 end
 
--- The failed records that this group serves.
+-- The records that this group serves.
 local function each(machine, view, from, to)
   local step = view:scan(from, to or keyed.behind(FAILED))
   return function()
@@ -37,19 +37,41 @@ local function arguments_of(record)
   return pcall(msgpack.encode, { { { { { args } } } } }) and args or nil -- reply, outcome, groups, page, record
 end
 
-local function list(op, after)
+local function describe(record)
+  local effect = record.effect or {}
+  local item = {
+    id = record.id, kind = deferred.kind(record), name = record.name, key = record.key, args = arguments_of(record),
+    error = record.error, queue = effect.queue,
+  }
+  if record.has_failed then
+    item.failed_at = record.due / 1000
+  else
+    item.due_at, item.attempts = not effect.place and record.due / 1000 or nil, record.effect and (record.tries or 0)
+    item.cursor = ("%s%016x%s"):format(deferred.mark(record):sub(1, 1), record.due, record.id)
+  end
+  return item
+end
+
+local function list(...)
   local page, bytes = {}, 0
-  for record in each(op.machine, op.rows, after and keyed.behind(prefix_of(after)) or FAILED) do
-    page[#page + 1] = {
-      id = record.id, kind = record.effect and "effect" or "call", name = record.name, key = record.key,
-      args = arguments_of(record), error = record.error, failed_at = record.due / 1000,
-    }
-    bytes = bytes + #record.args + #record.error + #(record.key or "")
-    if #page == PAGE or bytes >= PAGE_BYTES then
-      break
+  for _, records in ipairs { ... } do
+    for record in records do
+      page[#page + 1] = describe(record)
+      bytes = bytes + #record.args + #(record.error or "") + #(record.key or "")
+      if #page == PAGE or bytes >= PAGE_BYTES then
+        return msgpack.array(page)
+      end
     end
   end
   return msgpack.array(page)
+end
+
+-- The scheduled calls, then the effects and sends, each in the order of their times.
+local function list_pending(op, cursor)
+  local index, due, id = (cursor or CALLS .. ("0"):rep(16)):match("^([aj])(" .. ("%x"):rep(16) .. ")(.*)$")
+  local from = keyed.behind(deferred.position(index or error(USAGE), tonumber(due, 16)) .. ("s1"):pack(id))
+  return list(each(op.machine, op.rows, from, keyed.behind(index)),
+    index == CALLS and each(op.machine, op.rows, EFFECTS, keyed.behind(EFFECTS)) or nil)
 end
 
 ---@param op lunode.service.operation
@@ -60,7 +82,9 @@ function M.handler(op)
     if id ~= nil and (type(id) ~= "string" or #id > 255) then
       error(USAGE)
     elseif verb == "LIST" then
-      return list(op, id)
+      return list(each(op.machine, op.rows, id and keyed.behind(prefix_of(id)) or FAILED))
+    elseif verb == "PENDING" then
+      return list_pending(op, id)
     elseif not id or verb ~= "RETRY" and verb ~= "DROP" then
       error(USAGE)
     end
@@ -70,24 +94,21 @@ function M.handler(op)
     end
     if record and verb == "RETRY" then
       record.has_failed, record.tries, record.error, record.due = nil, nil, nil, deferred.time_of(op)
-      deferred.put(op.machine, op.rows, record)
+      deferred.add(op.machine, op.rows, record)
     end
     return record ~= nil
   end
 end
 
----The number of failed records, up to a page of them.
+---Iterates over the first page of failed records.
 ---@param machine lunode.service.machine
----@return integer
-function M.count(machine)
-  local count = 0
-  for _ in each(machine, machine.store, FAILED) do
-    count = count + 1
-    if count == PAGE then
-      break
-    end
+---@return fun(): lunode.service.deferred?
+function M.first(machine)
+  local step, left = each(machine, machine.store, FAILED), PAGE
+  return function()
+    left = left - 1
+    return left >= 0 and step() or nil
   end
-  return count
 end
 
 return M

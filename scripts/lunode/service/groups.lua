@@ -17,6 +17,7 @@ local rpc = require "lunode.rpc"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local transitions = require "lunode.groups.transitions"
+local write_set = require "lunode.service.write_set"
 
 local M = {}
 
@@ -28,6 +29,7 @@ local NO_USERS = "group %s is new, and has not reached the others yet"
 local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
 local MIGRATING = 512 -- added, too, while some rows are of the version before
 local INDEXES = 1024 -- times the fingerprint of the indexes: a slot must arrive with the entries of all of them
+local WITH_WORKFLOWS = 1024 -- added, too, if it may have rows that older members would misread
 local CHECKED = { BEGIN = true, NEXT = true, LEAVE = true } -- where both have to have the same version of the rows
 
 ---@class lunode.service.groups: lunode.groups.place
@@ -231,7 +233,8 @@ end
 local function version_of(self)
   local machine, schema = self.member.machine, self.member:definition().tables
   return self.member:definition().version + (machine.has_write_sets and WITH_WRITE_SETS or 0)
-    + (machine.is_migrating and MIGRATING or 0) + (schema and schema.fingerprint * INDEXES or 0)
+    + (machine.is_migrating and MIGRATING or 0)
+    + (machine.format >= write_set.WORKFLOWS and WITH_WORKFLOWS or 0) + (schema and schema.fingerprint * INDEXES or 0)
 end
 
 function methods:ask_node(address, words)

@@ -13,6 +13,8 @@ local transaction = require "lunode.service.transaction"
 
 local M = {}
 
+M.DELIVER = "service.deliver" -- sends.lua; its first argument is the key, or false
+
 local PREFIX = ">I2c1s2"
 local MAX_KEY = 32768 -- bytes
 
@@ -85,7 +87,9 @@ end
 ---@return string? key
 ---@return lunode.rpc.error? err
 function M.key_of_call(keys, name, args)
-  if name ~= transaction.NAME then
+  if name == M.DELIVER then
+    return type(args[1]) == "string" and args[1] or nil
+  elseif name ~= transaction.NAME then
     return M.key(keys[name], name, args)
   end
   local found

@@ -15,6 +15,7 @@
 --   "n"          → time:i64be of the last entry; from the first write set on also ids:i64be version:u8 spread:u8
 --   "p" n:u32be  → a staged part of a write set: is_continued:u8, then its body
 --   "t" name     → how often the timer has run
+--   "v"          → format:u8 that all members have supported, from 4 on. The driver forgets that at a restart
 
 local changes = require "lunode.service.changes"
 local codes = require "lunode.service.code"
@@ -47,6 +48,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field is_spread boolean
 ---@field is_migrating boolean  some rows may be of an earlier version (migration.lua)
 ---@field has_write_sets boolean  the log has switched to format 2
+---@field format integer  as in row "v", or 0
 ---@field time integer  of the last entry, in milliseconds
 ---@field ids integer  how many ctx:id has returned
 ---@field clock lunode.raft.clock?  nil in a copy
@@ -76,7 +78,7 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 function M.new(options)
   return setmetatable({
     options = options, store = nil, code = nil, code_id = nil, code_failure = nil, version = nil, is_spread = false,
-    has_write_sets = false, time = 0, seen = 0.0, ids = 0, users = users.new(), groups = nil,
+    format = 0, has_write_sets = false, time = 0, seen = 0.0, ids = 0, users = users.new(), groups = nil,
     applying = nil, has_parts = false, is_migrating = false, legacy = nil, era = 0,
   }, metatable)
 end
@@ -112,7 +114,7 @@ function methods:attach(store)
   local state = store:get "n" or TIME:pack(0)
   self.store, self.time, self.seen = store, TIME:unpack(state), loop.now()
   self.applying, self.legacy, self.has_parts = nil, nil, store:scan("p", "q")() ~= nil
-  self.era = changes.era(store)
+  self.era, self.format = changes.era(store), (store:get "v" or "\0"):byte()
   self.users:load(store)
   self.has_write_sets, self.is_migrating = #state > TIME:packsize(), migration.state(store) ~= nil
   if self.has_write_sets then
@@ -174,6 +176,14 @@ end
 function methods:has(key)
   -- Entries before its first map are those of a cluster that had all keys, also at a replay.
   return not (self.groups and self.groups.number) or self.groups.ownership.served[keyed.slot(key)] == true
+end
+
+---Whether rows of a format may be written.
+---@param view lunode.service.view
+---@param format integer  4 or later
+---@return boolean
+function methods:has_format(view, format)
+  return self.format >= format or (view:get "v" or "\0"):byte() >= format
 end
 
 ---How often a timer has run.
@@ -277,6 +287,7 @@ local function apply_parts(self, count)
 end
 
 local function apply_effects(self, given)
+  self.format = given.format or self.format
   if given.users then
     self.users:load(self.store)
   end

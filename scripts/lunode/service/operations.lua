@@ -7,6 +7,7 @@ local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
 local machines = require "lunode.service.machine"
 local requests = require "lunode.service.requests"
+local sends = require "lunode.service.sends"
 local transaction = require "lunode.service.transaction"
 local users = require "lunode.service.users"
 
@@ -64,8 +65,11 @@ function M.write(call, writer)
   if refusal then
     call.refusal = refusal
     return
+  elseif call.name == keyed.DELIVER then
+    call.bytes = sends.receive(writer, key, call.args)
+    return
   elseif call.request.id then
-    record = requests.find(writer.pending --[[@as lunode.service.pending]], call, key)
+    record = requests.find(writer.pending --[[@as lunode.service.pending]], call, key, machine.code_id)
     if not record then
       return
     end
@@ -83,6 +87,7 @@ function M.write(call, writer)
     record = not call.refusal and record or nil
   end
   if record then
+    record.id = call.err and call.err ~= member.executor.rejection and record.crash_id or record.id
     requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, member.key_window)
   end
 end

@@ -2,6 +2,7 @@
 
 local access = require "lunode.service.access"
 local executors = require "lunode.service.executor"
+local failures = require "lunode.service.failures"
 local gates = require "lunode.service.gate"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -29,13 +30,13 @@ local function column(name, value)
 end
 
 -- A list of records is a row each, with their fields as columns; of anything else, a row for each name.
-local function table_of(title, value)
+local function table_of(title, value, fields)
   local columns, rows, names = {}, {}, {}
   if type(value) ~= "table" then
     value = { value }
   end
   if type(value[1]) == "table" then
-    for i, name in ipairs(suggest.names(value[1])) do
+    for i, name in ipairs(fields or suggest.names(value[1])) do
       columns[i], names[i] = i <= MOST_COLUMNS and column(name, value[1][name]) or nil, name
     end
     for i = 1, math.min(#value, MOST_ROWS) do
@@ -60,6 +61,22 @@ local function tables(member)
   for i, name in ipairs(member.machine.code and member:definition().panels or {}) do
     local value, err = executors.observe(member.machine, member.limits, member:definition().read[name])
     list[i] = table_of(title_of(name), err and { err.message } or value)
+  end
+  local failed, used = {}, {}
+  for record in failures.first(member.machine) do
+    failed[#failed + 1] = #failed < MOST_ROWS and { id = record.id, name = record.name, error = record.error } or nil
+  end
+  for _, one in ipairs(member.usage and member.usage:operations() or {}) do
+    one.mean_ms, one.max_ms = one.seconds * 1000 / math.max(one.calls, 1), one.max_seconds * 1000
+    used[#used + 1] = one.calls > 0 and one or nil
+  end
+  for _, own in ipairs {
+    { "Deferred work", member.scheduler.census:take(),
+      { "name", "kind", "pending", "failed", "attempts", "attempts_failed" } },
+    { "Failed work", failed, { "id", "name", "error" } },
+    { "Operations on this member", used, { "name", "calls", "failures", "mean_ms", "max_ms" } },
+  } do
+    list[#list + 1] = own[2][1] and table_of(table.unpack(own)) or nil
   end
   return list
 end

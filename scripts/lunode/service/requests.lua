@@ -6,6 +6,8 @@
 --                        The id of an idempotency key is followed by a hash of its owner, i64be
 --                        Records from before the service was sharded have no known key, so each group that takes
 --                        slots gets copies of all that have NO_SLOT, under NO_SLOT + 1
+--                        If the handler of such a key has crashed, the id of the code follows, too: a fix forgets it
+--                        The receipt of a send (sends.lua) has the time NEVER and no index row until it is released
 --   "o" …              → the index of the records by time
 --   "g"                → the floor, i64be: requests that were executed before this time may be forgotten
 --
@@ -31,6 +33,7 @@ M.FAILED = "\xC1" -- starts no MessagePack
 M.UNKNOWN_OWNER = ""
 
 local FLOOR_ROW, TIME, RECORD, OWNER = "g", ">i8", ">I2c1", ">i8"
+local NEVER = math.maxinteger
 local records = dedup.new("", "o")
 local SWEPT = buggify.value("service swept records", 1000, 2) -- records that one sweep deletes
 
@@ -47,6 +50,8 @@ local function floor_of(rows)
   local row = rows:get(FLOOR_ROW)
   return row and TIME:unpack(row) or 0
 end
+
+M.floor = floor_of
 
 ---@param rows lunode.store_handle|lunode.service.pending
 ---@param floor integer
@@ -67,6 +72,7 @@ end
 ---A call's place among the records.
 ---@class lunode.service.record
 ---@field id string
+---@field crash_id string?  instead of `id`, if the handler crashes
 ---@field fingerprint integer
 
 local function recall(call, result)
@@ -84,8 +90,9 @@ end
 ---@param rows lunode.service.pending
 ---@param call lunode.service.call
 ---@param key string?  of a call to a sharded service
+---@param code_id integer
 ---@return lunode.service.record? record  for `remember`, if the call is to be executed
-function M.find(rows, call, key)
+function M.find(rows, call, key, code_id)
   local request, name = call.request, call.name
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
@@ -104,6 +111,10 @@ function M.find(rows, call, key)
   if result == nil and request.key then -- from before the switch to format 2
     result = records:find(rows, prefix .. id, fingerprint)
   end
+  local crash_id = request.key and prefix .. scoped .. OWNER:pack(code_id) or nil
+  if result == nil and crash_id then
+    result = records:find(rows, crash_id, fingerprint)
+  end
   if result ~= nil then
     return recall(call, result)
   elseif not request.key and request.since < floor_of(rows) then
@@ -111,7 +122,7 @@ function M.find(rows, call, key)
       .. "so the outcome of the first attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
     return nil
   end
-  return { id = prefix .. scoped, fingerprint = fingerprint }
+  return { id = prefix .. scoped, crash_id = crash_id, fingerprint = fingerprint }
 end
 
 ---Records the outcome of a call. A failure is recorded, too: a retry must not succeed after the caller was told that
@@ -127,6 +138,40 @@ function M.remember(rows, record, call, now, key_window)
     record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message, err.data }
     or call.bytes or msgpack.encode(call.value))
   call.mark = not is_keyed and now or nil
+end
+
+---@param rows lunode.service.pending
+---@param key string?
+---@param id string
+---@return string row  where the receipt is, or belongs
+---@return string? result
+function M.find_receipt(rows, key, id)
+  local own = key and prefix_of(keyed.slot(key)) or UNSHARDED
+  for _, prefix in ipairs { own, UNSHARDED, INHERITED } do
+    local result = records:find(rows, prefix .. id, dedup.ANY)
+    if result then
+      return prefix .. id, result
+    end
+  end
+  return own .. id
+end
+
+---@param rows lunode.service.pending
+---@param row string
+---@param result string
+function M.put_receipt(rows, row, result)
+  rows:put(row, (">i8i8"):pack(NEVER, dedup.ANY) .. result)
+end
+
+---Lets a receipt expire. Its deletion raises the floor above `time`.
+---@param rows lunode.service.pending
+---@param row string
+---@param time integer
+function M.release_receipt(rows, row, time)
+  local result, expiry = records:find(rows, row, dedup.ANY)
+  if result and expiry == NEVER then
+    records:remember(put, rows, row, time + M.RETRY_WINDOW, dedup.ANY, result)
+  end
 end
 
 ---Stores a record of format 1, which has no fingerprint. Its id may be that of an idempotency key.
@@ -159,7 +204,7 @@ end
 ---@param row string
 ---@param value string
 function M.adopt(store, row, value)
-  if row:sub(3, 3) == "q" then
+  if row:sub(3, 3) == "q" and dedup.unpack(value) ~= NEVER then
     records:adopt(put, store, row, value)
   end
 end

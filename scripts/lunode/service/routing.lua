@@ -83,7 +83,7 @@ local function queue_of(member, name)
     return member.calls
   elseif definition.read[name] then
     return member.reads
-  elseif name ~= transaction.NAME and name ~= failures.NAME then
+  elseif name ~= transaction.NAME and name ~= failures.NAME and name ~= keyed.DELIVER then
     return nil, unknown(member, name)
   elseif not machine.has_write_sets then
     return nil, errors.definite("ENOMETHOD", ("there %s until all members are upgraded"):format(

@@ -4,15 +4,20 @@
 -- One job of the writer at a time takes the marks that are due. It runs each scheduled call in the write set that
 -- deletes its record, so the call runs once. It finds committed marks only; a write set announces the earliest time
 -- among its marks, which moves the cursors back if they have passed it.
+--
+-- The cursor of the effects also passes those whose lane is at its limit (lanes.lua), so that they delay no others.
+-- Such a lane has a backlog: a cursor of its own, from which the index is searched again when the lane is ready.
 
 local attempts = require "lunode.service.attempts"
 local buggify = require "lunode.buggify"
 local census = require "lunode.service.census"
 local deferred = require "lunode.service.deferred"
-local failures = require "lunode.service.failures"
 local keyed = require "lunode.service.keyed"
+local lanes = require "lunode.service.lanes"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local secrets = require "lunode.secrets"
+local sorted = require "lunode.sorted"
 local starts = require "lunode.service.starts"
 
 local M = {}
@@ -27,7 +32,8 @@ local PAUSE = 1 -- seconds after a refusal, as on a full disk
 ---@field member lunode.service.member
 ---@field attempts lunode.service.attempts
 ---@field count { calls: integer }  on this member, since it started
----@field pending { calls: lunode.service.census, effects: lunode.service.census }
+---@field census lunode.service.census
+---@field backlogs table<string, { from: string, effect: lunode.service.effect }>  by lane; `effect` is the first's
 ---@field leads boolean
 ---@field cursors table<string, string>  by index: no mark before it needs attention
 ---@field announced integer  the earliest time that was announced since the job ran
@@ -46,7 +52,7 @@ function M.new(member)
     member = member, attempts = nil, count = { calls = 0 }, leads = false,
     cursors = { [CALLS] = CALLS, [EFFECTS] = EFFECTS, [FAILED] = FAILED }, announced = math.maxinteger,
     wakes_at = math.maxinteger, has_job = false, held = nil, are_calls_held = false, timer = nil,
-    pending = { calls = census.new(member, CALLS), effects = census.new(member, EFFECTS) },
+    census = census.new(member), backlogs = {},
   }, metatable)
   self.attempts = attempts.new(self)
   return self
@@ -65,7 +71,8 @@ end
 ---@param message string
 function methods:fail(job, record, message)
   local writer = self.member.writer
-  record.has_failed, record.error, record.due, record.starts = true, message, writer.time, nil
+  deferred.dequeue(writer.machine, writer.pending, record, writer.time)
+  record.has_failed, record.error, record.due, record.starts = true, secrets.redact(message), writer.time, nil
   deferred.put(writer.machine, writer.pending, record)
   job.failures[#job.failures + 1] = record
 end
@@ -75,7 +82,7 @@ end
 ---@param record lunode.service.deferred  that has been deleted
 function methods:call(job, record)
   local writer = self.member.writer
-  local handler = writer.machine.code.definition.write[record.name]
+  local handler = writer.machine.code.definition.deferrable[record.name]
   job.calls = job.calls + 1
   if not handler then
     return self:fail(job, record, ("ENOMETHOD: the operation %s no longer exists"):format(record.name))
@@ -91,19 +98,20 @@ function methods:report(job)
   local first = job.failures[1]
   self.count.calls = self.count.calls + job.calls
   if first then
-    logger.error("the %s %s (%s)%s failed; see service.failures: %s", first.effect and "effect" or "scheduled call",
+    local kind = first.effect and deferred.kind(first) or "scheduled call"
+    logger.error("the %s %s (%s)%s failed; see service.failures: %s", kind,
       first.name, first.id, job.failures[2] and (" and %d others"):format(#job.failures - 1) or "", first.error)
   end
 end
 
--- Passes the records that are due to `take`, until that returns true.
-local function each_due(self, job, index, take)
-  local writer, count = self.member.writer, 0
+-- Passes the records between two marks to `take`, until that returns true. Returns the position after the last one, and
+-- whether there may be more.
+local function each(self, from, past, take)
+  local writer, count, cursor = self.member.writer, 0, nil
   local pending = writer.pending --[[@as lunode.service.pending]]
-  local past = index == FAILED and keyed.behind(FAILED) or deferred.position(index, writer.time + 1)
-  for mark in pending.store:scan(self.cursors[index], past) do
+  for mark in pending.store:scan(from, past) do
     local record = deferred.find(pending, mark)
-    job.cursors[index], count = mark .. "\0", count + 1
+    cursor, count = mark .. "\0", count + 1
     local is_served = record and deferred.is_served(writer.machine, record)
     if not record then
       pending:delete(mark)
@@ -113,15 +121,22 @@ local function each_due(self, job, index, take)
     end
     -- The mark of a slot in transit stays. Each change of ownership moves the cursors back to the start.
     if is_served and take(record, mark) or count == BATCH or writer:is_due() then
-      return
+      return cursor, true
     end
   end
+  return cursor, false
+end
+
+local function each_due(self, job, index, take)
+  local past = index == FAILED and keyed.behind(FAILED) or deferred.position(index, self.member.writer.time + 1)
+  job.cursors[index] = each(self, self.cursors[index], past, take)
 end
 
 -- Counts the start of work that an earlier leader may have started, or keeps it as failed.
 local function admit(self, job, record, mark, seconds)
   local writer, guard, count = self.member.writer, self.member.starts, record.starts or 0
-  local verdict = record.due > guard:horizon(writer) and "run" or guard:judge(mark, count, seconds)
+  local verdict = (record.due > guard:horizon(writer) or deferred.kind(record) == "release") and "run"
+    or guard:judge(mark, count, seconds)
   if verdict == "count" then
     record.starts = count + 1
     deferred.update(writer.pending, record)
@@ -134,16 +149,50 @@ local function admit(self, job, record, mark, seconds)
   return verdict
 end
 
+-- Adds an effect to those that start after the job, unless it has to wait.
+local function take_effect(self, job, record, mark)
+  local writer, effect = self.member.writer, record.effect
+  if effect.place or self.attempts.tasks[mark] or job.taken[mark] then
+    return
+  end
+  local lane = lanes.of(writer.machine, record)
+  local ahead, backlog = job.ahead[lane] or 0, job.backlogs[lane]
+  local delay = self.attempts.lanes:delay(lane, effect, ahead)
+  if delay == 0 then
+    -- Scheduled calls run alone first: they are short, and hold up the calls after them.
+    local are_calls_first = self.cursors[CALLS] <= deferred.position(CALLS,
+      math.max(self.member.starts:horizon(writer), 0))
+    local verdict = admit(self, job, record, mark, are_calls_first and 0 or effect.timeout)
+    if verdict == "run" or verdict == "count" then
+      job.effects[#job.effects + 1], job.taken[mark], job.ahead[lane] = mark, true, ahead + 1
+    end
+  elseif effect.queue then -- there may be any number of queues, so they wait in the index and not in memory
+    deferred.delete(writer.pending, record)
+    record.due, job.ahead[lane] = writer.time + delay, ahead + 1
+    deferred.put(writer.machine, writer.pending, record)
+  elseif not backlog or mark < backlog.from then
+    job.backlogs[lane] = { from = mark, effect = effect }
+  end
+end
+
 local function take_effects(self, job, free)
-  -- Scheduled calls run alone first: they are short, and hold up the calls after them.
-  local are_calls_first = self.cursors[CALLS] <= deferred.position(CALLS,
-    math.max(self.member.starts:horizon(self.member.writer), 0))
-  each_due(self, job, EFFECTS, function(record, mark)
-    local verdict = self.attempts.tasks[mark] and "run"
-      or admit(self, job, record, mark, are_calls_first and 0 or record.effect.timeout)
-    job.effects[#job.effects + 1] = (verdict == "run" or verdict == "count") and mark or nil
-    return #job.effects == free
-  end)
+  local past, current = self.cursors[EFFECTS], nil
+  local function take(record, mark)
+    take_effect(self, job, record, mark)
+    return #job.effects == free or job.backlogs[current] ~= nil
+  end
+  for _, lane in ipairs(sorted.keys(self.backlogs)) do
+    local backlog = job.backlogs[lane]
+    if #job.effects < free and self.attempts.lanes:delay(lane, backlog.effect, job.ahead[lane] or 0) == 0 then
+      current, job.backlogs[lane] = lane, nil
+      local cursor, has_more = each(self, backlog.from, backlog.from < past and past or backlog.from, take)
+      job.backlogs[lane] = job.backlogs[lane] or has_more and { from = cursor, effect = backlog.effect } or nil
+    end
+  end
+  current = nil
+  if #job.effects < free then
+    each_due(self, job, EFFECTS, take)
+  end
 end
 
 local function take_calls(self, job)
@@ -169,6 +218,10 @@ local function run(job, writer)
   local self = job.scheduler
   job.calls, job.failures, job.effects, job.cursors, self.announced = 0, {}, {}, {}, math.maxinteger
   job.counted, job.held, job.are_calls_held = {}, nil, false
+  job.taken, job.ahead, job.backlogs = {}, {}, {}
+  for lane, backlog in pairs(self.backlogs) do -- from a table to a table
+    job.backlogs[lane] = backlog
+  end
   if not writer.machine.code then
     job.refusal = self.member:without_code()
     return
@@ -216,6 +269,7 @@ local function done(job)
     return self.leads and sleep(self, PAUSE)
   end
   self:report(job)
+  self.backlogs = job.backlogs
   for _, index in ipairs(INDEXES) do
     self.cursors[index] = job.cursors[index] or self.cursors[index]
   end
@@ -241,6 +295,14 @@ local function next_due(self, index, now)
   return mark and deferred.due_of(mark) or math.maxinteger
 end
 
+local function next_effect(self, now)
+  local time = next_due(self, EFFECTS, now)
+  for lane, backlog in pairs(self.backlogs) do -- in any order
+    time = math.min(time, now + self.attempts.lanes:delay(lane, backlog.effect, 0))
+  end
+  return time
+end
+
 function look(self)
   if not self.leads or self.has_job then
     return
@@ -253,7 +315,7 @@ function look(self)
   end
   self.wakes_at = math.min(self.are_calls_held and math.maxinteger or next_due(self, CALLS, now),
     self.held and now + starts.RETRY * 1000 or math.maxinteger,
-    self.attempts:free() > 0 and next_due(self, EFFECTS, now) or math.maxinteger)
+    self.attempts:free() > 0 and next_effect(self, now) or math.maxinteger)
   if self.wakes_at <= now or machine.groups and machine.store:scan(self.cursors[FAILED], keyed.behind(FAILED))() then
     self.has_job = true
     self.member.writer:add { scheduler = self, run = run, done = done }
@@ -303,26 +365,28 @@ end
 
 function methods:close()
   self:role_changed(false)
-  self.pending.calls:close()
-  self.pending.effects:close()
+  self.census:close()
 end
 
----@param writer { put: fun(self: any, name: string, kind: string, help: string, value: number) }  of metrics
+---@param writer lunode.metrics.writer
 function methods:collect(writer)
-  local machine, tried = self.member.machine, self.attempts.count
-  local now = machine:now()
+  local now, total = self.member.machine:now(), self.census:collect(writer)
   local oldest = self.leads and math.min(now, next_due(self, CALLS, now), next_due(self, EFFECTS, now)) or now
+  for _, backlog in pairs(self.leads and self.backlogs or {}) do -- in any order
+    oldest = math.min(oldest, deferred.due_of(backlog.from))
+  end
   local function put(name, kind, help, value)
     writer:put("lunode_service_" .. name, kind, help, value)
   end
   put("scheduled_calls_total", "counter", "Scheduled calls and effect completions run on this member", self.count.calls)
-  put("scheduled_calls_pending", "gauge", "Scheduled calls that have not run yet", self.pending.calls:take())
-  put("effects_pending", "gauge", "Effects that have neither completed nor failed", self.pending.effects:take())
-  put("effect_attempts_total", "counter", "Attempts of effects started here", tried.started)
-  put("effect_attempts_failed_total", "counter", "Attempts of effects that have failed", tried.failed)
-  put("effects_running", "gauge", "Attempts of effects in progress", self.attempts.running)
+  put("scheduled_calls_pending", "gauge", "Scheduled calls that have not run yet", total("pending", "call"))
+  put("effects_pending", "gauge", "Effects that have neither completed nor failed", total("pending", "effect"))
+  put("effect_attempts_total", "counter", "Attempts of effects started here", total("attempts", "effect"))
+  put("effect_attempts_failed_total", "counter", "Attempts of effects that have failed",
+    total("attempts_failed", "effect"))
+  put("effects_running", "gauge", "Attempts of effects and sends in progress", self.attempts.running)
   put("deferred_lag_seconds", "gauge", "Age of the oldest overdue scheduled call or effect", (now - oldest) / 1000)
-  put("failures", "gauge", "Failed scheduled calls and effects that are kept, up to 1000", failures.count(machine))
+  put("failures", "gauge", "Failed calls, effects and sends that are kept, up to 1000", total "failed")
 end
 
 return M

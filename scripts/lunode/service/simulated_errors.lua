@@ -55,7 +55,7 @@ function M.watch(node, member)
 
   local execute = member.writer.execute
   function member.writer.execute(writer, handler, args, key, is_quiet)
-    for _, operation in pairs(is_quiet and member:definition().write or {}) do
+    for _, operation in pairs(is_quiet and member:definition().deferrable or {}) do
       is_quiet = is_quiet and operation ~= handler
     end
     return execute(writer, handler, args, key, is_quiet)

@@ -31,8 +31,12 @@ local metatable = { __index = methods, __name = "lunode.service.usage" }
 -- Operations that share a function share a tally, named "a,b".
 local function index_handlers(self, definition)
   local names = {}
-  for _, name in ipairs(definition.operations) do
-    local handler = definition.write[name] or definition.read[name]
+  local all = table.move(definition.operations, 1, #definition.operations, 1, {})
+  for _, name in ipairs(sorted.keys(definition.deferrable)) do
+    all[#all + 1] = not definition.write[name] and name or nil
+  end
+  for _, name in ipairs(all) do
+    local handler = definition.deferrable[name] or definition.read[name]
     names[handler] = names[handler] and names[handler] .. "," .. name or name
   end
   for handler, name in pairs(names) do -- from a table to a table

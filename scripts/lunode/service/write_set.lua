@@ -19,7 +19,8 @@ local encode = msgpack.encode
 local M = {}
 
 M.FORMAT = 2 -- the first format of entries that has write sets
-M.NEWEST = 3 -- the same entries, with rows that release 0.2.0 does not know
+M.WORKFLOWS = 4 -- the first that has sends, queues and durable timers
+M.NEWEST = 4 -- formats after 2 have the same entries, with rows that earlier releases do not know
 M.TIME = ">i8"
 M.LARGE = { max_message = 1 << 31, max_values = 1 << 26 } -- whatever could be written can be read
 M.SMALL = 1 << 16 -- bytes that are within the decoder's default limits, and so need no LARGE
@@ -37,6 +38,7 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 ---@field users? boolean  rows of users have changed
 ---@field timers? string[]  timers that have run
 ---@field due? integer  the earliest time of the deferred work that it adds
+---@field format? integer  all members support it; it is in row "v"
 ---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
 ---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
 ---@field migrated? boolean  an online migration has converted its last row; its marks are deleted

@@ -335,6 +335,10 @@ function methods:run()
   if code and (code.definition.watch or pending.history) then
     history.begin(pending, code.definition)
   end
+  if self.machine.format < write_set.NEWEST and self.member.driver:format() >= write_set.NEWEST then
+    pending:put("v", string.char(write_set.NEWEST))
+    self:effects(true).format = write_set.NEWEST
+  end
   op.rows, op.is_writable, op.now, op.ids, op.has_seen_time = pending, true, self.time / 1000, self.ids, false
   local full, head, count, keys = self.full, self.head, 0, pending.keys
   local job = queue[head]
@@ -426,7 +430,7 @@ local function append(self, batch)
   if not ok then
     return err and err.code ~= "EAGAIN" and refuse_batch(self, batch, err)
   end
-  driver:raise_format(write_set.FORMAT)
+  driver:raise_format(batch.effects and batch.effects.format or math.max(self.machine.format, write_set.FORMAT))
   driver:propose(batch.payload, function(_, failure)
     if failure and failure.definite then
       was_refused(self, batch)

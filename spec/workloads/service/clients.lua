@@ -49,6 +49,12 @@ local WRITES = {
   notify = function(run)
     return run.rng:pick { 0, 50, 600 }
   end,
+  transfer = function(run)
+    return run.rng:pick { "ok", "declines", "crashes" }, run.rng:pick { "out", "none" }
+  end,
+  post = function(run)
+    return run.rng:pick { "ok", "ok", "slow", "slow", "fails", "later" }, run.rng:pick { "out", "none", "none" }
+  end,
   push = function() end,
   pop = function(run)
     return run.rng:pick { 0, 100, 1000 }
@@ -89,6 +95,11 @@ for name in pairs(WRITES) do
     local result, err = perform(run, session, begin_write(run, session, key, name))
     assert(result or err or name == "pop", "a write has neither a result nor an error")
   end
+end
+
+function actions.trespass(run, session, key)
+  local name = run.rng:pick { "credit", "service.deliver" }
+  assert(not session.call(name, { key, "trespasser", key, "ok" }, {}), "a client has called a private operation")
 end
 
 function actions.peek(run, session, key)

@@ -162,25 +162,35 @@ local function retry_failures(run, client)
   for _, list in ipairs(run.deployment.is_sharded and result or { result }) do
     for _, failure in ipairs(list) do
       run.world:sometimes("failed work is retried", true)
+      run.journal.retried[failure.args[2] or ""] = true
       client:call("service.failures", { "RETRY", failure.id })
     end
   end
+end
+
+local function first_pending(run, client)
+  local result, err = client:call("service.failures", { "PENDING" })
+  for _, list in ipairs(run.deployment.is_sharded and result or { result }) do
+    err = err or list[1] and { message = ("the %s %s is listed as pending"):format(list[1].kind, list[1].name) }
+  end
+  return err and err.message
 end
 
 -- Returns the rows of each key, once deferred work has run and the timer has run again.
 local function drain(run)
   local rows, entries = nil, {}
   repeat_until(run, "deferred work does not finish", function()
-    local err
+    local err, pending
     rows, err = with_client(run, run.deployment:members(), function(client)
       retry_failures(run, client)
+      pending = first_pending(run, client)
       return dump(client)
     end)
     for _, key in ipairs(rows and journals.KEYS or {}) do
       entries[key] = journals.entries(key, rows[key])
       err = err or journals.unfinished(entries[key], run.journal.seen_at_end[key])
     end
-    return err
+    return err or pending
   end)
   return entries
 end
@@ -224,6 +234,9 @@ local function check_members(run)
       return host.member and not host.member.closed and not host.member.machine.applying
     end, PATIENCE), "%s is not running", host.name)
     check_store(host.name, host.member.machine.store)
+    for row, value in host.member.machine.store:scan("\0", host == deployment:leader(host.group) and "\x41" or "\0") do
+      expect(row:sub(3, 3) ~= "q" or (">i8"):unpack(value) < math.maxinteger, "%s keeps a receipt for ever", host.name)
+    end
   end
 end
 

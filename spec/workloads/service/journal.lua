@@ -28,7 +28,7 @@ M.expect = expect
 function M.new(deployment)
   return setmetatable({
     deployment = deployment, world = deployment.world, calls = {}, by_token = {}, seen = { a = 0, b = 0, c = 0 },
-    transactions = {}, pipelines = {}, exposed_seals = {},
+    transactions = {}, pipelines = {}, exposed_seals = {}, retried = {},
   }, metatable)
 end
 
@@ -137,6 +137,63 @@ function steps.delivered(state, entry, places)
   state.pending[token] = nil
 end
 
+function steps.transfer(state, entry)
+  state.pending[entry.token] = true
+  state.outbox[#state.outbox + 1] = entry.detail == "out" and not state.retried[entry.token] and entry.token or nil
+end
+steps.post = steps.transfer
+
+-- A send or a post has ended. Work that the operator has retried has lost its place in the queue.
+local function conclude(state, token)
+  expect(state.pending[token], "%s has an outcome, but is not pending", token)
+  state.pending[token] = nil
+  for at, queued in ipairs(state.outbox) do
+    expect(queued ~= token or at == 1, "a queue is out of order: %s has ended before %s", token, state.outbox[1])
+  end
+  return state.outbox[1] == token and table.remove(state.outbox, 1)
+end
+
+function steps.credit(_, entry, places)
+  expect(places[entry.detail], "a send that was rolled back has run: %s", entry.token)
+end
+
+function steps.credited(state, entry, places)
+  local token, position = entry.detail:match "(%S+) (%d+)"
+  expect((places[token .. "+"] or {}).position == tonumber(position), "a send has a wrong result: %s", entry.detail)
+  if conclude(state, token) then
+    expect(tonumber(position) > state.credited, "a queue is out of order: %s has run too early", token)
+    state.credited = tonumber(position)
+  end
+end
+
+local FAILURES = { declines = "EDECLINED", crashes = "EWAIT", fails = "EPOST" }
+
+function steps.returned(state, entry, places)
+  local token, mode, code = entry.detail:match "(%S+) (%S+) (%S+)"
+  expect(not places[token .. "+"], "a send has run although it has failed: %s", token)
+  expect(code == FAILURES[mode] or code == "EPOST", "work has failed without cause: %s", entry.detail)
+  conclude(state, token)
+end
+
+function steps.posted(state, entry)
+  local token, violation = entry.detail:match "(%S+) (%S+)"
+  expect(violation == "none", "effects have ignored their %s", violation)
+  conclude(state, token)
+end
+
+-- Each group has its own timers, so a key that moves may see two runs close together.
+function steps.tick(state, entry)
+  expect(state.has_groups or entry.time >= (state.ticked or 0) + 1300, "a timer has run early: %s", entry.token)
+  state.ticked = state.is_upgraded and entry.time or nil
+end
+
+function steps.chime(state, entry)
+  local time = entry.detail * 1000
+  expect(time % 60000 == 0 and entry.time >= time and (state.has_groups or time > (state.chimed or 0)),
+    "a calendar has run at a wrong time: %s for %s", entry.token, entry.detail)
+  state.chimed = entry.time
+end
+
 function steps.push(state, entry)
   table.insert(state.queue, entry.token)
 end
@@ -158,6 +215,7 @@ end
 
 local function replay(self, key, entries, places, reads)
   local state, last = { leases = {}, pending = {}, queue = {} }, { token = "", time = 0, id = "" }
+  state.outbox, state.credited, state.retried, state.has_groups = {}, 0, self.retried, self.deployment.groups ~= nil
   for position = 0, #entries do
     local entry = entries[position]
     if entry then
@@ -167,6 +225,7 @@ local function replay(self, key, entries, places, reads)
       expect(entry.id > last.id, "ctx:id() went back from %s to %s", last.token, entry.token)
       expect(entry.version == self.deployment.version, "%s was not migrated", entry.token)
       check_origin(self, key, entry)
+      state.is_upgraded = state.is_upgraded or self.by_token[entry.token] ~= nil -- the clients wait for that
       check_leases(state, entry.leases, entry.time, entry.time, entry.token)
       if steps[entry.kind] then
         steps[entry.kind](state, entry, places)
@@ -194,14 +253,17 @@ function methods:end_load()
   self.seen_at_end = { a = self.seen.a, b = self.seen.b, c = self.seen.c }
 end
 
+local BEGINS = { schedule = true, notify = true, transfer = true, post = true }
+local ENDS = { fire = true, cancel = true, delivered = true, credited = true, returned = true, posted = true }
+
 ---Names deferred work that has not run yet, or the timer if it has not run after a position.
 function M.unfinished(entries, position)
   local open, has_ticked = {}, not entries[1] -- a sharded service does not know a key without rows
   for at, entry in ipairs(entries) do
     has_ticked = has_ticked or entry.kind == "tick" and at > position
-    if entry.kind == "schedule" or entry.kind == "notify" then
+    if BEGINS[entry.kind] then
       open[entry.token] = entry.kind
-    elseif entry.kind == "fire" or entry.kind == "cancel" or entry.kind == "delivered" then
+    elseif ENDS[entry.kind] then
       open[entry.detail:match "%S*"] = nil
     end
   end

@@ -8,6 +8,7 @@
 -- If the release has tables, each write also changes the table `marks`, whose records follow from the journal's length.
 -- Even versions have two more indexes, so each reload adds or removes them.
 
+local loop = require "lunode.loop"
 local service = require "lunode.service"
 local task = require "lunode.task"
 
@@ -134,7 +135,7 @@ local function each_key(ctx)
   end
 end
 
-local write, read = {}, {}
+local write, read, private = {}, {}, {}
 
 function write.append(ctx, key, token, slices, bytes)
   ctx.store:put(key .. "/blob", tonumber(bytes) and ("."):rep(tonumber(bytes)))
@@ -143,6 +144,7 @@ end
 
 function write.refuse(ctx, key, token, slices)
   ctx:after(0, "fire", { key, token })
+  ctx:send("credit", { NEXT_KEY[key], token, key, "ok" }, { queue = "out" })
   append(ctx, key, token, "refuse", "", slices)
   return nil, "it always fails", "EDECLINED"
 end
@@ -183,6 +185,51 @@ end
 
 function write.delivered(ctx, key, token, _, position)
   return append(ctx, key, token .. "!", "delivered", token .. " " .. position)
+end
+
+-- Ends with `credited` or `returned`. Those of one queue end in order.
+function write.transfer(ctx, key, token, mode, queue)
+  ctx:send("credit", { NEXT_KEY[key], token, key, mode },
+    { done = "credited", failed = "returned", attempts = 2, timeout = 2, queue = queue == "out" and queue or nil })
+  return append(ctx, key, token, "transfer", queue)
+end
+
+-- The outcome depends on when it runs, so an attempt that is repeated after a failure may succeed.
+function private.credit(ctx, key, token, _, mode)
+  local position = append(ctx, key, token .. "+", "credit", token)[1]
+  if mode == "declines" and position % 2 == 0 then
+    return nil, "not now", "EDECLINED"
+  elseif mode == "crashes" and position % 2 == 0 then
+    return ctx:wait(key, 1) -- a Lua error would fail the run
+  end
+  return position
+end
+
+function private.credited(ctx, _, token, key, _, position)
+  append(ctx, key, token .. "!", "credited", token .. " " .. position)
+end
+
+function private.returned(ctx, _, token, key, mode, err)
+  append(ctx, key, token .. "!", "returned", ("%s %s %s"):format(token, mode, err.code))
+end
+
+-- Ends with `posted` or `returned`.
+function write.post(ctx, key, token, mode, queue)
+  ctx:effect("post", { queue, token, key, mode }, {
+    done = "posted", failed = "returned", attempts = mode == "fails" and 1 or 9, rate = 20,
+    queue = queue == "out" and queue or nil, concurrency = queue ~= "out" and 2 or nil,
+  })
+  return append(ctx, key, token, "post", queue)
+end
+
+function private.posted(ctx, _, token, key, _, violation)
+  append(ctx, key, token .. "!", "posted", token .. " " .. violation)
+end
+
+function private.chime(ctx, time)
+  for key in each_key(ctx) do
+    append(ctx, key, "chime " .. ctx:id(), "chime", tostring(time))
+  end
 end
 
 function write.push(ctx, key, token)
@@ -282,7 +329,33 @@ local function consuming(handler)
   end
 end
 
-local keys = {}
+local lanes, retry_at = {}, {} -- what the effect `post` has seen on this member, by term
+
+-- Returns which of its limits the scheduler has violated, if any.
+local function post(id, queue, _, key, mode)
+  local member = node and node.member
+  if not member or mode == "fails" then
+    return nil, { code = "EPOST", message = "it is refused", retry_after = 0.5 }
+  end
+  local term = member.driver:term()
+  local name = term .. (queue == "out" and key or "")
+  local lane = lanes[name] or { running = 0 }
+  lanes[name], lane.running, lane[#lane + 1] = lane, lane.running + 1, loop.now()
+  local _ <close> = setmetatable({}, { __close = function() lane.running = lane.running - 1 end })
+  local has_stayed = not member.groups -- an attempt may be repeated at once when its slot returns
+  -- One start may be late, as the member may pause before it.
+  lane.violation = lane.violation or #lane > 2 and lane[#lane] - lane[#lane - 2] < 0.045 and "rate"
+    or lane.running > (queue == "out" and 1 or 2) and "concurrency"
+    or has_stayed and member.machine:now() < (retry_at[term .. id] or 0) and "retry_after"
+  if mode == "later" and not retry_at[id] then
+    retry_at[id], retry_at[term .. id] = true, member.machine:now() + 1100
+    return nil, { retry_after = 1.2 }
+  end
+  task.sleep(mode == "slow" and 0.3 or 0)
+  return lane.violation or "none"
+end
+
+local keys = { credit = 1, credited = 3, returned = 3, posted = 3 }
 for _, operations in ipairs { write, read } do
   for name, handler in pairs(operations) do
     operations[name] = consuming(handler)
@@ -292,12 +365,14 @@ end
 
 return service.define {
   name = "ledger", version = VERSION, sharded = RELEASE.sharded, keys = keys, write = write, read = read, check = check,
-  watch = { "a/", "b/", "c/" }, timers = { tick = 1.3 }, tables = RELEASE.has_tables and TABLES or nil,
+  watch = { "a/", "b/", "c/" }, private = private,
+  timers = { tick = 1.3, chime = { cron = "* * * * *" } }, tables = RELEASE.has_tables and TABLES or nil,
   migrate = not RELEASE.is_online and migrate or nil, migrate_row = RELEASE.is_online and convert or nil,
   serve = function(own)
     node = own
   end,
   effects = {
+    post = post,
     -- Runs at least once; its idempotency key makes the write to the other key take effect once.
     deliver = function(id, key, token, delay)
       task.sleep(delay / 1000)

@@ -164,7 +164,8 @@ local function write_called(self, entry, key, name, args, is_told)
     self.machine.users:load(self.store)
     return bytes, err
   end
-  local handler = self.machine.code and self.machine.code.definition.write[name]
+  local definition = self.machine.code and self.machine.code.definition
+  local handler = definition and (definition.timers[name] and definition.deferrable or definition.write)[name]
   if not handler then
     return nil, errors.definite("ENOMETHOD", ("there is no operation %s any more"):format(name))
   end
