@@ -177,8 +177,8 @@ end
 -- Asks one node; returns its reply, or nil, why not, and the code of its error.
 local function ask_node(node, given, limit, ...)
   local words = table.pack(...)
-  local peer, err = dial_options.connect(node, given.as, math.min(given.timeout, limit))
-  if not peer and (err:find "it closed$" or err:find "reset by peer$") then
+  local peer, err, cause = dial_options.connect(node, given.as, math.min(given.timeout, limit))
+  if cause == "ECONNRESET" then
     return ask_service(node, given, limit, ...)
   elseif not peer then
     return nil, err

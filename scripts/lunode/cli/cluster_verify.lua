@@ -1,6 +1,7 @@
 -- `lunode cluster verify` and `rebuild`: has the leader compare the members or repair one, waits, and prints the
 -- result. The work is done by raft/integrity.lua.
 
+local codes = require "lunode.codes"
 local files = require "lunode.cli.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
@@ -31,7 +32,7 @@ local function begin(access, nodes, deadline)
     local reply, err, code = access.ask(node, "RAFT", "VERIFY")
     if reply then
       return reply, node, status
-    elseif tostring(err):find "unknown subcommand" or tostring(err):find "^service.raft takes" then
+    elseif codes.cause(err, "unknown_subcommand") or codes.cause(err, "unknown_service_subcommand") then
       return nil, ("%s runs a release that cannot verify; upgrade all members first"):format(node.address)
     elseif code ~= "TRYAGAIN" and not (code == "CLUSTERDOWN" and loop.now() < give_up) or loop.now() >= deadline then
       return nil, err
@@ -67,7 +68,7 @@ local function find_groups(access, nodes)
   end
   local text, err = access.ask(node, "GROUPS", "MAP")
   local map = text and maps.decode(text)
-  if tostring(err):find("is in no group", 1, true) then
+  if codes.cause(err, "not_sharded") then
     return { { nodes = nodes } }
   elseif not map then
     return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the shard map cannot be read")
@@ -185,7 +186,7 @@ local function copy(access, nodes, id, source, deadline)
   if status and status.leader ~= source then
     print(("transferring leadership to %s"):format(source))
     ok, err = access.change(nodes, "TRANSFER", source)
-    ok = ok or err:find "is not sound" -- REBUILD overrules that
+    ok = ok or codes.cause(err, "not_sound") -- REBUILD overrules that
   end
   if ok then
     print(("rebuilding %s from a snapshot of %s"):format(id, source))

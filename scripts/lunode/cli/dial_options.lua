@@ -46,13 +46,13 @@ end
 ---@param as lunode.cli.caller
 ---@param timeout number
 ---@return table? peer  a lunode.repl.redis_peer
----@return string? err
+---@return string? err, lunode.code? code  "ECONNRESET" if the node has closed the connection
 function M.connect(node, as, timeout)
-  local ok, peer = pcall(require("lunode.repl.redis_peer").new, node, {
+  local ok, peer, err, code = pcall(require("lunode.repl.redis_peer").open, node, {
     timeout = timeout, user = as.user, password = as.password, tls = as.tls,
   }, function() end)
   if ok then
-    return peer
+    return peer, not peer and err or nil, code
   end
   return nil, (tostring(peer):gsub("^%S+%.lua:%d+: ", ""))
 end

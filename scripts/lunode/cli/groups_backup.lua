@@ -1,5 +1,6 @@
 -- `lunode cluster backup`: a consistent backup of all groups, through one node. The protocol is lunode.groups.export.
 local backup = require "lunode.node.backup"
+local codes = require "lunode.codes"
 local files = require "lunode.cli.files"
 local loop = require "lunode.loop"
 local maps = require "lunode.groups.map"
@@ -31,8 +32,7 @@ local TOO_OLD = "its leader runs release 0.1.0, which cannot take part; upgrade 
 local function step(attempt, name, what)
   local text, err = attempt.ask("EXPORT", name, what, attempt.id)
   if not text then
-    local is_too_old = err and err:find("groups do not ask that of each other", 1, true)
-    return nil, ("group %s: %s"):format(name, is_too_old and TOO_OLD or err)
+    return nil, ("group %s: %s"):format(name, codes.cause(err, "unknown_export") and TOO_OLD or err)
   end
   return (msgpack.decode(text))
 end

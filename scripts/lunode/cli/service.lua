@@ -380,7 +380,7 @@ function M.main(read_code, definition, file, words)
         return nil, ("%s (see `lunode run %s --help`)"):format(fault, file), options.EXIT_USAGE
       end
       from_pipe = settings.config and not file_io.read_now(settings.config, 1 << 20) and settings or nil
-      local member, err, code = members.start(read_code, {
+      local member, err, code, reason = members.start(read_code, {
         dir = settings.data, listen = text_of(settings.listen), redis_listen = text_of(settings.redis_listen),
         http_listen = text_of(settings.http_listen), id = settings.id, cluster = settings.cluster,
         engine = settings.engine, requirepass = settings.requirepass, tls = settings.tls,
@@ -396,7 +396,7 @@ function M.main(read_code, definition, file, words)
         member:watch(settings.watch)
       end
       return member, not member and err .. (code == "EFOREIGN" and settings.cluster
-        and not err:find "FORMAT file" and FOREIGN:format(settings.data, settings.id) or "") or nil
+        and reason ~= "files" and FOREIGN:format(settings.data, settings.id) or "") or nil
     end,
     greeting = function(member, settings)
       return ("%s listens on %s, data in %s"):format(definition.name, member:address(), settings.data)

@@ -18,6 +18,7 @@ local GRACE = 10 -- seconds between SIGTERM and SIGKILL
 
 ---@type lunode.options.option[]
 local OPTIONS = {
+  if_unknown = "options for the nodes go after --",
   {
     name = "members", value = "N", help = "number of members in each group (default 3)",
     accepts = ("a number from 1 to %d"):format(MAX_MEMBERS), parse = options.integer(1, MAX_MEMBERS),
@@ -99,7 +100,7 @@ local function read_request(words)
   end
   local request, err = options.read(OPTIONS, own, function() end) -- LUNODE_DATA and LUNODE_LISTEN describe one node
   if type(request) ~= "table" then
-    return request, err and (err:find "^unknown option" and err .. "; options for the nodes go after --" or err)
+    return request, err
   end
   for _, word in ipairs(extra) do
     if options.one_of(layouts.RESERVED)(word:match "^%-%-([^=]+)") then

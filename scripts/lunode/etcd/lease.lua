@@ -1,6 +1,7 @@
 -- A lease: granted as soon as etcd answers, and kept alive. Where it could not be renewed in its time it is lost,
 -- even if etcd keeps it a little longer: time is counted from when a request left, not from its answer.
 
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local members = require "lunode.etcd.members"
@@ -47,7 +48,7 @@ local function grant(self, ttl)
       ttl = wire.integer(answer.TTL)
       self.ends = sent + ttl
       return ttl
-    elseif sent.message:find("lease already exists", 1, true) then
+    elseif codes.cause(sent.message, "etcd_lease_exists") then
       ttl = renew(self) or ttl
       if self.ends > loop.clock() then
         return ttl

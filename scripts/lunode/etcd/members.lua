@@ -1,6 +1,7 @@
 -- Asks the members of an etcd, one after the other until one answers or the time is over. What may have been done is
 -- sent again only where twice is the same as once. Does not know what the requests mean.
 
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http"
 local json = require "lunode.json"
@@ -164,9 +165,9 @@ local function authenticate(self, at, seconds, password)
   if answer then
     self.token = answer.token
     return true
-  elseif err.message:find "authentication is not enabled" then -- then nobody needs one
+  elseif codes.cause(err.message, "etcd_no_auth") then -- then nobody needs one
     return true
-  elseif self.other_password and not password and err.message:find "authentication failed" then
+  elseif self.other_password and not password and codes.cause(err.message, "etcd_auth_failed") then
     return authenticate(self, at, seconds, self.other_password)
   end
   return nil, errors.definite(err.code, err.message), final
@@ -258,7 +259,7 @@ local function read_message(self, text, on_message)
     return false, read_error(self, message) or errors.indefinite("EPROTO", "etcd sent a malformed message")
   end
   local reason = result.canceled and tostring(result.cancel_reason or ""):gsub("^rpc error: .- desc = ", "")
-  if reason and reason ~= "" and not reason:find "compacted" then -- etcd refuses a watch in this way
+  if reason and reason ~= "" and not codes.cause(reason, "etcd_compacted") then -- etcd refuses a watch in this way
     return false, (read_error(self, { message = reason, code = PERMISSION_DENIED }))
   end
   return on_message(result)

@@ -1,5 +1,6 @@
 -- The error replies that several commands share, made once. A handler refuses by raising one of them (or any
 -- resp.error): `error(errors.SYNTAX, 0)`. The dispatcher undoes what the command wrote and sends it.
+local codes = require "lunode.codes"
 local logger = require "lunode.logger"
 local resp = require "lunode.resp"
 
@@ -60,7 +61,6 @@ end
 ---@field address string?   of MOVED
 
 local refusals = setmetatable({}, { __mode = "k" }) -- by error reply
-local REFUSING = { MOVED = true, TRYAGAIN = true, CLUSTERDOWN = true, MISCONF = true }
 
 ---Makes an error reply that is a refusal.
 ---@param code string
@@ -68,7 +68,7 @@ local REFUSING = { MOVED = true, TRYAGAIN = true, CLUSTERDOWN = true, MISCONF = 
 ---@return lunode.resp.raw
 function M.refusal(code, message)
   local reply = resp.error(code .. " " .. message)
-  refusals[reply] = { code = assert(REFUSING[code] and code) }
+  refusals[reply] = { code = assert(codes.of[code].is_refusal and code) }
   return reply
 end
 
@@ -92,8 +92,8 @@ end
 ---@return lunode.kv.refusal?
 function M.decode_refusal(bytes)
   local code, slot, address = bytes:match "^%-(%u+) ?(%d*) ?([^ \r]*)"
-  return REFUSING[code] and { code = code, slot = math.tointeger(slot), address = code == "MOVED" and address or nil }
-    or nil
+  return codes.of[code].is_refusal
+    and { code = code, slot = math.tointeger(slot), address = code == "MOVED" and address or nil } or nil
 end
 
 M.DOWN = M.refusal("CLUSTERDOWN", "The cluster is down: there is no leader now, and the command was not executed")

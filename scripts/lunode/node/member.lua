@@ -13,6 +13,7 @@ local M = {}
 local ELECTION_TIMEOUT = 0.3 -- seconds; with it writes go on within a second of a leader's death, 99 times of 100
 local PATIENCE = 10 -- election timeouts
 local ALONE = "alone"
+local UNREADABLE = { ECORRUPT = true, EFOREIGN = true, EVERSION = true, EENGINE = true }
 
 ---@class lunode.node.cluster_options
 ---@field listen string             "HOST:PORT", for the other members
@@ -116,20 +117,17 @@ function M.open(given, talk, options)
   connect(talk, options)
   local group, on_failure = given.groups and given.groups.name, assert(options.on_failure)
   -- The log, and the rows that say who this member is, hold its promises: no snapshot can bring those back.
-  local function advise(err)
-    local is_damage = err:find "damaged" or err:find "FORMAT" or err:find "format %d" or err:find "engine"
-    local has_remedy = err:find "^entry " or err:find "rebuilt" or err:find "`lunode cluster"
-      or err:find "`lunode restore"
-    return options.id ~= ALONE and is_damage and not has_remedy and health.advise(err, options.id, group) or err
+  local function advise(err, code)
+    return options.id ~= ALONE and UNREADABLE[code] and health.advise(err, options.id, group) or err
   end
-  function options.on_failure(err)
-    on_failure(advise(err))
+  function options.on_failure(err, code)
+    on_failure(advise(err, code))
   end
   local driver, err, code, reason = require("lunode.raft.driver").open(options) -- a standalone kv node saves its memory
   if driver then
     driver:get_health().group = group
   end
-  return driver, err and advise(err), code, reason
+  return driver, reason == "files" and advise(err, code) or err, code, reason
 end
 
 ---Where clients reach a node, as it tells other members.

@@ -154,17 +154,17 @@ local function parse_value(option, text, where)
 end
 
 local function unknown_option(list, word)
-  local names = {}
+  local names, advice = {}, list.if_unknown and "; " .. list.if_unknown or ""
   for _, option in ipairs(list) do
     names[#names + 1] = not option.hidden and "--" .. option.name or nil
     for _, other in ipairs(option.instead_of or {}) do
       if word == other then
-        refuse(M.EXIT_USAGE, "unknown option %s; use --%s %s instead", word, option.name, option.value)
+        refuse(M.EXIT_USAGE, "unknown option %s; use --%s %s instead%s", word, option.name, option.value, advice)
       end
     end
   end
   names[#names + 1] = "--help"
-  refuse(M.EXIT_USAGE, "unknown option %s%s", word, suggest.hint(word, names))
+  refuse(M.EXIT_USAGE, "unknown option %s%s%s", word, suggest.hint(word, names), advice)
 end
 
 -- Returns the words of the command line as a map of option names to texts, or "help".

@@ -16,6 +16,7 @@
 -- `version` is the newest that both know; `format` the newest of entries' payloads that one knows. `group` is the
 -- cluster's number, "" where a member does not know it yet.
 
+local codes = require "lunode.codes"
 local encryption = require "lunode.raft.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -160,7 +161,7 @@ function initiator:step(frame)
   local kind = type(frame) == "table" and frame[1]
   if kind == "refused" then
     local reason, known = tostring(frame[2]), self.known
-    if known.secrets and reason:find(WRONG_SECRET, 1, true) then
+    if known.secrets and codes.cause(reason, "wrong_secret") then
       self.tries_alternate = known.secrets:was_refused(self.peer, known.secret)
     end
     return "refused", reason

@@ -135,7 +135,7 @@ end
 local function stand_in(self, err, code)
   local driver = self.driver
   if driver.options.self_repair == nil or not driver.storage:knows_peers() then
-    return nil, err, code
+    return nil, err, code, "files"
   elseif UNRECOGNIZED[code] then
     return nil, ("%s; if that is due to damage, delete %s/%s, and this member is rebuilt from the others"):format(err,
       self.dir, self.name), code
@@ -155,7 +155,7 @@ end
 ---Opens the store in force, and brings the driver to where it stands.
 ---@param driver lunode.raft.driver
 ---@return lunode.raft.data?
----@return string? err, lunode.code? code
+---@return string? err, lunode.code? code, string? reason  as storage.open
 function M.open(driver)
   local meta, keep = driver.storage.snapshot, driver.options.log_keep
   local self = setmetatable({
@@ -211,13 +211,15 @@ end
 
 ---The same at the start.
 ---@return boolean? ok
----@return string? err, lunode.code? code
+---@return string? err, lunode.code? code, string? reason
 function methods:attach_first()
   local ok, err, code = self:attach()
-  if not ok and self.store:failures() > 0 and stand_in(self, err, code) then
+  if ok or self.store:failures() == 0 then
+    return ok, err, code
+  elseif stand_in(self, err, code) then
     return self:attach()
   end
-  return ok, err, code
+  return nil, err, code, "files"
 end
 
 ---@param _ number

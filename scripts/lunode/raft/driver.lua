@@ -91,8 +91,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field machine lunode.raft.machine
 ---@field on_role? fun(role: string, term: integer, leader: string?)  called when the member's role changes (default:
 ---  logs the change)
----@field on_failure? fun(err: string)  called on a fatal error, after which nothing can be written or applied and the
----  node is closed (default: loop.report)
+---@field on_failure? fun(err: string, code: "ECORRUPT"?)  called on a fatal error, after which nothing can be written
+---  or applied and the node is closed (default: loop.report). The code is given if the member's log is corrupt
 ---@field on_room? fun()  called when there may be capacity again, after `room` returned EAGAIN
 ---@field on_told? fun(from: string, what: any, answer: fun(what: any))  receives a message that another member sent
 ---  with `tell`; the answer may be sent later
@@ -282,10 +282,10 @@ end
 -- The state machine as it was left.
 local function open_state(self)
   local kind = self.machine.attach and data or pieces
-  local err, code
-  self.state, err, code = kind.open(self)
+  local err, code, reason
+  self.state, err, code, reason = kind.open(self)
   if not self.state then
-    return nil, err, code
+    return nil, err, code, reason
   end
   if self.machine.attach then
     return self.state:attach_first()
@@ -365,10 +365,10 @@ function M.open(options)
   end)
   self.clock = clocks.new(self)
   local ok
-  ok, err, code = open_state(self)
+  ok, err, code, reason = open_state(self)
   if not ok then
     self:close()
-    return nil, err, code
+    return nil, err, code, reason
   end
   self.requests, self.snapshots = requests.new(self, peers.MAX_PAYLOAD, effects.HEAD), snapshots.new(self)
   self.transport, err, code, reason = self:open_transport()
@@ -395,9 +395,12 @@ function methods:fail(err)
     return
   end
   self.failed = tostring(err)
+  local is_corrupt = self.storage:is_corrupt()
   self:close()
-  local on_failure = self.options.on_failure or loop.report
-  on_failure(self.failed)
+  if self.options.on_failure then
+    return self.options.on_failure(self.failed, is_corrupt and "ECORRUPT" or nil)
+  end
+  loop.report(self.failed)
 end
 
 ---Stops the member. Pending proposals fail with an unknown outcome. Idempotent.

@@ -4,6 +4,7 @@
 -- While a cluster changes over from plain connections, with `plain`, members take both kinds, and who finds no TLS at
 -- the other end comes without the next time.
 
+local codes = require "lunode.codes"
 local tcp_client = require "lunode.tcp_client"
 
 local M = {}
@@ -76,7 +77,7 @@ end
 ---@param err string?  why it has failed
 ---@return boolean
 function M.falls_back(tls, without, err)
-  return tls ~= nil and tls.plain == true and not without and err ~= nil and err:find "does not speak TLS" ~= nil
+  return tls ~= nil and tls.plain == true and not without and codes.cause(err, "no_tls") ~= nil
 end
 
 ---What it means that a plain connection begins so; nil: nothing of TLS.

@@ -387,7 +387,7 @@ function methods:were_refused(list)
     local batch = self.batches[refusal.id]
     if batch then
       self.batches[refusal.id] = nil
-      local code = refusal.reason == "not the leader" and "ENOTLEADER" or "EREFUSED"
+      local code = refusal.event ~= "read" and refusal.leader ~= self.driver.id and "ENOTLEADER" or "EREFUSED"
       local err = no_leader(code, refusal.reason, refusal.leader)
       err.passing = refusal.passing
       call_all(batch.callbacks, nil, err)

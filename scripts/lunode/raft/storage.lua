@@ -252,16 +252,17 @@ end
 ---  for a server that waits to be added
 ---@return lunode.raft.storage?
 ---@return string? err, lunode.code? code  "EFOREIGN": the directory is another's; else as log.open and store.open
----@return string? reason  of EFOREIGN: "founders" are others, or its "data" are no member's
+---@return string? reason  of EFOREIGN: "founders" are others, or its "data" are no member's. "files": the store or the
+---  log cannot be read
 function M.open(options)
   local self = setmetatable({
     log = nil, store = nil, identity = nil, disk = nil, group = nil, founded = nil, snapshot = nil,
-    receiving = nil,
+    receiving = nil, read_failure = nil,
   }, metatable)
   local err, code, ok, reason
   self.store, err, code = store.open(options.dir, { cache = CACHE })
   if not self.store then
-    return nil, err, code
+    return nil, err, code, "files"
   end
   ok, err, code, reason = open_rows(self, options)
   if ok then
@@ -272,9 +273,15 @@ function M.open(options)
   end
   if not (ok and self.log) then
     self:close()
-    return nil, err, code, reason
+    return nil, err, code, (ok and not self.log or code == "ECORRUPT") and "files" or reason
   end
   return self
+end
+
+---Whether a read of the log or of the rows has found corruption. REQUIRES: it is open.
+---@return boolean
+function methods:is_corrupt()
+  return self.read_failure == "ECORRUPT" or select(3, self.store:failures()) == "ECORRUPT"
 end
 
 function methods:close()
@@ -305,6 +312,7 @@ end
 function access_methods:entries(from, to, max_bytes)
   local entries, err, code = self.log:read(from, to, max_bytes)
   if not entries and code ~= "ERANGE" then
+    self.storage.read_failure = code
     error(err, 0)
   end
   return entries
@@ -312,7 +320,7 @@ end
 
 ---@return lunode.raft.log_access
 function methods:log_access()
-  return setmetatable({ log = self.log }, access_metatable)
+  return setmetatable({ log = self.log, storage = self }, access_metatable)
 end
 
 ---Takes what an update asks to persist; the log's `sync` makes it durable. What could not be taken can be tried again:

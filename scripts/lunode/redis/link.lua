@@ -420,7 +420,7 @@ function methods:ask(commands, seconds)
   end }) or nil
   local result
   result, err, code = answered:wait(block > 0 and seconds + block or math.max(0, give_up - loop.clock()))
-  if code == "ETIMEDOUT" and err == "timed out" then
+  if not answered:is_resolved() then
     err = ("%s: no reply within %g s; it may still be executed"):format(self.address, seconds + block)
   end
   self.latency = result and loop.time() - started or self.latency

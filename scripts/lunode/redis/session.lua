@@ -2,6 +2,7 @@
 -- Settings and subscriptions are restored on the new connection. WATCH and MULTI cannot be restored, so the
 -- transaction that they began is aborted. Performs no I/O.
 
+local codes = require "lunode.codes"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -117,7 +118,7 @@ end
 function methods:on_reply(command, reply)
   local name, is_table = keyword(command), type(reply) == "table"
   if is_table and reply.err then
-    if name == "MULTI" and not reply.err:find "nested" then
+    if name == "MULTI" and not codes.cause(reply.err, "redis_nested_multi") then
       self.multi = nil
     end
   elseif name == "MULTI" then

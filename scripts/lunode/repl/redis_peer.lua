@@ -72,7 +72,8 @@ local new_object = proxy.type("redis", "r", own, commands)
 ---@param where { address: string, host: string, port: integer? }
 ---@param options { timeout: number?, user: string?, password: string?, tls: true|lunode.tls_options|nil }
 ---@param tell fun(format: string, ...: any)
-function M.new(where, options, tell)
+---@return table? peer, table|string link_or_err, lunode.code? code
+function M.open(where, options, tell)
   local connection = links.new(where, options, {
     tell = tell,
     on_push = function(value)
@@ -96,9 +97,15 @@ function M.new(where, options, tell)
     local why = connection.refused
       or ("cannot connect to %s: %s"):format(where.address, connection.trouble or "timed out")
     link.close()
-    error(why, 0)
+    return nil, why, connection.code or not connection.refused and connection.trouble and "ECONNRESET" or nil
   end
   return new_object(link), link
+end
+
+---As `open`, but raises its error.
+function M.new(...)
+  local peer, link = M.open(...)
+  return peer or error(link, 0), link
 end
 
 return M

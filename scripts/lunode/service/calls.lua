@@ -5,6 +5,7 @@
 -- call that the member runs itself needs none: its writer learns from the log what became of it.
 
 local abandonment = require "lunode.service.abandonment"
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -15,9 +16,6 @@ local M = {}
 
 M.BACKOFF = 0.05 -- seconds until the next attempt, unless something changes before
 local MAX_PACKED = (16 << 20) - 4096 -- bytes of arguments: they have to fit into a message, and into an entry
-local TRANSIENT = {
-  EAGAIN = true, ELOST = true, ENOLEADER = true, ENOTLEADER = true, EREFUSED = true, EUNKNOWN = true,
-}
 local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority of the members is not reachable")
 
 ---A call of an operation. It ends with a result, an error or a refusal.
@@ -51,7 +49,7 @@ function M.may_retry(call, err, patience)
     call.deadline = nil
   end
   call.deadline = call.deadline or loop.now() + patience
-  return TRANSIENT[err.code] == true and loop.now() < call.deadline
+  return codes.of[err.code].retry == "member" and loop.now() < call.deadline
 end
 
 ---@class lunode.service.calls

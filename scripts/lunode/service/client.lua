@@ -4,6 +4,7 @@
 -- Where the service is spread over groups, a member says which one has a key; the client remembers that.
 
 local calls = require "lunode.rpc.calls"
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local keyed = require "lunode.service.keyed"
@@ -24,11 +25,11 @@ local ATTEMPT = 5 -- seconds that one member has; a leader is found sooner
 local PAUSE = 0.05 -- between two attempts
 local MAX_IN_FLIGHT = 1 << 17 -- calls on one connection; those that wait stay for long
 local LATE = "ELATE"
--- Errors that no other member, and no later attempt, gets over.
-local FINAL = {
-  EAUTH = true, EINVAL = true, ENOAUTH = true, EMSGSIZE = true, ENOMETHOD = true, ENOSPC = true, EPERM = true,
-  ECURSOR = true, ENOTSUP = true, EWAIT = true,
-}
+
+-- Whether neither another member nor a later attempt would answer otherwise.
+local function is_final(err)
+  return codes.of[err.code].retry == "never"
+end
 
 ---@class lunode.service.client_options
 ---@field timeout? number  seconds for a call, including retries and finding the leader (default 10)
@@ -220,7 +221,7 @@ local function ask(self, target, ends, method, args_of, wait)
     if target.at == at and err.code ~= waits.CODE then -- else another call has found one already
       target.at = at % #target.peers + 1
     end
-    if FINAL[err.code] or loop.now() + PAUSE >= ends or target ~= self.home and attempts >= #target.peers then
+    if is_final(err) or loop.now() + PAUSE >= ends or target ~= self.home and attempts >= #target.peers then
       return nil, errors.definite(err.code, err.message), uncertain
     end
     if attempts % #target.peers == 0 then
@@ -319,7 +320,7 @@ function M.request(client, name, args, options)
       wait = waits.of(err)
       ends = wait.ends + options.timeout
     elseif not answer then
-      if target == home or FINAL[err.code] or loop.now() + PAUSE >= ends then
+      if target == home or is_final(err) or loop.now() + PAUSE >= ends then
         return nil, (uncertain and errors.indefinite or errors.definite)(err.code, err.message)
       end
       target = home -- the others may know where it is now
@@ -375,7 +376,7 @@ function M.poll(client, args, group, on_push)
       attempts, ends = 0, nil
     end
     attempts, ends = attempts + 1, ends or loop.now() + (group and 0 or self.timeout)
-    if not err or FINAL[err.code] or self.is_closed
+    if not err or is_final(err) or self.is_closed
       or attempts >= #target.peers and (err.code == "EHANDLER" or loop.now() >= ends) then
       return batch, err
     end

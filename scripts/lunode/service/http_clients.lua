@@ -14,6 +14,7 @@ local access = require "lunode.service.access"
 local acl = require "lunode.service.acl"
 local authorization = require "lunode.http.authorization"
 local blame = require "lunode.blame"
+local codes = require "lunode.codes"
 local cors = require "lunode.http.cors"
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http"
@@ -28,12 +29,6 @@ local watch_protocols = require "lunode.service.watch_protocols"
 local watch_tokens = require "lunode.service.watch_tokens"
 
 local M = {}
-
--- Of what the service itself refuses; where an operation does, it is 422, and 500 if it has crashed.
-local STATUS = {
-  EINVAL = 400, EAUTH = 401, ENOAUTH = 401, ENOMETHOD = 404, EMSGSIZE = 413, ENOSPC = 507,
-  EPERM = 403,
-}
 
 local MAX_CONNECTIONS = 16384 -- each watcher and each call that waits holds one
 local LARGE_BODY = 1 << 20
@@ -71,7 +66,7 @@ local function invoke(member, name, args, request)
   end
   local outcome, err = member:invoke(name, args, request)
   if err then
-    return refuse(err, STATUS[err.code] or 503)
+    return refuse(err, codes.of[err.code].http or 503)
   elseif outcome.err then
     return refuse(outcome.err, outcome.err.data and outcome.err.data.crashed and 500 or 422)
   end
@@ -104,7 +99,7 @@ local function routes_of(member, allowed)
     ["GET /"] = function(request)
       local refusal = member.gate:wait() or access.refusal(member, caller_of(request))
       if refusal then
-        return refuse(refusal, STATUS[refusal.code] or 503)
+        return refuse(refusal, codes.of[refusal.code].http or 503)
       end
       local definition = member:definition()
       return {
@@ -118,7 +113,7 @@ local function routes_of(member, allowed)
     ["GET /service.watch_token"] = function(request)
       local issued, refusal = watch_tokens.issue(member, request.query, caller_of(request))
       if refusal then
-        return refuse(refusal, STATUS[refusal.code] or 503)
+        return refuse(refusal, codes.of[refusal.code].http or 503)
       end
       return issued, 200, { ["Cache-Control"] = "no-store" }
     end,

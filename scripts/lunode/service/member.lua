@@ -504,9 +504,10 @@ function M.start(read_code, options)
     self.groups = require("lunode.service.groups").new(self, given, options.tls)
     self.machine.groups = self.groups
   end
-  self.driver, err, code = open_driver(self, own.definition.name, options, talk)
+  local reason
+  self.driver, err, code, reason = open_driver(self, own.definition.name, options, talk)
   if not self.driver then
-    return nil, err, code
+    return nil, err, code, reason
   end
   if given and self.machine.version and not self.machine.is_spread then
     self.driver:close()

@@ -8,6 +8,7 @@
 local abandonment = require "lunode.service.abandonment"
 local access = require "lunode.service.access"
 local buggify = require "lunode.buggify"
+local codes = require "lunode.codes"
 local endpoints = require "lunode.rpc.options"
 local executors = require "lunode.service.executor"
 local figures = require "lunode.service.figures"
@@ -76,16 +77,13 @@ local function reply_of(value)
   return is_map and resp.map(list) or list
 end
 
--- Clients know these by other names.
-local CODES = { EAUTH = "WRONGPASS", ENOAUTH = "NOAUTH", EPERM = "NOPERM" }
-
 local function error_reply(err)
   local known = err.definite and "" or " (it may have been executed)"
   if err.code == "EHANDLER" and err.message:find "attempt to .*string"
     or err.definite and err.message:find 'got .*the string "[%d.-]+"' then
     known = " (the Redis protocol passes arguments as strings; convert them with tonumber)"
   end
-  return resp.error(("%s %s%s"):format(CODES[err.code] or err.code, err.message, known))
+  return resp.error(("%s %s%s"):format(codes.of[err.code].redis or err.code, err.message, known))
 end
 
 -- What clients send when they connect, and to look around.

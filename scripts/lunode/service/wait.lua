@@ -4,6 +4,7 @@
 -- the member that a plain client is connected to) then repeats the call with the time that is left, and that attempt is
 -- parked. So each hop knows how long an answer may take, and a failover does not restart the timeout.
 
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
@@ -89,7 +90,7 @@ end
 ---@param refusal lunode.rpc.error
 ---@return lunode.service.wait
 function M.of(refusal)
-  return M.new(tonumber(refusal.message:match "[%d.]+") or 0)
+  return M.new(tonumber(codes.cause(refusal.message, "wait")) or 0)
 end
 
 return M

@@ -11,6 +11,7 @@
 local access = require "lunode.service.access"
 local buggify = require "lunode.buggify"
 local changes = require "lunode.service.changes"
+local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local json = require "lunode.json"
@@ -27,7 +28,6 @@ local OPTIONS = { after = true, key = true, wait = true, push = true, packed = t
 local BAD_OPTIONS = errors.definite("EINVAL",
   "service.watch takes a prefix, and a map with after, key, wait, push or packed")
 local TOO_DEEP = errors.definite("ERESULT", "a row is nested more than 28 levels deep; watch with the option `packed`")
-local STATUS = { EINVAL = 400, EAUTH = 401, ENOAUTH = 401, EPERM = 403, ECURSOR = 410, EMSGSIZE = 413, ERESULT = 500 }
 local HEADERS = { ["Content-Type"] = "text/event-stream", ["Cache-Control"] = "no-store" }
 -- Bytes that are sent to a watcher before it has to ask again, or to have read them.
 local WINDOW = buggify.value("service watch window", 64 << 10, 100, 2000)
@@ -145,8 +145,9 @@ end
 -- ends. So it gets an error that may pass as a stream of one event.
 local function refuse_watch(request, refuse, err)
   local headers = request.headers
-  if STATUS[err.code] or not (headers["last-event-id"] or (headers.accept or ""):find "text/event%-stream") then
-    return refuse(err, STATUS[err.code] or 503)
+  local status = codes.of[err.code].http
+  if status or not (headers["last-event-id"] or (headers.accept or ""):find "text/event%-stream") then
+    return refuse(err, status or 503)
   end
   local id = headers["last-event-id"] and ("id: %s\n"):format(headers["last-event-id"]) or "" -- or it may be forgotten
   return "retry: 1000\n" .. id .. failure_event(refuse, err), 200, HEADERS

@@ -4,6 +4,7 @@
 local addresses = require "lunode.rpc.options"
 local backup = require "lunode.cli.backup"
 local check_service = require "lunode.cli.check_service"
+local codes = require "lunode.codes"
 local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
 local groups_backup = require "lunode.cli.groups_backup"
@@ -96,8 +97,8 @@ local function open_deployment(job, node)
   local probe <close> = connect(CONNECT_TIMEOUT)
   local _, err = probe:call("GROUPS", "MAP")
   if err then
-    error(err:find "in no group" and "the node is not sharded; run this on its machine, and give its data directory"
-      or err, 0)
+    error(codes.cause(err, "not_sharded")
+      and "the node is not sharded; run this on its machine, and give its data directory" or err, 0)
   end
   local client <close> = connect(TIMEOUT)
   must(groups_backup.make(dir, function(...)

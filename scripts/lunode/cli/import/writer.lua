@@ -1,5 +1,6 @@
 -- Turns the keys of a dump and the commands of a replication stream into commands for the node.
 
+local codes = require "lunode.codes"
 local files = require "lunode.cli.files"
 local rdb = require "lunode.redis.rdb"
 local rebuild = require "lunode.redis.rebuild"
@@ -238,7 +239,7 @@ function RULES.FUNCTION(writer, database, command)
   end
   writer.target:add(database, command, function(reply)
     local err = targets.error_of(reply)
-    if err and not err:find "Library not found" then
+    if err and not codes.cause(err, "redis_no_library") then
       error("the node refuses FUNCTION DELETE: " .. err, 0)
     end
   end)

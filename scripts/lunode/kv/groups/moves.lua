@@ -2,6 +2,7 @@
 -- a command GROUPCOPY, and what becomes of clients that wait for keys, or watch them.
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
+local errors = require "lunode.kv.errors"
 local homes = require "lunode.kv.groups.homes"
 local keys = require "lunode.kv.keys"
 local links = require "lunode.kv.groups.links"
@@ -80,7 +81,8 @@ function M.ask_node(groups, address, words)
   end
   local reply = resp.decode(bytes)
   if type(reply) == "table" and reply.err then
-    return nil, reply.err, reply.err:match "^MOVED %d+ (%S+)$"
+    local refusal = errors.decode_refusal(bytes)
+    return nil, reply.err, refusal and refusal.address ~= "" and refusal.address or nil
   end
   return reply
 end

@@ -195,9 +195,9 @@ function methods:on_reply(source, reply)
   if cursor.source ~= source or cursor.is_live then
     return
   elseif reply.err then
-    local address = reply.err:match "^MOVED %d+ (%S+)"
-    if address then
-      self.groups:leads_at(address, slot_of(cursor.channel))
+    local refusal = errors.decode_refusal("-" .. reply.err)
+    if refusal and (refusal.address or "") ~= "" then
+      self.groups:leads_at(refusal.address, slot_of(cursor.channel))
     end
     self:take(cursor, asked.group, { "behind" })
   else

@@ -4,6 +4,7 @@
 --   length = 00xxxxxx | 01xxxxxx u8 | 0x80 u32be | 0x81 u64be
 --   string = length bytes | 0xC0 i8 | 0xC1 i16le | 0xC2 i32le | 0xC3 length length lzf
 local bytes = require "lunode.rdb_bytes"
+local codes = require "lunode.codes"
 
 local byte, sub, unpack = string.byte, string.sub, string.unpack
 
@@ -31,7 +32,7 @@ M.TOO_LARGE = "it expands to more than the limit"
 ---@param err any
 ---@return boolean
 function M.is_fault(err)
-  return type(err) == "string" and (err:find "^it is corrupt: " or err:find "^it ends in the middle") ~= nil
+  return (codes.cause(err, "rdb_corrupt") or codes.cause(err, "rdb_truncated")) ~= nil
 end
 
 ---@param n integer
