@@ -18,6 +18,7 @@ local M = {}
 ---@field nodes lunode.sim.node[]
 ---@field targets table<lunode.sim.node, true>  the same nodes
 ---@field victim lunode.sim.node  the only node whose disk may lose or corrupt synced data
+---@field may_isolate boolean?  whether "isolate" is among the kinds
 ---@field from number
 ---@field to number  when the last fault ends
 ---@field keep table<integer, true>?
@@ -64,6 +65,12 @@ local function aim(plan, series, rng, subject)
   local kind = series.kind
   if ON_REQUEST[kind] then
     return { nodes = { plan.victim } }, ON_REQUEST[kind]:format(plan.victim.name)
+  elseif series.alone then
+    local others = {}
+    for _, node in ipairs(plan.nodes) do
+      others[#others + 1] = node ~= subject and node or nil
+    end
+    return { nodes = others }, SEVERAL[kind]:format(swarm.names(others))
   elseif SEVERAL[kind] then
     local hit, share = {}, rng:chance(series.several) and rng:pick { 0.5, 1 } or 0
     for _, node in ipairs(plan.nodes) do
@@ -119,6 +126,14 @@ local function arm(plan, series, entry, delay)
     if at + delay < plan.to then
       entry.at = at + delay
       plan.world:at(entry.at, begin, plan.world, describe(plan, series, entry, node, cause))
+      if series.alone then
+        local share = random.new(plan.world.seed, "isolation " .. entry.id):between(0.2, 1)
+        local duration = math.min(series.alone * share, plan.to - entry.at)
+        entry.text = ("%s and is isolated for %.1f ms"):format(entry.text, duration * 1000)
+        plan.world:at(entry.at, begin, plan.world, {
+          kind = "isolate", id = entry.id, nodes = { node }, duration = duration,
+        })
+      end
     end
   end)
 end
@@ -147,8 +162,14 @@ local function add_fault(plan, series, at, duration, delay)
   end)
 end
 
-local function add_series(plan, rng, kind)
+local function draw_series(plan, rng, kind)
   local span = plan.to - plan.from
+  -- One node acts on what the others have told it, while they restart and continue without it. This shows whether they
+  -- had stored what they said.
+  if STOPS[kind] and plan.may_isolate and rng:chance(0.25) then
+    local count = math.ceil(rng:spread(15, 60) * span / 10)
+    return { kind = kind, trigger = triggers.draw(rng, "send"), alone = span / count }, count, rng:spread(0.001, 0.02)
+  end
   -- Short faults come in storms, such as restarts that are too quick for any peer's timeout to notice.
   local at_sync = STOPS[kind] and rng:chance(0.35) or false
   local is_short = at_sync or rng:chance(SHORT[kind] or 0)
@@ -156,7 +177,7 @@ local function add_series(plan, rng, kind)
   local count = math.ceil(intensity * span / 10)
   local series = {
     kind = kind,
-    trigger = (at_sync or rng:chance(0.7)) and triggers.draw(rng, at_sync) or nil,
+    trigger = (at_sync or rng:chance(0.7)) and triggers.draw(rng, at_sync and "sync" or nil) or nil,
     several = rng:pick { 0, 0, 0.3, 1 }, -- the share of faults that may hit more than one node
     stray = not at_sync and rng:chance(0.3), -- they hit any node, and not the one that triggered them
   }
@@ -164,6 +185,11 @@ local function add_series(plan, rng, kind)
   if is_short and STOPS[kind] and rng:chance(0.8) then
     longest = math.min(longest, rng:spread(0.001, 0.02))
   end
+  return series, count, longest
+end
+
+local function add_series(plan, rng, kind)
+  local series, count, longest = draw_series(plan, rng, kind)
   local delay = series.trigger and series.trigger.delay or 0
   local times = {}
   for i = 1, count do
@@ -273,6 +299,9 @@ function M.plan(world, options)
     error("world:explore: there are no nodes; create them first", 3)
   end
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
+  for _, kind in ipairs(kinds) do
+    plan.may_isolate = plan.may_isolate or kind == "isolate"
+  end
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }

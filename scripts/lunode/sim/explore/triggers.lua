@@ -82,15 +82,15 @@ local SYNCS = { set "sync", set "sync next_write", set "sync next_write", set "s
 local RARE = { set "send", set "send", set "send receive sync log boot", set "log boot sync" }
 
 ---@param rng lunode.sim.random
----@param at_sync boolean  for faults at the moments around a sync
+---@param moment? "sync"|"send"  for faults exactly at those events
 ---@return lunode.sim.trigger
-function M.draw(rng, at_sync)
-  local is_rare = not at_sync and rng:chance(0.5)
-  local on = at_sync and rng:pick(SYNCS) or rng:pick(is_rare and RARE or FREQUENT)
+function M.draw(rng, moment)
+  local is_rare = not moment and rng:chance(0.5)
+  local on = moment == "send" and set "send" or rng:pick(moment and SYNCS or is_rare and RARE or FREQUENT)
   return {
     on = on, gap = is_rare and rng:spread(0.1, 2) or 0, one_in = (on.send or on.receive) and rng:pick { 1, 2, 4 } or 1,
     salt = rng:integer(0, math.maxinteger), armed = {},
-    delay = not at_sync and rng:chance(0.5) and rng:spread(0.0002, 0.3) or 0,
+    delay = not moment and rng:chance(0.5) and rng:spread(0.0002, 0.3) or 0,
   }
 end
 
