@@ -105,7 +105,8 @@ local function check(run)
   assert(run.histories.counter:check "counter")
   assert(run.histories.list:check "list")
   for _, key in ipairs(run.lists) do
-    ask { "RUN", "SET", key, "still serves" }
+    -- Custom commands are refused until a member that died before it could report its version is removed.
+    ask(deployment:has_fault "bit_rot" and { "SET", key, "still serves" } or { "RUN", "SET", key, "still serves" })
     assert(ask { "GET", key } == "still serves")
   end
   deployment:settle()
