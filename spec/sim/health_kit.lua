@@ -215,6 +215,7 @@ function M.service(world, options)
   local sharding = options.is_group and "sharded = true, keys = { append = 1, forgiving = 1, get = 1 }," or ""
   self.kit = service_kit.start(world, service_kit.script(sharding .. SERVICE), {
     members = options.is_group and { g1 = options.members } or options.members,
+    is_log_short = options.is_log_short,
   })
   self.names, self.groups = self.kit.names, self.kit.groups
   world:on_load(function(node, name, module)
@@ -239,7 +240,8 @@ end
 
 ---A cluster in which all members have "v" under the keys "k" and "other".
 ---@param kind "kv"|"service"
----@param options? table  members, self_repair; is_group: it is the only group of a deployment; for kv, prepare
+---@param options? table  members, self_repair; is_group: it is the only group of a deployment;
+---  for kv, prepare; for a service, is_log_short
 function M.start(world, kind, options)
   local self = M[kind](world, options or {})
   local leader = self:roles()
@@ -317,6 +319,7 @@ end
 
 function M.causes.code(cluster, name)
   cluster.without_code[name] = true
+  cluster.kit.files[name] = cluster.kit.files[name] .. " -- " .. name -- so that it loads the log's code, not its file
   cluster:reopen(name)
 end
 

@@ -452,6 +452,31 @@ describe("a leader of a service whose store cannot be read for a while", functio
   end)
 end)
 
+describe("a diverged leader, which sends no snapshots,", function()
+  sim_it("hands over to a member without code, which brings the sound one up to date", ONCE, function(world)
+    local cluster = kit.start(world, "service", { self_repair = false, is_log_short = true })
+    local without_code, odd, lagging = cluster:roles()
+    kit.causes.diverged(cluster, odd)
+    cluster:await(odd, "diverged")
+    world:kill(lagging)
+    for i = 1, 12 do
+      assert(cluster:append(without_code, "filler" .. i, ("x"):rep(2000)))
+      world:run(0.2)
+    end
+    assert(cluster:append(without_code, "other", "!"))
+    kit.causes.code(cluster, without_code)
+    world:kill(without_code)
+    world:restart(lagging)
+    cluster:till(function()
+      return cluster:node(odd).cluster.core.role == "leader"
+    end)
+    world:restart(without_code)
+    world:run(5)
+    assert.equal(lagging, (cluster:roles()))
+    assert.equal("v!", (cluster:get(lagging, "other")))
+  end)
+end)
+
 describe("a service that no member can load", function()
   sim_it("is repaired by a reload", ONCE, function(world)
     local cluster = kit.start(world, "service")
@@ -462,7 +487,7 @@ describe("a service that no member can load", function()
       return cluster:node("n1").cluster.core.leader
     end))
     for _, name in ipairs(cluster.names) do
-      cluster.without_code[name], cluster.kit.files[name] = nil, cluster.kit.files[name] .. " -- corrected"
+      cluster.without_code[name], cluster.kit.files[name] = nil, cluster.kit.files[name]:gsub(" %-%- n%d$", " -- fixed")
     end
     world:run(3)
     local name = cluster:node "n1" and "n1" or "n2"

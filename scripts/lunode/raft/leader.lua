@@ -228,7 +228,9 @@ end
 function M:successor(max_handicap)
   local best
   for _, p in ipairs(self.peer_list) do
+    local can_catch_up = not self.health.is_wrong or p.match + 1 >= self.log.first -- wrong data make no snapshot
     if p.voter and p.handicap and p.handicap <= max_handicap and self.now - p.heard < 2 * self.options.election_timeout
+      and can_catch_up
       and (not best or p.handicap < best.handicap or p.handicap == best.handicap and p.match > best.match) then
       best = p
     end

@@ -202,7 +202,8 @@ end
 local function lead(self, now)
   local driver, health = self.driver, self.driver.health
   local timeout = driver.options.election_timeout
-  local best = health.state ~= "disk full" and now >= self.hand_over_at and driver.core:successor(health.handicap - 1)
+  local best = health.state ~= "disk full" and now >= self.hand_over_at and (driver.core:successor(health.handicap - 1)
+    or health.causes.outvoted and driver.core:successor(health.handicap)) -- it may have right data for the others
   if best then
     self.hand_over_at = now + 2 * timeout
     logger.warn("raft: transferring the leadership to %s, because the state of this member is '%s'", best, health.state)

@@ -23,6 +23,7 @@ local AT_ONCE = 2 -- pieces sent in one turn
 ---@field transfers table<string, table>  by peer
 ---@field incoming table?  { from, number, n, meta, since }: the transfer to here
 ---@field private last_number integer
+---@field private refusal string?  why the last snapshot could not be made
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.snapshots" }
 
@@ -30,7 +31,7 @@ local metatable = { __index = methods, __name = "lunode.raft.snapshots" }
 ---@return lunode.raft.snapshots
 function M.new(driver)
   return setmetatable({
-    driver = driver, transfers = {}, incoming = nil, last_number = loop.random(0, 1 << 40),
+    driver = driver, transfers = {}, incoming = nil, refusal = nil, last_number = loop.random(0, 1 << 40),
   }, metatable)
 end
 
@@ -56,12 +57,14 @@ function methods:send(message)
     source, err = driver.state:source()
   end
   if not source then
-    if err then
+    if err and err ~= self.refusal then -- the core asks again with each heartbeat
+      self.refusal = err
       logger.warn("raft: no snapshot can be sent to %s: %s", to, err)
     end
     return driver:step { type = "snapshot_sent", peer = to, session = message.session, ok = false }
   end
   local meta = source.meta
+  self.refusal = nil
   message.index, message.log_term, message.config = meta.index, meta.term, meta.config
   self.last_number = self.last_number + 1
   self.transfers[to] = {
