@@ -1,6 +1,6 @@
 -- A chat with presence, for browsers. Each member serves the page and pushes a watch over a WebSocket.
 --   lunode run examples/webchat.lua --data chat          then open http://127.0.0.1:8080/
--- CHAT_PORT sets the port. With ?members=HOST:PORT,HOST:PORT,… the page continues on another member if one fails.
+-- --port sets the port. With ?members=HOST:PORT,HOST:PORT,… the page continues on another member if one fails.
 -- Rows: chat/said/NUMBER → { name, text }, chat/here/SESSION → name, lease/SESSION → id of the scheduled `leave`
 ---@diagnostic disable: redundant-return-value
 local http = require "lunode.http"
@@ -38,7 +38,7 @@ local function visit(node, socket, name)
 end
 
 local chat = service.define {
-  name = "chat", watch = { "chat/" },
+  name = "chat", watch = { "chat/" }, settings = { port = 8080 },
   write = {
     say = function(ctx, name, text)
       if not is_text(name, 40) or not is_text(text, 2000) then return nil, "a message has 1 to 2000 bytes", "EINVAL" end
@@ -65,7 +65,7 @@ local chat = service.define {
     end,
   },
   serve = function(node)
-    assert(http.listen(node.host .. ":" .. (os.getenv "CHAT_PORT" or 8080), {
+    assert(http.listen(node.host .. ":" .. service.settings.port, {
       ["GET /"] = function() return PAGE, 200, { ["Content-Type"] = "text/html; charset=utf-8" } end,
       ["GET /socket"] = function(request)
         if not is_text(request.query.name, 40) then return "a name has 1 to 40 bytes\n", 400 end

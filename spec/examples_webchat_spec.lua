@@ -93,7 +93,7 @@ describe("examples/webchat.lua", function()
     for i = 1, 3 do
       nodes[i] = process.start { lunode.bin, "run", SCRIPT, "--data", dir .. "/" .. i, "--listen", "127.0.0.1:0",
         "--id", "n" .. i, "--cluster-listen", init[i]:sub(4), "--cluster-init", table.concat(init, ","),
-        env = { CHAT_PORT = pages[i]:match "%d+$" } }
+        env = { LUNODE_PORT = pages[i]:match "%d+$" } }
     end
     local function leader()
       local found, newest = nil, 0

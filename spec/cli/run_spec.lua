@@ -29,6 +29,16 @@ describe("lunode run", function()
     assert.equal(lunode.bin .. "\trun\n", select(2, run [[print(arg[-2], arg[-1])]]))
   end)
 
+  it("finds modules beside the script", function()
+    tmp.write(dir .. "/beside.lua", "return 7")
+    assert.same({ 0, "7\n", "" }, { run [[print((require "beside"))]] })
+  end)
+
+  it("warns of a definition that was not passed to service.define", function()
+    assert.matches("returns a plain table", (select(3, run [[return { name = "s", write = {} }]])))
+    assert.same({ 0, "", "" }, { run [[return { name = "a module", write = print }]] })
+  end)
+
   it("runs the loop after the main chunk, until nothing is active", function()
     local code, out, err = run([[
       local loop = require "lunode.loop"

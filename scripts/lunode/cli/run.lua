@@ -148,6 +148,11 @@ function M.main(words)
     package.path = search_path -- each reload resolves the script's directory again
     return run_service(require("lunode.service.code").reader(file), result, file, with_prompt)
   end
+  if type(result) == "table" and not getmetatable(result) and result.name and (type(result.write) == "table"
+    or type(result.read) == "table" or result.serve) then
+    complain(("warning: %s returns a plain table; to run it as a service, return "
+      .. 'require("lunode.service").define { … }'):format(file))
+  end
   if with_prompt then
     require("lunode.repl").start({}, loop.stop)
   end
