@@ -132,6 +132,20 @@ describe("the kept data directories", function()
       { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "recorded")
   end)
 
+  it("are made with a recording that is split over several entries", function()
+    local file = tmp.write(tmp.dir() .. "/fill.lua", [[
+      require("lunode.kv").command("FILL", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+        run = function(ctx, key)
+          ctx.db:set(key, ("x"):rep(9 << 20))
+          return ctx:call("RPUSH", key .. ":stamps", math.random(1 << 40))
+        end })
+    ]])
+    local address = "127.0.0.1:" .. ports.free()
+    commands.split = "FILL filled\n"
+    make("split-member",
+      { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "split")
+  end)
+
   it("are made with a log whose outcomes differ between keys formats 4 and 5", function()
     local address = "127.0.0.1:" .. ports.free()
     commands.outcomes = "ZADD days 1 a 2 b 3 c 4 d\nZREMRANGEBYLEX days [d +\nXGROUP CREATE empty g 0 MKSTREAM\n"

@@ -302,7 +302,7 @@ end
 local pinned = nil
 
 ---Sets the custom commands that `find_logged` and `subcommand` find in place of those of this process.
----@param commands table<string, lunode.kv.entry>?  by name in upper case; nil: those of this process
+---@param commands table<string, lunode.kv.entry>?  by name in upper case, and also in lower; nil: those of this process
 ---@return table<string, lunode.kv.entry>? before
 function M.pin(commands)
   local before = pinned
@@ -328,11 +328,10 @@ end
 ---@param name string
 ---@return table? entry
 function M.find_logged(name)
-  local entry = M.find_registered(name)
   if pinned then
-    return pinned[name:upper()] or M.built_in(entry)
+    return pinned[name] or pinned[name:upper()] or M.built_in(M.find_registered(name))
   end
-  return entry
+  return M.find_registered(name)
 end
 
 ---The names of all that the log may have, subcommands and those that no client can find any more among them; sorted.

@@ -41,6 +41,8 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 ---@field private looked integer  the last index that was searched; recordings are logged in the order of their commands
 ---@field private index integer  the entry that `ahead` belongs to
 ---@field private ahead table<integer, any[]>  recorded units of its later commands, by ordinal
+---@field private bytes string  of the entry that is applied
+---@field private position integer  of the commands that follow the current one in it
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 
@@ -48,7 +50,9 @@ local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 ---@param driver lunode.raft.driver
 ---@return lunode.kv.recordings
 function M.new(node, driver)
-  return setmetatable({ node = node, driver = driver, looked = 0, index = 0, ahead = {} }, metatable)
+  return setmetatable({
+    node = node, driver = driver, looked = 0, index = 0, ahead = {}, bytes = "", position = 1,
+  }, metatable)
 end
 
 ---The first command of a committed entry, with two arguments.
@@ -143,13 +147,14 @@ local function try_next(executor, name, args)
 end
 
 ---@param executor lunode.kv.executor
----@param rest {bytes: string, position: integer}
+---@param rest string  the entry
+---@param position integer
 ---@param units any[][]
 ---@param bytes integer  recorded so far
-local function try_rest(executor, rest, units, bytes)
-  local deadline, position = loop.time() + CHAIN_SECONDS, rest.position
-  while bytes < CHAIN_BYTES and loop.time() < deadline and rest.bytes:find(recordings.NAME, position, true) do
-    local next_position, name, args = with_list(batch.next(rest.bytes, position))
+local function try_rest(executor, rest, position, units, bytes)
+  local deadline = loop.time() + CHAIN_SECONDS
+  while bytes < CHAIN_BYTES and loop.time() < deadline and rest:find(recordings.NAME, position, true) do
+    local next_position, name, args = with_list(batch.next(rest, position))
     if not (next_position and name and args) then
       return
     end
@@ -167,8 +172,10 @@ end
 ---@param executor lunode.kv.executor
 ---@param entry lunode.kv.entry
 ---@param args string[]
+---@param rest string
+---@param position integer
 ---@return string units
-local function trial(executor, entry, args)
+local function trial(executor, entry, args, rest, position)
   local ctx, ordinal = executor.ctx, executor.ordinal
   local real = executor.recording --[[@as lunode.kv.recording]]
   local seed, session, units = ctx.seed, ctx.session, {}
@@ -178,7 +185,7 @@ local function trial(executor, entry, args)
     local continues = try(executor, recording, entry, args)
     units[1] = { ordinal, recording:unit(executor.part, true) }
     if continues and entry.custom and not ctx.in_transaction then
-      try_rest(executor, real.rest, units, recording.bytes)
+      try_rest(executor, rest, position, units, recording.bytes)
     end
   end)
   executor.recording, executor.ordinal, ctx.seed, ctx.session, ctx.events = real, ordinal, seed, session, nil
@@ -222,7 +229,7 @@ function methods:lead(wait, entry, args)
   local executor, term = self.node.executor, self.driver:term()
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
-    content = trial(executor, entry, args)
+    content = trial(executor, entry, args, self.bytes, self.position)
     wait.units = content
     if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then
       return
@@ -284,7 +291,10 @@ end
 
 ---Adds the unit that an earlier trial recorded for the current command, if there is one.
 ---@param recording lunode.kv.recording
-function methods:load(recording)
+---@param bytes string
+---@param position integer  of the next command
+function methods:load(recording, bytes, position)
+  self.bytes, self.position = bytes, position
   local unit = self.index == self.node.writes.applier.index and self.ahead[self.node.executor.ordinal]
   if unit then
     recording:load(unit)

@@ -13,6 +13,7 @@ local FIELDS = {
 local MAX_CACHED = 256
 
 local declared = {} ---@type table<string, string>  encoded, by name
+local alone = {} ---@type table<string, string>  the same, each as a list
 local all = nil ---@type string?
 local cache, cached = {}, 0
 
@@ -31,7 +32,7 @@ end
 ---@param name string
 ---@param declaration string  from `encode`
 function M.add(name, declaration)
-  declared[name:lower()], all = declaration, nil
+  declared[name:lower()], alone[name:lower()], all = declaration, msgpack.encode { declaration }, nil
 end
 
 ---Whether this process has custom commands.
@@ -45,7 +46,7 @@ end
 ---@return string
 function M.of(entry)
   if entry.custom and entry.name == entry.log_name then
-    return msgpack.encode { declared[entry.name] }
+    return alone[entry.name]
   elseif not all then
     local names, list = {}, {}
     for name in pairs(declared) do
@@ -97,6 +98,7 @@ local function build(bytes, make)
       container.subcommands[own_name], container.subcommands[own_name:lower()] = entry, entry
     else
       by_name[name:upper()] = make(name, options, nil)
+      by_name[name] = by_name[name:upper()] -- as the log has it
     end
   end
   return by_name

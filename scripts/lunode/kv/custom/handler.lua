@@ -31,35 +31,30 @@ for name in ([[
 end
 
 local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
+local SMALL = 1 << 16 -- bytes that are within the decoder's default limits; passing others takes longer than decoding
 local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 
----@class lunode.kv.custom.outcome
----@field kind "returned"|"raised"|"failed"|"exceeded"
----@field value any  the flattened reply; the message if the handler failed or exceeded a limit
----@field calls string[]
----@field call_failed boolean  a built-in call raised, possibly after a partial write
-
+---One call of a handler. The caller sets the fields up to `bytes`.
 ---@class lunode.kv.custom.run
 ---@field ctx lunode.kv.ctx
----@field facade table  the ctx that the handler gets
----@field calls string[]?  nil if the command is not logged
----@field opened lunode.kv.collection[]
----@field facades table?  see kv.custom.collections
----@field seconds number
----@field pause? fun()
----@field max_bytes integer
----@field bytes integer
----@field exceeded string?
----@field call_failed boolean
----@field on_script? fun()
----@field in_script boolean
----@field ended boolean
+---@field calls string[]?  receives the handler's calls; nil if the command is not logged
+---@field max_bytes integer  limit for the calls and the reply together
+---@field seconds number  limit for the handler's time
+---@field in_script boolean  a script has called the command
+---@field pause? fun(ctx: lunode.kv.ctx)  called between the time slices of a long handler; may yield
+---@field on_script? fun(ctx: lunode.kv.ctx)  called before the handler runs a script; may raise
+---@field bytes integer  of the calls so far
+---@field opened? lunode.kv.collection[]
+---@field facades? table  see kv.custom.collections
+---@field exceeded? string
+---@field call_failed? boolean  a built-in call raised, possibly after a partial write
+---@field ended? boolean
 
 ---Decodes MessagePack of any size.
 ---@param bytes string
 ---@return any[]
 function M.decode(bytes)
-  return assert(msgpack.decode(bytes, 1, NO_LIMITS))
+  return assert(msgpack.decode(bytes, 1, #bytes > SMALL and NO_LIMITS or nil))
 end
 
 -- ---- built-in calls
@@ -91,13 +86,13 @@ function inline.move(db, row, value, target, old)
 end
 
 ---@param ctx lunode.kv.ctx
----@param opened lunode.kv.collection[]
+---@param opened lunode.kv.collection[]?  for "collections"
 ---@param name string  a method of ctx or of ctx.db, or "collections"
 local function dispatch(ctx, opened, name, ...)
   if inline[name] then
     return inline[name](ctx.db, ...)
   elseif name == "collections" then
-    return collections.execute(ctx.db, opened, ...)
+    return collections.execute(ctx.db, assert(opened), ...)
   end
   local target = RECORDED[name] and ctx.db or ctx
   return target[name](target, ...)
@@ -153,13 +148,15 @@ end
 local function perform(run, name, ...)
   local bytes
   if run.calls then
-    local call = table.pack(name, ...)
-    for i = 2, call.n do
-      if not SCALAR[type(call[i])] then
+    local call, count = { name, ... }, select("#", ...) + 1
+    for i = 2, count do
+      if call[i] == nil then
+        call[i] = msgpack.null
+      elseif not SCALAR[type(call[i])] then
         error(("%s: argument %d is a %s; give strings and numbers"):format(name, i - 1, type(call[i])), 2)
       end
     end
-    bytes = msgpack.encode(msgpack.array(call))
+    bytes = msgpack.encode(call)
     run.bytes = run.bytes + #bytes + CALL_BYTES
     if run.bytes > run.max_bytes then
       exceed_size(run, run.max_bytes)
@@ -173,10 +170,11 @@ end
 ---@param ctx lunode.kv.ctx
 ---@param calls string[]
 function M.replay(ctx, calls)
-  local opened = {}
-  for _, bytes in ipairs(calls) do
-    local call = M.decode(bytes)
+  local opened
+  for n = 1, #calls do
+    local call = M.decode(calls[n])
     local count = #call
+    opened = opened or call[1] == "collections" and {} or nil
     for i = 2, count do
       if call[i] == msgpack.null then
         call[i] = nil
@@ -203,7 +201,7 @@ function ctx_methods:call(...)
   elseif run.in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
   elseif entry.lasts and run.on_script then
-    run.on_script()
+    run.on_script(run.ctx)
   end
   return perform(run, "call", name, table.unpack(args))
 end
@@ -250,6 +248,7 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
     if not db.format_5 then
       error(NOT_UPGRADED, 0)
     end
+    run.opened = run.opened or {}
     run.facades = run.facades or collections.facades(db, run.opened, function(...)
       return perform(run, "collections", ...)
     end)
@@ -269,13 +268,16 @@ end }
 ---@param args string[]
 ---@return any[]?
 local function run_and_flatten(run, handler, args)
-  return reply.flatten(handler(run.facade, args), run.max_bytes - run.bytes)
+  local facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
+  -- The handler gets a copy, because the original arguments go into the log after it has run.
+  return reply.flatten(handler(facade, table.move(args, 2, #args, 2, { args[1] })), run.max_bytes - run.bytes)
 end
 
-local runner, pending = nil, nil ---@type lunode.runner_object?, any[]?  the call to make, then its results
+local runner = nil ---@type lunode.runner_object?
+local v1, v2, v3, v4 ---@type any, any, any, any  the function to call and its arguments, then its results
 
 local function call_pending()
-  pending = { assert(runner):call(table.unpack(pending --[[@as any[] ]], 1, 4)) }
+  v1, v2, v3, v4 = assert(runner):call(v1, v2, v3, v4)
 end
 
 -- Calls a function under the limits. Returns as `runner:call` does.
@@ -284,7 +286,7 @@ end
 local function call_limited(run, ...)
   local own, left = runner or runners.new(call_pending, loop.clock), run.seconds
   local began = loop.time()
-  runner, pending = own, { ... }
+  runner, v1, v2, v3, v4 = own, ...
   own:limit(M.INSTRUCTIONS, MEMORY, run.seconds)
   local called, returned = pcall(own.resume, own)
   while called and not returned do
@@ -293,14 +295,17 @@ local function call_limited(run, ...)
       own:close()
       return false, nil, nil, "seconds"
     elseif run.pause then
-      run.pause() -- may never return, and the next call then needs another runner
+      run.pause(run.ctx) -- may never return, and the next call then needs another runner
     end
     runner, began = own, loop.time()
     called, returned = pcall(own.resume, own)
   end
-  local results = called and pending or { false, returned }
-  runner, pending = called and own or nil, nil
-  return results[1], results[2], results[3], results[4]
+  local ok, value, traceback, over = v1, v2, v3, v4
+  runner, v1, v2, v3, v4 = called and own or nil, nil, nil, nil, nil
+  if not called then
+    return false, returned
+  end
+  return ok, value, traceback, over
 end
 
 -- An error value can have a __tostring that raises or never returns.
@@ -314,11 +319,16 @@ local function describe(run, err, traceback)
   return ("%s\n%s"):format(text:sub(1, MESSAGE_BYTES // 2), (traceback or ""):sub(1, MESSAGE_BYTES // 2))
 end
 
+---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
 ---@param run lunode.kv.custom.run
----@param handler function
+---@param handler fun(ctx: lunode.kv.ctx, args: string[]): any
 ---@param args string[]
----@return string kind, any value
-local function run_limited(run, handler, args)
+---@return "returned"|"raised"|"failed"|"exceeded" kind
+---@return any value  the flattened reply; the message if the handler failed or exceeded a limit
+function M.run(run, handler, args)
+  if coroutine.status(worker) ~= "suspended" then
+    worker = coroutine.create(serve)
+  end
   local ok, value, traceback, over = call_limited(run, run_and_flatten, run, handler, args)
   run.ended = true
   local raised = not ok and reply.is_raw(value) and resp.encode(value)
@@ -339,35 +349,6 @@ local function run_limited(run, handler, args)
     return "raised", { "raw", raised }
   end
   return "failed", describe(run, value, traceback)
-end
-
----@class lunode.kv.custom.run_options
----@field logged boolean  record the calls
----@field max_bytes integer  limit for the calls and the reply together
----@field in_script boolean  a script has called the command
----@field seconds number  limit for the handler's time
----@field pause? fun()  called between the time slices of a long handler; may yield
----@field on_script? fun()  called before the handler runs a script; may raise
-
----Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
----@param ctx lunode.kv.ctx
----@param handler fun(ctx: lunode.kv.ctx, args: string[]): any
----@param args string[]
----@param options lunode.kv.custom.run_options
----@return lunode.kv.custom.outcome
-function M.run(ctx, handler, args, options)
-  if coroutine.status(worker) ~= "suspended" then
-    worker = coroutine.create(serve)
-  end
-  local run = {
-    ctx = ctx, facade = {}, calls = options.logged and {} or nil, max_bytes = options.max_bytes, bytes = 0,
-    seconds = options.seconds, exceeded = nil, call_failed = false, on_script = options.on_script, ended = false,
-    in_script = options.in_script, pause = options.pause, opened = {},
-  }
-  run.facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
-  -- The handler gets a copy, because the original arguments go into the log after it has run.
-  local kind, value = run_limited(run, handler, table.move(args, 1, #args, 1, {}))
-  return { kind = kind, value = value, calls = kind ~= "exceeded" and run.calls or {}, call_failed = run.call_failed }
 end
 
 return M

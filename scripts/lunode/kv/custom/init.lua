@@ -32,6 +32,8 @@ local TOO_LATE = resp.error("ERR in a cluster, a script must make its first call
 
 local BUILT_IN_ONLY = {} -- for command.pin
 
+local registered = {} ---@type table<string, lunode.kv.entry>  the custom commands of this process, by name
+
 -- While a handler runs or its calls are replayed: "publishing" or "muted".
 local active = nil ---@type string?
 
@@ -56,13 +58,14 @@ end })
 -- Scripts that a handler runs can call built-in commands only, so handlers never nest through them.
 ---@param publishes boolean
 ---@param fn function
----@return any
+---@return any, any
 local function as_handler(publishes, fn, ...)
   assert(not active, "a handler runs inside another")
   pinned_outside = command.pin(BUILT_IN_ONLY)
   local _ <close> = HANDLER_GUARD
   active = publishes and "publishing" or "muted"
-  return (fn(...))
+  local first, second = fn(...)
+  return first, second
 end
 
 ---@param ctx lunode.kv.ctx
@@ -72,7 +75,19 @@ local function room_for_step(ctx, recording)
   return recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
 end
 
--- A step is {kind, value, cost, calls}; see lunode.kv.custom.outcome.
+---@param ctx lunode.kv.ctx
+local function pause_trial(ctx)
+  ctx.node.writes.applier:pause_in_command()
+end
+
+-- A script needs a rollback mark of its own.
+---@param ctx lunode.kv.ctx
+local function leave_chain(ctx)
+  assert(ctx.node.executor.recording).is_void = true
+  error("the command is run again on its own", 0)
+end
+
+-- A step is {kind, value, cost, calls}; see `run` in kv.custom.handler.
 ---@param ctx lunode.kv.ctx
 ---@param name string
 ---@param args string[]
@@ -81,35 +96,28 @@ end
 ---@param call integer  see take_call
 ---@return any[] step
 local function run_handler(ctx, name, args, recording, publishes, call)
-  local container, own = name:match "^(.-)|(.+)$"
-  local entry = command.find_registered(container or name)
-  entry = entry and own and entry.subcommands[own] or entry
-  if not (entry and entry.custom and entry.custom.run and entry.name == name) then
+  local entry = registered[name]
+  if not (entry and entry.custom.run) then
     return { "raised", { "raw", resp.encode(NOT_RECORDED) }, 0, {} }
   elseif not entry.options.variadic and #args > entries.MAX_PARAMETERS then
     return { "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS), 0, {} }
   end
   local began = loop.time()
-  local outcome = as_handler(publishes, handler.run, ctx, function(facade, own_args)
-    if entry.options.getkeys then -- a function, which the logged declaration lacks
-      ctx.node.executor:check_keys(entry, own_args)
-    end
-    return entry.custom.run(facade, own_args)
-  end, args, {
-    logged = recording ~= nil, max_bytes = room_for_step(ctx, recording), in_script = call > 0,
+  local run = {
+    ctx = ctx, calls = recording and {}, max_bytes = room_for_step(ctx, recording), in_script = call > 0,
     seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, "busy-reply-threshold") / 1000), 1e8),
-    pause = recording and recording.mode == "trial" and coroutine.isyieldable() and function()
-      ctx.node.writes.applier:pause_in_command()
-    end or nil,
-    on_script = recording and recording.is_chained and function()
-      recording.is_void = true -- a script needs a rollback mark of its own
-      error("the command is run again on its own", 0)
-    end or nil,
-  })
-  if recording then
-    recording.call_failed = recording.call_failed or outcome.call_failed
+    pause = recording and recording.mode == "trial" and coroutine.isyieldable() and pause_trial or nil,
+    on_script = recording and recording.is_chained and leave_chain or nil, bytes = 0, ended = false,
+  }
+  local kind, value = as_handler(publishes, handler.run, run, entry.options.getkeys and function(facade, own_args)
+    ctx.node.executor:check_keys(entry, own_args) -- the logged declaration lacks that function
+    return entry.custom.run(facade, own_args)
+  end or entry.custom.run, args)
+  if recording and run.call_failed then
+    recording.call_failed = true
   end
-  return { outcome.kind, outcome.value, math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS)), outcome.calls }
+  local cost = math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS))
+  return { kind, value, cost, kind ~= "exceeded" and run.calls or {} }
 end
 
 -- A transaction cannot be undone as a whole, so the log must have room before each of its commands is kept.
@@ -218,6 +226,7 @@ function M.command(name, options)
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
     entry.custom = { run = entry.run, replaced = command.built_in(replaced) }
     entry.run, entry.short = entry.run and runner(entry.name, entry.run), nil
+    registered[entry.name] = entry
     declarations.add(name, declaration)
     return entry
   end)
@@ -239,13 +248,14 @@ end
 local pin_metatable = { __close = function(guard)
   command.pin(guard[1])
 end }
+local UNPIN = setmetatable({}, pin_metatable)
 
 ---Looks commands up by logged declarations until the returned value is closed.
 ---@param bytes string
 ---@return table guard  for a to-be-closed variable
 function M.pin(bytes)
   local before = command.pin(bytes ~= "" and declarations.entries(bytes, declared_entry) or nil)
-  return setmetatable({ before }, pin_metatable)
+  return before and setmetatable({ before }, pin_metatable) or UNPIN
 end
 
 -- kv.path.committed unwraps this command before it runs.

@@ -29,24 +29,22 @@ local NESTING = { as = true, exec = true, once = true, part_commit = true }
 ---@field is_declared boolean  the declarations of custom commands are logged with the command
 ---@field units table<integer, table<integer, string>>  steps by part and call
 ---@field pending table<integer, table<integer, string>>  units that are used only after `obtain`
----@field seen table<integer, boolean>  steps whose messages were published
+---@field seen table<integer, boolean>?  steps whose messages were published
 ---@field bytes integer  size of the steps that were added
 ---@field has_waited boolean  a unit was obtained
 ---@field is_chained boolean  in a trial: earlier commands share the store's rollback mark
 ---@field is_void boolean  in a trial: the result may differ from that of the command on its own
 ---@field call_failed boolean  in a trial: a built-in call raised
----@field rest? {bytes: string, position: integer}  the commands that follow in the same entry
-local methods = {}
+local methods = { -- with the initial values: every logged custom command has a recording, and few change these
+  pending = {}, bytes = 0, has_waited = false, is_chained = false, is_void = false, call_failed = false,
+}
 local metatable = { __index = methods, __name = "lunode.kv.recording" }
 
 ---@param mode "live"|"trial"|"replay"
 ---@param is_declared boolean
 ---@return lunode.kv.recording
 function M.new(mode, is_declared)
-  return setmetatable({
-    mode = mode, is_declared = is_declared, units = {}, pending = {}, seen = {}, bytes = 0, has_waited = false,
-    is_chained = false, is_void = false, call_failed = false, rest = nil,
-  }, metatable)
+  return setmetatable({ mode = mode, is_declared = is_declared, units = {}, seen = nil }, metatable)
 end
 
 ---Whether a logged command may run a custom command or a script.
@@ -62,7 +60,7 @@ end
 ---@param units string
 ---@return string[]
 function M.wrap(entry, args, units)
-  return table.move(args, 1, #args, 4, { declarations.of(entry), units, entry.log_name })
+  return table.move(args, 2, #args, 5, { declarations.of(entry), units, entry.log_name, args[1] })
 end
 
 ---@param part integer
@@ -86,18 +84,24 @@ end
 ---@param call integer
 ---@return boolean
 function methods:may_publish(part, call)
-  local key = part << 32 | call
-  local is_new = self.mode ~= "trial" and not self.seen[key]
+  local key, seen = part << 32 | call, self.seen
+  if self.mode == "trial" or seen and seen[key] then
+    return false
+  end
+  self.seen = seen or {}
   self.seen[key] = true
-  return is_new
+  return true
 end
 
 ---@param part integer
 ---@param is_first boolean
 ---@return any[] unit
 function methods:unit(part, is_first)
-  local list = { part, is_first } ---@type any[]
   local steps = self.units[part] or {}
+  if steps[0] and next(steps) == 0 and not next(steps, 0) then -- no script
+    return { part, is_first, 0, steps[0] }
+  end
+  local list = { part, is_first } ---@type any[]
   for _, call in ipairs(sorted.keys(steps)) do
     list[#list + 1], list[#list + 2] = call, steps[call]
   end
@@ -109,6 +113,9 @@ function methods:load(unit)
   local steps = {}
   for i = 3, #unit, 2 do
     steps[unit[i]] = unit[i + 1]
+  end
+  if unit[2] then
+    self.pending = rawget(self, "pending") or {}
   end
   (unit[2] and self.pending or self.units)[unit[1]] = steps
 end
@@ -122,9 +129,9 @@ function methods:encode()
   return list[1] and msgpack.encode(list) or ""
 end
 
----@param units string  from `encode`
+---@param units string  from `encode`, and not empty
 function methods:decode(units)
-  for _, unit in ipairs(units ~= "" and handler.decode(units) or {}) do
+  for _, unit in ipairs(handler.decode(units)) do
     self:load(unit)
   end
 end

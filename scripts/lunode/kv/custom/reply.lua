@@ -53,6 +53,9 @@ end
 ---@param max_bytes integer
 ---@return any[]? list  nil if the reply is larger than max_bytes
 function M.flatten(value, max_bytes)
+  if type(value) == "number" or type(value) == "string" then
+    return VALUE_BYTES + (type(value) == "string" and #value or 0) <= max_bytes and { "", value } or nil
+  end
   local list, count, bytes = {}, 0, 0
   local function add(one, depth)
     local tag, payload, elements = classify(one)

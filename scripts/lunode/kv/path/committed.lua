@@ -116,18 +116,19 @@ local function next_write(node, requests)
 end
 
 -- Runs a command that may reach custom commands. Their handlers do not run here: the recording says what they did.
-local function run_recorded(node, request, name, args, database, declarations, units, rest)
+local function run_recorded(node, request, name, args, database, declarations, units, bytes, position)
   local _ <close> = custom.pin(declarations)
   local entry, recording = log_commands.find(name, args[1]), recordings.new("replay", declarations ~= "")
   log_commands.verify(entry, args)
-  recording:decode(units)
-  recording.rest = rest
+  if units ~= "" then
+    recording:decode(units)
+  end
   if node.writes.recordings then
-    node.writes.recordings:load(recording)
+    node.writes.recordings:load(recording, bytes, position)
   end
   node.executor.recording = recording
   run(node, request, entry, args, database)
-  node.executor:set { recording = false }
+  node.executor.recording = false
 end
 
 -- Runs the next command of the entry, as batch.next gives it. Returns the position after it.
@@ -142,9 +143,9 @@ local function step(node, request, bytes, position, name, first, ...)
   local entry = name ~= recordings.NAME and log_commands.find(name, args[1])
   if not entry then
     run_recorded(node, request, args[3], own or table.move(args, 4, #args, 1, {}), database, args[1], args[2],
-      { bytes = bytes, position = position })
+      bytes, position)
   elseif node.writes.recordings and recordings.may_be_needed(entry) and not node.executor.is_legacy then
-    run_recorded(node, request, name, args, database, "", "", { bytes = bytes, position = position })
+    run_recorded(node, request, name, args, database, "", "", bytes, position)
   else
     log_commands.verify(entry, args)
     run(node, request, entry, args, database)

@@ -60,7 +60,7 @@ end
 ---@param name string  as in the log
 ---@return integer database, string name  as in database 0
 function M.database_of(name)
-  if name:byte() ~= 0 then
+  if own[name] or name:byte() ~= 0 then
     return 0, name
   end
   local database, own_name = name:match "^%z(%d+) (.*)$"
