@@ -4,6 +4,7 @@ local cleanup = require "lunode.test.cleanup"
 local lunode = require "spec.support.lunode"
 local msgpack = require "lunode.msgpack"
 local ports = require "lunode.test.ports"
+local tmp = require "lunode.test.tmp"
 local udp = require "lunode.udp"
 local wait = require "lunode.test.wait"
 
@@ -11,7 +12,9 @@ local GOSSIP = "examples/gossip.lua"
 
 --- Starts a member; its process, and its port.
 local function start(address, seed)
-  local process = lunode.start { "run", GOSSIP, address or "127.0.0.1:0", seed }
+  local process = lunode.start {
+    "run", GOSSIP, "--data", tmp.dir() .. "/data", "--listen", address or "127.0.0.1:0", seed and "--seed", seed,
+  }
   return process, lunode.port_of(process)
 end
 
@@ -280,10 +283,13 @@ describe("gossip.lua", function()
 
   it("says what is wrong with its arguments", function()
     nodes = {}
-    for _, words in ipairs { {}, { "here" }, { "127.0.0.1:70000" }, { "127.0.0.1:0", "there" } } do
-      local code, out, err = lunode.run { "run", GOSSIP, table.unpack(words) }
-      assert.same({ 2, "" }, { code, out })
-      assert.matches("^usage: lunode run gossip.lua HOST:PORT", err)
+    for word, wanted in pairs {
+      here = { 2, "unexpected argument" }, ["--listen=127.0.0.1:70000"] = { 2, "give HOST:PORT" },
+      ["--seed=there"] = { 1, "%-%-seed must be HOST:PORT" },
+    } do
+      local code, out, err = lunode.run { "run", GOSSIP, "--data", tmp.dir() .. "/data", "--listen=127.0.0.1:0", word }
+      assert.same({ wanted[1], "" }, { code, out })
+      assert.matches(wanted[2], err)
     end
   end)
 end)

@@ -2,17 +2,14 @@ local history = require "lunode.sim.history"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local rpc = require "lunode.rpc"
+local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local SCRIPT = "examples/primary_backup.lua"
-local PRIMARY, BACKUP, WITNESS = "127.1.0.1:7000", "127.1.0.2:7000", "127.1.0.3:7000"
+local PRIMARY, BACKUP, WITNESS = "n1:7000", "n2:7000", true
 
 local function start(world, witness)
-  world:node("primary", SCRIPT, { "primary", PRIMARY, BACKUP, witness })
-  world:node("backup", SCRIPT, { "backup", BACKUP, PRIMARY, witness })
-  if witness then
-    world:node("witness", SCRIPT, { "witness", witness })
-  end
+  world:cluster(SCRIPT, witness and 3 or 2)
 end
 
 local function clients(world, count)
@@ -61,7 +58,7 @@ describe("examples/primary_backup.lua", function()
   it("says how it is used", function()
     local code, _, err = lunode.run { "run", SCRIPT, "primary" }
     assert.equal(2, code)
-    assert.is_truthy(err:find("^usage: "))
+    assert.is_truthy(err:find("`lunode run " .. SCRIPT .. " --help`", 1, true))
   end)
 
   sim_it("is one register on a calm network, and does all it is asked", { seeds = 5 }, function(world)
@@ -76,7 +73,7 @@ describe("examples/primary_backup.lua", function()
     start(world)
     local h = clients(world, 2)
     world:run(0.5)
-    world:partition { { "primary", "client1" }, { "backup", "client2" } }
+    world:partition { { "n1", "client1" }, { "n2", "client2" } }
     world:run(60)
     local _, _, code = h:check("register", { initial = "" })
     assert.equal("EVIOLATED", code)
@@ -85,8 +82,8 @@ describe("examples/primary_backup.lua", function()
   sim_it("is one, with a witness on either side of the partition", { seeds = 10 }, function(world)
     start(world, WITNESS)
     local h = clients(world, 2)
-    local with_witness = world.seed % 2 == 0 and { "primary", "client1", "witness" } or { "primary", "client1" }
-    local others = world.seed % 2 == 0 and { "backup", "client2" } or { "backup", "client2", "witness" }
+    local with_witness = world.seed % 2 == 0 and { "n1", "client1", "n3" } or { "n1", "client1" }
+    local others = world.seed % 2 == 0 and { "n2", "client2" } or { "n2", "client2", "n3" }
     world:run(0.5)
     world:partition { with_witness, others }
     world:run(60)
@@ -107,15 +104,19 @@ describe("examples/primary_backup.lua", function()
 
   it("serves real clients, and goes on when the primary dies", function()
     local first, second = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
-    local function listening(role, ...)
-      local process = lunode.start { "run", SCRIPT, role, ... }
+    local links = { n1 = "127.0.0.1:" .. ports.free(), n2 = "127.0.0.1:" .. ports.free() }
+    local function listening(id, address)
+      local process = lunode.start {
+        "run", SCRIPT, "--id", id, "--listen", address, "--data", tmp.dir() .. "/data", "--cluster-listen", links[id],
+        "--cluster-init", ("n1=%s,n2=%s"):format(links.n1, links.n2),
+      }
       wait.till(function()
-        return process:stdout():find(role .. " listening on", 1, true)
+        return process:stdout():find("listening on", 1, true)
       end)
       return process
     end
-    local backup = listening("backup", second, first)
-    local primary = listening("primary", first, second)
+    local primary = listening("n1", first)
+    local backup = listening("n2", second)
     local one <close> = rpc.peer(first)
     local two <close> = rpc.peer(second)
     assert.is_true((one:call("write", { "kept" })))

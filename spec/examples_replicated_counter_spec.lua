@@ -15,13 +15,7 @@ local FULL = os.getenv "LUNODE_FULL" == "1"
 
 describe("examples/replicated_counter.lua", function()
   sim_it("counts on, right, while its nodes crash one after the other", { seeds = 5 }, function(world)
-    local members, names = {}, { "n1", "n2", "n3" }
-    for i, name in ipairs(names) do
-      members[i] = ("%s=127.1.0.%d:7001"):format(name, i)
-    end
-    for i, name in ipairs(names) do
-      world:node(name, SCRIPT, { name, "data", ("127.1.0.%d:7000"):format(i), table.unpack(members) })
-    end
+    local names = world:cluster(SCRIPT, 3).ids
     local h, adds = history.new { world = world }, 0
     world:node("client", function()
       local rpc_of_node = require "lunode.rpc"
@@ -58,15 +52,29 @@ describe("examples/replicated_counter.lua", function()
     assert(h:check "counter")
   end)
 
+  sim_it("is a counter whatever fails", { seeds = 2, full = 100 }, function(world)
+    local workload = world:cluster(SCRIPT, 3):workload("counter", {
+      protocol = function(address, name, key, n)
+        local peer <close> = require("lunode.rpc").peer(address)
+        return peer:call(name == "read" and "get" or name, { key, n }, { timeout = 1 })
+      end,
+    })
+    world:explore { duration = 5 }
+    workload:check()
+  end)
+
   it("says how it is used", function()
     local code, _, err = lunode.run { "run", SCRIPT, "n1" }
     assert.equal(2, code)
-    assert.truthy(err:find("usage:", 1, true))
+    assert.truthy(err:find("`lunode run " .. SCRIPT .. " --help`", 1, true))
   end)
 
   it("refuses an addition that is none, which harms nobody", function()
     local port, address = ports.free(), "127.0.0.1:" .. ports.free()
-    process.start { lunode.bin, "run", SCRIPT, "n1", tmp.dir() .. "/n1", address, "n1=127.0.0.1:" .. port }
+    process.start {
+      lunode.bin, "run", SCRIPT, "--id", "n1", "--data", tmp.dir() .. "/n1", "--listen", address,
+      "--cluster-listen", "127.0.0.1:" .. port, "--cluster-init", "n1=127.0.0.1:" .. port,
+    }
     local peer = rpc.peer(address)
     wait.till(function()
       return (peer:call("add", { "k", 1 }, { timeout = 1 }))
@@ -91,8 +99,8 @@ local function start_cluster(count)
   function cluster.start(i)
     local node = cluster.nodes[i]
     node.process = process.start {
-      lunode.bin, "run", SCRIPT, node.id, cluster.dir .. "/" .. node.id, node.address,
-      table.unpack(cluster.members),
+      lunode.bin, "run", SCRIPT, "--id", node.id, "--data", cluster.dir .. "/" .. node.id, "--listen", node.address,
+      "--cluster-listen", cluster.members[i]:match "=(.*)", "--cluster-init", table.concat(cluster.members, ","),
     }
   end
   for i = 1, count do

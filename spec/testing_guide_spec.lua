@@ -83,7 +83,7 @@ describe("docs/testing.md", function()
   end
 
   it("quotes the example as it is", function()
-    local script = assert(tmp.read("examples/primary_backup.lua"))
+    local script = assert(tmp.read("examples/primary_backup.lua")):gsub("\n  ", "\n")
     local quoted = text:match("\n(    local function may_go_alone.-\n    end\n)"):gsub("\n    ", "\n"):gsub("^    ", "")
     assert.is_truthy(script:find(quoted, 1, true))
   end)

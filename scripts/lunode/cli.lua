@@ -16,13 +16,13 @@ local function verb_module(name)
 end
 
 local SUMMARY = {
-  run = "run a Lua script or a service",
-  new = "create a service with a script and a spec",
-  reload = "hot-reload the code of a running service",
+  run = "run a Lua script, a custom node or a service",
+  new = "create a custom node or a service, with a script and a spec",
+  reload = "hot-reload the code of a running custom node or service",
   repl = "open a Lua prompt with clients for other nodes",
   attach = "open a prompt inside a running node",
   kv = "run a Redis-compatible key-value node",
-  up = "run a local cluster of kv nodes or of a service",
+  up = "run a local cluster of kv nodes, a custom node or a service",
   cluster = "manage a cluster or a sharded deployment",
   trace = "trace a command through a cluster",
   import = "import the keys of a Redis server or dump file",

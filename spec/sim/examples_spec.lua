@@ -64,7 +64,7 @@ describe("in the simulator,", function()
   end)
 
   it("echo_server and the others say how they are used, and exit with 2", function()
-    for _, name in ipairs { "echo_server", "chat", "gossip", "rpc_calculator" } do
+    for _, name in ipairs { "echo_server", "chat", "rpc_calculator" } do
       local world = sim.new()
       local node = world:node("n", example(name), { "nonsense" })
       world:run(1)
@@ -126,10 +126,7 @@ describe("in the simulator,", function()
 
   local function cluster(seed)
     local world = sim.new { seed = seed }
-    world:node("n1", example "gossip", { "127.1.0.1:7000" })
-    for i = 2, 5 do
-      world:node("n" .. i, example "gossip", { ("127.1.0.%d:7000"):format(i), "127.1.0.1:7000" })
-    end
+    world:cluster(example "gossip", 5, { settings = { seed = "127.1.0.1:7000" } })
     return world
   end
 

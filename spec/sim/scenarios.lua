@@ -77,10 +77,7 @@ function scenarios.pubsub(world)
 end
 
 function scenarios.gossip(world)
-  world:node("n1", example "gossip", { "127.1.0.1:7000" })
-  for i = 2, 5 do
-    world:node("n" .. i, example "gossip", { ("127.1.0.%d:7000"):format(i), "127.1.0.1:7000" })
-  end
+  world:cluster(example "gossip", 5, { settings = { seed = "127.1.0.1:7000" } })
 end
 
 function scenarios.rpc(world)

@@ -74,7 +74,7 @@ end
 
 local function collect(member, writer)
   local parts, clients = require "lunode.metrics.parts", member:clients()
-  parts.store(writer, stores.stats(member.self.store))
+  parts.store(writer, stores.stats(member.store))
   if member.cluster then
     parts.raft(writer, member.cluster)
   end
@@ -149,7 +149,8 @@ function M.main(file, words)
       }, code)
     end,
     greeting = function(member, given)
-      return ("%s %s listens on %s, data in %s"):format(code.name, member.id, member.self.address, given.data)
+      return ("%s %s, with data in %s, is listening on %s"):format(code.name, member.id, given.data,
+        member.self.address)
     end,
     renew = function(member)
       local fault = member:reload()

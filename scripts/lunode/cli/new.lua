@@ -1,24 +1,26 @@
--- `lunode new`: writes the beginning of a service into a new directory.
+-- `lunode new`: writes the beginning of a custom node or a service into a new directory.
 
 local files = require "lunode.cli.files"
 
 local M = {}
 
 M.help = [[
-usage: lunode new service NAME
+usage: lunode new node|service NAME
 
-Creates the directory NAME with a twenty-line service, a spec that runs three members in a deterministic simulation with
-fault injection, a .busted file for running that spec with the `busted` command, and a README with the next steps.
+Creates the directory NAME with a short custom node or service, a spec that runs three members in a deterministic
+simulation with fault injection, a .busted file for running that spec with the `busted` command, a .luarc.json for
+lua-language-server, and a README with the next steps.
 
 options:
   --help  show this help
 
-example:
+examples:
+  lunode new node register && cd register && lunode test && lunode up register.lua
   lunode new service jobs && cd jobs && lunode test jobs_spec.lua && lunode run jobs.lua --watch
 
 exit codes:
-  0  the service was created
-  1  the service was not created; see the error message
+  0  the directory was created
+  1  it was not created; see the error message
   2  usage error]]
 
 local SCRIPT = [[
@@ -67,6 +69,83 @@ sim_it("NAME adds each number once, whatever fails", { seeds = 10 }, function(wo
 end)
 ]]
 
+local NODE = {}
+
+NODE["NAME.lua"] = [[
+-- Registers that stay linearizable while a majority of the members is up (Attiya, Bar-Noy and Dolev, 1995).
+local loop = require "lunode.loop"
+local node = require "lunode.node"
+
+local NONE = { version = 0, tag = 0 }
+
+local function is_newer(a, b)
+  return a.version > b.version or a.version == b.version and a.tag > b.tag
+end
+
+return node.define {
+  name = "NAME",
+  start = function(self) -- runs again at each reload; self.state and self.store are kept
+    self.peers:serve { -- for the members
+      get = function(_, key)
+        return self.store:get(key) or NONE
+      end,
+      put = function(_, key, record)
+        if is_newer(record, self.store:get(key) or NONE) then
+          self.store:put(key, record) -- on disk before the reply is sent
+        end
+      end,
+    }
+
+    local function newest(key)
+      local best = NONE
+      for _, reply in ipairs(assert(self.peers:quorum("get", { key }))) do
+        best = is_newer(reply.value, best) and reply.value or best
+      end
+      return best
+    end
+
+    self:serve { -- for clients
+      read = function(_, key)
+        local record = newest(key)
+        assert(self.peers:quorum("put", { key, record })) -- so that no later read returns an older value
+        return record.value
+      end,
+      write = function(_, key, value)
+        local record = { version = newest(key).version + 1, tag = loop.random(1, math.maxinteger), value = value }
+        assert(self.peers:quorum("put", { key, record }))
+        return true
+      end,
+    }
+  end,
+}
+]]
+
+NODE["NAME_spec.lua"] = [[
+sim_it("NAME is linearizable, whatever fails", { seeds = 10 }, function(world)
+  local cluster = world:cluster("NAME.lua", 3)
+  local workload = cluster:workload "register"
+  world:explore { duration = 5 }
+  workload:check()
+end)
+]]
+
+NODE["README.md"] = [[
+# NAME
+
+```sh
+lunode test                  # simulate three members with injected faults
+lunode test --for 60s        # search more seeds for a minute
+busted                       # run the spec with busted's own command
+lunode up NAME.lua           # run a cluster of three with its data in ./cluster
+lunode repl                  # then: peer("127.0.0.1:7000"):write("a", 1)
+lunode attach cluster/n1     # open a prompt in a member: self.store:get "a"
+lunode reload cluster        # switch the members to the edited script
+lunode run NAME.lua --help   # list the options for running members on several machines
+```
+
+See docs/guide/node.md in lunode's documentation for more.
+]]
+
 local BUSTED = [[
 -- Lets the `busted` command run lunode specs. It takes the modules of the lunode on PATH.
 local function ask(field)
@@ -97,12 +176,25 @@ lunode run NAME.lua --help           # list the options for clusters, Redis clie
 See docs/guide/service.md in lunode's documentation for more.
 ]]
 
--- The directory of this binary is the fallback, for a lunode that is not on PATH.
-local function busted_file()
+-- The files that name the directory of this binary; for `busted` it is the fallback if lunode is not on PATH.
+local function tool_files()
   local pipe <close> = assert(io.popen 'dirname -- "$(readlink -f /proc/$PPID/exe)"')
-  local directory = ("%q"):format(require("lunode.test.tmp").quote(pipe:read "l"))
-  return (BUSTED:gsub("BIN", { BIN = directory }))
+  local bin = pipe:read "l"
+  local prefix = bin:gsub("/[^/]*$", "")
+  local library = { prefix .. "/share/lunode/types", prefix .. "/share/lua/5.4", "${3rd}/busted/library",
+    "${3rd}/luassert/library" }
+  if not files.exists(library[1]) then -- a build tree
+    library[1], library[5] = prefix .. "/types", prefix .. "/../../bindings/lunode.meta.lua"
+  end
+  return {
+    [".busted"] = BUSTED:gsub("BIN", { BIN = ("%q"):format(require("lunode.test.tmp").quote(bin)) }),
+    [".luarc.json"] = require("lunode.json").encode({
+      ["runtime.version"] = "Lua 5.4", ["workspace.library"] = library,
+    }, "  ") .. "\n",
+  }
 end
+
+local TEMPLATES = { node = NODE, service = { ["NAME.lua"] = SCRIPT, ["NAME_spec.lua"] = SPEC, ["README.md"] = README } }
 
 local function write(path, text)
   local file, err = io.open(path, "w")
@@ -117,12 +209,12 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, message = files.read(words, 2, "`service` and NAME are")
+  local names, message = files.read(words, 2, "`node` or `service`, and NAME are")
   if names == "help" then
     print(M.help)
     return 0
-  elseif names and names[1] ~= "service" then
-    names, message = nil, ("cannot create a %q; use `lunode new service NAME`"):format(names[1])
+  elseif names and not TEMPLATES[names[1]] then
+    names, message = nil, ("cannot create a %q; use `lunode new node|service NAME`"):format(names[1])
   elseif names and not names[2]:find "^%a[%w_]*$" then
     names, message = nil, ("%q is not acceptable; a name consists of letters, digits and _"):format(names[2])
   end
@@ -134,13 +226,14 @@ function M.main(words)
     return files.complain(("%s already exists; choose another name"):format(name))
   end
   local ok, err = os.execute("mkdir -- " .. name), nil -- a name of letters alone
-  for file, text in pairs { [name .. ".lua"] = SCRIPT, [name .. "_spec.lua"] = SPEC, ["README.md"] = README } do
-    if ok then
-      ok, err = write(name .. "/" .. file, (text:gsub("NAME", name)))
-    end
+  local contents = tool_files()
+  for file, text in pairs(TEMPLATES[names[1]]) do
+    contents[file:gsub("NAME", name)] = text:gsub("NAME", name)
   end
-  if ok then
-    ok, err = write(name .. "/.busted", busted_file())
+  for file, text in pairs(contents) do
+    if ok then
+      ok, err = write(name .. "/" .. file, text)
+    end
   end
   if not ok then
     return files.complain(err or ("cannot create the directory %s"):format(name))

@@ -36,6 +36,7 @@ local M = {}
 ---@field is_member table<string, string|true>
 ---@field code lunode.node.custom.code?  once its `start` has succeeded
 ---@field values table<string, any>?  of the settings
+---@field store lunode.node.store
 ---@field links lunode.node.custom.links
 ---@field methods table<string, function>  the handlers of `self:serve`
 ---@field ports table<string, lunode.node.custom.port>  by the method that opened them
@@ -167,7 +168,7 @@ local function open_links(self, shape)
     return nil
   end
   local err = self.links:open(self.name, options, function()
-    self.self.store:sync()
+    self.store:sync()
   end)
   for _, id in ipairs(err and {} or self.ids) do
     self.links.connector:open(id)
@@ -249,7 +250,7 @@ function M.start(options, code)
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
     links = links.new(), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
-    alive = loop.timer(3600, function() end, 3600),
+    store = store, alive = loop.timer(3600, function() end, 3600),
   }, metatable)
   self.self = setmetatable({
     id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
@@ -299,7 +300,7 @@ function methods:close()
   end
   self.closed, self.is_stopping = true, true
   self.alive:close()
-  stores.close(self.self.store)
+  stores.close(self.store)
   self.links:close()
   for _, what in ipairs(sorted.keys(self.ports)) do
     self.ports[what].object:close()

@@ -87,11 +87,13 @@ local function send(member, id, name, args, timeout, callback)
   if connection then
     return connection:call(name, args, { timeout = timeout, callback = callback })
   end
-  local params = id == member.id and copy(calls.params(args))
-  loop.defer(function() -- through the loop, so that a script that retries at once does not block it
-    if not params then
-      return callback(nil, errors.definite("ENOTCONN", ("there is no connection to %s"):format(id)))
-    end
+  if id ~= member.id then -- after a moment, so that a script that retries at once does not spin
+    return loop.timer(0.001, function()
+      callback(nil, errors.definite("ENOTCONN", ("there is no connection to %s"):format(id)))
+    end)
+  end
+  local params = copy(calls.params(args))
+  loop.defer(function()
     task.spawn(function()
       callback(run_locally(member, name, params, timeout))
     end)

@@ -1,10 +1,9 @@
 -- What the `start` of a custom node can open. Each port stays open for the life of the process and calls the callbacks
 -- that it has at the time, so a reload only replaces those.
 
-local json = require "lunode.json"
 local rpc_options = require "lunode.rpc.options"
 local rpc_server = require "lunode.rpc.server"
-local sorted = require "lunode.sorted"
+local suggest = require "lunode.options.suggest"
 local tcp_server = require "lunode.tcp_server"
 
 local M = {}
@@ -22,10 +21,11 @@ local ALWAYS = { on_connect = true, on_close = true, on_writable = true } -- a l
 ---@return string
 function M.shape(given)
   local parts = {}
-  for _, name in ipairs(sorted.keys(given)) do
+  for _, name in ipairs(suggest.names(given)) do
     local value = given[name]
-    local is_data = type(value) ~= "function" and type(value) ~= "userdata"
-    parts[#parts + 1] = is_data and ("%s = %s"):format(name, json.encode(value)) or not ALWAYS[name] and name or nil
+    local text = type(value) == "table" and "{ " .. M.shape(value) .. " }"
+      or type(value) ~= "function" and type(value) ~= "userdata" and ("%q"):format(value)
+    parts[#parts + 1] = text and ("%s = %s"):format(name, text) or not ALWAYS[name] and name or nil
   end
   return table.concat(parts, ", ")
 end
@@ -66,7 +66,7 @@ function M.listen(member, callbacks)
   end
   function options.on_writable(conn)
     emit("on_writable", conn)
-    member.self.store:sync() -- the iteration's own sync has passed, and output is being sent
+    member.store:sync() -- the iteration's own sync has passed, and output is being sent
   end
   local host, number = rpc_options.address(member.options.listen, "listen")
   return bound(member, port, tcp_server.listen(host, number, options))
