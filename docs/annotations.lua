@@ -163,7 +163,7 @@ function tags.field(block, rest)
     block.open = { text = "" } -- and what continues it
     return
   end
-  local value = parse_named(rest)
+  local value = parse_named((rest:gsub("^public ", ""))) -- as a field named "private" has to be declared
   block.fields[#block.fields + 1] = value
   block.open = value
 end

@@ -70,6 +70,9 @@ for archive in data.sh("ls spec/formats/service/*/unfinished.tar.gz"):gmatch "[^
       assert.is_true(client:call("service.failures", { "RETRY", failure.id }))
     end
     local expected = { ["failed call"] = 1, ["overdue call"] = 1, ["failed effect"] = 1, ["pending effect"] = 1 }
+    if not archive:find "entries%-[23]/" then
+      expected["pending send"], expected["queued effect"] = 1, 1
+    end
     wait.till(function()
       return pcall(assert.same, expected, client:rows "note/")
     end, 30, "the deferred work")

@@ -86,6 +86,34 @@ local function on_all(cluster, ...)
 end
 
 describe("an idempotency key", function()
+  sim_it("remembers a crash until the code changes, and a refusal beyond that", { seeds = 1 }, function(world)
+    local fields = [[write = {
+      repair = function(ctx) ctx.store:put("repaired", true) end,
+      try = function(ctx, crashes)
+        while crashes and not ctx.store:get "repaired" do end
+        return ctx.store:get "repaired" and ctx:id() or error { code = "ENO", message = "no" }
+      end }]]
+    local cluster = kit.start(world, kit.script(fields), { members = 1, limits = { instructions = 10000 } })
+    local function try(crashes)
+      local id, err = cluster:run(function(client)
+        return client:call("try", { crashes }, { key = tostring(crashes) })
+      end)
+      return id or err.code
+    end
+    assert.same({ "ELIMIT", "ENO" }, { try(true), try() })
+    cluster:call("n1", "repair")
+    assert.equal("ELIMIT", try(true))
+    local ids = {}
+    for i = 1, 2 do
+      cluster.files.n1 = kit.source(fields, "-- release " .. i)
+      cluster:reload "n1"
+      world:run(1)
+      ids[i] = try(true)
+    end
+    assert.matches("^0%x+$", ids[1])
+    assert.same({ ids[1], "ENO" }, { ids[2], try() })
+  end)
+
   sim_it("belongs to its user and arguments, on every protocol", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world, {})
     add_users(cluster)

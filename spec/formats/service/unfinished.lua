@@ -9,6 +9,8 @@ end
 return require("lunode.service").define {
   name = "unfinished",
   version = VERSION,
+  timers = { tick = { at = "03:00" } },
+  private = { tick = function() end },
   migrate_row = function(key, value)
     if key == "row/0700" then
       check_unblocked()
@@ -24,6 +26,8 @@ return require("lunode.service").define {
       ctx:after(30, "note", { "overdue call" })
       ctx:effect("try", { "failed effect" }, { done = "note", attempts = 1 })
       ctx:effect("try", { "pending effect" }, { done = "note" })
+      ctx:send("note", { "pending send" }, { queue = "q", rate = 10 })
+      ctx:effect("try", { "queued effect" }, { queue = "q", done = "note", failed = "note" })
       ctx.store:put("distant", ctx:after(99 * 365 * 86400, "note", { "distant call" }))
     end,
     note = function(ctx, name)
