@@ -68,7 +68,7 @@ describe("the README", function()
   end
 
   it("has a fault injection test that passes, and fails with a short timeout", function()
-    local block = readme_block "sim_it"
+    local block = readme_block "service.simulate"
     local output, passed = run_spec(block, os.getenv "LUNODE_FULL" == "1" and "10" or "3")
     assert.is_true(passed, output)
     local changed, count = block:gsub("timeout = 60", "timeout = 2")

@@ -398,7 +398,7 @@ describe("assigning at an attached prompt", function()
     assert.matches('^note: outer is defined only at this prompt; patch%("outer", outer%)[^\n]*\n$', err)
     evaluate(node, 'patch("outer", function() return 1 end) patch("inner", function() return 2 end)')
     assert.equal("2, 1\n", evaluate(node, "both()"))
-    assert.matches("the node has no global 'other'", (select(3, attach(node, "-e", 'patch("other", print)'))))
+    assert.matches("the script has no global 'load'", (select(3, attach(node, "-e", 'patch("load", print)'))))
 
     local t = terminal.start { lunode.bin, "attach", dir }
     t:wait "node>"

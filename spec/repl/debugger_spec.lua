@@ -152,6 +152,8 @@ describe("lunode test --repl", function()
   it("refuses an expression that changes the run, and a replay that differs", function()
     local _, err = debug_test("calm", 'run "server.loop.random(1, 2) and server.count == 5"')
     assert.matches("^the expression changes the run", err)
+    _, err = debug_test("calm", 'run(1) changed "heal()"')
+    assert.matches("^an expression that is evaluated after each event cannot move the run", err)
     _, err = debug_test("calm", ([[
       run(1) f = io.open("server.lua", "a") f:write "print 'edited'" f:close()
       back()
@@ -280,8 +282,28 @@ save "saved_spec.lua"
     assert.matches("this client does not exist at this event", err)
   end)
 
+  it("shows the self, the locals and the decoded rows of a custom node", function()
+    tmp.write(dir .. "/node.lua", [[
+      return require("lunode.node").define { name = "mine", start = function(self)
+        local calls, next = 0, 1
+        self:serve { put = function(_, key, value) calls = calls + next self.store:put(key, value) end }
+      end }]])
+    local out, err = run({ "repl", "--sim", "node.lua" }, [[
+      peer("n2"):put("k", { 1, 2 }) enter "n2"
+      n3.next, self.id, calls, n1.calls
+      rows()
+      crash "n2"
+      calls
+      heal() run(1)
+      calls, self.store:get "k"
+    ]])
+    assert.equal("n2 is down at this event\n", err)
+    assert.matches('\n1, "n2", 1, 0\nKEY +VALUE\n"k" +{ 1, 2 }\n.*\n0, { 1, 2 }\n$', out)
+  end)
+
   it("refuses what it cannot simulate, and saves over no other file", function()
     assert.matches("^lunode: %-%-sim: [^\n]*nothing.lua", (select(2, run { "repl", "--sim", "nothing.lua" })))
+    assert.matches("does not return node.define", (select(2, run { "repl", "--sim", "server.lua" })))
     assert.matches("need %-%-sim", (select(2, run { "repl", "--members", "3" })))
     assert.matches("from 1 to 100", (select(2, run { "repl", "--sim", "kv", "--members", "0" })))
     local _, err = run { "repl", "--sim", "kv", "--members", "1", "-e", 'save "x_spec.lua"' }

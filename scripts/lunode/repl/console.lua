@@ -75,13 +75,14 @@ local function patch(name, value)
     error('patch: expected the name of a variable and its new value, as in patch("handle", handle)', 0)
   end
   local old = rawget(_G, name)
-  if old ~= nil then
+  local is_standard = package.loaded[name] or type(old) == "function" and debug.getinfo(old, "S").what == "C"
+  if old ~= nil and not is_standard then -- a script's local may have the name of one of Lua's functions
     rawset(_G, name, value)
     return old
   end
   local roots = { require("lunode.loop").handles(), _G }
   local cell = require("lunode.repl.locals").find(roots).cells[name]
-    or error(("patch: the node has no global '%s', and no callback uses a local of that name"):format(name), 0)
+    or error(("patch: the script has no global '%s', and no callback uses a local of that name"):format(name), 0)
   old = select(2, debug.getupvalue(cell.fn, cell.index))
   debug.setupvalue(cell.fn, cell.index, value)
   return old

@@ -51,7 +51,6 @@ local HELP = {
 ---@field keep integer[]?  of the original run
 ---@field schedule lunode.sim.planned[]  of the original run, to its end
 ---@field endless boolean?
----@field scanning boolean
 ---@field found { what: any, at: integer }?  the last result of `changed`
 ---@field print fun(text: string)
 local methods = {}
@@ -119,13 +118,17 @@ local function compile(self, what)
   return chunk or error(err, 0)
 end
 
+local function evaluate(timeline, fn)
+  timeline.touched, timeline.locked = true, true
+  local ok, value = pcall(fn)
+  timeline.locked = false
+  return ok, value
+end
+
 -- An expression has no value while a node is down or has not yet created its variables, so errors are no results.
 local function scan(self, fn, has_arrived)
-  local _ <close> = setmetatable({}, { __close = function() self.scanning = false end })
-  self.scanning = true
   self.timeline:scan(function()
-    self.timeline.touched = true
-    return has_arrived(pcall(fn))
+    return has_arrived(evaluate(self.timeline, fn))
   end)
 end
 
@@ -150,7 +153,7 @@ end
 
 function commands.changed(self, what)
   local timeline, fn = self.timeline, compile(self, what)
-  fn() -- reports a mistake at once
+  check(evaluate(timeline, fn)) -- reports a mistake at once
   local is_repeated = self.found and self.found.what == what and self.found.at == timeline.at
   local last, at, old, new = timeline.at - (is_repeated and 1 or 0), timeline.at, nil, nil
   timeline:go(1)
@@ -220,7 +223,7 @@ local function scope_of(self, name)
   return setmetatable({}, {
     node = name,
     __index = function(_, key)
-      return sim_nodes.variable(node_of(self, name), key, self.scanning)
+      return sim_nodes.variable(node_of(self, name), key, self.timeline.locked)
     end,
     __newindex = function()
       error("the variables of a node cannot be assigned; branch the run with a fault, or edit the script", 0)
@@ -240,7 +243,7 @@ local function global(self, name)
   elseif self.timeline.world.by_name[name] then
     return scope_of(self, name)
   end
-  return self.entered and sim_nodes.variable(node_of(self, self.entered), name, self.scanning)
+  return self.entered and sim_nodes.variable(node_of(self, self.entered), name, self.timeline.locked)
 end
 
 -- ---------------------------------------------------------------- branching
@@ -304,6 +307,7 @@ end
 ---@param format? lunode.repl.format
 ---@return lunode.repl.outcome
 function methods:eval(code, format)
+  self.timeline.locked = false -- Ctrl-C may have ended an expression
   local outcome = self.session:eval(code, format)
   if self.timeline:is_altered() and pcall(self.timeline.go, self.timeline, self.timeline.at) then
     outcome.note = "that changed the world, and was undone; fault, partition, crash and clients branch the run"
@@ -334,8 +338,7 @@ end
 function M.new(timeline, options)
   local self = setmetatable({
     timeline = timeline, home = timeline.at, keep = timeline.keep, schedule = options.schedule or {},
-    endless = options.endless, print = options.print, session = nil, entered = nil, name = NAME, scanning = false,
-    found = nil,
+    endless = options.endless, print = options.print, session = nil, entered = nil, name = NAME, found = nil,
   }, metatable)
   local objects = sim_clients.objects(timeline, options.ports or {})
   for name, command in pairs(commands) do

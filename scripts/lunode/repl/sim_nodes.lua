@@ -51,7 +51,7 @@ function M.variable(node, name, is_scan)
   local known = lives[node.env]
   if not (known and known.cells[name]) then
     local value = node.env[name]
-    if value == nil then
+    if value == nil or _G[name] ~= nil then -- a local may have the name of one of Lua's functions
       value = on_stack(node)[name]
     end
     if value ~= nil then
@@ -66,7 +66,10 @@ function M.variable(node, name, is_scan)
     end
   end
   local cell = lives[node.env].cells[name]
-  return cell and (select(2, debug.getupvalue(cell.fn, cell.index)))
+  if not cell then
+    return node.env[name]
+  end
+  return (select(2, debug.getupvalue(cell.fn, cell.index)))
 end
 
 ---All variables of a node's script, without Lua's own globals.

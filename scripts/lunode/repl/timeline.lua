@@ -19,6 +19,7 @@ local BETWEEN_YIELDS = 2000 -- events; Ctrl-C arrives through the loop
 ---@field ended boolean
 ---@field failure string?  of a run that has ended
 ---@field touched boolean  objects of this replay were handed out
+---@field locked boolean  an expression is being evaluated for `scan`
 ---@field keep integer[]?  the scheduled faults that are applied; nil: all
 ---@field times number[]  virtual times by position, as far as an untouched replay has come
 ---@field private hashes integer[]  the trace's hashes by position
@@ -81,8 +82,14 @@ local function next_event(self)
   end
 end
 
----Goes to the first event.
-function methods:rewind()
+local function check_unlocked(self)
+  if self.locked then
+    error("an expression that is evaluated after each event cannot move the run, inject faults or use clients", 0)
+  end
+end
+
+local function rewind(self)
+  check_unlocked(self)
   self:close()
   local thread
   thread = coroutine.create(function()
@@ -99,6 +106,7 @@ function methods:rewind()
 end
 
 local function advance(self, has_arrived)
+  check_unlocked(self)
   while not has_arrived() and not self.ended do
     next_event(self)
     if self.at % BETWEEN_YIELDS == 0 and task.current() then
@@ -111,7 +119,7 @@ end
 ---@param position number
 function methods:go(position)
   if self.touched or position < self.at then
-    self:rewind()
+    rewind(self)
   end
   advance(self, function()
     return self.at >= position
@@ -122,7 +130,7 @@ end
 ---@param time number
 function methods:go_to_time(time)
   if self.touched or time < self.world.now then
-    self:rewind()
+    rewind(self)
   end
   advance(self, function()
     return self.world.now >= time - 1e-9
@@ -179,9 +187,10 @@ end
 ---Starts again without any actions, and with these of the scheduled faults.
 ---@param keep integer[]?
 function methods:reset(keep)
+  check_unlocked(self)
   forget_after(self, 0)
   self.keep = keep
-  self:rewind()
+  rewind(self)
 end
 
 ---@param run lunode.repl.run
@@ -190,9 +199,9 @@ end
 function M.new(run, keep)
   local self = setmetatable({
     run = run, keep = keep, world = nil, thread = nil, at = 0, ended = false, failure = nil, touched = false,
-    times = {}, hashes = {}, actions = {},
+    locked = false, times = {}, hashes = {}, actions = {},
   }, metatable)
-  self:rewind()
+  rewind(self)
   return self
 end
 

@@ -14,7 +14,7 @@ local own = {}
 
 ---Sends one datagram: bytes, or a message of the decoder.
 function own.send(link, data)
-  if link.decoding then
+  if link.decoding and type(link.decoding.decoder) ~= "function" then
     local decoder <close> = decoders.new(link.decoding)
     data = decoder:encode(data)
   end

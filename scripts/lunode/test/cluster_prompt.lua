@@ -55,7 +55,10 @@ local function start_of(file)
     return start_kv
   end
   local text, err = text_file.read(file)
-  return require("lunode.service.code").is_service(text or error(err, 0)) and start_service or start_custom
+  return require("lunode.service.code").is_service(text or error(err, 0)) and start_service
+    or require("lunode.node.custom.code").is_node(text) and start_custom
+    or error(("%s does not return node.define or service.define; a plain script runs in a sim_it test, which "
+      .. "`lunode test --repl` opens"):format(file), 0)
 end
 
 local function tick(world, count)
@@ -74,7 +77,7 @@ local function new_timeline(file, members, seed)
     end))
   end)
   if timeline.ended then
-    error(timeline.failure, 0)
+    error((timeline.failure:gsub("\nstack traceback:%s*$", "")), 0)
   end
   timeline:go_to_time(START)
   return timeline, start == start_service and SERVICE_PORTS or nil

@@ -36,7 +36,7 @@ function M.test(name, attempt)
   write(("%s, seed %d%s\n"):format(name, result.seed, result.failed and "" or ": the test passes"))
   local schedule, violated_at, position = result.world.schedule, result.failed and explain.violated_at(result), 1
   if violated_at then
-    write(result.text .. "\n")
+    write(result.text:gsub("\nstack traceback:.*", "") .. "\n")
     while (timeline.times[position + 1] or math.huge) <= violated_at do
       position = position + 1
     end
