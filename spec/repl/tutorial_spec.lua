@@ -47,10 +47,10 @@ local function write_block(dir, block)
   if name then
     return tmp.write(dir .. "/" .. name, block)
   end
-  local script, count = tmp.read(dir .. "/register.lua"), nil
+  local script = tmp.read(dir .. "/register.lua")
   for line, head in block:gmatch "(( *local function %w+)[^\n]*)" do
-    script, count = script:gsub(head .. "[^\n]*", line)
-    assert.equal(1, count)
+    assert.matches(head, script)
+    script = script:gsub(head .. "[^\n]*", line)
   end
   tmp.write(dir .. "/register.lua", script)
 end
