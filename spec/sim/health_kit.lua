@@ -159,6 +159,7 @@ local SERVICE = [[
       ctx.store:put(key, (ctx.store:get(key) or "") .. text)
       return true
     end,
+    later = function(ctx) return ctx:after(1000, "append", { "k", "!" }) end,
     forgiving = function(ctx, key)
       local ok, value = pcall(ctx.store.get, ctx.store, key)
       ctx.store:put("copy", ok and value or "unreadable")
@@ -212,7 +213,8 @@ end
 
 function M.service(world, options)
   local self = setmetatable({ world = world, without_code = {} }, { __index = service })
-  local sharding = options.is_group and "sharded = true, keys = { append = 1, forgiving = 1, get = 1 }," or ""
+  local sharding = options.is_group and "sharded = true, keys = { append = 1, forgiving = 1, later = 1, get = 1 },"
+    or ""
   self.kit = service_kit.start(world, service_kit.script(sharding .. SERVICE), {
     members = options.is_group and { g1 = options.members } or options.members,
     is_log_short = options.is_log_short,

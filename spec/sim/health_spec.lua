@@ -547,6 +547,23 @@ describe("an I/O error is no outcome", function()
     assert.equal("v", (cluster:get(odd, "copy")))
   end)
 
+  sim_it("of a built-in operation, nor is it reported as a Lua error", ONCE, function(world)
+    local cluster = kit.start(world, "service")
+    local leader, odd = cluster:roles()
+    local id = assert(cluster:call(leader, "later"))
+    world:run(0.2)
+    local rows = {}
+    for row, value in cluster:node(odd).cluster.store:scan("", "\255") do
+      rows[#rows + 1] = row:find(id, 1, true) and value:find("append", 1, true) and row or nil
+    end
+    cluster:reopen(odd)
+    assert.is_nil(cluster:change(odd, { kind = "transfer", id = odd }))
+    cluster:node(odd).health.scrub_at = math.huge
+    cluster:rot(odd, rows[1])
+    assert.equal(id, assert(cluster:call(odd, "service.failures", "PENDING"))[1].id)
+    assert_healed(cluster, odd)
+  end)
+
   describe("on a standalone node", function()
     local function main(state)
       declare()

@@ -49,6 +49,7 @@ local EXCEEDED = {
 ---@field rejection lunode.rpc.error?  the last error that a handler gave on purpose; any other is a crash
 ---@field args table|false  of the handler that is running
 ---@field private measuring any[]?  the arguments of `measure`
+---@field private failures integer  of the store, before this time slice
 ---@field private body fun()
 ---@field private limits { instructions: integer, bytes: integer, seconds: number }
 ---@field private scaled { instructions: integer, bytes: integer, seconds: number }
@@ -63,7 +64,7 @@ function M.new(machine, limits, body)
   limits = limits or {}
   local self = setmetatable({
     op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body,
-    args = false, measuring = nil, slices = 0,
+    args = false, measuring = nil, slices = 0, failures = 0,
     limits = {
       instructions = limits.instructions or M.DEFAULTS.instructions, bytes = limits.memory or M.DEFAULTS.memory,
       seconds = limits.seconds or M.DEFAULTS.seconds,
@@ -92,7 +93,7 @@ end
 
 ---Runs the body for one time slice.
 function methods:resume()
-  self.slices = self.slices + 1
+  self.slices, self.failures = self.slices + 1, self.op.machine.store:failures()
   contexts.enter(self.op)
   scheduler.forbid_waiting(CANNOT_WAIT)
   local ok, result = pcall(self.runner.resume, self.runner)
@@ -205,6 +206,8 @@ function methods:run(handler, args, is_quiet)
   op.ctx, op.store, self.args = false, false, false
   if op.failure then
     error("the store failed: " .. op.failure, 0)
+  elseif not ok and op.machine.store:failures() ~= self.failures then -- the disk is to blame, and not the handler
+    error(result, 0)
   elseif not ok and code then
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
   elseif not ok and type(result) == "string" then
