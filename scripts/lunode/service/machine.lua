@@ -36,6 +36,9 @@ local M = {}
 M.IN_GROUPS = "this data belongs to a group of a sharded deployment; start the member with its previous --topology and "
   .. "--group"
 local TIME, STATE, PART = write_set.TIME, ">i8i8BB", ">c1I4"
+-- From format 4 on the ids are a byte shorter. Earlier releases cannot unpack that, and so refuse a store whose sends
+-- and queues they would misread.
+local SHORT_STATE = ">i8i7BB"
 local ALONE = 0xFFFFF -- no group has that number
 local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 
@@ -119,7 +122,7 @@ function methods:attach(store)
   self.has_write_sets, self.is_migrating = #state > TIME:packsize(), migration.state(store) ~= nil
   if self.has_write_sets then
     local _, spread
-    _, self.ids, self.version, spread = STATE:unpack(state)
+    _, self.ids, self.version, spread = (#state < STATE:packsize() and SHORT_STATE or STATE):unpack(state)
     self.is_spread = spread == 1
     load_code(self)
   elseif store:get "c" then
@@ -364,7 +367,8 @@ end
 
 local function state_of(self)
   if self.has_write_sets then
-    return STATE:pack(self.time, self.ids, self.version, self.is_spread and 1 or 0)
+    local layout = self.format >= write_set.WORKFLOWS and SHORT_STATE or STATE
+    return layout:pack(self.time, self.ids, self.version, self.is_spread and 1 or 0)
   end
   return TIME:pack(self.time)
 end

@@ -13,6 +13,7 @@
 -- a committed `since`, that value never decreases, and the release carries the last one.
 
 local access = require "lunode.service.access"
+local buggify = require "lunode.buggify"
 local deferred = require "lunode.service.deferred"
 local keyed = require "lunode.service.keyed"
 local machines = require "lunode.service.machine"
@@ -95,7 +96,7 @@ function M.attempt(member, record)
     return nil, err
   end
   local answer = type(outcome.value[1]) == "table" and outcome.value[1] or outcome.value -- without a key: of each group
-  if FINAL[answer[1]] then
+  if FINAL[answer[1]] and not buggify "service loses the answer to a send" then
     return answer[1], answer[2]
   end
   return nil, { code = "EAGAIN", message = "the receiving group has not accepted it yet", since = answer[2] }

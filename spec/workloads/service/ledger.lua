@@ -215,6 +215,9 @@ end
 
 -- Ends with `posted` or `returned`.
 function write.post(ctx, key, token, mode, queue)
+  for _ = 1, mode == "slow" and queue ~= "out" and 2 or 0 do -- so that the lane is full
+    ctx:effect("post", { queue, token, key, mode }, { rate = 20, concurrency = 2 })
+  end
   ctx:effect("post", { queue, token, key, mode }, {
     done = "posted", failed = "returned", attempts = mode == "fails" and 1 or 9, rate = 20,
     queue = queue == "out" and queue or nil, concurrency = queue ~= "out" and 2 or nil,
