@@ -79,6 +79,14 @@ local function run_service(read_code, definition, file, with_prompt)
   return require("lunode.cli.service").main(read_code, definition, file, table.pack(table.unpack(arg)))
 end
 
+local function run_node(file, with_prompt)
+  if with_prompt then
+    complain(("run --repl: %s returns a node; use `lunode attach` for a prompt"):format(file))
+    return 2
+  end
+  return require("lunode.cli.custom").main(file, table.pack(table.unpack(arg)))
+end
+
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
@@ -128,11 +136,7 @@ function M.main(words)
   log.open(format)
   text_file.install()
   if not from_stdin and require("lunode.node.custom.code").is_node(text_file.read(file) or "") then
-    if with_prompt then
-      complain(("run --repl: %s returns a node; use `lunode attach` for a prompt"):format(file))
-      return 2
-    end
-    return require("lunode.cli.custom").main(file, table.pack(table.unpack(arg)))
+    return run_node(file, with_prompt)
   elseif not from_stdin and is_service(file) then
     return run_service(require("lunode.service.code").reader(file), nil, file, with_prompt)
   end
@@ -147,6 +151,9 @@ function M.main(words)
   if service and service.is_service(result) then -- it was another script's, say
     package.path = search_path -- each reload resolves the script's directory again
     return run_service(require("lunode.service.code").reader(file), result, file, with_prompt)
+  elseif require("lunode.node.custom.code").is_definition(result) then
+    package.path = search_path
+    return run_node(file, with_prompt)
   end
   if type(result) == "table" and not getmetatable(result) and result.name and (type(result.write) == "table"
     or type(result.read) == "table" or result.serve) then

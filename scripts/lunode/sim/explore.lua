@@ -277,7 +277,8 @@ end
 ---@class lunode.sim.explore_options
 ---@field duration? number  virtual seconds from now on (default 10)
 ---@field quiet? number  seconds without faults at the end of the duration (default: a quarter of it)
----@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes)
+---@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes except the clients of
+---  a workload)
 ---@field kinds? string[]  the kinds of fault that seeds choose from (default: all that a crash-recovery protocol
 ---  survives)
 ---@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback". They hit one node.
@@ -291,9 +292,11 @@ function M.plan(world, options)
     world = world, nodes = {}, targets = {}, from = world.now, keep = swarm.kept(world),
     to = world.now + duration - (options.quiet or duration / 4),
   }
-  for i, which in ipairs(options.nodes or world.nodes) do
-    plan.nodes[i] = world:get(which)
-    plan.targets[plan.nodes[i]] = true
+  for _, which in ipairs(options.nodes or world.nodes) do
+    local node = world:get(which)
+    if options.nodes or not node.is_client then
+      plan.nodes[#plan.nodes + 1], plan.targets[node] = node, true
+    end
   end
   if #plan.nodes == 0 then
     error("world:explore: there are no nodes; create them first", 3)

@@ -1,7 +1,6 @@
 -- Loads the script of a custom node. Each load has its own globals and its own copies of the script's modules, so that
 -- a new version can fail beside the one that runs.
 
-local resources = require "lunode.node.resources"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -22,6 +21,12 @@ function M.is_node(text)
   return text:gsub("%-%-[^\n]*", ""):find "require%s*%(?%s*[\"']lunode%.node[\"']" ~= nil
 end
 
+---@param value any
+---@return boolean  whether it is a result of `node.define`
+function M.is_definition(value)
+  return type(value) == "table" and (getmetatable(value) or {}).__name == "lunode.node"
+end
+
 ---@param path string
 ---@param read? lunode.node.custom.reader  (default: from the file)
 ---@return lunode.node.custom.code? code
@@ -32,7 +37,7 @@ function M.load(path, read)
     return nil, find
   end
   local loaded, globals = {}, setmetatable({}, { __index = _ENV })
-  local opened = resources.new()
+  local opened = require("lunode.node.resources").new() -- not earlier, because `lunode run` asks about each script
   opened.is_loading, opened.is_whole = true, true
   local function compile(text, name)
     local chunk, err = load(text:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
@@ -49,7 +54,7 @@ function M.load(path, read)
   local ok, code = pcall(function()
     return (compile(script, path)())
   end)
-  if ok and type(code) == "table" and (getmetatable(code) or {}).__name == "lunode.node" then
+  if ok and M.is_definition(code) then
     return { name = code.name, settings = code.settings, start = code.start, resources = opened }
   end
   opened:discard()

@@ -43,7 +43,7 @@ local M = {}
 ---@field shape table<string, string>  what the first `start` opened
 ---@field staged table<string, table>?  what a `start` that is running has registered
 ---@field cluster lunode.raft.driver?  of `self:replicate`
----@field alive lunode.timer  keeps the process running if the script has opened nothing
+---@field alive lunode.timer?  keeps the process running if the script has opened nothing
 ---@field is_stopping boolean
 ---@field closed boolean
 local methods = {}
@@ -250,7 +250,7 @@ function M.start(options, code)
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
     links = links.new(), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
-    store = store, alive = loop.timer(3600, function() end, 3600),
+    store = store,
   }, metatable)
   self.self = setmetatable({
     id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
@@ -263,6 +263,7 @@ function M.start(options, code)
     self:close()
     return nil, err, exit_code
   end
+  self.alive = not next(self.ports) and loop.timer(3600, function() end, 3600) or nil
   return self
 end
 
@@ -299,7 +300,9 @@ function methods:close()
     return
   end
   self.closed, self.is_stopping = true, true
-  self.alive:close()
+  if self.alive then
+    self.alive:close()
+  end
   stores.close(self.store)
   self.links:close()
   for _, what in ipairs(sorted.keys(self.ports)) do
