@@ -250,20 +250,6 @@ describe("an effect", function()
 end)
 
 describe("deferred work", function()
-  sim_it("is refused with the reason until all members are upgraded", { seeds = 1 }, function(world)
-    local cluster = kit.start(world, kit.script [[write = { try = function(ctx)
-      local ok, result = pcall(function() return ctx:after(3600, "try") end) -- an uncaught error would fail the world
-      return ok or nil, result
-    end }]], { is_released = true, members = 1 })
-    cluster:settle()
-    assert.matches("ctx:after is not available until all members are upgraded",
-      select(2, cluster:call("n1", "try")).message)
-    assert.matches("until all members are upgraded", select(2, cluster:call("n1", "service.failures")).message)
-    cluster:upgrade "n1"
-    world:run(5)
-    assert.is_true(cluster:call("n1", "try"))
-  end)
-
   sim_it("waits while the disk is full", { seeds = 1 }, function(world)
     local run = clients(world, (service.simulate(world, SCRIPT, 1)))
     local id = run(function(c)

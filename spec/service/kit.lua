@@ -60,7 +60,13 @@ adjust["lunode.service.write_set"] = function(self, _, module)
   end
 end
 
-adjust["lunode.service.writer"] = function(self, _, module)
+adjust["lunode.service.writer"] = function(self, node, module)
+  local new = module.new
+  function module.new(member)
+    local writer = new(member)
+    writer.add = self.is_released[node.name] and function() end or nil
+    return writer
+  end
   module.MIN_PIPELINED = self.options.is_pipelined and 1 or assert(module.MIN_PIPELINED)
 end
 
@@ -80,7 +86,8 @@ end
 ---@param world lunode.sim.world
 ---@param script string  path
 ---@param options? table  members, limits, idempotency_window as for service.simulate; requirepass;
----  is_released: the members know only entries of format 1, until `upgrade`; entry_bytes: of rows in one entry;
+---  is_released: the members log only what `log_format_1` gives them, until `upgrade`;
+---  entry_bytes: of rows in one entry;
 ---  step_seconds: virtual time that each step of a handler takes; is_pipelined: a single call runs on pending rows;
 ---  is_log_short: a member that lags by a few kilobytes needs a snapshot
 function M.start(world, script, options)
@@ -178,6 +185,27 @@ end
 function methods:reload(name)
   self:inside(name, function(member)
     member.upgrades:reload(10)
+  end)
+end
+
+---Has the leader log an entry as release 0.1.0 did, and waits until it is applied there. REQUIRES: `is_released`.
+---@param make fun(member: table): any[], any  returns the entry's two values: see service/legacy/machine.lua
+function methods:log_format_1(make)
+  local leader, is_applied = self:till("a leader", function()
+    for _, name in ipairs(self.names) do
+      if self:member(name) and self:member(name).driver:is_established() then
+        return name
+      end
+    end
+  end), false
+  self:inside(leader, function(member)
+    local encode, head, body = require("lunode.msgpack").encode, make(member)
+    member.driver:propose((">i8"):pack(member.machine:now()) .. encode(head) .. encode(body), function(_, err)
+      is_applied = assert(not err)
+    end)
+  end)
+  self:till("the entry", function()
+    return is_applied
   end)
 end
 

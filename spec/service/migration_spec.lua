@@ -161,28 +161,6 @@ describe("an online migration", function()
   end)
 end)
 
-describe("during a rolling upgrade", function()
-  sim_it("migrate_row and serve wait until all members are upgraded", { seeds = 1 }, function(world)
-    local fields = [[write = { set = function(ctx) ctx.store:put("k", 1) end },
-      read = { get = function(ctx) return ctx.store:get "k" end }, serve = function() print "serving" end]]
-    local cluster = kit.start(world, kit.script(fields), { is_released = true, members = 1 })
-    cluster:settle()
-    cluster:call("n1", "set")
-    cluster.files.n1 = kit.source(fields .. ", version = 2, migrate_row = function(_, value) return value + 1 end")
-    local refusal
-    cluster:inside("n1", function(member) refusal = select(2, member.upgrades:reload(10)) end)
-    world:run(10)
-    assert.matches("no migrate_row until all members are upgraded", refusal.message)
-    assert.matches("serve does not run until all members are upgraded", world:trace())
-    assert.not_matches("serving", world:trace())
-    assert.equal(1, cluster:call("n1", "get"))
-    cluster:upgrade "n1"
-    world:run(5)
-    assert.matches("serving", world:trace())
-    assert.equal(2, cluster:call("n1", "get"))
-  end)
-end)
-
 describe("the rows of migrate", function()
   it("behave as a table does, also when they are written during a scan, and yield only their own writes", function()
     local random = require("spec.support.prng").new(1)

@@ -1,5 +1,5 @@
--- A rolling upgrade from service entries of format 1, under load. In the simulator the members are held at that format;
--- the full run also builds the last release that wrote it.
+-- Upgrades of a service. From release 0.1.0, whose entries have format 1, the whole cluster is stopped. The full run
+-- builds the releases, and upgrades under load.
 
 local data = require "spec.support.data"
 local etcd = require "spec.support.etcd"
@@ -11,8 +11,6 @@ local service = require "lunode.service"
 local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-
-local RELEASE = "a52a55f"
 
 local function script(is_spread)
   return kit.script("spread = " .. tostring(is_spread) .. [[, keys = { next = 1 }, timers = { tick = 0.5 },
@@ -61,70 +59,54 @@ local function with_keys(hosts)
   end
 end
 
-describe("a simulated rolling upgrade", function()
-  local function start_load(cluster)
-    local load, handles = { a = 0, b = 0, c = 0 }, {}
-    for _, key in ipairs { "a", "b", "c" } do
-      handles[#handles + 1] = cluster:spawn(function(client)
-        count_up(load, key, key == "c" and with_keys(cluster.names) or function()
-          return client:next(key)
-        end, function()
-          require("lunode.task").sleep(0.15)
-        end)
-      end)
-    end
-    function load.advance()
-      local a, b, c = load.a, load.b, load.c
-      cluster:till("progress", function()
-        return load.a > a + 1 and load.b > b + 1 and load.c > c + 1
-      end)
-    end
-    function load.finish()
-      load.advance()
-      load.is_over = true
-      for _, handle in ipairs(handles) do
-        cluster:wait(handle)
-      end
-    end
-    load.advance()
-    return load
+describe("a simulated upgrade from entries of format 1", function()
+  local function log_call(cluster, idempotency_key)
+    cluster:log_format_1(function(member)
+      local id = require("lunode.service.requests").id_of("next", idempotency_key)
+      return { "call", "next", id, member.driver.applied }, { "a" }
+    end)
   end
 
-  local function upgrade(cluster, load, names)
-    for _, name in ipairs(names) do
-      assert.is_false(cluster.members[names[#names]].machine.has_write_sets)
+  local function start(world, members)
+    local cluster = kit.start(world, script(false), { is_released = true, members = members })
+    cluster:log_format_1(function(member)
+      return { "code" }, member.upgrades.own.packed
+    end)
+    return cluster
+  end
+
+  sim_it("executes each call once if the whole cluster is stopped", { seeds = 2, full = 30 }, function(world)
+    local cluster = start(world, 3)
+    for _, key in ipairs { "k1", "k2", "k2", "k3" } do
+      log_call(cluster, key)
+    end
+    for _, name in ipairs(cluster.names) do
+      world:crash(name)
+    end
+    for _, name in ipairs(cluster.names) do
       cluster:upgrade(name)
-      cluster:settle(names)
-      load.advance()
     end
-    cluster:till("the switch", function()
-      return cluster.members[names[1]].machine.has_write_sets
-    end)
-  end
+    local leader, second, third = cluster:settle()
+    local id = ""
+    for n, name in ipairs { second, leader, third, second, leader } do
+      local result = cluster:http(name, "/next", { "a" }, { ["Idempotency-Key"] = "k" .. n })
+      assert.equal(n, result[1])
+      assert.is_true(result[2] > id)
+      id = result[2]
+    end
+    assert.is_true(cluster:call(leader, "clock"))
+  end)
 
-  for _, order in ipairs { "first", "last" } do
-    sim_it("executes each call once, with the leader " .. order, { seeds = 1, full = 30 }, function(world)
-      local cluster = kit.start(world, script(false), { is_released = true })
-      local leader, second, third = cluster:settle()
-      assert.equal("operations have no clock", select(2, cluster:call(leader, "clock")).message)
-      local load = start_load(cluster)
-      upgrade(cluster, load, order == "first" and { leader, second, third } or { second, third, leader })
-      load.finish()
-      assert.is_true(cluster:call(leader, "clock"))
-    end)
-  end
-
-  sim_it("executes each call once while slots move", { seeds = 1, full = 30 }, function(world)
-    local cluster = kit.start(world, script(true), { is_released = true, members = { g1 = 2, g2 = 1 } })
-    cluster.groups:order("add-group", "g1")
-    local load = start_load(cluster)
-    cluster:move("a", "g2")
-    cluster:wait_for_moves()
-    upgrade(cluster, load, { "g1-1", "g1-2" })
-    cluster:move("c", "g2") -- waits until both groups have the same format
-    upgrade(cluster, load, { "g2-1" })
-    cluster:wait_for_moves()
-    load.finish()
+  sim_it("refuses a member that is not upgraded, and continues without it", { seeds = 1 }, function(world)
+    local cluster = start(world, 3)
+    log_call(cluster, "k")
+    cluster:upgrade "n1"
+    cluster:upgrade "n2"
+    assert.equal(2, cluster:call(cluster:settle { "n1", "n2" }, "next", "a")[1])
+    assert.matches("n3[^\n]* is refused: [^\n]*only consecutive releases can share a cluster", world:trace())
+    cluster:upgrade "n3"
+    cluster:settle()
+    assert.equal(3, cluster:call("n3", "next", "a")[1])
   end)
 
   -- The released node passes on a request's id, and neither its idempotency key nor its user.
@@ -145,11 +127,11 @@ describe("a simulated rolling upgrade", function()
   end)
 
   sim_it("remembers an idempotency key from before for a day", { seeds = 1 }, function(world)
-    local cluster = kit.start(world, script(false), { is_released = true, members = 1 })
+    local cluster = start(world, 1)
     local function post()
       return cluster:http(cluster:settle(), "/next", { "a" }, { ["Idempotency-Key"] = "k" })[1]
     end
-    assert.equal(1, post())
+    log_call(cluster, "k")
     cluster:upgrade "n1"
     assert.equal(1, post())
     world:jump_clock("n1", 23 * 3600)
@@ -166,23 +148,23 @@ if os.getenv "LUNODE_FULL" ~= "1" then
 end
 
 -- Returns the binary of the release, which is built once and kept under build/.
-local function build_release()
-  local dir = "build/" .. RELEASE
-  local bin = os.getenv "LUNODE_RELEASED_BIN" or dir .. "/build/bin/lunode"
+local function build_release(release)
+  local dir = "build/" .. release
+  local bin = dir .. "/build/bin/lunode"
   if data.exists(bin) then
     return bin
-  elseif process.run { "git", "cat-file", "-e", RELEASE .. "^{commit}" } ~= 0 then
+  elseif process.run { "git", "cat-file", "-e", release .. "^{commit}" } ~= 0 then
     return nil
   end
-  data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, RELEASE, dir)
+  data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, release, dir)
   data.sh("cmake -S %s -B %s -G Ninja -DBUILD_TESTING=OFF && ninja -C %s lunode", dir, dir .. "/build", dir .. "/build")
   return bin
 end
 
-describe("a rolling upgrade from " .. RELEASE, function()
-  local released = build_release()
+local function describe_upgrade(release, is_rolling)
+  local released = build_release(release)
   if not released then
-    return pending(("needs the commit %s, and this checkout has no such history"):format(RELEASE))
+    return pending(("needs the commit %s, and this checkout has no such history"):format(release))
   end
 
   local function start_group(file, count, ...)
@@ -230,13 +212,19 @@ describe("a rolling upgrade from " .. RELEASE, function()
         end, 60, "progress of " .. key)
       end
     end
-    for _, node in ipairs(nodes) do
+    local step = is_rolling and 1 or #nodes
+    for first = 1, #nodes, step do
+      local stopped = table.move(nodes, first, first + step - 1, 1, {})
       advance()
-      node.process:kill(signal)
-      node.process:wait(30)
-      node.words[1] = lunode.bin
-      node.process = process.start(node.words)
-      order(node, "wait")
+      for _, node in ipairs(stopped) do
+        node.process:kill(signal)
+        node.process:wait(30)
+      end
+      for _, node in ipairs(stopped) do
+        node.words[1] = lunode.bin
+        node.process = process.start(node.words)
+      end
+      order(stopped[1], "wait")
     end
     wait.till(function()
       return client:clock()
@@ -277,4 +265,12 @@ describe("a rolling upgrade from " .. RELEASE, function()
       order(nodes[1], "remove-group", "g2", "--yes")
     end)
   end)
+end
+
+describe("an upgrade of a stopped cluster from a52a55f", function()
+  describe_upgrade("a52a55f", false)
+end)
+
+describe("a rolling upgrade from 42858d0a", function()
+  describe_upgrade("42858d0a", true)
 end)

@@ -3,7 +3,6 @@
 local history = require "lunode.service.history"
 local http = require "lunode.http"
 local json = require "lunode.json"
-local kit = require "spec.service.kit"
 local mailbox = require "spec.support.mailbox"
 local rpc = require "lunode.rpc"
 local service = require "lunode.service"
@@ -327,16 +326,5 @@ describe("a watch in a cluster", function()
     end)
     assert.equal("ECURSOR", err.code)
     assert.matches("too old.*watch again without one", err.message)
-  end)
-
-  sim_it("is refused, as ctx:wait is, until all members are upgraded", { seeds = 1 }, function(world)
-    local cluster = kit.start(world, mailbox.SCRIPT, { is_released = true, members = 1 })
-    cluster:settle()
-    for _, call in ipairs { { "service.watch", "box/" }, { "take", "k", "box/", 0 }, { "peek", "k", "box/", 0 } } do
-      assert.matches("until all members are upgraded", select(2, cluster:call("n1", table.unpack(call))).message)
-    end
-    cluster:upgrade "n1"
-    world:run(5)
-    assert.is_true(cluster:call("n1", "service.watch", "box/").snapshot)
   end)
 end)

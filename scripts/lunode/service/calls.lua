@@ -183,9 +183,8 @@ function methods:dispatch()
   if waiting[1].order <= member.abandonment.late_order then
     waiting = drop_abandoned(self, waiting)
   end
-  local driver, has_write_sets = member.driver, member.machine.has_write_sets
-  local leader = driver:leader()
-  if leader == driver.id and has_write_sets then
+  local leader = member.driver:leader()
+  if leader == member.driver.id then
     return member.writer:add_all(waiting)
   end
   local sent = {}
@@ -198,13 +197,8 @@ function methods:dispatch()
       sent[#sent + 1] = call
     end
   end
-  if not leader then
-    return
-  elseif has_write_sets then
-    return member.forwarding:send(sent, leader)
-  end
-  for _, call in ipairs(sent) do
-    member.legacy_calls:send(call, leader)
+  if leader then
+    member.forwarding:send(sent, leader)
   end
 end
 

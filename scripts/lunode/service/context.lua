@@ -167,8 +167,6 @@ function methods:wait(prefix, seconds)
   elseif type(seconds) ~= "number" or not (seconds >= 0 and seconds <= wait.MAX_SECONDS) then
     error({ code = "EINVAL", message = ("ctx:wait: the timeout must be from 0 to %d seconds, got %s"):format(
       wait.MAX_SECONDS, suggest.non_number(seconds)) })
-  elseif not op.machine.has_write_sets then
-    error(wait.UNSUPPORTED)
   end
   op.wait_prefix, op.wait_seconds = prefix, seconds
   error(wait.SIGNAL)

@@ -74,7 +74,6 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 ---@field on_code? fun(id: integer, version: integer, refusal: string?)  it runs from now on; or why it does not
 ---@field on_deferred? fun(due: integer)  a job has written deferred work
 ---@field on_due? fun(due: integer)  deferred work from this time on has been committed
----@field legacy_calls? lunode.service.legacy_calls  waits for the outcomes of entries of format 1
 
 ---@param options lunode.service.machine_options
 ---@return lunode.service.machine

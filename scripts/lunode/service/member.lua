@@ -13,7 +13,6 @@ local figures = require "lunode.service.figures"
 local forwarding = require "lunode.service.forwarding"
 local gates = require "lunode.service.gate"
 local keyed = require "lunode.service.keyed"
-local legacy_calls = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
@@ -93,7 +92,6 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field watchers lunode.service.watchers
 ---@field peer_logs lunode.service.peer_logs
 ---@field forwarding lunode.service.forwarding
----@field legacy_calls lunode.service.legacy_calls
 ---@field writer lunode.service.writer
 ---@field scheduler lunode.service.scheduler
 ---@field starts lunode.service.starts
@@ -255,7 +253,6 @@ end
 local function lose_attempts(self, reason, concerns)
   local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
   self.forwarding:lose(err, concerns)
-  self.legacy_calls:lose(err, concerns)
 end
 
 local function retry_now(self)
@@ -297,10 +294,6 @@ end
 local function attach(self, store)
   if self.driver then
     self.writer:was_replaced()
-    self.legacy_calls:lose(errors.indefinite("EUNKNOWN", "a snapshot has replaced the log: it may have been executed"),
-      function()
-        return true
-      end)
   end
   local ok, err, code = self.machine:attach(store)
   if self.driver then
@@ -322,6 +315,7 @@ local function open_driver(self, name, options, talk)
   end
   return places.open(given, talk, {
     id = id, cluster = name, dir = options.dir, store = { engine = options.engine }, format = write_set.NEWEST,
+    oldest_format = write_set.FORMAT,
     machine = {
       attach = function(store)
         return attach(self, store)
@@ -381,7 +375,7 @@ end
 local function new(options, load_code)
   local self = setmetatable({
     driver = nil, cluster = nil, groups = nil, machine = nil, upgrades = nil, timers = nil, servers = {},
-    gate = nil, calls = nil, reads = nil, forwarding = nil, legacy_calls = nil, writer = nil, pump = nil,
+    gate = nil, calls = nil, reads = nil, forwarding = nil, writer = nil, pump = nil,
     executor = nil, copies = nil, admin = nil, requirepass = nil, refusals = {}, aclfile = options.aclfile,
     limits = options.limits, key_window = options.idempotency_window or requests.KEY_WINDOW, patience = 0,
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
@@ -391,7 +385,7 @@ local function new(options, load_code)
     count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
     ending = nil, failed = nil, closed = false,
   }, metatable)
-  self.timers, self.gate, self.legacy_calls = timers.new(self), gates.new(self), legacy_calls.new(self)
+  self.timers, self.gate = timers.new(self), gates.new(self)
   self.scheduler, self.abandonment = schedulers.new(self), abandonment.new(self)
   self.serving, self.migrator, self.starts = serving.new(self), migrators.new(self), starts.new()
   self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self), watchers.new(self)
@@ -402,7 +396,7 @@ local function new(options, load_code)
     self.watchers:reset(only_moved)
   end
   self.machine = machines.new {
-    legacy_calls = self.legacy_calls, load_code = load_code,
+    load_code = load_code,
     on_rows = function(rows)
       self.waiters:was_written(rows)
       self.watchers:was_written(rows)
@@ -533,7 +527,10 @@ function M.start(read_code, options)
   talk:add(self.forwarding, "calls")
   talk:add(self.waiting, "unwait")
   talk:add(self.peer_logs, "changes")
-  talk:add(self.legacy_calls, "call")
+  -- An older member sends this until it has applied a write set. It retries after the refusal.
+  talk:add({ was_told = function(_, _, what, answer)
+    answer { "call", what[2], "ENOTLEADER", "not the leader", true }
+  end }, "call")
   talk:add(self)
   self.pump:start()
   self.sweeping = sweeper.start(self)

@@ -155,15 +155,6 @@ function M.start(machine, view, definition)
   end
 end
 
----Whether new code must wait for the end of a rolling upgrade. An entry of format 1 would skip its migration.
----@param machine lunode.service.machine
----@param definition lunode.service
----@return boolean
-function M.is_too_early(machine, definition)
-  return not machine.has_write_sets and (definition.migrate_row or definition.tables) ~= nil
-    and is_raised(machine, definition)
-end
-
 ---Why new code cannot take over yet.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.view

@@ -117,8 +117,6 @@ function M.run(member, fn, options)
       member.driver:leader() or "the leader once one is elected"))
   elseif not member.machine.code then
     return nil, member:without_code()
-  elseif not member.machine.has_write_sets and member.driver:format() < write_set.FORMAT then
-    return nil, errors.definite("ENOMETHOD", "it is not available until all members are upgraded")
   end
   local done = task.event()
   local job <close> = setmetatable({

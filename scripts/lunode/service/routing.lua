@@ -85,9 +85,6 @@ local function queue_of(member, name)
     return member.reads
   elseif name ~= transaction.NAME and name ~= failures.NAME and name ~= keyed.DELIVER then
     return nil, unknown(member, name)
-  elseif not machine.has_write_sets then
-    return nil, errors.definite("ENOMETHOD", ("there %s until all members are upgraded"):format(
-      name == transaction.NAME and "are no transactions" or "is no " .. name))
   end
   return member.calls
 end
@@ -240,7 +237,7 @@ function M.order_of(member, name)
   elseif definition.read[name] then
     return "read"
   end
-  return definition.write[name] and machine.has_write_sets and not member.groups
+  return definition.write[name] and not member.groups
     and (not definition.spread or definition.keys[name]) and "write" or nil
 end
 

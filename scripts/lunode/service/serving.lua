@@ -17,7 +17,6 @@ local MIN_BACKOFF, MAX_BACKOFF = 1, 30 -- seconds until `serve` runs again after
 ---@field set lunode.node.resources?  what it has opened; nil: it is not running
 ---@field starts_at number
 ---@field backoff number
----@field warns_at number?  when to report that it waits for a rolling upgrade
 ---@field failures integer
 ---@field is_stopped boolean
 ---@field is_draining boolean
@@ -29,7 +28,7 @@ local metatable = { __index = methods, __name = "lunode.service.serving" }
 ---@return lunode.service.serving
 function M.new(member)
   return setmetatable({
-    member = member, code = nil, set = nil, starts_at = 0, backoff = MIN_BACKOFF, warns_at = nil, failures = 0,
+    member = member, code = nil, set = nil, starts_at = 0, backoff = MIN_BACKOFF, failures = 0,
     is_stopped = false, is_draining = false, opening = nil,
   }, metatable)
 end
@@ -69,18 +68,13 @@ function methods:look()
     return
   elseif code ~= self.code then
     close_set(self)
-    self.code, self.starts_at, self.backoff, self.warns_at = code, 0, MIN_BACKOFF, loop.now() + member.patience
+    self.code, self.starts_at, self.backoff = code, 0, MIN_BACKOFF
   end
   resources.close_unused(own.definition.name, code and code.resources, own.resources)
   local serve = code and code.definition.serve
-  if not serve or self.set or loop.now() < self.starts_at then
-    return
-  elseif member.machine.has_write_sets then
+  if serve and not self.set and loop.now() >= self.starts_at and member.machine.has_write_sets then
     self.set = resources.new()
     self.set:spawn(run, self, self.set, serve)
-  elseif self.warns_at and loop.now() >= self.warns_at then
-    self.warns_at = nil
-    logger.error "serve does not run until all members are upgraded"
   end
 end
 

@@ -9,7 +9,6 @@
 local calendar = require "lunode.service.calendar"
 local deferred = require "lunode.service.deferred"
 local hash = require "lunode.hash"
-local legacy = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -128,7 +127,7 @@ function look(self, name)
   end
   local number = machine:count(name) + 1
   self.member.writer:add {
-    timers = self, name = name, number = number, run = run, legacy = legacy.timer(name, number), frees = true,
+    timers = self, name = name, number = number, run = run, frees = true,
     done = function(job)
       local verdict = not job.refusal and job.verdict
       if verdict == "run" and self.armed[name] == timer then

@@ -11,7 +11,6 @@ local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local facts = require "lunode.raft.facts"
-local legacy = require "lunode.service.legacy.calls"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.migration"
@@ -135,13 +134,12 @@ function methods:look()
   self.facts:tick()
   local running = self.machine.code_id
   if self.proposed or not self.driver:is_leader() or running == self.own.id
-    or self.refused[self.own.id] or running and not is_agreed(self)
-    or migration.is_too_early(self.machine, self.own.definition) then
+    or self.refused[self.own.id] or running and not is_agreed(self) then
     return
   end
   self.proposed = true
   self.writer:add {
-    code = self.own, run = switch, legacy = legacy.code(self.own), frees = true,
+    code = self.own, run = switch, frees = true,
     done = function(job)
       self.proposed = false
       drop_staged(job)
@@ -184,8 +182,6 @@ function methods:reload(seconds)
   local code, err = self:read()
   if not code then
     return nil, errors.definite("ECODE", err)
-  elseif migration.is_too_early(self.machine, code.definition) then
-    return nil, errors.indefinite("ENOTSUP", "there is no migrate_row until all members are upgraded; it runs then")
   end
   self.faults, self.refused[code.id] = {}, nil
   self.writer.member.starts:pardon()

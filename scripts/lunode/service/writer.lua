@@ -30,7 +30,6 @@ local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 ---@field run? fun(job: any, writer: lunode.service.writer): "parked"?  in the executor; again if its batch is lost
 ---@field entry? string  instead of `run`: a payload that is appended as it is, in order with the write sets
 ---@field keeps_cursors? boolean  its entry only adds rows of slots that are not served yet
----@field legacy? string  instead of `run` while the log has format 1
 ---@field name? string  of the operation that it calls
 ---@field frees? boolean  it also runs while the disk is full
 ---@field done? fun(job: any)
@@ -246,33 +245,20 @@ local function has_room(driver, bytes, is_freeing)
   return ok, not ok and errors.definite(code, err) or nil
 end
 
-local function propose_entry(self, job, payload)
-  self.direct, self.time = self.direct + 1, math.max(self.time, self.machine:now())
-  self.member.driver:propose(payload, function(_, err)
-    self.direct, self.cursors, job.refusal = self.direct - 1, job.keeps_cursors and self.cursors or {}, err
-    job:done()
-    self.member:wake()
-  end, true, write_set.TIME:pack(self.time))
-end
-
 -- Takes the jobs at the head of the queue that bring their own entries.
-local function propose_entries(self, is_legacy)
-  local job = self.queue[self.head]
-  while job and (job.entry or is_legacy or not job.run) do
-    local payload, ok, err = job.entry or is_legacy and job.legacy, true, NOT_LEADER ---@type any, any, any
-    if payload and not job.entry then
-      ok, err = has_room(self.member.driver, #payload, job.frees)
-    end
-    self.head = self.head + 1
-    if payload and ok then
-      propose_entry(self, job, payload)
-    else -- a job of the other format is retried by its sender, who learns the format from the log
-      refuse({ job }, err)
-    end
-    job = self.queue[self.head]
+local function propose_entries(self)
+  while self.queue[self.head] and self.queue[self.head].entry do
+    local job = self.queue[self.head]
+    self.head, self.direct, self.time = self.head + 1, self.direct + 1, math.max(self.time, self.machine:now())
+    self.member.driver:propose(job.entry, function(_, err)
+      self.direct, self.cursors, job.refusal = self.direct - 1, job.keeps_cursors and self.cursors or {}, err
+      job:done()
+      self.member:wake()
+    end, true, write_set.TIME:pack(self.time))
   end
 end
 
+-- The first write set after entries of format 1.
 local SWITCH = {
   frees = true, done = function() end,
   run = function(_, writer)
@@ -304,7 +290,7 @@ function methods:prepare()
     or loop.now() < self.resumes_at then
     return false
   end
-  propose_entries(self, not machine.has_write_sets and driver:format() < write_set.FORMAT)
+  propose_entries(self)
   if not self.queue[self.head] then
     self.queue, self.head = {}, 1
     return false

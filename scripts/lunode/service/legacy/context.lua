@@ -73,7 +73,7 @@ end
 
 -- The released version has no such method, so the call fails there, too.
 function methods.wait()
-  error(require("lunode.service.wait").UNSUPPORTED)
+  error { code = "ENOTSUP", message = "there is no ctx:wait until all members are upgraded" }
 end
 
 -- Release 0.1.0 cannot load a service with tables, so it runs none of these calls.

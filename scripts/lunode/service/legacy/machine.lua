@@ -1,5 +1,5 @@
--- Replays service entries of format 1, in which the log carries the calls and every member runs them. A cluster writes
--- them until all of its members know format 2. After its time, such an entry has two MessagePack values:
+-- Replays service entries of format 1, in which the log carries the calls and every member runs them. Only release
+-- 0.1.0 and clusters with a member of it have written them. After its time, such an entry has two MessagePack values:
 --
 --   {"call", name, id, since}  arguments     an operation that a client asks for; since: see done.lua
 --   {"timer", name, number}    nil           the number-th run of a timer, which is done if it is the next one
@@ -17,8 +17,6 @@ local globals = require "lunode.service.globals"
 local is_exhaustion = require("lunode.service.rows").is_exhaustion
 local keyed = require "lunode.service.keyed"
 local limit = require "lunode.limit"
-local logger = require "lunode.logger"
-local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
 local msgpack = require "lunode.msgpack"
 local requests = require "lunode.service.legacy.requests"
@@ -113,7 +111,7 @@ local function call_limited(times, handler, ctx, args)
 end
 
 -- Returns the result as MessagePack; or nil and the error.
-local function run(ctx, handler, args, is_told, times)
+local function run(ctx, handler, args, times)
   globals.set_deterministic(true)
   local is_called, ok, result, message, code = pcall(call_limited, times or 1, handler, ctx, args)
   globals.set_deterministic(false)
@@ -128,9 +126,6 @@ local function run(ctx, handler, args, is_told, times)
   elseif failure then
     return nil, is_exhaustion(failure) and error_of(failure) or error(failure, 0)
   elseif not ok then
-    if is_told and type(result) == "string" then -- a programming error
-      loop.report(result .. "\n" .. message)
-    end
     return nil, error_of(result)
   elseif result == nil and message ~= nil then
     return nil, error_of { message = message, code = code }
@@ -144,11 +139,11 @@ local function run(ctx, handler, args, is_told, times)
   return bytes
 end
 
-local function write(self, entry, key, handler, args, is_told, times)
+local function write(self, entry, key, handler, args, times)
   self.store:begin()
   self.ctx.store.prefix = self.machine:prefix(key)
   self.ctx:begin(self.machine.time, entry.seed, entry.index)
-  local bytes, err = run(self.ctx, handler, args, is_told, times)
+  local bytes, err = run(self.ctx, handler, args, times)
   if err then
     self.store:rollback()
   end
@@ -156,11 +151,11 @@ local function write(self, entry, key, handler, args, is_told, times)
 end
 
 -- When the client asked for it, the code may have been another one.
-local function write_called(self, entry, key, name, args, is_told)
+local function write_called(self, entry, key, name, args)
   if name == users.CHANGE then
     local bytes, err = write(self, entry, key, function(_, ...)
       return users.change(self.store, ...)
-    end, args, is_told)
+    end, args)
     self.machine.users:load(self.store)
     return bytes, err
   end
@@ -169,58 +164,32 @@ local function write_called(self, entry, key, name, args, is_told)
   if not handler then
     return nil, errors.definite("ENOMETHOD", ("there is no operation %s any more"):format(name))
   end
-  return write(self, entry, key, handler, args, is_told)
+  return write(self, entry, key, handler, args)
 end
 
 -- ---------------------------------------------------------------- entries
 
----@class lunode.service.legacy_outcome
----@field mark integer
----@field bytes string?  the result
----@field err lunode.rpc.error?
----@field refusal lunode.rpc.error?  it was not run here
-
-local function recall(bytes, mark)
-  if bytes:sub(1, 1) == FAILED then
-    local kept = decode(bytes, 2)
-    return { mark = mark, err = errors.definite(kept[1], kept[2]) }
-  end
-  return { mark = mark, bytes = bytes }
-end
-
-local function apply_call(self, entry, name, id, since, args, is_told)
+local function apply_call(self, entry, name, id, since, args)
   local machine = self.machine
-  local mark, known, floor, bytes, index = machine:mark(entry.index), self.done, self.done.floor, nil, nil
+  local known, floor, is_done = self.done, self.done.floor, nil
   local key, refusal = keyed.served(machine, name, args)
   if refusal then
-    return { mark = mark, refusal = refusal }
+    return
   elseif machine.is_spread then
     known = self.requests:at(key and keyed.slot(key) or requests.NO_SLOT) --[[@as any]]
-    bytes, index, floor = self.earlier:find(id, machine.time), mark, self.earlier:floor(since, known.floor)
+    is_done, floor = self.earlier:find(id, machine.time), self.earlier:floor(since, known.floor)
   end
-  if not bytes then
-    bytes, index = known:find(id)
+  if not (is_done or known:find(id) or since < floor) then
+    local mark, bytes, err = machine:mark(entry.index), write_called(self, entry, key, name, args)
+    known:remember(id, mark, err and FAILED .. encode { err.code, err.message } or bytes --[[@as string]])
   end
-  if bytes then
-    return recall(bytes, index)
-  elseif since < floor then
-    return { mark = mark, err = errors.indefinite(current_requests.LATE, "the retry came so late that the outcome of "
-      .. "the first attempt is no longer known") }
-  end
-  local err
-  bytes, err = write_called(self, entry, key, name, args, is_told)
-  known:remember(id, mark, err and FAILED .. encode { err.code, err.message } or bytes --[[@as string]])
-  return { mark = mark, bytes = bytes, err = err }
 end
 
 local function apply_timer(self, entry, name, number)
   if number ~= self.machine:count(name) + 1 then
     return -- another leader was first
   end
-  local _, err = write_called(self, entry, nil, name, { n = 0 }, entry.context)
-  if err and entry.context then
-    logger.error("the timer %s has failed: %s", name, err.message)
-  end
+  write_called(self, entry, nil, name, { n = 0 })
   self.store:put("t" .. name, tostring(number))
   self.machine:notify("on_timer", name)
 end
@@ -235,7 +204,7 @@ local function apply_code(self, entry, packed)
   local refusal, migrate, is_resharded = versions.plan(machine, self.store, code.definition)
   if migrate then
     migrate = is_resharded and spreading.migration(self.store, migrate) or migrate
-    local _, err = write(self, entry, nil, migrate, { n = 1, from }, false, FOR_MIGRATION)
+    local _, err = write(self, entry, nil, migrate, { n = 1, from }, FOR_MIGRATION)
     refusal = err and err.message
   end
   if not refusal then
@@ -274,12 +243,7 @@ function methods:apply(entry, head, body)
   elseif head[1] == "code" then
     return apply_code(self, entry, (decode(entry.bytes, body, write_set.LARGE)))
   end
-  local id, calls = head[3], self.machine.options.legacy_calls
-  local is_awaited = calls ~= nil and calls:awaits(id)
-  local outcome = apply_call(self, entry, head[2], id, head[4], machines.arguments(entry.bytes, body), is_awaited)
-  if calls and is_awaited then
-    calls:was_done(id, outcome)
-  end
+  apply_call(self, entry, head[2], head[3], head[4], machines.arguments(entry.bytes, body))
 end
 
 -- ---------------------------------------------------------------- the switch to format 2
