@@ -64,6 +64,26 @@ describe("the bug bank", function()
   end
 end)
 
+describe("raft's own assertions", function()
+  local TRIPS = {
+    ["two votes in a term after a step-down"] = "the vote of a term never changes",
+    ["applying what is not durable here"] = "an entry is durable here before it is applied",
+    ["a late snapshot takes the state back"] = "committed entries stay in the log",
+  }
+
+  it("stop a server at the event that breaks an invariant", function()
+    local seen = 0
+    for _, bug in ipairs(bank) do
+      if TRIPS[bug.name] then
+        local replayed = load_with(bug, true) "spec.raft.transcript".replay(transcripts.read(bug.transcript))
+        assert.matches("invariant: [^\n]*" .. TRIPS[bug.name], replayed)
+        seen = seen + 1
+      end
+    end
+    assert.equal(3, seen)
+  end)
+end)
+
 describe("the swarm", function()
   for _, bug in ipairs(bank) do
     if FEW[bug.name] then

@@ -171,6 +171,7 @@ end
 local function with_moves(map, pieces, fields)
   local moves, id = table.move(map.moves, 1, #map.moves, 1, {}), map.next_move
   for _, piece in ipairs(pieces) do
+    assert(piece.from ~= piece.to, "invariant: slots move between two groups")
     moves[#moves + 1] = { id = id, first = piece.first, last = piece.last, from = piece.from, to = piece.to }
     id = id + 1
   end

@@ -124,6 +124,9 @@ function methods:set(db, first, last, state, move, group)
   for _, range in ipairs(self.ranges) do
     append(list, math.max(range.first, last + 1), range.last, range.part)
   end
+  for n = 2, first <= last and #list or 0 do
+    assert(list[n - 1].last < list[n].first, "invariant: a slot has one state")
+  end
   self.ranges, self.changes = list, self.changes + 1
   db:put_own(ROW, self:encode())
 end

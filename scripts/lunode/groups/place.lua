@@ -81,6 +81,7 @@ M.methods = methods
 local NO_MAP = { version = 0, groups = {}, slots = {}, moves = {} }
 
 local function use(self, map)
+  assert(not self.map or map.version > self.map.version, "invariant: a node never returns to an older map")
   self.map, self.owners, self.is_holder, self.learned, self.epoch = map, planning.owners(map), {}, {}, self.epoch + 1
   for _, range in ipairs(map.slots) do
     self.is_holder[range[3]] = true

@@ -96,6 +96,9 @@ function M.assign(slots, first, last, group)
     end
     add(math.max(range[1], last + 1), range[2], range[3])
   end
+  for i = 2, #result do
+    assert(result[i - 1][2] + 1 == result[i][1], "invariant: each slot has exactly one owner in the map")
+  end
   return result
 end
 
@@ -135,6 +138,7 @@ local function shares(map, names, planned)
     end
     return map.groups[a].number < map.groups[b].number
   end)
+  assert(rest < #names or not names[1], "invariant: rounding leaves less than a slot for each group")
   for i = 1, rest do
     share[order[i]] = share[order[i]] + 1
   end
@@ -224,6 +228,7 @@ function M.spread(map, only_from, only_to)
   for _, giver in ipairs(givers) do
     while giver.count > 0 and takers[at] do
       local taker = takers[at]
+      assert(taker.name ~= giver.name, "invariant: no group both gives and takes slots")
       local wanted = math.min(giver.count, taker.count)
       local taken = take(free[giver.name], wanted, giver.name, taker.name, pieces)
       taker.count = taker.count - taken

@@ -62,6 +62,8 @@ function methods:begin(to, number, move, first, last)
     return nil, err
   elseif has_ended(self, move) then
     return nil, "the move is cancelled"
+  elseif first > last then
+    return nil, "the range of slots is empty"
   end
   for at = first, last do
     if ownership:state(at) ~= "here" then

@@ -182,6 +182,7 @@ local function pull(self, part, number)
       return nil, err
     end
     local piece, left, this = reply[1], reply[2], n
+    assert(not (have_left and what == "LEAVE"), "invariant: the slots of a copy leave once")
     part.bytes = part.bytes + #piece
     spend(self, #piece, began)
     local permits = part.is_idle and 1 or 2
@@ -260,6 +261,7 @@ function methods:bring(part)
       return nil, err
     end
   end
+  assert(part.first <= part.last and part.last <= LAST_SLOT, "invariant: a part is a range of slots")
   local number = new_number(groups:store())
   moves:log_and_wait("arrive", { number, part.move, part.first, part.last, part.from })
   if transitions.copy(groups:store()).number ~= number then

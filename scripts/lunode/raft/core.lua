@@ -248,6 +248,7 @@ function methods:become_pre_candidate()
 end
 
 function methods:become_candidate()
+  assert(self.role ~= "leader" and not self.installing, "invariant: only a server with a settled log stands")
   self:fail_reads("there is no leader")
   self.role, self.leader = "candidate", nil
   self.term, self.vote = self.term + 1, self.id
@@ -256,6 +257,7 @@ function methods:become_candidate()
 end
 
 function methods:become_leader()
+  assert(self.role == "candidate", "invariant: only a candidate is elected")
   self.role, self.leader = "leader", self.id
   self.votes = {}
   self.transferee, self.lease_void, self.uncommitted_bytes = nil, false, 0
@@ -271,30 +273,23 @@ end
 
 -- ---------------------------------------------------------------- the update
 
+local function add(update, name, item)
+  local list = update[name]
+  if list then
+    list[#list + 1] = item
+  else
+    update[name] = { item }
+  end
+end
+
 function methods:send(type, to, fields)
   fields.type, fields.from, fields.to, fields.term = type, self.id, to, fields.term or self.term
-  local messages = self.update.messages
-  if messages then
-    messages[#messages + 1] = fields
-  else
-    self.update.messages = { fields }
-  end
+  add(self.update, "messages", fields)
 end
 
 function methods:send_after(type, to, fields)
   fields.type, fields.from, fields.to, fields.term = type, self.id, to, fields.term or self.term
-  local messages = self.update.messages_after
-  if messages then
-    messages[#messages + 1] = fields
-  else
-    self.update.messages_after = { fields }
-  end
-end
-
-local function add(update, name, item)
-  local list = update[name] or {}
-  list[#list + 1] = item
-  update[name] = list
+  add(self.update, "messages_after", fields)
 end
 
 function methods:refuse(event, id, reason, passing)
@@ -318,6 +313,8 @@ local function hand_out_writes(self, update)
   end
   self.sequence = self.sequence + 1
   if state then
+    assert(self.term > self.handed_term or self.term == self.handed_term and not self.handed_vote,
+      "invariant: the term never decreases, and the vote of a term never changes")
     update.hard_state = { term = self.term, vote = self.vote }
     self.handed_term, self.handed_vote, self.state_sequence = self.term, self.vote, self.sequence
   end
@@ -347,10 +344,24 @@ local function hand_out_committed(self, update)
   update.committed = entries
 end
 
+-- What holds after every event, whatever a peer sends: messages that would break it are dropped.
+local function check_invariants(self)
+  local view, leads = self.log, self.role == "leader"
+  assert(self.applied <= self.handed and self.handed <= self.commit, "invariant: only committed entries are applied")
+  assert(self.handed <= view.persisted, "invariant: an entry is durable here before it is applied")
+  assert(self.commit <= view.last and view.persisted <= view.last, "invariant: committed entries stay in the log")
+  assert(view.last_term <= self.term, "invariant: no entry has a future term")
+  assert(self.config_index <= view.last, "invariant: the configuration in force is in the log")
+  assert(leads == (self.leader == self.id), "invariant: a server names itself as the leader exactly when it leads")
+  assert(not leads or self.vote == self.id and view.last_term == self.term,
+    "invariant: a leader has voted for itself, and has appended an entry in its term")
+end
+
 local function finish(self, update)
   hand_out_writes(self, update)
   hand_out_committed(self, update)
   self.log:release(self.handed)
+  check_invariants(self)
   if self.role ~= self.told_role or self.term ~= self.told_term or self.leader ~= self.told_leader then
     self.told_role, self.told_term, self.told_leader = self.role, self.term, self.leader
     update.role = { role = self.role, term = self.term, leader = self.leader }

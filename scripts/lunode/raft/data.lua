@@ -405,6 +405,7 @@ end
 ---@return boolean ok
 function methods:installed(meta)
   local receiving, old = self.copies.receiving, self.store
+  assert(self.installing and meta.data ~= self.name, "invariant: a snapshot never overwrites the store in force")
   self.copies.receiving = nil
   self.copies:close()
   self.store, self.name, self.durable = receiving.store, meta.data, meta.index

@@ -151,9 +151,7 @@ local function apply_all(self)
   while entries[count + 1] and not self.health.is_halted
     and (self.applies_on or self.state:has_room()) do -- half an entry cannot be flushed
     local entry = entries[count + 1]
-    if entry.index ~= self.applied + 1 then
-      return self:fail(("entry %d was to be applied after %d"):format(entry.index, self.applied))
-    end
+    assert(entry.index == self.applied + 1, "invariant: entries are applied in order, each once")
     local result = apply(self, entry)
     self.applies_on = result == M.LATER
     if self.closed then
@@ -287,7 +285,7 @@ function M:begin_sync()
     elseif err then
       return self:fail(err)
     end
-    table.remove(self.syncing, 1)
+    assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
     self:send_all(batch.after)
     self:step(batch.persisted)
   end)

@@ -21,6 +21,7 @@ local function take_entries(self, entries, from)
     local term = self.log:term(entry.index)
     if term ~= entry.term then
       if term then
+        assert(entry.index > self.commit, "invariant: a committed entry is never replaced")
         self.log:truncate(entry.index)
         self:roll_back_configs(entry.index)
       end
@@ -64,6 +65,8 @@ function on:heartbeat(m)
   if match > self.log.last or m.match_term and match > self.commit and self.log:term(match) ~= m.match_term then
     self.update.lost = match
     return self:drop(m, "entries that the leader has replicated here are missing: this server has lost its log")
+  elseif m.commit > match then
+    return self:drop(m, "it commits entries that were not replicated here")
   end
   self.leader_handicap = m.handicap or 0
   if not self.installing then -- what is committed meanwhile comes with the new log

@@ -72,6 +72,7 @@ local function send_snapshot(self, p)
 end
 
 local function send_append(self, p, without_entries)
+  assert(p.match < p.next and p.match <= self.log.last, "invariant: a peer matches only entries that were sent")
   local prev_index = p.next - 1
   local prev_term = self.log:term(prev_index)
   local entries = NONE
@@ -137,6 +138,7 @@ end
 ---@param payload string
 ---@return lunode.raft.entry
 function M:append_entry(type, payload)
+  assert(self.role == "leader", "invariant: only a leader creates entries")
   local entry = { index = self.log.last + 1, term = self.term, type = type, payload = payload }
   self.log:append(entry)
   self.uncommitted_bytes = self.uncommitted_bytes + log.size(entry)

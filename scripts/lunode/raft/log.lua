@@ -125,6 +125,7 @@ end
 ---@param entry lunode.raft.entry  index last + 1
 function methods:append(entry)
   local index = entry.index
+  assert(index == self.last + 1, "invariant: the log has no gaps")
   self.tail[index] = entry
   self.tail_bytes = self.tail_bytes + size(entry)
   self.last, self.last_term = index, entry.term
@@ -187,6 +188,7 @@ end
 ---The log was cut: entries up to `index` are gone.
 ---@param index integer
 function methods:cut(index)
+  assert(index <= self.persisted, "invariant: only durable entries are compacted")
   self.first = math.max(self.first, index + 1)
   self.slice = nil
 end

@@ -30,6 +30,7 @@ end
 ---@param from integer  entries from here on are gone
 function M:roll_back_configs(from)
   while self.configs[#self.configs].index >= from do
+    assert(self.configs[2], "invariant: the applied configuration is never rolled back")
     self.configs[#self.configs] = nil
   end
   use_latest(self)

@@ -97,6 +97,7 @@ end
 ---@param last integer  the last index sent
 ---@param bytes integer
 function methods:sent(last, bytes)
+  assert(self.state ~= "snapshot", "invariant: no entries follow a snapshot that is in flight")
   if self.state == "replicate" then
     self.next = last + 1
     self.inflight_last = self.inflight_last + 1

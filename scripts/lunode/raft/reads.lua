@@ -55,6 +55,7 @@ function M:confirm_round()
   end
   self.round_reads = nil
   self.reads_count = self.reads_count - #reads
+  assert(self.role == "leader" and self.reads_count == #self.waiting_reads, "invariant: a leader confirms a read once")
   for _, read in ipairs(reads) do
     answer(self, read, self.round_index)
   end

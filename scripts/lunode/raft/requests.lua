@@ -97,6 +97,7 @@ end
 -- A proposal under way is one the less.
 local function landed(self, bytes)
   self.in_flight = self.in_flight - bytes
+  assert(self.in_flight >= 0, "invariant: a proposal ends once")
   if self.said_no and self.in_flight <= IN_FLIGHT then
     self:has_room()
   end
@@ -373,6 +374,8 @@ function methods:were_proposed(proposed)
   local batch = self.batches[proposed.id]
   if batch then
     self.batches[proposed.id] = nil
+    assert(#batch.callbacks == proposed.last - proposed.first + 1, "invariant: each proposal is one entry")
+    assert(not self.placed[proposed.first], "invariant: the proposals of an earlier leadership have ended")
     for i, fn in ipairs(batch.callbacks) do
       self.placed[proposed.first + i - 1] = {
         term = proposed.term, fn = fn, change = batch.kind == "change", context = batch.contexts[i],

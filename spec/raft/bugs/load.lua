@@ -13,6 +13,13 @@ local function is_ours(name)
   return name:find "^lunode%.raft%." or name:find "^spec%.raft%."
 end
 
+local function assert_but_invariants(ok, message, ...)
+  if not ok and tostring(message):find "^invariant: " then
+    return
+  end
+  return assert(ok, message, ...)
+end
+
 local function source_of(name)
   local path = assert(package.searchpath(name, package.path))
   local file = assert(io.open(path, "r"))
@@ -22,9 +29,10 @@ local function source_of(name)
 end
 
 ---@param bug? { name: string, module: string, from: string, to: string }
+---@param with_invariants? boolean  keep raft's own assertions, which would hide what the transcripts and the swarm find
 ---@return fun(name: string): any  a `require`
-return function(bug)
-  local loaded, env = {}, {}
+return function(bug, with_invariants)
+  local loaded, env = {}, { assert = not with_invariants and assert_but_invariants or nil }
   local function require_anew(name)
     if not is_ours(name) then
       return require(name)

@@ -54,6 +54,7 @@ local function take(self, bytes)
   end
   calls[calls.first] = nil
   calls.first, self.bytes, self.quiet = calls.first + 1, self.bytes - call.size, 0
+  assert(self.bytes >= 0, "invariant: a call is answered once")
   self.on_reply(call, bytes, self)
 end
 

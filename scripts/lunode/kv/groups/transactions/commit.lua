@@ -44,6 +44,7 @@ local function unlock(tx, part)
 end
 
 local function abort(tx, bytes)
+  assert(not tx.replies[1], "invariant: a transaction that its home has committed is never aborted")
   for i = 2, #tx.plan.parts do
     local reply = tx.replies[i]
     if reply and (reply == LOCKED or reply:byte() == STAR or is_unknown(reply)) then
@@ -86,6 +87,7 @@ end
 
 -- A group that does not answer runs its part later, by itself.
 local function commit(tx)
+  assert(tx.replies[1], "invariant: the home commits first")
   if not tx.writers[1] then
     return tx.on_done(tx.replies)
   end
@@ -109,6 +111,7 @@ end
 local function decide(tx)
   local writers = {}
   for k, i in ipairs(tx.writers) do
+    assert(tx.replies[i], "invariant: all parts are locked before the decision")
     writers[k] = ("s1"):pack(tx.plan.parts[i].name)
   end
   ask(tx, { 1 }, "part_decide", args_with(tx, table.concat(writers)), function(replies)

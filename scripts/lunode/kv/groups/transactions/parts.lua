@@ -77,6 +77,7 @@ local function unlock(groups, id)
   local part = parts.locked[id]
   if part then
     parts.locked[id], parts.count = nil, parts.count - 1
+    assert(parts.count >= 0, "invariant: a part is unlocked once")
     for at in each_slot(part.slots) do
       groups.ownership.served[at] = groups.ownership:state(at) == "here" or nil
     end

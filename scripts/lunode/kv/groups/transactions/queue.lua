@@ -86,6 +86,7 @@ end
 ---@param retries lunode.kv.queued_transaction[]  those of its members that run again, ahead of the waiting ones
 function methods:release(batch, retries)
   local holders, oldest = self.holders, self.waiting[1]
+  assert(not batch.slots[1] or holders[batch.slots[1]] == batch, "invariant: a batch holds its slots until its release")
   set_holder(holders, batch.slots, batch, nil)
   set_holder(holders, oldest and oldest.slots or {}, oldest, nil)
   local candidates, started, open = table.move(self.waiting, 1, #self.waiting, #retries + 1, retries), {}, {}
