@@ -140,8 +140,6 @@ local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details
   that later releases changed: error wording, floating-point formatting, `CONFIG` parameters, and the encodings of
   lists and sets. Scripts have no `os.clock`, and cannot call `WAIT` or `WAITAOF`.
-- **Rolling upgrades.** While a cluster has a member of version 0.1.0, or one that has never been in contact, writes
-  that need a later Redis than 7.0 get `TRYAGAIN`, and scripts that may write behave as in 0.1.0.
 - **Databases.** There are 16, regardless of the `databases` setting. A sharded deployment has only database 0.
 - **Multi-key commands.** A command, script or transaction may use keys of several slots, because each member of a
   cluster has all keys: `MSET a 1 b 2` succeeds, whereas Redis Cluster replies `CROSSSLOT`. A [sharded

@@ -97,12 +97,10 @@ describe("a read of several groups", function()
     assert.same({ "0", "0", "0" }, client:call(MGET))
   end)
 
-  sim_it("takes locks if a group does not know the read without them", { seeds = 1 }, function(world)
+  sim_it("is refused with the reason if a group runs release 0.1.0", { seeds = 1 }, function(world)
     mutation.inject { module = "lunode.kv.groups.peers", from = '["\\0read_parts"] = true,', to = "" }
     local moving = start(world)
-    local entries = count_entries(moving)
-    assert.same({ { "0", "0", "0" } }, kv_kit.ask_at(world, moving.places[1], MGET))
-    assert.is_true(count_entries(moving) > entries)
+    assert.matches("^CROSSSLOT .* runs release 0.1.0", kv_kit.ask_at(world, moving.places[1], MGET)[1].err)
   end)
 end)
 
