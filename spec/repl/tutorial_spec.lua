@@ -33,12 +33,21 @@ local function type_block(dir, block)
   for _, step in ipairs(steps) do
     body.extend()
     t:run(step.input)
-    t:wait(function(screen)
-      local output = screen:match("^.*" .. step.line:gsub("%p", "%%%0") .. "(\n.*)$")
-      return output and has_lines(output, step) and (output:find "\n%w*[$>]\n$" or step.input:find "^lunode up")
+    local output = t:wait(function(screen)
+      local rest = screen:match("^.*" .. step.line:gsub("%p", "%%%0") .. "(\n.*)$")
+      return rest and (rest:find "\n%w*[$>]\n$" or step.input:find "^lunode up" and has_lines(rest, step)) and rest
     end, 120)
+    assert.is_true(has_lines(output, step), step.line .. output)
   end
   return t
+end
+
+-- As the page tells its reader, replaces the seed, the key, the member and the faults by those of the report.
+local function follow(block, report)
+  local options, ids = report:match "lunode test (%-%-seed %d+ %-%-keep ([%d,]+))"
+  local member = report:match "^.* s  (n%d)[^\n]* killed" or report:match "^.* s  power cut of (n%d)"
+  return (block:gsub("%-%-seed %d+ %-%-keep %d+", options):gsub("k1", report:match 'key "(%w+)"')
+    :gsub("\n%d+ +[%d.]+  n1[^\n]*", "\n…n1…"):gsub("n1", member):gsub("drop%(%d+%)", "drop(" .. ids .. ")"))
 end
 
 -- A Lua block without a file name replaces the definitions of its functions in register.lua.
@@ -60,12 +69,14 @@ describe("the second tutorial", function()
 
   it("does what it says", function()
     local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
-    local dir, cluster = tmp.dir(), nil
+    local dir, cluster, report = tmp.dir(), nil, nil
     for kind, block in page:gsub("127%.0%.0%.1", host):gmatch "```(%a+)\n(.-)```" do
       if kind == "lua" then
         write_block(dir, block)
+      elseif block:find "\nFAILED" then
+        report = type_block(dir, block:gsub("k1", "…"):gsub("%-%-seed %d+ %-%-keep %d+", "…")):screen()
       else
-        local t = type_block(dir, block)
+        local t = type_block(dir, block:find "%-%-repl" and follow(block, report) or block)
         cluster = block:find "^%$ lunode up" and t or cluster
       end
     end
