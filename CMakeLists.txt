@@ -357,6 +357,7 @@ set(BINDING_SOURCES
     bindings/io/file_io.c
     bindings/io/password_io.c
     bindings/io/log.c
+    bindings/io/lua_process.c
     bindings/io/loop.c
     bindings/io/program.c
     bindings/io/supervisor.c
@@ -392,6 +393,8 @@ set(BINDING_SOURCES
     bindings/limits/watchdog.c
     bindings/script/pattern.c
     bindings/script/script.c
+    bindings/sim/sim_process.c
+    bindings/sim/sim_system.c
     bindings/store/store.c
     bindings/store/store_many.c
     bindings/store/store_simulator.c

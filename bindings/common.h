@@ -9,7 +9,7 @@
  * is not collected. Its callbacks are in a user value of the box, not in the registry: so a
  * callback that refers to its own connection can be collected with it.
  *
- * Core calls back into Lua through ln_protect and ln_try only (lua_loop.h). An error in a callback,
+ * Core calls back into Lua only through lua_loop.h and lua_process.h. An error in a callback,
  * or a lack of memory, closes that one connection with ECALLBACK and goes to loop.on_error. */
 #ifndef LUNODE_BINDINGS_COMMON_H
 #define LUNODE_BINDINGS_COMMON_H
@@ -86,6 +86,7 @@ int luaopen_lunode_resp(lua_State *L);
 int luaopen_lunode_runner(lua_State *L);
 int luaopen_lunode_score(lua_State *L);
 int luaopen_lunode_script(lua_State *L);
+int luaopen_lunode_sim_process(lua_State *L);
 int luaopen_lunode_sim_store_core(lua_State *L);
 int luaopen_lunode_slot(lua_State *L);
 int luaopen_lunode_store(lua_State *L);

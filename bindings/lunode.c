@@ -42,6 +42,7 @@ static const luaL_Reg modules[] = {
     {"lunode.runner", luaopen_lunode_runner},
     {"lunode.score", luaopen_lunode_score},
     {"lunode.script", luaopen_lunode_script},
+    {"lunode.sim.process", luaopen_lunode_sim_process},
     {"lunode.sim.store_core", luaopen_lunode_sim_store_core},
     {"lunode.slot", luaopen_lunode_slot},
     {"lunode.store", luaopen_lunode_store},

@@ -396,6 +396,11 @@ function server:traffic() end
 ---@param tls false|lunode.tls_options
 function server:set_tls(tls) end
 
+---Replaces this server's listening socket by another server's, with its backlog. That one keeps its connections.
+---@param from lunode.server
+---@return boolean ok  false: one of them is closed, or `from` has no socket
+function server:take(from) end
+
 ---Holds back output, for replies that must wait until a write is durable. Output that the server's connections queue in
 ---this loop iteration or later is sent only after `release` is called with this mark or a higher one. Output from
 ---earlier iterations is unaffected, and a closing connection still sends its held output first. Call it before the

@@ -56,15 +56,13 @@ struct ln_decoder { /* each decoder begins with this */
 /* A message for on_message is at most so many values: Lua's stack has an end. */
 enum { LN_DECODER_MAX_VALUES = 4096 };
 
-/* These run inside of ln_try, with room on the stack for LN_DECODER_MAX_VALUES. */
+/* These run inside of ln_process_try, with room on the stack for LN_DECODER_MAX_VALUES. */
 struct ln_decoder_ops {
-    /* A new decoder, or NULL: no memory. callbacks is the index of the connection's list. May
-     * raise, then nothing was acquired. */
+    /* A new decoder, or NULL: no memory. callbacks is the index of the connection's list, whose
+     * decoder function must outlive the decoder. May raise, then nothing was acquired. */
     struct ln_decoder *(*make)(lua_State *L, int callbacks,
                                const struct ln_decoder_options *options);
     void (*free)(lua_State *L, struct ln_decoder *d);
-    /* Lets go of Lua values before it is freed, which may then be later; NULL: it holds none. */
-    void (*drop)(lua_State *L, struct ln_decoder *d);
 
     /* Looks for one message in data, which begins behind the last byte taken: pushes its values and
      * returns how many there are; 0: more bytes are needed; or a status. Adds to *taken the bytes

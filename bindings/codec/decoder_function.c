@@ -17,23 +17,41 @@ enum { MAX_DEFAULT = 64 << 10 };
 
 struct function_decoder {
     struct ln_decoder base;
-    int function; /* references */
-    int text;     /* the string it was given last, while bytes of it are left */
+    const void *function; /* its key in the table of functions */
+    int text;             /* pins the string it was given last, while bytes of it are left */
     size_t position, rest;
     size_t wanted; /* not asked before so many bytes are there */
     char error[256];
 };
 
+/* The registry key of a weak table: the function of each decoder, which its owner keeps alive. A
+ * pin would keep a simulated world from being collected while it has such a decoder. */
+static const char functions_key = 0;
+
+static void push_functions(lua_State *L) {
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &functions_key) == LUA_TTABLE)
+        return;
+    lua_pop(L, 1);
+    lua_newtable(L);
+    lua_createtable(L, 0, 1);
+    ln_set_string(L, "__mode", "v");
+    lua_setmetatable(L, -2);
+    lua_pushvalue(L, -1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &functions_key);
+}
+
 static struct ln_decoder *function_make(lua_State *L, int callbacks,
                                         const struct ln_decoder_options *o) {
     (void)o;
     lua_rawgeti(L, callbacks, LN_DECODER);
-    int function = luaL_ref(L, LUA_REGISTRYINDEX);
+    const void *function = lua_topointer(L, -1);
+    push_functions(L);
+    lua_insert(L, -2);
+    lua_rawsetp(L, -2, function);
+    lua_pop(L, 1);
     struct function_decoder *d = calloc(1, sizeof *d);
-    if (!d) {
-        luaL_unref(L, LUA_REGISTRYINDEX, function);
+    if (!d)
         return NULL;
-    }
     d->function = function;
     d->text = LUA_NOREF;
     d->wanted = 1;
@@ -45,14 +63,8 @@ static void drop_text(lua_State *L, struct function_decoder *d) {
     d->rest = 0;
 }
 
-static void function_drop(lua_State *L, struct ln_decoder *base) {
-    struct function_decoder *d = (struct function_decoder *)base;
-    drop_text(L, d);
-    ln_unpin(L, &d->function);
-}
-
 static void function_free(lua_State *L, struct ln_decoder *base) {
-    function_drop(L, base);
+    drop_text(L, (struct function_decoder *)base);
     free(base);
 }
 
@@ -129,7 +141,9 @@ static int function_next(lua_State *L, struct ln_decoder *base, const char *data
     if (len < d->wanted)
         return 0;
     base->broken = true; /* what is raised from here on would be raised again and again */
-    lua_rawgeti(L, LUA_REGISTRYINDEX, d->function);
+    push_functions(L);
+    lua_rawgetp(L, -1, d->function);
+    lua_replace(L, -2);
     push_text(L, d, data, len);
     lua_pushinteger(L, (lua_Integer)d->position);
     lua_call(L, 2, 2);
@@ -152,5 +166,5 @@ static bool function_reply(lua_State *L, struct ln_decoder *d, struct ln_buffer 
     return true;
 }
 
-const struct ln_decoder_ops ln_decoder_function = {function_make, function_free, function_drop,
-                                                   function_next, function_reply};
+const struct ln_decoder_ops ln_decoder_function = {function_make, function_free, function_next,
+                                                   function_reply};

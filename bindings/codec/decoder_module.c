@@ -13,6 +13,9 @@
 
 enum { OUT_KEPT = 64 << 10 }; /* bytes of memory that encode keeps for the next time */
 
+/* User values of a box. */
+enum { NAMES = 1, FUNCTION };
+
 struct decoder_box {
     struct ln_decoder *decoder; /* NULL: freed */
     struct ln_decoder_settings settings;
@@ -41,8 +44,8 @@ static int decoder_close(lua_State *L) {
     box->closed = true;
     if (!box->decoder || !box->decoder->broken)
         free_box(L, box);
-    else if (box->decoder->ops->drop)
-        box->decoder->ops->drop(L, box->decoder);
+    lua_pushnil(L);
+    lua_setiuservalue(L, 1, FUNCTION);
     return 0;
 }
 
@@ -149,10 +152,12 @@ static int decoder_new(lua_State *L) {
     take_options(L, 1, &options, &settings); /* the list is at 2 */
     if (!options.ops)
         return luaL_error(L, "option 'decoder' is required");
-    struct decoder_box *box = lua_newuserdatauv(L, sizeof *box, 1);
+    struct decoder_box *box = lua_newuserdatauv(L, sizeof *box, FUNCTION);
     *box = (struct decoder_box){.settings = settings};
     lua_rawgeti(L, 2, LN_NAMES);
-    lua_setiuservalue(L, -2, 1);
+    lua_setiuservalue(L, -2, NAMES);
+    lua_rawgeti(L, 2, LN_DECODER);
+    lua_setiuservalue(L, -2, FUNCTION);
     ln_buffer_init(&box->in);
     ln_buffer_init(&box->out);
     luaL_setmetatable(L, DECODER_TYPE);
@@ -193,7 +198,7 @@ static int decoder_feed(lua_State *L) {
 
 /* Puts the values of the decoder's names, if it has any, where it looks for them. */
 static void push_values(lua_State *L, struct ln_decoder *d) {
-    if (lua_getiuservalue(L, 1, 1) == LUA_TUSERDATA) {
+    if (lua_getiuservalue(L, 1, NAMES) == LUA_TUSERDATA) {
         lua_getiuservalue(L, -1, 1);
         lua_remove(L, -2);
     }

@@ -13,7 +13,7 @@ enum { CALLBACKS = 1, DATA, CONN_VALUES = DATA };
 /* ---- from the stream to Lua */
 
 void ln_conn_push(lua_State *L, const struct ln_conn *c) {
-    lua_rawgeti(L, LUA_REGISTRYINDEX, c->ref);
+    ln_process_push_pinned(L, c->process, c->ref);
     lua_getiuservalue(L, -1, CALLBACKS);
 }
 
@@ -57,7 +57,7 @@ static int call_event(lua_State *L) {
 /* A callback that raised closes its connection, and nothing else. */
 static void send_event(struct ln_stream *s, struct event e) {
     e.c = ln_stream_arg(s);
-    if (!ln_protect(e.c->main, call_event, &e, 0) && e.which != LN_ON_CLOSE)
+    if (!ln_process_call(e.c->process, call_event, &e, 0) && e.which != LN_ON_CLOSE)
         ln_stream_abort(s, LN_ECALLBACK);
 }
 
@@ -89,7 +89,7 @@ static int has_callback(lua_State *L) {
 
 static void on_end(struct ln_stream *s) {
     struct event e = {.c = ln_stream_arg(s), .which = LN_ON_END};
-    if (ln_protect(e.c->main, has_callback, &e, 0) && e.consumed)
+    if (ln_process_call(e.c->process, has_callback, &e, 0) && e.consumed)
         send_event(s, e);
     else
         ln_stream_close(s, LN_OK);
@@ -103,9 +103,9 @@ static void free_decoder(lua_State *L, struct ln_conn *c) {
 
 static int call_secure(lua_State *L) {
     struct event *e = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, e->c->on_secure);
-    ln_unpin(L, &e->c->on_secure);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, e->c->ref);
+    ln_process_push_pinned(L, e->c->process, e->c->on_secure);
+    ln_process_unpin(L, e->c->process, &e->c->on_secure);
+    ln_process_push_pinned(L, e->c->process, e->c->ref);
     if (e->status != LN_OK) {
         lua_pushstring(L, ln_status_text(e->status));
         lua_pushstring(L, ln_status_name(e->status));
@@ -117,7 +117,7 @@ static int call_secure(lua_State *L) {
 /* Calls the callback of start_tls, if one is waiting. */
 static void end_upgrade(struct ln_stream *s, int status) {
     struct event e = {.c = ln_stream_arg(s), .status = status};
-    if (e.c->on_secure != LUA_NOREF && !ln_protect(e.c->main, call_secure, &e, 0))
+    if (e.c->on_secure != LUA_NOREF && !ln_process_call(e.c->process, call_secure, &e, 0))
         ln_stream_abort(s, LN_ECALLBACK);
 }
 
@@ -129,9 +129,14 @@ static void on_close(struct ln_stream *s, int status) {
     struct ln_conn *c = ln_stream_arg(s);
     end_upgrade(s, status == LN_OK ? -ECANCELED : status);
     send_event(s, (struct event){.which = LN_ON_CLOSE, .status = status});
+    if (c->process->simulated) {
+        struct ln_stream_stats stats;
+        ln_stream_stats(s, &stats);
+        ln_sim_note_close(c->process, stats.fd, status);
+    }
     c->stream = NULL;
-    free_decoder(c->main, c);
-    ln_unpin(c->main, &c->ref);
+    free_decoder(c->process->main, c);
+    ln_process_unpin(c->process->main, c->process, &c->ref);
 }
 
 static size_t on_read(struct ln_stream *s, const char *data, size_t len) {
@@ -163,11 +168,11 @@ static struct ln_conn *check_conn(lua_State *L) {
     return ln_check_tagged(L, &box_tag, sizeof(struct ln_conn), LN_CONN_TYPE);
 }
 
-struct ln_conn *ln_conn_new(lua_State *L, int callbacks) {
+struct ln_conn *ln_conn_new(lua_State *L, struct ln_process *p, int callbacks) {
     callbacks = lua_absindex(L, callbacks);
-    struct ln_conn *c = lua_newuserdatauv(L, sizeof *c, CONN_VALUES);
+    struct ln_conn *c = ln_process_new_box(L, p, sizeof *c, CONN_VALUES);
     *c = (struct ln_conn){.tag = &box_tag,
-                          .main = ln_lua_main(L),
+                          .process = p,
                           .ref = LUA_NOREF,
                           .on_secure = LUA_NOREF,
                           .settings = LN_DECODER_SETTINGS_DEFAULT};
@@ -210,7 +215,8 @@ int ln_conn_open(lua_State *L, int index, struct ln_stream *s, const struct ln_c
     lua_pop(L, 1);
     if (rc != LN_OK)
         return rc;
-    c->ref = ln_pin(L, index); /* may raise, as all before it: the box owns its decoder already */
+    c->ref = ln_process_pin(
+        L, c->process, index); /* may raise, as all before it: the box owns its decoder already */
     apply_options(s, o);
     ln_stream_set_arg(s, c);
     c->stream = s;
@@ -382,7 +388,7 @@ static int conn_credentials(lua_State *L) {
     socklen_t len = sizeof who;
     if (stats.fd < 0)
         return ln_push_failure(L, -ENOTCONN, NULL);
-    if (getsockopt(stats.fd, SOL_SOCKET, SO_PEERCRED, &who, &len) != 0)
+    if (LN_SYS(getsockopt, stats.fd, SOL_SOCKET, SO_PEERCRED, &who, &len) != 0)
         return ln_push_failure(L, -errno, NULL);
     if (who.uid == (uid_t)-1) /* as TCP has it; a pid of 0 is a process of another namespace */
         return ln_push_failure(L, -EOPNOTSUPP, NULL);
@@ -402,7 +408,7 @@ static int conn_stats(lua_State *L) {
     ln_set_count(L, "bytes_written", stats.bytes_written);
     ln_set_count(L, "queued", stats.queued);
     ln_set_count(L, "kept", stats.kept);
-    ln_set_integer(L, "fd", stats.fd);
+    ln_set_integer(L, "fd", ln_system_number(stats.fd));
     ln_set_string(L, "state", state_name(c));
     return 1;
 }
@@ -427,7 +433,7 @@ static int conn_peer_certificate(lua_State *L) {
 static int conn_start_tls(lua_State *L) {
     enum { OPTIONS = 2, CALLBACK, LIST, HOST, KEPT };
     struct ln_conn *c = check_conn(L);
-    struct ln_conn_options o = {0};
+    struct ln_conn_options o = {.simulated = c->process->simulated};
     luaL_argexpected(L, lua_toboolean(L, OPTIONS), OPTIONS, "table of TLS options");
     lua_settop(L, CALLBACK);
     luaL_argexpected(L, lua_isnil(L, CALLBACK) || ln_to_callback(L, CALLBACK), CALLBACK,
@@ -440,13 +446,13 @@ static int conn_start_tls(lua_State *L) {
     ln_tls_take_option(L, host ? LN_CLIENT : LN_SERVER, KEPT, &o);
     if (!c->stream)
         return ln_push_failure(L, -ENOTCONN, NULL);
-    int callback = lua_isnil(L, CALLBACK) ? LUA_NOREF : ln_pin(L, CALLBACK);
+    int callback = lua_isnil(L, CALLBACK) ? LUA_NOREF : ln_process_pin(L, c->process, CALLBACK);
     struct ln_tls_session *session = ln_tls_new_session(&o, host);
     int rc = session ? ln_stream_start_tls(c->stream, session, on_secure) : -ENOMEM;
     if (rc != LN_OK) {
         if (session)
             ln_tls_session_free(session);
-        ln_unpin(L, &callback);
+        ln_process_unpin(L, c->process, &callback);
         return ln_push_failure(L, rc, NULL);
     }
     c->on_secure = callback;
@@ -485,7 +491,11 @@ static int conn_newindex(lua_State *L) {
 
 static int conn_tostring(lua_State *L) {
     struct ln_conn *c = check_conn(L);
-    lua_pushfstring(L, "lunode.conn (%s): %p", state_name(c), lua_topointer(L, 1));
+    if (c->process->simulated) /* an address would differ from run to run */
+        lua_pushfstring(L, "lunode.conn (%s): 0x%I", state_name(c),
+                        (LUAI_UACINT)ln_sim_box_number(L, 1));
+    else
+        lua_pushfstring(L, "lunode.conn (%s): %p", state_name(c), lua_topointer(L, 1));
     return 1;
 }
 

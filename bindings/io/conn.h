@@ -4,7 +4,7 @@
 #define LUNODE_BINDINGS_CONN_H
 
 #include "conn_options.h"
-#include "lua_loop.h"
+#include "lua_process.h"
 #include "tcp_stream.h"
 
 #define LN_CONN_TYPE "lunode.conn"
@@ -35,7 +35,7 @@ enum ln_conn_callback {
 struct ln_conn {
     const void *tag;          /* tells a box from other userdata of its size */
     struct ln_stream *stream; /* NULL once the connection has closed */
-    lua_State *main;
+    struct ln_process *process;
     int ref;                    /* pins the box while the stream lives */
     int on_secure;              /* pins the callback of start_tls until it is called */
     struct ln_decoder *decoder; /* NULL: raw reads */
@@ -50,15 +50,14 @@ struct ln_conn {
 extern const struct ln_stream_events ln_conn_events;
 
 /* Pushes a closed box whose callbacks are the list at index. */
-struct ln_conn *ln_conn_new(lua_State *L, int callbacks);
+struct ln_conn *ln_conn_new(lua_State *L, struct ln_process *p, int callbacks);
 
 /* Opens the box at index: it takes the stream over and is pinned. On failure (-ENOMEM) the stream
  * is still the caller's. */
 int ln_conn_open(lua_State *L, int index, struct ln_stream *s,
                  const struct ln_conn_options *options);
 
-/* The box at index, or NULL where the value is no connection (a simulated one, say). Never raises.
- */
+/* The box at index, or NULL where the value is no connection. Never raises. */
 struct ln_conn *ln_conn_test(lua_State *L, int index);
 
 /* Pushes what `conn:write` returns for a status of ln_stream_write or ln_stream_wrote. */

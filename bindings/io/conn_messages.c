@@ -98,18 +98,18 @@ static int call_error(lua_State *L) {
 
 /* False when a message raised and nobody answered for it. */
 static bool take_messages(struct batch *b) {
-    lua_State *L = b->c->main;
+    lua_State *L = b->c->process->main;
     size_t before = b->taken;
-    while (!ln_try(L, call_messages, b)) {
+    while (!ln_process_try(b->c->process, call_messages, b)) {
         /* Without a step forward, it would be raised again and again. */
         bool stuck = b->taken == before || b->c->decoder->broken;
         before = b->taken;
         if (!b->c->takes_errors || stuck) {
-            ln_report(L);
+            ln_process_report(L, b->c->process);
             lua_pop(L, 1);
             return false;
         }
-        if (!ln_protect(L, call_error, b, 1))
+        if (!ln_process_call(b->c->process, call_error, b, 1))
             return false;
     }
     return true;
@@ -124,7 +124,7 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len) {
     ln_views_end();
     if (!answered)
         ln_stream_abort(s, LN_ECALLBACK);
-    else if (b.status == -EPROTO && ln_protect(c->main, call_bad_message, &b, 0))
+    else if (b.status == -EPROTO && ln_process_call(c->process, call_bad_message, &b, 0))
         ln_stream_close(s, -EPROTO);
     else if (b.status != LN_OK)
         ln_stream_abort(s, b.status == -EPROTO ? LN_ECALLBACK : b.status);

@@ -182,6 +182,7 @@ void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
     *o = (struct ln_conn_options){.limits = LN_STREAM_LIMITS_DEFAULT,
                                   .settings = LN_DECODER_SETTINGS_DEFAULT,
                                   .connect_timeout = 5 * LN_SECOND,
+                                  .simulated = ln_process_of(L)->simulated,
                                   .backlog = 511};
     lua_createtable(L, LN_DECODER, 0);
     int list = lua_gettop(L);

@@ -22,6 +22,7 @@ struct ln_conn_options {
     bool queue_replies; /* messages are taken though the replies before them are not */
     struct ln_tls *tls; /* NULL: none */
     const char *server_name;
+    bool simulated; /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;
     /* LN_SERVER */
@@ -33,7 +34,7 @@ struct ln_conn_options {
 };
 
 /* Reads the options and callbacks at index, a table; pushes the list of callbacks. Raises on a key
- * it does not know, and on values of the wrong type. */
+ * it does not know, and on values of the wrong type. REQUIRES: ln_process_of works. */
 void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
                            struct ln_conn_options *options);
 

@@ -1,6 +1,7 @@
 /* lunode.log: the durable log as Lua sees it. Types in lunode.meta.lua. */
 #include "log.h"
-#include "lua_loop.h"
+#include "log_scan.h"
+#include "lua_process.h"
 
 #include <errno.h>
 
@@ -12,7 +13,7 @@ enum { DEFAULT_READ = 1 << 20 };
 struct log_box {
     struct ln_log *log; /* NULL: closed, and gone */
     bool closed;
-    lua_State *main;
+    struct ln_process *process;
     int ref;                     /* pinned from close on until it is gone */
     struct ln_log_cursor cursor; /* of the read under way; closed later where pushing raised */
     bool reading;
@@ -25,7 +26,7 @@ struct entries_box {
 
 struct sync_box {
     struct ln_log_sync sync;
-    lua_State *main;
+    struct ln_process *process;
     int ref; /* pinned until its function, user value 1, is called */
     int status;
     uint64_t index;
@@ -155,8 +156,8 @@ static int log_flush(lua_State *L) {
 
 static int call_synced(lua_State *L) {
     struct sync_box *sync = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, sync->ref);
-    ln_unpin(L, &sync->ref);
+    ln_process_push_pinned(L, sync->process, sync->ref);
+    ln_process_unpin(L, sync->process, &sync->ref);
     lua_getiuservalue(L, 2, 1);
     if (sync->status == LN_OK) {
         lua_pushnil(L);
@@ -174,22 +175,22 @@ static void on_synced(struct ln_log_sync *s, int status, uint64_t index) {
     struct sync_box *sync = LN_OWNER(struct sync_box, sync, s);
     sync->status = status;
     sync->index = index;
-    (void)ln_protect(sync->main, call_synced, sync, 0);
+    (void)ln_process_call(sync->process, call_synced, sync, 0);
 }
 
 static int log_sync(lua_State *L) {
     struct log_box *box = check_log(L);
     ln_check_callback(L, 2);
     struct sync_box *sync = lua_newuserdatauv(L, sizeof *sync, 2);
-    *sync = (struct sync_box){.main = box->main, .ref = LUA_NOREF, .log = box->log};
+    *sync = (struct sync_box){.process = box->process, .ref = LUA_NOREF, .log = box->log};
     lua_pushvalue(L, 2);
     lua_setiuservalue(L, -2, 1);
     lua_pushvalue(L, 1); /* the log lives at least until it is told */
     lua_setiuservalue(L, -2, 2);
-    sync->ref = ln_pin(L, -1);
+    sync->ref = ln_process_pin(L, box->process, -1);
     int rc = ln_log_sync(box->log, &sync->sync, on_synced);
     if (rc != LN_OK)
-        ln_unpin(L, &sync->ref);
+        ln_process_unpin(L, sync->process, &sync->ref);
     return push_done(L, box->log, rc);
 }
 
@@ -269,7 +270,7 @@ static int log_entries(lua_State *L) {
     struct log_box *log = check_log(L);
     uint64_t from = lua_isnoneornil(L, 2) ? ln_log_first(log->log) : check_index(L, 2);
     uint64_t to = lua_isnoneornil(L, 3) ? UINT64_MAX : check_index(L, 3);
-    struct entries_box *box = lua_newuserdatauv(L, sizeof *box, 0);
+    struct entries_box *box = ln_process_new_box(L, log->process, sizeof *box, 0);
     box->open = false;
     luaL_setmetatable(L, ENTRIES_TYPE);
     ln_log_cursor_open(log->log, from, to, &box->cursor);
@@ -309,14 +310,14 @@ static int log_stats(lua_State *L) {
 
 static int call_closed(lua_State *L) {
     struct log_box *box = lua_touserdata(L, 1);
-    ln_unpin(L, &box->ref);
+    ln_process_unpin(L, box->process, &box->ref);
     return 0;
 }
 
 static void on_closed(void *arg) {
     struct log_box *box = arg;
     box->log = NULL;
-    (void)ln_protect(box->main, call_closed, box, 0);
+    (void)ln_process_call(box->process, call_closed, box, 0);
 }
 
 static int log_close(lua_State *L) {
@@ -326,7 +327,8 @@ static int log_close(lua_State *L) {
         lua_pushboolean(L, 1);
         return 1;
     }
-    box->ref = ln_pin(L, 1);
+    if (box->ref == LUA_NOREF)
+        box->ref = ln_process_pin(L, box->process, 1);
     box->closed = true;
     return push_done(L, box->log, ln_log_close(box->log, on_closed, box));
 }
@@ -376,11 +378,13 @@ static int log_open(lua_State *L) {
     const char *dir = luaL_checkstring(L, 1);
     struct ln_log_options options = check_options(L, 2);
     struct ln_detail detail;
-    struct ln_loop *loop = ln_lua_loop(L);
-    struct log_box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    *box = (struct log_box){.main = ln_lua_main(L), .ref = LUA_NOREF};
+    struct ln_process *p = ln_process_of(L);
+    struct log_box *box = ln_process_new_box(L, p, sizeof *box, 0);
+    *box = (struct log_box){.process = p, .ref = LUA_NOREF};
     luaL_setmetatable(L, LOG_TYPE);
-    int rc = ln_log_open(loop, dir, &options, &detail, &box->log);
+    int rc = ln_log_open(p->loop, dir, &options, &detail, &box->log);
+    if (rc == LN_OK && p->simulated) /* the collector must not decide when it is closed */
+        box->ref = ln_process_pin(L, p, -1);
     return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
 }
 
@@ -447,7 +451,8 @@ static int log_check(lua_State *L) {
     lua_settop(L, 2);
     lua_newtable(L); /* 3: the damages */
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    int rc = ln_log_check(dir, on_finding, &check, &detail, &report);
+    int rc = ln_log_check_in(ln_loop_process(ln_process_of(L)->loop), dir, on_finding, &check,
+                             &detail, &report);
     if (check.raised)
         return lua_error(L);
     if (rc != LN_OK && rc != LN_ECORRUPT)
@@ -497,12 +502,14 @@ static const luaL_Reg entries_meta[] = {
 static const luaL_Reg log_functions[] = {{"open", log_open}, {"check", log_check}, {NULL, NULL}};
 
 int luaopen_lunode_log(lua_State *L) {
+    lua_settop(L, 1);
     luaL_newmetatable(L, LOG_TYPE);
     luaL_setfuncs(L, log_meta, 0);
     luaL_newlib(L, log_methods);
     lua_setfield(L, -2, "__index");
     luaL_newmetatable(L, ENTRIES_TYPE);
     luaL_setfuncs(L, entries_meta, 0);
-    luaL_newlib(L, log_functions);
+    (void)ln_process_open(L);
+    ln_process_module(L, log_functions);
     return 1;
 }

@@ -20,10 +20,6 @@ lua_State *ln_lua_main(lua_State *L);
  * goes to loop.on_error with its traceback; then false. */
 bool ln_protect(lua_State *L, lua_CFunction fn, void *p, int nargs);
 
-/* As ln_protect without arguments, but when fn raises, what it raised is left on the stack, a
- * string with its traceback. */
-bool ln_try(lua_State *L, lua_CFunction fn, void *p);
-
 /* Hands the error on top of the stack, which stays there, to loop.on_error. */
 void ln_report(lua_State *L);
 

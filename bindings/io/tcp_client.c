@@ -8,10 +8,7 @@
 
 #define RESOLVER_TYPE "lunode.resolver"
 
-/* The address of this is the resolver's key in the registry: a state has one, which connect has as
- * its upvalue. */
-static const char resolver_key = 0;
-
+/* A process has one, in its user value LN_RESOLVER. */
 struct resolver_box {
     struct ln_resolver *resolver; /* NULL: the state is closing */
 };
@@ -24,16 +21,16 @@ static int resolver_gc(lua_State *L) {
     return 0;
 }
 
-static void push_resolver(lua_State *L) {
-    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &resolver_key) == LUA_TUSERDATA)
-        return;
+/* For the process on top of the stack. */
+static void open_resolver(lua_State *L, struct ln_process *p) {
+    if (lua_getiuservalue(L, -1, LN_RESOLVER) == LUA_TNIL) {
+        struct resolver_box *box = ln_new_state(L, sizeof *box, 0, RESOLVER_TYPE, resolver_gc);
+        int rc = ln_resolver_open(p->loop, &box->resolver);
+        if (rc != LN_OK)
+            luaL_error(L, "cannot create the resolver: %s", ln_status_text(rc));
+        lua_setiuservalue(L, -3, LN_RESOLVER);
+    }
     lua_pop(L, 1);
-    struct resolver_box *box = ln_new_state(L, sizeof *box, 0, RESOLVER_TYPE, resolver_gc);
-    int rc = ln_resolver_open(ln_lua_loop(L), &box->resolver);
-    if (rc != LN_OK)
-        luaL_error(L, "cannot create the resolver: %s", ln_status_text(rc));
-    lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &resolver_key);
 }
 
 static int set_tls(struct ln_stream *s, const char *host, const struct ln_conn_options *o) {
@@ -47,15 +44,18 @@ static int client_connect(lua_State *L) {
     const char *host = ln_check_host(L, 1);
     uint16_t port = ln_check_port(L, 2, host);
     ln_conn_check_options(L, 3, LN_CLIENT, &options);
-    const struct resolver_box *box = lua_touserdata(L, lua_upvalueindex(1));
+    struct ln_process *p = ln_process_of(L);
+    lua_getiuservalue(L, lua_upvalueindex(1), LN_RESOLVER);
+    const struct resolver_box *box = lua_touserdata(L, -1);
+    lua_pop(L, 1);
     if (!box->resolver) /* a finalizer that runs after ours */
         return luaL_error(L, "cannot connect: the Lua state is closing");
 
     lua_pushvalue(L, 1);
     lua_rawseti(L, -2, LN_HOST);
-    struct ln_conn *c = ln_conn_new(L, -1);
+    struct ln_conn *c = ln_conn_new(L, p, -1);
     struct ln_stream *s = NULL;
-    int rc = ln_tcp_connect_host(ln_lua_loop(L), box->resolver, host, port, options.connect_timeout,
+    int rc = ln_tcp_connect_host(p->loop, box->resolver, host, port, options.connect_timeout,
                                  &ln_conn_events, c, &s);
     if (rc == LN_OK) {
         rc = options.tls ? set_tls(s, host, &options) : LN_OK;
@@ -73,10 +73,8 @@ static const luaL_Reg functions[] = {
     {"connect", client_connect}, {"load_tls", ln_tls_load}, {NULL, NULL}};
 
 int luaopen_lunode_tcp_client(lua_State *L) {
-    ln_lua_loop(L); /* made first, so that it goes last */
+    open_resolver(L, ln_process_open(L)); /* the process is made first, so that it goes last */
     ln_conn_type(L);
-    luaL_newlibtable(L, functions);
-    push_resolver(L);
-    luaL_setfuncs(L, functions, 1);
+    ln_process_module(L, functions);
     return 1;
 }

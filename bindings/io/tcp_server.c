@@ -10,7 +10,7 @@
 
 struct server_box {
     struct ln_tcp_server *server; /* NULL once it is closed and its connections have gone */
-    lua_State *main;
+    struct ln_process *process;
     int ref; /* pins the box while the server lives */
     struct ln_conn_options options;
 };
@@ -26,9 +26,9 @@ struct arrival {
 
 static int call_accept(lua_State *L) {
     struct arrival *a = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, a->box->ref);
+    ln_process_push_pinned(L, a->box->process, a->box->ref);
     lua_getiuservalue(L, 2, CALLBACKS);
-    struct ln_conn *c = ln_conn_new(L, 3);
+    struct ln_conn *c = ln_conn_new(L, a->box->process, 3);
     int rc = ln_conn_open(L, 4, a->stream, &a->box->options);
     if (rc != LN_OK)
         return luaL_error(L, "cannot accept: %s", ln_status_text(rc));
@@ -40,7 +40,7 @@ static int call_accept(lua_State *L) {
 static void on_accept(struct ln_tcp_server *server, struct ln_stream *s, void *arg) {
     struct arrival a = {.box = arg, .stream = s};
     (void)server;
-    if (ln_protect(a.box->main, call_accept, &a, 0))
+    if (ln_process_call(a.box->process, call_accept, &a, 0))
         return;
     if (a.taken)
         ln_stream_abort(s, LN_ECALLBACK);
@@ -52,7 +52,7 @@ static void on_close(struct ln_tcp_server *server, void *arg) {
     struct server_box *box = arg;
     (void)server;
     box->server = NULL;
-    ln_unpin(box->main, &box->ref);
+    ln_process_unpin(box->process->main, box->process, &box->ref);
 }
 
 static int push_listen_failure(lua_State *L, int rc, const char *host, int port) {
@@ -71,12 +71,13 @@ static int server_listen(lua_State *L) {
     uint16_t port = ln_check_port(L, 2, host);
     luaL_checktype(L, 3, LUA_TTABLE);
 
-    struct server_box *box = lua_newuserdatauv(L, sizeof *box, CALLBACKS);
-    *box = (struct server_box){.main = ln_lua_main(L), .ref = LUA_NOREF};
+    struct ln_process *p = ln_process_of(L);
+    struct server_box *box = ln_process_new_box(L, p, sizeof *box, CALLBACKS);
+    *box = (struct server_box){.process = p, .ref = LUA_NOREF};
     luaL_setmetatable(L, SERVER_TYPE);
     ln_conn_check_options(L, 3, LN_SERVER, &box->options);
     lua_setiuservalue(L, -2, CALLBACKS);
-    box->ref = ln_pin(L, -1);
+    box->ref = ln_process_pin(L, box->process, -1);
 
     struct ln_tcp_server_options options = {.backlog = box->options.backlog,
                                             .reuseport = box->options.reuseport,
@@ -91,11 +92,11 @@ static int server_listen(lua_State *L) {
                                             .arg = box};
     int rc = ln_addr_parse(host, port, addrs);
     if (rc > 0)
-        rc = ln_tcp_listen(ln_lua_loop(L), &addrs[0], &options, &box->server);
+        rc = ln_tcp_listen(p->loop, &addrs[0], &options, &box->server);
     else if (rc == 0) /* a name */
         rc = LN_ENO_LOOKUP;
     if (rc != LN_OK) {
-        ln_unpin(L, &box->ref);
+        ln_process_unpin(L, box->process, &box->ref);
         return push_listen_failure(L, rc, host, port);
     }
     return 1;
@@ -111,7 +112,7 @@ static int server_set_tls(lua_State *L) {
     lua_settop(L, 2);
     lua_getiuservalue(L, 1, CALLBACKS);
     lua_insert(L, 2);
-    struct ln_conn_options options = {0};
+    struct ln_conn_options options = {.simulated = box->process->simulated};
     ln_tls_take_option(L, LN_SERVER, 2, &options);
     if (box->server)
         ln_tcp_server_set_tls(box->server, options.tls);
@@ -123,6 +124,13 @@ static int server_close(lua_State *L) {
     if (box->server)
         ln_tcp_server_close(box->server);
     return 0;
+}
+
+static int server_take(lua_State *L) {
+    struct server_box *box = check_server(L), *from = luaL_checkudata(L, 2, SERVER_TYPE);
+    lua_pushboolean(L, box->server && from->server &&
+                           ln_tcp_server_take(box->server, from->server) == LN_OK);
+    return 1;
 }
 
 static int server_gc(lua_State *L) {
@@ -183,20 +191,26 @@ static int server_release(lua_State *L) {
     return 0;
 }
 
-static const luaL_Reg server_methods[] = {
-    {"close", server_close},     {"sock", server_sock},       {"connections", server_connections},
-    {"queued", server_queued},   {"hold", server_hold},       {"set_tls", server_set_tls},
-    {"release", server_release}, {"traffic", server_traffic}, {NULL, NULL}};
+static const luaL_Reg server_methods[] = {{"close", server_close},
+                                          {"sock", server_sock},
+                                          {"connections", server_connections},
+                                          {"queued", server_queued},
+                                          {"hold", server_hold},
+                                          {"set_tls", server_set_tls},
+                                          {"release", server_release},
+                                          {"traffic", server_traffic},
+                                          {"take", server_take},
+                                          {NULL, NULL}};
 static const luaL_Reg functions[] = {{"listen", server_listen}, {NULL, NULL}};
 
 int luaopen_lunode_tcp_server(lua_State *L) {
-    ln_lua_loop(L);
+    (void)ln_process_open(L);
     ln_conn_type(L);
     ln_new_type(L, SERVER_TYPE, server_methods, server_close);
     luaL_getmetatable(L, SERVER_TYPE);
     lua_pushcfunction(L, server_gc); /* at the end of the state nobody is told */
     lua_setfield(L, -2, "__gc");
     lua_pop(L, 1);
-    luaL_newlib(L, functions);
+    ln_process_module(L, functions);
     return 1;
 }

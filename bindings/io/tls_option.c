@@ -139,7 +139,7 @@ static void push_key(lua_State *L, const struct ln_tls_options *o) {
     luaL_Buffer b;
     luaL_buffinit(L, &b);
     luaL_addchar(&b, o->server ? 's' : 'c');
-    luaL_addchar(&b, (char)('0' + o->verify + (o->plain ? 4 : 0)));
+    luaL_addchar(&b, (char)('0' + o->verify + (o->plain ? 4 : 0) + (o->simulated ? 8 : 0)));
     add_file(&b, o->cert);
     add_file(&b, o->key);
     add_file(&b, o->ca);
@@ -204,6 +204,7 @@ int ln_tls_load(lua_State *L) {
     struct ln_tls_certificate certificate;
     luaL_checktype(L, 1, LUA_TTABLE);
     check_options(L, 1, LN_CLIENT, alpn, &o);
+    o.simulated = ln_process_of(L)->simulated;
     if (!ln_tls_certificate(push_context(L, &o), &certificate))
         return 1;
     lua_createtable(L, 0, 3);
@@ -231,6 +232,7 @@ void ln_tls_take_option(lua_State *L, enum ln_conn_side side, int list,
     }
     int table = lua_gettop(L);
     check_options(L, table, side, alpn, &o);
+    o.simulated = options->simulated;
     options->server_name = check_text(L, table, "server_name");
     lua_getfield(L, table, "server_name"); /* kept, as the table may not be */
     lua_rawseti(L, list, LN_TLS_NAME);

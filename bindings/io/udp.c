@@ -9,7 +9,7 @@
 
 struct udp_box {
     struct ln_udp *udp; /* NULL once closed */
-    lua_State *main;
+    struct ln_process *process;
     int ref;                   /* pins the box while the socket is open */
     struct ln_udp_stats stats; /* the latest reading, which outlives the socket */
     int stats_status;
@@ -28,7 +28,7 @@ struct datagram {
 
 static int call_message(lua_State *L) {
     const struct datagram *d = lua_touserdata(L, 1);
-    lua_rawgeti(L, LUA_REGISTRYINDEX, d->box->ref);
+    ln_process_push_pinned(L, d->box->process, d->box->ref);
     if (lua_getiuservalue(L, 2, ON_MESSAGE) == LUA_TNIL)
         return 0;
     lua_pushvalue(L, 2);
@@ -43,7 +43,7 @@ static void on_message(struct ln_udp *udp, const char *data, size_t len, const s
                        void *arg) {
     struct datagram d = {.box = arg, .data = data, .len = len, .from = from};
     (void)udp;
-    (void)ln_protect(d.box->main, call_message, &d, 0);
+    (void)ln_process_call(d.box->process, call_message, &d, 0);
 }
 
 static const char *reason(int status) {
@@ -84,19 +84,20 @@ static int udp_bind(lua_State *L) {
     if (lua_getfield(L, 3, "on_message") != LUA_TNIL && !ln_to_callback(L, -1))
         return luaL_error(L, "option 'on_message' must be a function");
 
-    struct udp_box *box = lua_newuserdatauv(L, sizeof *box, ON_MESSAGE);
-    *box = (struct udp_box){.main = ln_lua_main(L), .ref = LUA_NOREF};
+    struct ln_process *p = ln_process_of(L);
+    struct udp_box *box = ln_process_new_box(L, p, sizeof *box, ON_MESSAGE);
+    *box = (struct udp_box){.process = p, .ref = LUA_NOREF};
     luaL_setmetatable(L, SOCKET_TYPE);
     lua_insert(L, -2);
     lua_setiuservalue(L, -2, ON_MESSAGE);
-    box->ref = ln_pin(L, -1);
+    box->ref = ln_process_pin(L, box->process, -1);
 
     struct ln_addr addrs[LN_ADDR_MAX];
     int rc = parse(host, port, addrs);
     if (rc > 0)
-        rc = ln_udp_bind(ln_lua_loop(L), &addrs[0], on_message, box, &box->udp);
+        rc = ln_udp_bind(p->loop, &addrs[0], on_message, box, &box->udp);
     if (rc != LN_OK) {
-        ln_unpin(L, &box->ref);
+        ln_process_unpin(L, box->process, &box->ref);
         return push_failure(L, rc, "bind", host, port);
     }
     return 1;
@@ -150,7 +151,7 @@ static int socket_close(lua_State *L) {
         box->stats_status = ln_udp_stats(box->udp, &box->stats);
         ln_udp_close(box->udp);
         box->udp = NULL;
-        ln_unpin(L, &box->ref);
+        ln_process_unpin(L, box->process, &box->ref);
     }
     return 0;
 }
@@ -163,8 +164,8 @@ static const luaL_Reg socket_methods[] = {{"close", socket_close},
 static const luaL_Reg functions[] = {{"bind", udp_bind}, {NULL, NULL}};
 
 int luaopen_lunode_udp(lua_State *L) {
-    ln_lua_loop(L);
+    (void)ln_process_open(L);
     ln_new_type(L, SOCKET_TYPE, socket_methods, socket_close);
-    luaL_newlib(L, functions);
+    ln_process_module(L, functions);
     return 1;
 }

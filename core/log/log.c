@@ -48,7 +48,7 @@ static struct ln_log *allocate(struct ln_loop *loop, const char *dir,
 
 static void close_if_open(int *fd) {
     if (*fd >= 0)
-        close(*fd);
+        LN_SYS(close, *fd);
     *fd = -1;
 }
 
@@ -74,7 +74,7 @@ int ln_log_open(struct ln_loop *loop, const char *dir, const struct ln_log_optio
     struct ln_log *log = allocate(loop, dir, options);
     if (!log)
         return fail_open(detail, dir, -ENOMEM);
-    int rc = ln_log_dir_open(dir, options->create, &log->dir_fd);
+    int rc = ln_log_dir_open(ln_loop_process(loop), dir, options->create, &log->dir_fd);
     if (rc == LN_OK)
         rc = ln_log_dir_lock(log->dir_fd, &log->lock_fd);
     if (rc != LN_OK)
@@ -206,4 +206,6 @@ void ln_log_stats(struct ln_log *log, struct ln_log_stats *out) {
     if (ln_log_position_number(log->synced_position) == log->number)
         out->unsynced_bytes -= ln_log_position_offset(log->synced_position);
     out->full = log->thread_on && ln_log_thread_lacks(&log->thread);
+    if (ln_is_simulated(log->dir_fd) && !ln_simulated->has_room(log->dir_fd, 0, LN_ROOM_ASK))
+        out->full = true;
 }

@@ -156,6 +156,12 @@ int ln_log_put(struct ln_log *log, const struct ln_log_record *record) {
     return log->end - log->written > MOST_UNWRITTEN ? ln_log_write_tail(log) : LN_OK;
 }
 
+static int check_simulated_room(struct ln_log *log, size_t len, enum ln_system_room what) {
+    if (!ln_is_simulated(log->dir_fd) || ln_simulated->has_room(log->dir_fd, len, what))
+        return LN_OK;
+    return ln_log_refuse(log, -ENOSPC, "creating a new log segment");
+}
+
 int ln_log_append(struct ln_log *log, uint64_t term, uint8_t type, const char *payload, size_t len,
                   uint64_t *index) {
     struct ln_log_record r = {.index = log->facts.last + 1,
@@ -174,7 +180,10 @@ int ln_log_append(struct ln_log *log, uint64_t term, uint8_t type, const char *p
         return ln_detail_set(&log->detail, -EINVAL, "the entry type must be from 0 to 127");
     if (term < log->facts.last_term)
         return ln_detail_set(&log->detail, -EINVAL, "the term of an entry must not decrease");
-    int rc = ln_log_index_reserve(&log->index);
+    int rc = check_simulated_room(log, len, LN_ROOM_TAKE);
+    if (rc != LN_OK)
+        return rc;
+    rc = ln_log_index_reserve(&log->index);
     if (rc != LN_OK)
         return ln_log_refuse(log, rc, "adding to the log");
     rc = ln_log_put(log, &r);
@@ -193,8 +202,10 @@ int ln_log_room(struct ln_log *log, size_t len, bool wait) {
         return log->status;
     if (len > LN_LOG_MAX_PAYLOAD)
         return ln_detail_set(&log->detail, -EMSGSIZE, "an entry must be at most 1 GiB");
-    return log->end + need <= log->capacity ? LN_OK
-                                            : take_next(log, LN_LOG_HEADER + need, wait, &capacity);
+    int rc = check_simulated_room(log, len, LN_ROOM_RESERVE);
+    if (rc != LN_OK || log->end + need <= log->capacity)
+        return rc;
+    return take_next(log, LN_LOG_HEADER + need, wait, &capacity);
 }
 
 /* ---- truncation */

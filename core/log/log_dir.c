@@ -22,40 +22,40 @@ void ln_log_segment_name(uint64_t number, char out[LN_LOG_NAME]) {
 
 /* ---- the directory */
 
-static int sync_parent(const char *path) {
+static int sync_parent(int process, const char *path) {
     char parent[PATH_MAX];
     if (snprintf(parent, sizeof parent, "%s/..", path) >= (int)sizeof parent)
         return -ENAMETOOLONG;
-    int fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    int fd = LN_SYS_IN(process, open, parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) /* a parent that may be passed but not read cannot be synced */
         return errno == EACCES ? LN_OK : -errno;
-    int rc = fsync(fd) == 0 ? LN_OK : -errno;
-    close(fd);
+    int rc = LN_SYS(fsync, fd) == 0 ? LN_OK : -errno;
+    LN_SYS(close, fd);
     return rc;
 }
 
-int ln_log_dir_open(const char *path, bool create, int *fd) {
-    if (create && mkdir(path, ln_new_dir_mode) != 0 && errno != EEXIST)
+int ln_log_dir_open(int process, const char *path, bool create, int *fd) {
+    if (create && LN_SYS_IN(process, mkdir, path, ln_new_dir_mode) != 0 && errno != EEXIST)
         return -errno;
-    int dir = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    int dir = LN_SYS_IN(process, open, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir < 0)
         return -errno;
     /* Also where it was there: it may be what an open that was cut short has made. */
-    int rc = create ? sync_parent(path) : LN_OK;
+    int rc = create ? sync_parent(process, path) : LN_OK;
     if (rc == LN_OK)
         *fd = dir;
     else
-        close(dir);
+        LN_SYS(close, dir);
     return rc;
 }
 
 int ln_log_dir_lock(int dir_fd, int *lock_fd) {
-    int fd = openat(dir_fd, "LOCK", O_RDWR | O_CREAT | O_CLOEXEC, ln_new_file_mode(dir_fd));
+    int fd = LN_SYS(openat, dir_fd, "LOCK", O_RDWR | O_CREAT | O_CLOEXEC, ln_new_file_mode(dir_fd));
     if (fd < 0)
         return -errno;
-    if (flock(fd, LOCK_EX | LOCK_NB) != 0) {
+    if (LN_SYS(flock, fd, LOCK_EX | LOCK_NB) != 0) {
         int rc = errno == EWOULDBLOCK ? LN_ELOCKED : -errno;
-        close(fd);
+        LN_SYS(close, fd);
         return rc;
     }
     *lock_fd = fd;
@@ -80,22 +80,29 @@ static int compare_numbers(const void *a, const void *b) {
     return (x > y) - (x < y);
 }
 
-static int list_add(uint64_t **list, size_t *count, size_t *cap, uint64_t number) {
-    if (*count == *cap) {
-        size_t more = *cap ? *cap * 2 : 16;
-        uint64_t *grown = reallocarray(*list, more, sizeof *grown);
+struct list {
+    uint64_t *numbers;
+    size_t count, cap;
+};
+
+/* Ignores a name that is not a segment's. */
+static int list_add(struct list *list, const char *name) {
+    uint64_t number = number_of(name);
+    if (number == 0)
+        return LN_OK;
+    if (list->count == list->cap) {
+        size_t more = list->cap ? list->cap * 2 : 16;
+        uint64_t *grown = reallocarray(list->numbers, more, sizeof *grown);
         if (!grown)
             return -ENOMEM;
-        *list = grown;
-        *cap = more;
+        list->numbers = grown;
+        list->cap = more;
     }
-    (*list)[(*count)++] = number;
+    list->numbers[list->count++] = number;
     return LN_OK;
 }
 
-int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
-    uint64_t *list = NULL;
-    size_t n = 0, cap = 0;
+static int list_real(int dir_fd, struct list *list) {
     int rc = LN_OK;
     int copy = openat(dir_fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *dir = copy < 0 ? NULL : fdopendir(copy);
@@ -106,22 +113,33 @@ int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
         return rc;
     }
     struct dirent *entry = NULL;
-    while (rc == LN_OK && (errno = 0, entry = readdir(dir)) != NULL) {
-        uint64_t number = number_of(entry->d_name);
-        if (number > 0)
-            rc = list_add(&list, &n, &cap, number);
-    }
+    while (rc == LN_OK && (errno = 0, entry = readdir(dir)) != NULL)
+        rc = list_add(list, entry->d_name);
     if (rc == LN_OK && errno != 0) /* a list with holes would look like a log with holes */
         rc = -errno;
     closedir(dir);
+    return rc;
+}
+
+static int list_simulated(int dir_fd, struct list *list) {
+    char name[LN_SYSTEM_TEXT];
+    int rc = LN_OK;
+    for (size_t i = 0; rc == LN_OK && (rc = ln_simulated->list(dir_fd, i, name)) == LN_OK; i++)
+        rc = list_add(list, name);
+    return rc == LN_EOF ? LN_OK : rc;
+}
+
+int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
+    struct list list = {0};
+    int rc = ln_is_simulated(dir_fd) ? list_simulated(dir_fd, &list) : list_real(dir_fd, &list);
     if (rc != LN_OK) {
-        free(list);
+        free(list.numbers);
         return rc;
     }
-    if (n > 0)
-        qsort(list, n, sizeof *list, compare_numbers);
-    *numbers = list;
-    *count = n;
+    if (list.count > 0)
+        qsort(list.numbers, list.count, sizeof *list.numbers, compare_numbers);
+    *numbers = list.numbers;
+    *count = list.count;
     return LN_OK;
 }
 
@@ -140,11 +158,11 @@ int ln_log_allocate(int fd, uint64_t size) {
     struct stat st;
     int rc;
     do
-        rc = fallocate(fd, 0, 0, (off_t)size) == 0 ? LN_OK : -errno;
+        rc = LN_SYS(fallocate, fd, 0, 0, (off_t)size) == 0 ? LN_OK : -errno;
     while (rc == -EINTR);
     if (rc != -EOPNOTSUPP)
         return rc;
-    if (fstat(fd, &st) != 0)
+    if (LN_SYS(fstat, fd, &st) != 0)
         return -errno;
     return write_zeros(fd, (uint64_t)st.st_size, size);
 }
@@ -156,12 +174,12 @@ int ln_log_segment_make(int dir_fd, uint64_t number, uint64_t size, bool *fatal,
     int rc = ln_log_segment_remove(dir_fd, number); /* what an attempt that failed has left */
     if (rc != LN_OK)
         return rc;
-    int made =
-        openat(dir_fd, name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, ln_new_file_mode(dir_fd));
+    int made = LN_SYS(openat, dir_fd, name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC,
+                      ln_new_file_mode(dir_fd));
     if (made < 0)
         return -errno;
     rc = ln_log_allocate(made, size);
-    if (rc == LN_OK && (fsync(made) != 0 || fsync(dir_fd) != 0)) {
+    if (rc == LN_OK && (LN_SYS(fsync, made) != 0 || LN_SYS(fsync, dir_fd) != 0)) {
         *fatal = true;
         rc = -errno;
     }
@@ -169,22 +187,22 @@ int ln_log_segment_make(int dir_fd, uint64_t number, uint64_t size, bool *fatal,
         *fd = made;
         return LN_OK;
     }
-    close(made);
-    (void)unlinkat(dir_fd, name, 0);
+    LN_SYS(close, made);
+    (void)LN_SYS(unlinkat, dir_fd, name, 0);
     return rc;
 }
 
 int ln_log_segment_remove(int dir_fd, uint64_t number) {
     char name[LN_LOG_NAME];
     ln_log_segment_name(number, name);
-    return unlinkat(dir_fd, name, 0) == 0 || errno == ENOENT ? LN_OK : -errno;
+    return LN_SYS(unlinkat, dir_fd, name, 0) == 0 || errno == ENOENT ? LN_OK : -errno;
 }
 
 /* ---- bytes */
 
 int ln_log_write(int fd, const char *data, size_t len, uint64_t offset) {
     while (len > 0) {
-        ssize_t n = pwrite(fd, data, len, (off_t)offset);
+        ssize_t n = LN_SYS(pwrite, fd, data, len, (off_t)offset);
         if (n < 0 && errno == EINTR)
             continue;
         if (n <= 0)
@@ -199,7 +217,7 @@ int ln_log_write(int fd, const char *data, size_t len, uint64_t offset) {
 int ln_log_pread(int fd, char *data, size_t len, uint64_t offset, size_t *got) {
     size_t have = 0;
     while (have < len) {
-        ssize_t n = pread(fd, data + have, len - have, (off_t)(offset + have));
+        ssize_t n = LN_SYS(pread, fd, data + have, len - have, (off_t)(offset + have));
         if (n < 0 && errno == EINTR)
             continue;
         if (n < 0)
@@ -213,5 +231,5 @@ int ln_log_pread(int fd, char *data, size_t len, uint64_t offset, size_t *got) {
 }
 
 int ln_log_datasync(int fd) {
-    return fdatasync(fd) == 0 ? LN_OK : -errno;
+    return LN_SYS(fdatasync, fd) == 0 ? LN_OK : -errno;
 }

@@ -3,7 +3,7 @@
 #ifndef LUNODE_LOG_DIR_H
 #define LUNODE_LOG_DIR_H
 
-#include "status.h"
+#include "system.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -14,8 +14,9 @@ enum { LN_LOG_NAME = 24 };
 /* "00000000000000a1.log" */
 void ln_log_segment_name(uint64_t number, char out[LN_LOG_NAME]);
 
-/* Opens the directory; with create, makes it where it is missing, durably. */
-int ln_log_dir_open(const char *path, bool create, int *fd);
+/* Opens the directory; with create, makes it where it is missing, durably. process: as for
+ * LN_SYS_IN. */
+int ln_log_dir_open(int process, const char *path, bool create, int *fd);
 
 /* Takes the lock: LN_OK, LN_ELOCKED, -errno. Closing *lock_fd gives it back. */
 int ln_log_dir_lock(int dir_fd, int *lock_fd);

@@ -73,7 +73,7 @@ static int renew_segment(struct recovery *r, uint64_t number) {
     struct stat st;
     char name[LN_LOG_NAME];
     ln_log_segment_name(number, name);
-    if (fstatat(r->log->dir_fd, name, &st, 0) != 0)
+    if (LN_SYS(fstatat, r->log->dir_fd, name, &st, 0) != 0)
         return -errno;
     if (number == ln_log_position_number(s->synced))
         renewal.from = ln_log_position_offset(s->synced);
@@ -91,7 +91,7 @@ static int renew(struct recovery *r) {
         if (number >= from && number >= r->scan.lowest && number <= r->scan.number)
             rc = renew_segment(r, number);
     }
-    return rc == LN_OK && fsync(r->log->dir_fd) != 0 ? -errno : rc;
+    return rc == LN_OK && LN_SYS(fsync, r->log->dir_fd) != 0 ? -errno : rc;
 }
 
 /* From the last one back, each durably before the next: there must never be a gap. */
@@ -100,7 +100,7 @@ static int remove_later(struct recovery *r) {
     for (size_t i = r->scan.count; rc == LN_OK && i > 0 && r->scan.numbers[i - 1] > r->scan.number;
          i--) {
         rc = ln_log_segment_remove(r->log->dir_fd, r->scan.numbers[i - 1]);
-        if (rc == LN_OK && fsync(r->log->dir_fd) != 0)
+        if (rc == LN_OK && LN_SYS(fsync, r->log->dir_fd) != 0)
             rc = -errno;
     }
     return rc;
@@ -144,8 +144,8 @@ static int open_last(struct ln_log *log) {
     char name[LN_LOG_NAME];
     struct stat st;
     ln_log_segment_name(log->number, name);
-    log->fd = openat(log->dir_fd, name, O_RDWR | O_CLOEXEC);
-    if (log->fd < 0 || fstat(log->fd, &st) != 0)
+    log->fd = LN_SYS(openat, log->dir_fd, name, O_RDWR | O_CLOEXEC);
+    if (log->fd < 0 || LN_SYS(fstat, log->fd, &st) != 0)
         return -errno;
     /* A full disk is no reason not to open: entries will ask for a new segment then. */
     log->capacity = (uint64_t)st.st_size;

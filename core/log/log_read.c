@@ -33,11 +33,11 @@ static int open_segment(struct ln_log_cursor *c) {
     if (c->window.fd < 0 || c->number != number) {
         char name[LN_LOG_NAME];
         ln_log_segment_name(number, name);
-        int fd = openat(c->log->dir_fd, name, O_RDONLY | O_CLOEXEC);
+        int fd = LN_SYS(openat, c->log->dir_fd, name, O_RDONLY | O_CLOEXEC);
         if (fd < 0)
             return ln_log_refuse(c->log, -errno, "opening a segment of the log");
         if (c->window.fd >= 0)
-            close(c->window.fd);
+            LN_SYS(close, c->window.fd);
         c->window.fd = fd;
         c->window.len = 0;
         c->number = number;
@@ -45,7 +45,7 @@ static int open_segment(struct ln_log_cursor *c) {
     struct stat st;
     if (number == c->log->number)
         c->window.size = c->log->tail_start;
-    else if (fstat(c->window.fd, &st) != 0)
+    else if (LN_SYS(fstat, c->window.fd, &st) != 0)
         return ln_log_refuse(c->log, -errno, "reading the log");
     else
         c->window.size = (uint64_t)st.st_size;

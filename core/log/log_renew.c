@@ -16,13 +16,13 @@ enum { PIECE = 1 << 20, BLOCK = 4096 };
 static const char copy_name[] = "copy.tmp"; /* no segment's name */
 
 int ln_log_renew_clean(int dir_fd) {
-    return unlinkat(dir_fd, copy_name, 0) == 0 || errno == ENOENT ? LN_OK : -errno;
+    return LN_SYS(unlinkat, dir_fd, copy_name, 0) == 0 || errno == ENOENT ? LN_OK : -errno;
 }
 
 static int open_segment(int dir_fd, uint64_t number, int flags) {
     char name[LN_LOG_NAME];
     ln_log_segment_name(number, name);
-    int fd = openat(dir_fd, name, flags | O_CLOEXEC);
+    int fd = LN_SYS(openat, dir_fd, name, flags | O_CLOEXEC);
     return fd < 0 ? -errno : fd;
 }
 
@@ -41,6 +41,8 @@ static int copy_bytes(int from, int to, char *piece, uint64_t end) {
 /* Whoever opens the log, the file stays that of its owner. */
 static int keep_rights(int from, int to) {
     struct stat old, new;
+    if (ln_is_simulated(to))
+        return LN_OK;
     if (fstat(from, &old) != 0 || fstat(to, &new) != 0)
         return -errno;
     if ((old.st_uid != new.st_uid || old.st_gid != new.st_gid) &&
@@ -50,15 +52,15 @@ static int keep_rights(int from, int to) {
 }
 
 static int make_copy(int dir_fd, int from, char *piece, uint64_t end) {
-    int to = openat(dir_fd, copy_name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    int to = LN_SYS(openat, dir_fd, copy_name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (to < 0)
         return -errno;
     int rc = keep_rights(from, to);
     if (rc == LN_OK)
         rc = copy_bytes(from, to, piece, end);
-    if (rc == LN_OK && fsync(to) != 0)
+    if (rc == LN_OK && LN_SYS(fsync, to) != 0)
         rc = -errno;
-    close(to);
+    LN_SYS(close, to);
     return rc;
 }
 
@@ -69,12 +71,12 @@ int ln_log_renew_copy(int dir_fd, const struct ln_log_renewal *r) {
     if (rc == LN_OK)
         rc = make_copy(dir_fd, from, piece, r->end);
     ln_log_segment_name(r->number, name);
-    if (rc == LN_OK && renameat(dir_fd, copy_name, dir_fd, name) != 0)
+    if (rc == LN_OK && LN_SYS(renameat, dir_fd, copy_name, dir_fd, name) != 0)
         rc = -errno;
     if (rc != LN_OK)
         (void)ln_log_renew_clean(dir_fd);
     if (from >= 0)
-        close(from);
+        LN_SYS(close, from);
     free(piece);
     return rc;
 }
@@ -82,7 +84,7 @@ int ln_log_renew_copy(int dir_fd, const struct ln_log_renewal *r) {
 /* A write around the system's memory begins at a block, also where it goes on after a short one. */
 static int write_blocks(int fd, const char *data, size_t len, uint64_t offset) {
     while (len > 0) {
-        ssize_t n = pwrite(fd, data, len, (off_t)offset);
+        ssize_t n = LN_SYS(pwrite, fd, data, len, (off_t)offset);
         if (n < 0 && errno != EINTR)
             return -errno;
         size_t done = n > 0 ? (size_t)n / BLOCK * BLOCK : 0;
@@ -117,9 +119,9 @@ int ln_log_renew_in_place(int dir_fd, const struct ln_log_renewal *r) {
         to = open_segment(dir_fd, r->number, O_WRONLY);
     int rc = from < 0 ? from : to < 0 ? to : room ? rewrite(from, to, piece, r) : -ENOMEM;
     if (from >= 0)
-        close(from);
+        LN_SYS(close, from);
     if (to >= 0)
-        close(to);
+        LN_SYS(close, to);
     free(room);
     return rc;
 }

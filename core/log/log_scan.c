@@ -56,12 +56,12 @@ static int open_segment(struct ln_log_scan *s, uint64_t number, struct ln_log_wi
     char name[LN_LOG_NAME];
     struct stat st;
     ln_log_segment_name(number, name);
-    int fd = openat(s->dir_fd, name, O_RDONLY | O_CLOEXEC);
+    int fd = LN_SYS(openat, s->dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return -errno;
-    if (fstat(fd, &st) != 0) {
+    if (LN_SYS(fstat, fd, &st) != 0) {
         int rc = -errno;
-        close(fd);
+        LN_SYS(close, fd);
         return rc;
     }
     uint64_t size = (uint64_t)st.st_size;

@@ -41,6 +41,10 @@ struct ln_log_scan {
 int ln_log_scan_run(struct ln_log_scan *s);
 void ln_log_scan_free(struct ln_log_scan *s);
 
+/* ln_log_check on the disk of a process; see LN_SYS_IN. */
+int ln_log_check_in(int process, const char *dir, ln_log_finding_fn fn, void *arg,
+                    struct ln_detail *detail, struct ln_log_report *report);
+
 /* "entry", "state", … */
 const char *ln_log_type_name(uint8_t type);
 

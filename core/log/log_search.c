@@ -1,5 +1,7 @@
 #include "log_search.h"
 
+#include "system.h"
+
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
@@ -59,11 +61,11 @@ static int search_part(struct ln_log_search *q, uint64_t from, uint64_t to) {
 int ln_log_search(struct ln_log_search *q, uint64_t from) {
     int rc = LN_OK;
     while (rc == LN_OK && from < q->window.size && q->found == 0) {
-        off_t data = lseek(q->window.fd, (off_t)from, SEEK_DATA), hole = -1;
+        off_t data = LN_SYS(lseek, q->window.fd, (off_t)from, SEEK_DATA), hole = -1;
         if (data < 0 && errno == ENXIO)
             break;
         if (data >= 0)
-            hole = lseek(q->window.fd, data, SEEK_HOLE);
+            hole = LN_SYS(lseek, q->window.fd, data, SEEK_HOLE);
         uint64_t to = hole < 0 ? q->window.size : (uint64_t)hole; /* it cannot tell: all of it */
         if (data > 0 && (uint64_t)data > from)
             from = (uint64_t)data & ~(uint64_t)(LN_LOG_GRID - 1);

@@ -18,8 +18,20 @@ void ln_log_thread_init(struct ln_log_thread *t, int dir_fd, struct ln_async *as
 
 /* ---- on the thread. These are called, and return, with the lock held, and let it go meanwhile. */
 
-static int64_t clock_now(void) {
+static bool is_simulated(const struct ln_log_thread *t) {
+    return ln_is_simulated(t->dir_fd);
+}
+
+/* The simulator posts at the end of a step. */
+static void post(struct ln_log_thread *t) {
+    if (!is_simulated(t))
+        ln_async_post(t->async);
+}
+
+static int64_t clock_now(const struct ln_log_thread *t) {
     struct timespec ts;
+    if (is_simulated(t))
+        return ln_simulated->step(t->dir_fd, LN_STEP_ELAPSED);
     clock_gettime(CLOCK_MONOTONIC, &ts);
     return ts.tv_sec * LN_SECOND + ts.tv_nsec;
 }
@@ -28,14 +40,14 @@ static void fail(struct ln_log_thread *t, int status, const char *doing) {
     t->done.status = status;
     (void)ln_detail_set(&t->done.detail, status, "%s failed: %s", doing, ln_status_text(status));
     pthread_cond_broadcast(&t->made);
-    ln_async_post(t->async);
+    post(t);
 }
 
 static int datasync(struct ln_log_thread *t, int fd) {
     pthread_mutex_unlock(&t->lock);
-    int64_t begun = clock_now();
+    int64_t begun = clock_now(t);
     int rc = ln_log_datasync(fd);
-    int64_t took = clock_now() - begun;
+    int64_t took = clock_now(t) - begun;
     pthread_mutex_lock(&t->lock);
     t->done.last_sync = took;
     if (rc != LN_OK)
@@ -47,7 +59,7 @@ static void synced(struct ln_log_thread *t) {
     t->done.synced = t->sync_to;
     t->done.syncs++;
     t->sync_to = 0;
-    ln_async_post(t->async);
+    post(t);
 }
 
 static void sync_full(struct ln_log_thread *t) {
@@ -56,7 +68,7 @@ static void sync_full(struct ln_log_thread *t) {
         return;                             /* it stays in the list, and is closed with it */
     if (t->sync_to > 0 && t->sync_fd == fd) /* asked for before it was full */
         synced(t);
-    close(fd);
+    LN_SYS(close, fd);
     t->full_count--;
     for (size_t i = 0; i < t->full_count; i++)
         t->full[i] = t->full[i + 1];
@@ -122,8 +134,36 @@ static void *thread_main(void *arg) {
 
 /* ---- on the loop */
 
+/* REQUIRES: the lock is held. */
+static void wake(struct ln_log_thread *t) {
+    if (!is_simulated(t)) {
+        pthread_cond_signal(&t->wake);
+    } else if (!t->stepping) {
+        t->before = t->done;
+        (void)ln_simulated->step(t->dir_fd, LN_STEP_BEGIN);
+        t->stepping = work(t);
+        (void)ln_simulated->step(t->dir_fd, t->stepping ? LN_STEP_END : LN_STEP_IDLE);
+    }
+}
+
+static void join_step(struct ln_log_thread *t) {
+    if (t->stepping)
+        (void)ln_simulated->step(t->dir_fd, LN_STEP_JOIN);
+    t->stepping = false;
+}
+
+/* Blocks until the thread may have made a segment. REQUIRES: the lock is held. */
+static void wait_made(struct ln_log_thread *t) {
+    if (!is_simulated(t)) {
+        pthread_cond_wait(&t->made, &t->lock);
+        return;
+    }
+    join_step(t);
+    wake(t);
+}
+
 int ln_log_thread_start(struct ln_log_thread *t) {
-    int rc = t->started ? LN_OK : ln_thread_start(&t->id, thread_main, t);
+    int rc = t->started || is_simulated(t) ? LN_OK : ln_thread_start(&t->id, thread_main, t);
     t->started = rc == LN_OK;
     return rc;
 }
@@ -133,7 +173,7 @@ void ln_log_thread_full(struct ln_log_thread *t, int fd) {
     pthread_mutex_lock(&t->lock);
     assert(t->full_count < LN_LOG_MOST_FULL);
     t->full[t->full_count++] = fd;
-    pthread_cond_signal(&t->wake);
+    wake(t);
     pthread_mutex_unlock(&t->lock);
 }
 
@@ -143,7 +183,7 @@ void ln_log_thread_sync(struct ln_log_thread *t, int fd, uint64_t to) {
     assert(t->sync_to == 0);
     t->sync_fd = fd;
     t->sync_to = to;
-    pthread_cond_signal(&t->wake);
+    wake(t);
     pthread_mutex_unlock(&t->lock);
 }
 
@@ -154,7 +194,7 @@ static void want(struct ln_log_thread *t, uint64_t number, uint64_t size) {
     t->wanted = true;
     t->number = number;
     t->size = size;
-    pthread_cond_signal(&t->wake);
+    wake(t);
 }
 
 void ln_log_thread_make(struct ln_log_thread *t, uint64_t number, uint64_t size) {
@@ -170,10 +210,12 @@ int ln_log_thread_take(struct ln_log_thread *t, uint64_t number, uint64_t size, 
     pthread_mutex_lock(&t->lock);
     int rc = t->made_status;
     want(t, number, size);
+    if (rc == LN_OK) /* a simulated attempt has ended already */
+        rc = t->made_status;
     /* Full ones come first, so there is always room in their list when this returns. */
     while (wait && rc == LN_OK && t->made_fd < 0 && t->done.status == LN_OK) {
         *waited = true;
-        pthread_cond_wait(&t->made, &t->lock);
+        wait_made(t);
         rc = t->made_status;
     }
     if (rc == LN_OK && t->done.status != LN_OK)
@@ -193,7 +235,7 @@ void ln_log_thread_remove(struct ln_log_thread *t, uint64_t from, uint64_t end) 
     if (t->remove_from >= t->remove_end)
         t->remove_from = from;
     t->remove_end = end;
-    pthread_cond_signal(&t->wake);
+    wake(t);
     pthread_mutex_unlock(&t->lock);
 }
 
@@ -206,12 +248,17 @@ bool ln_log_thread_lacks(struct ln_log_thread *t) {
 
 void ln_log_thread_done(struct ln_log_thread *t, struct ln_log_done *out) {
     pthread_mutex_lock(&t->lock);
-    *out = t->done;
+    if (t->stepping && ln_simulated->step(t->dir_fd, LN_STEP_IS_OVER)) {
+        t->stepping = false;
+        wake(t);
+    }
+    *out = t->stepping ? t->before : t->done;
     pthread_mutex_unlock(&t->lock);
 }
 
 int ln_log_thread_stop(struct ln_log_thread *t) {
-    if (t->started) {
+    join_step(t);
+    if (t->started && !is_simulated(t)) {
         pthread_mutex_lock(&t->lock);
         t->stop = true;
         pthread_cond_signal(&t->wake);
@@ -222,10 +269,10 @@ int ln_log_thread_stop(struct ln_log_thread *t) {
     for (size_t i = 0; i < t->full_count; i++) {
         if (rc == LN_OK)
             rc = ln_log_datasync(t->full[i]);
-        close(t->full[i]);
+        LN_SYS(close, t->full[i]);
     }
     if (t->made_fd >= 0) {
-        close(t->made_fd);
+        LN_SYS(close, t->made_fd);
         (void)ln_log_segment_remove(t->dir_fd, t->number);
     }
     pthread_cond_destroy(&t->made);

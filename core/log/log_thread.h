@@ -1,5 +1,8 @@
 /* The log's own thread: syncs, makes segments ahead, removes old ones, so that the loop waits for
- * none of it. For the log's own files. It starts at the first request. */
+ * none of it. For the log's own files. It starts at the first request.
+ *
+ * In a simulated process there is no thread. The loop runs each step of the work itself, and sees
+ * the result when the step's virtual time has passed. */
 #ifndef LUNODE_LOG_THREAD_H
 #define LUNODE_LOG_THREAD_H
 
@@ -37,6 +40,9 @@ struct ln_log_thread { /* all fields private */
     int made_fd;     /* -1: there is none */
     int made_status; /* how the last attempt went */
     struct ln_log_done done;
+
+    bool stepping;             /* simulated: the last step's time has not passed */
+    struct ln_log_done before; /* that step */
 };
 
 void ln_log_thread_init(struct ln_log_thread *t, int dir_fd, struct ln_async *async);

@@ -19,7 +19,7 @@ void ln_log_window_forget(struct ln_log_window *w) {
 
 void ln_log_window_close(struct ln_log_window *w) {
     if (w->fd >= 0)
-        close(w->fd);
+        LN_SYS(close, w->fd);
     free(w->data);
     ln_log_window_init(w, -1, 0);
 }

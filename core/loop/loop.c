@@ -9,14 +9,17 @@
 
 enum { EVENTS_PER_WAIT = 256, SPACE = 4 * LN_LOOP_READ, STALE = 20000000 /* nanoseconds */ };
 
+const struct ln_system *ln_simulated;
+
 static int64_t read_clock(clockid_t clock) {
     struct timespec ts;
     clock_gettime(clock, &ts);
     return (int64_t)ts.tv_sec * LN_SECOND + ts.tv_nsec;
 }
 
-int64_t ln_loop_clock(void) {
-    return read_clock(CLOCK_MONOTONIC);
+int64_t ln_loop_clock(const struct ln_loop *loop) {
+    return ln_loop_is_simulated(loop) ? ln_simulated->clock(loop->epfd)
+                                      : read_clock(CLOCK_MONOTONIC);
 }
 
 /* ---- open and close */
@@ -25,15 +28,15 @@ static void list_init(struct ln_job *head) {
     head->prev = head->next = head;
 }
 
-int ln_loop_open(struct ln_loop **out) {
+static int open_loop(int process, struct ln_loop **out) {
     struct ln_loop *loop = calloc(1, sizeof *loop);
     if (!loop)
         return -ENOMEM;
     loop->space = malloc(SPACE);
-    loop->epfd = epoll_create1(EPOLL_CLOEXEC);
+    loop->epfd = ln_is_simulated(process) ? process : epoll_create1(EPOLL_CLOEXEC);
     if (!loop->space || loop->epfd < 0) {
         int rc = loop->space ? -errno : -ENOMEM;
-        if (loop->epfd >= 0)
+        if (loop->epfd >= 0 && !ln_loop_is_simulated(loop))
             close(loop->epfd);
         free(loop->space);
         free(loop);
@@ -47,9 +50,21 @@ int ln_loop_open(struct ln_loop **out) {
     loop->asyncs.prev = loop->asyncs.next = &loop->asyncs;
     loop->async_io.fd = -1;
     loop->signals.prev = loop->signals.next = &loop->signals;
-    loop->now = loop->turn = ln_loop_clock();
+    loop->now = loop->turn = ln_loop_clock(loop);
     *out = loop;
     return LN_OK;
+}
+
+int ln_loop_open(struct ln_loop **out) {
+    return open_loop(-1, out);
+}
+
+int ln_loop_open_simulated(int process, struct ln_loop **out) {
+    return open_loop(process, out);
+}
+
+int ln_loop_process(const struct ln_loop *loop) {
+    return loop->epfd;
 }
 
 static bool run_jobs(struct ln_job *queue);
@@ -62,7 +77,7 @@ int ln_loop_close(struct ln_loop *loop) {
     if (ln_loop_alive(loop) || loop->signals.next != &loop->signals ||
         loop->asyncs.next != &loop->asyncs)
         return -EBUSY;
-    close(loop->epfd);
+    LN_SYS(close, loop->epfd);
     free(loop->heap);
     free(loop->slots);
     free(loop->space);
@@ -73,8 +88,10 @@ int ln_loop_close(struct ln_loop *loop) {
 /* Connections ask at each read and write. The coarse clock costs an eighth of the other one, and is
  * a tick of the kernel behind it at most (1 to 10 ms). */
 int64_t ln_loop_now(const struct ln_loop *loop) {
+    if (ln_loop_is_simulated(loop))
+        return ln_loop_clock(loop);
     if (read_clock(CLOCK_MONOTONIC_COARSE) - loop->now > STALE) /* `now` is only a cache */
-        ((struct ln_loop *)loop)->now = ln_loop_clock();
+        ((struct ln_loop *)loop)->now = ln_loop_clock(loop);
     return loop->now;
 }
 
@@ -99,9 +116,16 @@ bool ln_loop_alive(const struct ln_loop *loop) {
     return loop->active > 0 || jobs_queued(loop);
 }
 
+int64_t ln_loop_due(const struct ln_loop *loop) {
+    if (jobs_queued(loop) || loop->woken)
+        return -1;
+    return loop->timers > 0 ? loop->heap[1]->due : INT64_MAX;
+}
+
 /* ---- jobs */
 
-static void enqueue(struct ln_job *queue, struct ln_job *job, ln_job_fn fn) {
+static void enqueue(const struct ln_loop *loop, struct ln_job *queue, struct ln_job *job,
+                    ln_job_fn fn) {
     if (job->next)
         return;
     job->fn = fn;
@@ -109,23 +133,24 @@ static void enqueue(struct ln_job *queue, struct ln_job *job, ln_job_fn fn) {
     job->next = queue;
     queue->prev->next = job;
     queue->prev = job;
+    ln_loop_changed(loop);
 }
 
 void ln_loop_defer(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
-    enqueue(&loop->deferred, job, fn);
+    enqueue(loop, &loop->deferred, job, fn);
 }
 
 void ln_loop_deliver(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn, size_t taken) {
     loop->space_taken += taken;
-    enqueue(&loop->deliver, job, fn);
+    enqueue(loop, &loop->deliver, job, fn);
 }
 
 void ln_loop_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
-    enqueue(&loop->flush, job, fn);
+    enqueue(loop, &loop->flush, job, fn);
 }
 
 void ln_loop_closing(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
-    enqueue(&loop->closing, job, fn);
+    enqueue(loop, &loop->closing, job, fn);
 }
 
 void ln_job_cancel(struct ln_job *job) {
@@ -210,7 +235,7 @@ static int epoll_change(struct ln_io *io, int op, uint32_t events) {
     uint32_t generation = io->loop->slots[io->slot].generation;
     struct epoll_event event = {.events = events,
                                 .data.u64 = (uint64_t)generation << 32 | io->slot};
-    return epoll_ctl(io->loop->epfd, op, io->fd, &event) == 0 ? LN_OK : -errno;
+    return LN_SYS(epoll_ctl, io->loop->epfd, op, io->fd, &event) == 0 ? LN_OK : -errno;
 }
 
 int ln_io_start(struct ln_loop *loop, struct ln_io *io, int fd, uint32_t events, ln_io_fn fn) {
@@ -269,7 +294,7 @@ static int wait_ms(const struct ln_loop *loop, int64_t max_wait) {
     if (jobs_queued(loop) || loop->stopping)
         wait = 0;
     else if (loop->timers > 0) {
-        int64_t left = loop->heap[1]->due - ln_loop_clock();
+        int64_t left = loop->heap[1]->due - ln_loop_clock(loop);
         left = left > 0 ? left : 0;
         wait = wait < 0 || left < wait ? left : wait;
     } else if (loop->active == 0)
@@ -280,37 +305,67 @@ static int wait_ms(const struct ln_loop *loop, int64_t max_wait) {
     return ms > INT_MAX ? INT_MAX : (int)ms;
 }
 
-static int iterate(struct ln_loop *loop, int64_t max_wait) {
+static int run_sockets(struct ln_loop *loop, int64_t max_wait) {
     struct epoll_event events[EVENTS_PER_WAIT];
-    int rc = LN_OK;
-
-    loop->inside = true;
-    loop->now = loop->turn = ln_loop_clock();
-    bool ran = ln_loop_run_timers(loop);
-    ran = run_jobs(&loop->deferred) || ran;
-
     if (loop->woke)
-        ln_loop_note(&loop->times.turns, (ran ? ln_loop_clock() : loop->now) - loop->woke);
+        ln_loop_note(&loop->times.turns,
+                     (loop->ran ? ln_loop_clock(loop) : loop->now) - loop->woke);
 
     /* Hooks see what timers and deferred calls have done before the loop sleeps. */
-    if (ran && loop->hooks.next != &loop->hooks)
-        max_wait = 0;
-    int n = epoll_wait(loop->epfd, events, EVENTS_PER_WAIT, wait_ms(loop, max_wait));
-    if (n < 0 && errno != EINTR)
-        rc = -errno;
-    loop->now = loop->turn = loop->woke = ln_loop_clock();
+    bool at_once = max_wait == 0 || (loop->ran && loop->hooks.next != &loop->hooks);
+    int timeout = at_once ? 0 : wait_ms(loop, max_wait);
+    int n = LN_SYS(epoll_wait, loop->epfd, events, EVENTS_PER_WAIT, timeout);
+    int rc = n < 0 && errno != EINTR ? -errno : LN_OK;
+    loop->now = loop->turn = loop->woke = ln_loop_clock(loop);
     for (int i = 0; i < n; i++) {
         if (loop->space_taken > SPACE - LN_LOOP_READ)
             deliver(loop);
         dispatch(loop, &events[i]);
     }
     deliver(loop);
-    ln_loop_run_asyncs(loop);
-    run_hooks(loop);
-    run_jobs(&loop->flush);
-    run_jobs(&loop->closing);
+    return rc;
+}
+
+static inline int run_phase(struct ln_loop *loop, int phase, int64_t max_wait) {
+    enum { TIMERS, DEFERRED, SOCKETS, ASYNCS, HOOKS, FLUSH };
+    switch (phase) {
+    case TIMERS:
+        loop->now = loop->turn = ln_loop_clock(loop);
+        loop->ran = ln_loop_run_timers(loop);
+        break;
+    case DEFERRED:
+        loop->ran = run_jobs(&loop->deferred) || loop->ran;
+        break;
+    case SOCKETS:
+        return run_sockets(loop, max_wait);
+    case ASYNCS:
+        ln_loop_run_asyncs(loop);
+        break;
+    case HOOKS:
+        run_hooks(loop);
+        break;
+    default:
+        run_jobs(phase == FLUSH ? &loop->flush : &loop->closing);
+    }
+    return LN_OK;
+}
+
+static int iterate(struct ln_loop *loop, int64_t max_wait) {
+    int rc = LN_OK;
+    loop->inside = true;
+    for (int phase = 0; phase < LN_LOOP_PHASES; phase++) {
+        int status = run_phase(loop, phase, max_wait);
+        rc = rc == LN_OK ? status : rc;
+    }
     loop->inside = false;
     return rc;
+}
+
+void ln_loop_run_phase(struct ln_loop *loop, int phase) {
+    loop->inside = true;
+    (void)run_phase(loop, phase, 0);
+    loop->inside = false;
+    loop->woke = 0; /* the time between two phases is not the loop's work */
 }
 
 const struct ln_loop_times *ln_loop_times(const struct ln_loop *loop) {

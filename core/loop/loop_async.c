@@ -1,4 +1,4 @@
-/* Wake-ups from other threads, over one eventfd. */
+/* Wake-ups from other threads, over one eventfd. A simulated loop has neither. */
 #include "loop_impl.h"
 
 #include <errno.h>
@@ -34,7 +34,7 @@ static void eventfd_close(struct ln_loop *loop) {
 }
 
 int ln_async_start(struct ln_loop *loop, struct ln_async *async, ln_async_fn fn) {
-    int rc = loop->async_io.fd < 0 ? eventfd_open(loop) : LN_OK;
+    int rc = loop->async_io.fd < 0 && !ln_loop_is_simulated(loop) ? eventfd_open(loop) : LN_OK;
     if (rc != LN_OK)
         return rc;
     async->loop = loop;
@@ -51,10 +51,21 @@ int ln_async_start(struct ln_loop *loop, struct ln_async *async, ln_async_fn fn)
 void ln_async_post(struct ln_async *async) {
     const uint64_t one = 1;
     int error = errno;
-    if (!atomic_exchange(&async->posted, true))
+    if (atomic_exchange(&async->posted, true))
+        return;
+    if (ln_loop_is_simulated(async->loop)) {
+        async->loop->woken = true;
+        ln_loop_changed(async->loop);
+    } else {
         while (write(async->loop->async_io.fd, &one, sizeof one) < 0 && errno == EINTR)
             ; /* else it fails only where it is full, and that wakes the loop as well */
+    }
     errno = error;
+}
+
+void ln_loop_post_all(struct ln_loop *loop) {
+    for (struct ln_async *a = loop->asyncs.next; a != &loop->asyncs; a = a->next)
+        ln_async_post(a);
 }
 
 void ln_async_hold(struct ln_async *async) {
@@ -78,7 +89,7 @@ void ln_async_stop(struct ln_async *async) {
     async->prev = async->next = NULL;
     loop->active -= async->holds;
     async->holds = 0;
-    if (loop->asyncs.next == &loop->asyncs)
+    if (loop->asyncs.next == &loop->asyncs && loop->async_io.fd >= 0)
         eventfd_close(loop);
 }
 

@@ -3,6 +3,7 @@
 #define LUNODE_LOOP_IMPL_H
 
 #include "loop.h"
+#include "system.h"
 
 #include <pthread.h>
 #include <signal.h>
@@ -14,7 +15,7 @@ struct slot {
 };
 
 struct ln_loop {
-    int epfd;
+    int epfd; /* of a simulated loop: its process */
     int64_t now;
     int64_t turn; /* when the callbacks that run now began to */
     int64_t woke; /* when its last sleep ended, within ln_loop_run; else 0 */
@@ -22,6 +23,7 @@ struct ln_loop {
     size_t active; /* timers, ios and held work that keep the loop alive */
     bool stopping;
     bool inside; /* an iteration is under way */
+    bool ran;    /* it has run a timer or a deferred call */
 
     struct ln_timer **heap; /* from 1 */
     size_t timers, heap_cap;
@@ -49,7 +51,17 @@ struct ln_loop {
     size_t space_taken; /* by the jobs in deliver */
 };
 
-int64_t ln_loop_clock(void);
+int64_t ln_loop_clock(const struct ln_loop *loop);
+
+static inline bool ln_loop_is_simulated(const struct ln_loop *loop) {
+    return ln_is_simulated(loop->epfd);
+}
+
+/* Nobody runs a simulated loop until the simulator knows that it has work. */
+static inline void ln_loop_changed(const struct ln_loop *loop) {
+    if (!loop->inside && ln_loop_is_simulated(loop))
+        ln_simulated->wake(loop->epfd);
+}
 
 static inline void ln_loop_note(struct ln_loop_spans *spans, int64_t nanoseconds) {
     int i = 0;

@@ -24,7 +24,7 @@ bool ln_signal_take(int signum) {
     return atomic_exchange(&caught[signum].come, false);
 }
 
-static void tell_watchers(struct ln_loop *loop, int signum) {
+void ln_signal_deliver(struct ln_loop *loop, int signum) {
     for (struct ln_signal *s = loop->signals.next; s != &loop->signals; s = loop->next_signal) {
         loop->next_signal = s->next;
         if (s->signum == signum)
@@ -36,10 +36,10 @@ static void on_posted(struct ln_async *async) {
     struct ln_loop *loop = LN_OWNER(struct ln_loop, signal_async, async);
     for (int signum = 1; signum < NSIG; signum++)
         if (atomic_load(&caught[signum].loop) == loop && ln_signal_take(signum))
-            tell_watchers(loop, signum);
+            ln_signal_deliver(loop, signum);
 }
 
-static bool signal_watched(const struct ln_loop *loop, int signum) {
+bool ln_signal_watched(const struct ln_loop *loop, int signum) {
     for (const struct ln_signal *s = loop->signals.next; s != &loop->signals; s = s->next)
         if (s->signum == signum)
             return true;
@@ -81,7 +81,9 @@ int ln_signal_start(struct ln_loop *loop, struct ln_signal *s, int signum, ln_si
         if (rc != LN_OK)
             return rc;
     }
-    int rc = signal_watched(loop, signum) ? LN_OK : take_signal(loop, signum);
+    int rc = ln_loop_is_simulated(loop) || ln_signal_watched(loop, signum)
+                 ? LN_OK
+                 : take_signal(loop, signum);
     if (rc == LN_OK) {
         *s = (struct ln_signal){.fn = fn, .signum = signum, .active = true};
         s->prev = loop->signals.prev;
@@ -102,7 +104,7 @@ void ln_signal_stop(struct ln_loop *loop, struct ln_signal *s) {
     s->prev->next = s->next;
     s->next->prev = s->prev;
     s->active = false;
-    if (!signal_watched(loop, s->signum))
+    if (!ln_loop_is_simulated(loop) && !ln_signal_watched(loop, s->signum))
         give_signal_back(loop, s->signum);
     if (loop->signals.next == &loop->signals)
         ln_async_stop(&loop->signal_async);

@@ -36,37 +36,7 @@ static void heap_down(struct ln_loop *loop, size_t index, struct ln_timer *timer
     heap_put(loop, index, timer);
 }
 
-/* The longest times mean forever. */
-static int64_t after(int64_t time, int64_t delay) {
-    return delay > INT64_MAX - time ? INT64_MAX : time + delay;
-}
-
-int ln_timer_start(struct ln_loop *loop, struct ln_timer *timer, int64_t delay, int64_t interval,
-                   ln_timer_fn fn) {
-    ln_timer_stop(timer);
-    if (loop->timers + 2 > loop->heap_cap) {
-        size_t cap = loop->heap_cap ? loop->heap_cap * 2 : 64;
-        struct ln_timer **heap = realloc(loop->heap, cap * sizeof(struct ln_timer *));
-        if (!heap)
-            return -ENOMEM;
-        loop->heap = heap;
-        loop->heap_cap = cap;
-    }
-    /* Outside of an iteration the time is as old as the last one. */
-    int64_t now = loop->inside ? ln_loop_now(loop) : ln_loop_clock();
-    timer->loop = loop;
-    timer->fn = fn;
-    timer->due = after(now, delay > 0 ? delay : 0);
-    timer->interval = interval;
-    timer->order = loop->timer_order++;
-    loop->active++;
-    heap_up(loop, ++loop->timers, timer);
-    return LN_OK;
-}
-
-void ln_timer_stop(struct ln_timer *timer) {
-    if (!ln_timer_active(timer))
-        return;
+static void heap_remove(struct ln_timer *timer) {
     struct ln_loop *loop = timer->loop;
     size_t index = timer->index;
     struct ln_timer *last = loop->heap[loop->timers--];
@@ -78,6 +48,43 @@ void ln_timer_stop(struct ln_timer *timer) {
             heap_down(loop, index, last);
     }
     timer->index = 0;
+}
+
+/* The longest times mean forever. */
+static int64_t after(int64_t time, int64_t delay) {
+    return delay > INT64_MAX - time ? INT64_MAX : time + delay;
+}
+
+int ln_timer_start(struct ln_loop *loop, struct ln_timer *timer, int64_t delay, int64_t interval,
+                   ln_timer_fn fn) {
+    if (ln_timer_active(timer))
+        heap_remove(timer);
+    if (loop->timers + 2 > loop->heap_cap) {
+        size_t cap = loop->heap_cap ? loop->heap_cap * 2 : 64;
+        struct ln_timer **heap = realloc(loop->heap, cap * sizeof(struct ln_timer *));
+        if (!heap)
+            return -ENOMEM;
+        loop->heap = heap;
+        loop->heap_cap = cap;
+    }
+    /* Outside of an iteration the time is as old as the last one. */
+    int64_t now = loop->inside ? ln_loop_now(loop) : ln_loop_clock(loop);
+    timer->loop = loop;
+    timer->fn = fn;
+    timer->due = after(now, delay > 0 ? delay : 0);
+    timer->interval = interval;
+    timer->order = loop->timer_order++;
+    loop->active++;
+    heap_up(loop, ++loop->timers, timer);
+    ln_loop_changed(loop);
+    return LN_OK;
+}
+
+void ln_timer_stop(struct ln_timer *timer) {
+    if (!ln_timer_active(timer))
+        return;
+    heap_remove(timer);
+    ln_loop_changed(timer->loop);
 }
 
 bool ln_loop_run_timers(struct ln_loop *loop) {

@@ -1,5 +1,6 @@
 #include "resolver.h"
 
+#include "system.h"
 #include "worker.h"
 
 #include <errno.h>
@@ -20,6 +21,7 @@ struct query {
     struct ln_resolver *resolver;
     struct query *prev, *next;
     struct ln_lookup lookups; /* list head */
+    struct ln_timer answer;   /* takes the place of the thread in a simulation */
     char name[MAX_NAME + 1];
 };
 
@@ -145,6 +147,20 @@ static void on_done(struct ln_work *work) {
     free(q);
 }
 
+static void on_answer(struct ln_timer *timer) {
+    on_done(&LN_OWNER(struct query, answer, timer)->work);
+}
+
+static int query_submit(struct ln_resolver *resolver, struct query *q) {
+    int process = ln_loop_process(resolver->loop);
+    int64_t delay = 0;
+    if (!ln_is_simulated(process))
+        return ln_worker_submit(resolver->worker, &q->work);
+    q->count = ln_simulated->resolve(process, q->name, q->addrs, &delay);
+    q->status = q->count > 0 ? LN_OK : q->count;
+    return ln_timer_start(resolver->loop, &q->answer, delay, 0, on_answer);
+}
+
 static struct query *query_find(struct ln_resolver *resolver, const char *name) {
     for (struct query *q = resolver->queries.next; q != &resolver->queries; q = q->next)
         if (strcasecmp(q->name, name) == 0)
@@ -163,7 +179,7 @@ static int query_start(struct ln_resolver *resolver, const char *name, struct qu
     q->work.drop = on_drop;
     q->resolver = resolver;
     q->lookups.prev = q->lookups.next = &q->lookups;
-    int rc = ln_worker_submit(resolver->worker, &q->work);
+    int rc = query_submit(resolver, q);
     if (rc != LN_OK) {
         free(q);
         return rc == -ENOBUFS ? LN_EBUSY_NAMES : rc;
@@ -180,7 +196,9 @@ static int query_start(struct ln_resolver *resolver, const char *name, struct qu
  * but keeps nothing alive. */
 static void query_abandon(struct query *q) {
     struct ln_worker *worker = q->resolver->worker;
-    if (!ln_worker_cancel(worker, &q->work)) {
+    if (ln_timer_active(&q->answer)) {
+        ln_timer_stop(&q->answer);
+    } else if (!ln_worker_cancel(worker, &q->work)) {
         ln_worker_hold(worker, &q->work, false);
         return;
     }
@@ -219,7 +237,8 @@ int ln_resolver_lookup(struct ln_resolver *resolver, struct ln_lookup *lookup, c
         ln_timer_stop(&lookup->deadline);
         return rc;
     }
-    ln_worker_hold(resolver->worker, &q->work, true);
+    if (!ln_timer_active(&q->answer))
+        ln_worker_hold(resolver->worker, &q->work, true);
     lookup_link(q, lookup);
     return LN_OK;
 }
@@ -260,6 +279,10 @@ void ln_resolver_close(struct ln_resolver *resolver) {
             lookup->prev->next = lookup->next;
             lookup->next->prev = lookup->prev;
             lookup_link(orphans, lookup);
+        }
+        if (ln_timer_active(&q->answer)) {
+            ln_timer_stop(&q->answer);
+            free(q);
         }
     }
     ln_worker_close(resolver->worker); /* the queries are its own from here on */

@@ -39,7 +39,7 @@ static void stop(struct client *c) {
         struct ln_io *io = &c->attempts[i].io;
         if (ln_io_active(io)) {
             ln_io_stop(io);
-            close(io->fd);
+            LN_SYS(close, io->fd);
         }
     }
 }
@@ -68,7 +68,7 @@ static void open_stream(struct client *c, int fd) {
     client_free(c);
     int rc = ln_stream_adopt(s, fd);
     if (rc != LN_OK) {
-        close(fd);
+        LN_SYS(close, fd);
         ln_stream_abort(s, rc);
     } else if (s->state == LN_STREAM_OPEN) {
         s->announced = true;
@@ -94,7 +94,7 @@ static void won(struct client *c, int fd) {
     }
     int rc = ln_stream_shake(c->stream, fd, on_shaken); /* within the timeout of the connect */
     if (rc != LN_OK) {
-        close(fd);
+        LN_SYS(close, fd);
         ln_stream_abort(c->stream, rc);
     }
 }
@@ -119,8 +119,8 @@ static void try_next(struct client *c);
 static bool is_its_own_peer(int fd) {
     struct sockaddr_storage ours = {0}, theirs = {0};
     socklen_t our_len = sizeof ours, their_len = sizeof theirs;
-    return getsockname(fd, (struct sockaddr *)&ours, &our_len) == 0 &&
-           getpeername(fd, (struct sockaddr *)&theirs, &their_len) == 0 &&
+    return LN_SYS(getsockname, fd, (struct sockaddr *)&ours, &our_len) == 0 &&
+           LN_SYS(getpeername, fd, (struct sockaddr *)&theirs, &their_len) == 0 &&
            ours.ss_family != AF_UNIX && our_len == their_len &&
            memcmp(&ours, &theirs, our_len) == 0;
 }
@@ -128,8 +128,8 @@ static bool is_its_own_peer(int fd) {
 /* Without lingering: the port is free at once for the server that is expected there. */
 static void reset(int fd) {
     const struct linger none = {.l_onoff = 1};
-    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &none, sizeof none);
-    close(fd);
+    (void)LN_SYS(setsockopt, fd, SOL_SOCKET, SO_LINGER, &none, sizeof none);
+    LN_SYS(close, fd);
 }
 
 /* The socket is writable, or in error: SO_ERROR tells which. */
@@ -138,7 +138,7 @@ static void on_io(struct ln_io *io, uint32_t events) {
     int fd = io->fd, error = 0;
     socklen_t len = sizeof error;
     (void)events;
-    if (getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0)
+    if (LN_SYS(getsockopt, fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0)
         error = errno;
     ln_io_stop(io);
     c->running--;
@@ -149,7 +149,7 @@ static void on_io(struct ln_io *io, uint32_t events) {
         won(c, fd);
         return;
     } else {
-        close(fd);
+        LN_SYS(close, fd);
     }
     if (connecting(c)) { /* else it was closed earlier in this batch */
         note_failure(c, -error);
@@ -160,10 +160,12 @@ static void on_io(struct ln_io *io, uint32_t events) {
 /* LN_OK: connected at once, through *out; -EINPROGRESS; or why not. */
 static int begin(struct attempt *a, int *out) {
     struct ln_loop *loop = a->client->stream->loop;
-    int fd = socket(a->addr.ss.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    int fd = LN_SYS_IN(ln_loop_process(loop), socket, a->addr.ss.ss_family,
+                       SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0)
         return -errno;
-    int rc = connect(fd, (const struct sockaddr *)&a->addr.ss, a->addr.len) == 0 ? LN_OK : -errno;
+    int rc = LN_SYS(connect, fd, (const struct sockaddr *)&a->addr.ss, a->addr.len) == 0 ? LN_OK
+                                                                                         : -errno;
     if (rc == LN_OK) {
         *out = fd;
         return LN_OK;
@@ -173,7 +175,7 @@ static int begin(struct attempt *a, int *out) {
         if (rc == LN_OK)
             return -EINPROGRESS;
     }
-    close(fd);
+    LN_SYS(close, fd);
     return rc;
 }
 

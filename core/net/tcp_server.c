@@ -56,7 +56,7 @@ int ln_tcp_server_sock(const struct ln_tcp_server *server, struct ln_addr *out) 
     struct ln_addr addr = {.len = sizeof addr.ss};
     if (server->fd < 0)
         return -ENOTCONN;
-    if (getsockname(server->fd, (struct sockaddr *)&addr.ss, &addr.len) != 0)
+    if (LN_SYS(getsockname, server->fd, (struct sockaddr *)&addr.ss, &addr.len) != 0)
         return -errno;
     *out = addr;
     return LN_OK;
@@ -75,15 +75,20 @@ static void finish_close(struct ln_tcp_server *server) {
         ln_loop_closing(server->loop, &server->close_job, on_closing);
 }
 
+static void close_socket(struct ln_tcp_server *server) {
+    ln_io_stop(&server->io);
+    ln_timer_stop(&server->pause);
+    ln_unix_file_remove(&server->file);
+    if (server->fd >= 0)
+        LN_SYS(close, server->fd);
+    server->fd = -1;
+}
+
 void ln_tcp_server_close(struct ln_tcp_server *server) {
     if (server->closed)
         return;
     server->closed = true;
-    ln_io_stop(&server->io);
-    ln_timer_stop(&server->pause);
-    ln_unix_file_remove(&server->file);
-    close(server->fd);
-    server->fd = -1;
+    close_socket(server);
     finish_close(server);
 }
 
@@ -102,7 +107,7 @@ static void on_pause_over(struct ln_timer *timer);
 /* Listens to the socket again unless there is a reason not to. Where it cannot be had, nothing else
  * may ever bring us back here. */
 static void take_up(struct ln_tcp_server *server) {
-    if (server->closed || !has_room(server) || ln_timer_active(&server->pause))
+    if (server->fd < 0 || !has_room(server) || ln_timer_active(&server->pause))
         return;
     if (ln_io_set(&server->io, EPOLLIN) != LN_OK)
         (void)ln_timer_start(server->loop, &server->pause, ACCEPT_PAUSE, 0, on_pause_over);
@@ -126,7 +131,7 @@ static void on_shaken(struct ln_stream *s) {
     s->fd = -1;
     int rc = server->closed ? -ECANCELED : ln_stream_adopt(s, fd);
     if (rc != LN_OK) {
-        close(fd);
+        LN_SYS(close, fd);
         ln_stream_abort(s, rc);
         return;
     }
@@ -164,7 +169,7 @@ static int welcome(struct ln_tcp_server *server, int fd) {
     }
     if (rc != LN_OK) {
         free(s);
-        close(fd);
+        LN_SYS(close, fd);
         return rc;
     }
     s->announced = true;
@@ -190,7 +195,8 @@ static void pause_accepting(struct ln_tcp_server *server) {
  * lowest one that is free, so its number tells; it is asked for only where the last was near. */
 static bool files_are_short(struct ln_tcp_server *server) {
     struct rlimit limit;
-    if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur > INT_MAX)
+    if (ln_is_simulated(server->fd) || getrlimit(RLIMIT_NOFILE, &limit) != 0 ||
+        limit.rlim_cur > INT_MAX)
         return false;
     int all = (int)limit.rlim_cur, spare = server->options.spare_files;
     int most = all - (spare < all / 8 ? spare : all / 8);
@@ -198,7 +204,7 @@ static bool files_are_short(struct ln_tcp_server *server) {
         return false;
     int fd = fcntl(server->fd, F_DUPFD_CLOEXEC, 0);
     if (fd >= 0)
-        close(fd);
+        LN_SYS(close, fd);
     return fd < 0 || fd >= most;
 }
 
@@ -209,7 +215,7 @@ static bool is_shortage(int error) {
 static void on_io(struct ln_io *io, uint32_t events) {
     struct ln_tcp_server *server = LN_OWNER(struct ln_tcp_server, io, io);
     (void)events;
-    for (int i = 0; i < ACCEPTS_PER_TURN && !server->closed; i++) {
+    for (int i = 0; i < ACCEPTS_PER_TURN && server->fd >= 0; i++) {
         if (!has_room(server)) {
             (void)ln_io_set(&server->io, 0);
             return;
@@ -218,7 +224,7 @@ static void on_io(struct ln_io *io, uint32_t events) {
             pause_accepting(server);
             return;
         }
-        int fd = accept4(server->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        int fd = LN_SYS(accept4, server->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
         server->last_fd = fd;
         int error = fd < 0 ? errno : -welcome(server, fd);
         if (error == EAGAIN)
@@ -231,8 +237,24 @@ static void on_io(struct ln_io *io, uint32_t events) {
     }
 }
 
+int ln_tcp_server_take(struct ln_tcp_server *server, struct ln_tcp_server *from) {
+    if (server->closed || from->fd < 0 || server == from || server->loop != from->loop)
+        return -EINVAL;
+    close_socket(server);
+    ln_io_stop(&from->io);
+    ln_timer_stop(&from->pause);
+    server->fd = from->fd;
+    server->file = from->file;
+    from->fd = -1;
+    from->file = (struct ln_unix_file){0};
+    int rc = ln_io_start(server->loop, &server->io, server->fd, EPOLLIN, on_io);
+    if (rc != LN_OK)
+        close_socket(server);
+    return rc;
+}
+
 static int set_option(int fd, int level, int option, int value) {
-    return setsockopt(fd, level, option, &value, sizeof value) == 0 ? LN_OK : -errno;
+    return LN_SYS(setsockopt, fd, level, option, &value, sizeof value) == 0 ? LN_OK : -errno;
 }
 
 static int set_options(int fd, int family, const struct ln_tcp_server_options *options) {
@@ -250,8 +272,9 @@ static int bind_and_listen(struct ln_tcp_server *server, const struct ln_addr *a
     if (family == AF_UNIX)
         return ln_unix_listen(server->fd, addr, options->backlog, options->mode, &server->file);
     int rc = set_options(server->fd, family, options);
-    if (rc == LN_OK && (bind(server->fd, (const struct sockaddr *)&addr->ss, addr->len) != 0 ||
-                        listen(server->fd, options->backlog) != 0))
+    if (rc == LN_OK &&
+        (LN_SYS(bind, server->fd, (const struct sockaddr *)&addr->ss, addr->len) != 0 ||
+         LN_SYS(listen, server->fd, options->backlog) != 0))
         rc = -errno;
     return rc;
 }
@@ -266,14 +289,15 @@ int ln_tcp_listen(struct ln_loop *loop, const struct ln_addr *addr,
     if (options->spare_files == 0)
         server->options.spare_files = LN_SPARE_FILES;
     ln_gate_init(&server->gate);
-    server->fd = socket(addr->ss.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    server->fd = LN_SYS_IN(ln_loop_process(loop), socket, addr->ss.ss_family,
+                           SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     int rc = server->fd < 0 ? -errno : bind_and_listen(server, addr);
     if (rc == LN_OK)
         rc = ln_io_start(loop, &server->io, server->fd, EPOLLIN, on_io);
     if (rc != LN_OK) {
         ln_unix_file_remove(&server->file);
         if (server->fd >= 0)
-            close(server->fd);
+            LN_SYS(close, server->fd);
         free(server);
         return rc;
     }

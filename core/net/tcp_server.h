@@ -44,6 +44,12 @@ int ln_tcp_listen(struct ln_loop *loop, const struct ln_addr *addr,
  * in the closing phase after the last of them has closed. Idempotent. */
 void ln_tcp_server_close(struct ln_tcp_server *server);
 
+/* Replaces the server's listening socket by that of `from`, with its backlog and socket options, so
+ * that no client is refused. `from` keeps its connections and handshakes, and still has to be
+ * closed. LN_OK; -EINVAL if `from` has no socket or `server` is closed; after another error neither
+ * of them listens. */
+int ln_tcp_server_take(struct ln_tcp_server *server, struct ln_tcp_server *from);
+
 /* Closes without telling anyone, for owners that go away: no callback follows. */
 void ln_tcp_server_discard(struct ln_tcp_server *server);
 

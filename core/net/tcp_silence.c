@@ -2,6 +2,7 @@
 
 #include "loop.h"
 #include "status.h"
+#include "system.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -23,8 +24,8 @@ int ln_silence_look(struct ln_silence *q, int fd, int64_t timeout, int64_t now) 
     struct tcp_info info = {0};
     socklen_t len = sizeof info;
     int left = 0;
-    if (ioctl(fd, SIOCOUTQ, &left) != 0 || left == 0 ||
-        getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len) != 0) {
+    if (LN_SYS(ioctl, fd, SIOCOUTQ, &left) != 0 || left == 0 ||
+        LN_SYS(getsockopt, fd, IPPROTO_TCP, TCP_INFO, &info, &len) != 0) {
         *q = (struct ln_silence){0}; /* all is acknowledged, or this is no TCP */
         return LN_OK;
     }

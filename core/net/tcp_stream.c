@@ -66,7 +66,7 @@ static bool send_queue(struct ln_stream *s) {
     while (len > 0 && !would_block) {
         const char *data = ln_buffer_data(&s->out);
         ssize_t n = s->tls ? ln_tls_send(s->tls, data, len)
-                           : send(s->fd, data, len, MSG_NOSIGNAL | MSG_DONTWAIT);
+                           : LN_SYS(send, s->fd, data, len, MSG_NOSIGNAL | MSG_DONTWAIT);
         if (n < 0 && errno == EINTR)
             continue;
         if (n < 0 && errno != EAGAIN) {
@@ -133,7 +133,7 @@ static void on_flush(struct ln_job *job) {
             ln_stream_linger(s);
     } else if (left == 0 && s->shutdown && !s->fin_sent) {
         s->fin_sent = true;
-        if (shutdown(s->fd, SHUT_WR) != 0) {
+        if (LN_SYS(shutdown, s->fd, SHUT_WR) != 0) {
             on_hangup(s, EPOLLERR); /* the connection is gone, and the peer would hear of no end */
             return;
         }
@@ -304,7 +304,8 @@ static void was_read(struct ln_stream *s, const char *fresh, size_t len) {
 }
 
 static ssize_t receive(struct ln_stream *s, char *space, size_t size) {
-    return s->tls ? ln_tls_recv(s->tls, space, size) : recv(s->fd, space, size, MSG_DONTWAIT);
+    return s->tls ? ln_tls_recv(s->tls, space, size)
+                  : LN_SYS(recv, s->fd, space, size, MSG_DONTWAIT);
 }
 
 /* Into the memory that the loop's streams share, while nothing is kept: so an idle connection needs
@@ -388,7 +389,7 @@ static void on_hangup(struct ln_stream *s, uint32_t events) {
     int error = 0;
     socklen_t len = sizeof error;
     if (events & EPOLLERR)
-        (void)getsockopt(s->fd, SOL_SOCKET, SO_ERROR, &error, &len);
+        (void)LN_SYS(getsockopt, s->fd, SOL_SOCKET, SO_ERROR, &error, &len);
     if (error != 0)
         ln_stream_abort(s, -error);
     else if (s->paused && s->state == LN_STREAM_OPEN)

@@ -30,7 +30,8 @@ void ln_stream_abort(struct ln_stream *s, int status) {
 
 void ln_stream_reset(struct ln_stream *s) {
     struct linger none = {.l_onoff = 1, .l_linger = 0};
-    (void)setsockopt(s->fd, SOL_SOCKET, SO_LINGER, &none, sizeof none); /* fails without a socket */
+    (void)LN_SYS(setsockopt, s->fd, SOL_SOCKET, SO_LINGER, &none,
+                 sizeof none); /* fails without a socket */
     ln_stream_abort(s, LN_OK);
 }
 
@@ -57,7 +58,7 @@ static void on_closing(struct ln_job *job) {
     if (s->upgrade)
         ln_tls_session_free(s->upgrade);
     if (s->fd >= 0)
-        close(s->fd);
+        LN_SYS(close, s->fd);
     ln_buffer_free(&s->out);
     ln_buffer_free(&s->in);
     ln_stream_count_queued(s);
@@ -73,14 +74,14 @@ static void on_closing(struct ln_job *job) {
 void ln_stream_drain(struct ln_stream *s) {
     int64_t now = ln_loop_now(s->loop);
     int left = 0;
-    ssize_t n = recv(s->fd, ln_loop_space(s->loop), LN_LOOP_READ, MSG_DONTWAIT);
+    ssize_t n = LN_SYS(recv, s->fd, ln_loop_space(s->loop), LN_LOOP_READ, MSG_DONTWAIT);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
         ln_stream_abort(s, s->status);
         return;
     }
     if (n > 0)
         s->last_read = now;
-    if (ioctl(s->fd, SIOCOUTQ, &left) == 0 && left < s->unacked) {
+    if (LN_SYS(ioctl, s->fd, SIOCOUTQ, &left) == 0 && left < s->unacked) {
         s->unacked = left;
         s->last_write = now;
     }
@@ -95,7 +96,7 @@ static void on_drain_poll(struct ln_timer *timer) {
 }
 
 void ln_stream_finish_close(struct ln_stream *s) {
-    if (s->ended || !ln_io_active(&s->io) || shutdown(s->fd, SHUT_WR) != 0) {
+    if (s->ended || !ln_io_active(&s->io) || LN_SYS(shutdown, s->fd, SHUT_WR) != 0) {
         ln_stream_abort(s, s->status);
         return;
     }

@@ -9,6 +9,7 @@
 #ifndef LUNODE_TCP_STREAM_IMPL_H
 #define LUNODE_TCP_STREAM_IMPL_H
 
+#include "system.h"
 #include "tcp_gate.h"
 #include "tcp_silence.h"
 #include "tcp_stream.h"

@@ -39,7 +39,7 @@ size_t ln_stream_shared_cap(const struct ln_stream *s) {
 }
 
 static int set_option(int fd, int level, int option, int value) {
-    return setsockopt(fd, level, option, &value, sizeof value) == 0 ? LN_OK : -errno;
+    return LN_SYS(setsockopt, fd, level, option, &value, sizeof value) == 0 ? LN_OK : -errno;
 }
 
 int ln_stream_set_nodelay(struct ln_stream *s, bool on) {
@@ -79,21 +79,22 @@ void ln_stream_stats(const struct ln_stream *s, struct ln_stream_stats *out) {
                                     .fd = s->fd};
 }
 
-static int address(const struct ln_stream *s, int (*get)(int, struct sockaddr *, socklen_t *),
-                   struct ln_addr *out) {
+static int address(const struct ln_stream *s, bool peer, struct ln_addr *out) {
     struct ln_addr addr = {.len = sizeof addr.ss};
     if (s->fd < 0)
         return -ENOTCONN;
-    if (get(s->fd, (struct sockaddr *)&addr.ss, &addr.len) != 0)
+    struct sockaddr *to = (struct sockaddr *)&addr.ss;
+    if ((peer ? LN_SYS(getpeername, s->fd, to, &addr.len)
+              : LN_SYS(getsockname, s->fd, to, &addr.len)) != 0)
         return -errno;
     *out = addr;
     return LN_OK;
 }
 
 int ln_stream_peer(const struct ln_stream *s, struct ln_addr *out) {
-    return address(s, getpeername, out);
+    return address(s, true, out);
 }
 
 int ln_stream_sock(const struct ln_stream *s, struct ln_addr *out) {
-    return address(s, getsockname, out);
+    return address(s, false, out);
 }

@@ -9,7 +9,7 @@ static void on_timeout(struct ln_timer *timer);
 
 size_t ln_stream_unacknowledged(const struct ln_stream *s) {
     int left = 0;
-    return s->fd >= 0 && ioctl(s->fd, SIOCOUTQ, &left) == 0 ? (size_t)left : 0;
+    return s->fd >= 0 && LN_SYS(ioctl, s->fd, SIOCOUTQ, &left) == 0 ? (size_t)left : 0;
 }
 
 void ln_stream_note_progress(struct ln_stream *s) {

@@ -7,7 +7,7 @@
 
 static void fail(struct ln_stream *s, int status) {
     /* Unread input would turn the close into a reset, and the peer would not get the alert. */
-    (void)recv(s->fd, ln_loop_space(s->loop), LN_LOOP_READ, MSG_DONTWAIT);
+    (void)LN_SYS(recv, s->fd, ln_loop_space(s->loop), LN_LOOP_READ, MSG_DONTWAIT);
     ln_stream_abort(s, status);
 }
 

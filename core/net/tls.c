@@ -1,9 +1,11 @@
 #include "tls.h"
 
 #include "openssl_loaded.h"
+#include "system.h"
 
 #include <errno.h>
 #include <limits.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -13,9 +15,10 @@
 #include <unistd.h>
 
 struct ln_tls {
-    SSL_CTX *ctx;
-    size_t users;  /* its owner and its sessions */
-    uint8_t *alpn; /* servers: what they choose from */
+    SSL_CTX *ctx;                    /* NULL: simulated */
+    struct ln_tls_options simulated; /* its cert and alpn are stored after this struct */
+    size_t users;                    /* its owner and its sessions */
+    uint8_t *alpn;                   /* servers: what they choose from */
     unsigned alpn_len;
     bool plain;
     bool any_name; /* clients: the name is sent, and not verified */
@@ -26,7 +29,7 @@ struct ln_tls {
  * one recv. */
 struct ln_tls_session {
     struct ln_tls *tls;
-    SSL *ssl;
+    SSL *ssl; /* NULL: simulated */
     int fd;
     const uint8_t *in; /* what was received and is not decrypted yet */
     size_t in_len;
@@ -35,6 +38,7 @@ struct ln_tls_session {
     bool told;  /* the peer knows that nothing follows */
     bool over;  /* nothing more can be read: the peer has ended its side, or a failure, which is */
     int status; /* this; LN_OK: the end */
+    char agreed[]; /* simulated: see ln_system.shake */
 };
 
 /* The room for what one recv brings: a record that began in an earlier one may come on top of it.
@@ -202,8 +206,27 @@ static void set_modes(SSL_CTX *ctx, const struct ln_tls_options *o) {
     SSL_CTX_set_session_id_context(ctx, (const unsigned char *)"lunode", 6);
 }
 
+static int open_simulated(const struct ln_tls_options *o, struct ln_tls **out) {
+    size_t cert_size = o->cert ? strlen(o->cert) + 1 : 0;
+    struct ln_tls *tls = calloc(1, sizeof *tls + cert_size + o->alpn_len);
+    if (!tls)
+        return -ENOMEM;
+    char *copies = (char *)(tls + 1);
+    tls->users = 1;
+    tls->simulated = *o;
+    tls->simulated.key = tls->simulated.ca = NULL;
+    if (o->cert)
+        tls->simulated.cert = memcpy(copies, o->cert, cert_size);
+    if (o->alpn_len > 0)
+        tls->simulated.alpn = memcpy(copies + cert_size, o->alpn, o->alpn_len);
+    *out = tls;
+    return LN_OK;
+}
+
 int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
                 struct ln_tls **out) {
+    if (options->simulated)
+        return open_simulated(options, out);
     int rc = load_openssl(detail);
     if (rc != LN_OK)
         return rc;
@@ -250,6 +273,10 @@ static const char *verify_own(const SSL_CTX *ctx, X509 *cert, STACK_OF(X509) * c
 }
 
 bool ln_tls_certificate(const struct ln_tls *tls, struct ln_tls_certificate *out) {
+    if (!tls->ctx) {
+        *out = (struct ln_tls_certificate){.not_after = INT64_MAX};
+        return tls->simulated.cert != NULL;
+    }
     X509 *cert = SSL_CTX_get0_certificate(tls->ctx);
     STACK_OF(X509) *chain = NULL;
     if (!cert)
@@ -266,7 +293,8 @@ bool ln_tls_certificate(const struct ln_tls *tls, struct ln_tls_certificate *out
 void ln_tls_close(struct ln_tls *tls) {
     if (--tls->users > 0)
         return;
-    SSL_CTX_free(tls->ctx);
+    if (tls->ctx)
+        SSL_CTX_free(tls->ctx);
     free(tls->alpn);
     free(tls);
 }
@@ -283,7 +311,14 @@ static bool expect_name(const struct ln_tls *tls, SSL *ssl, const char *name) {
 }
 
 struct ln_tls_session *ln_tls_session_new(struct ln_tls *tls, const char *server_name) {
-    struct ln_tls_session *s = calloc(1, sizeof *s);
+    struct ln_tls_session *s = calloc(1, sizeof *s + (tls->ctx ? 0 : LN_SYSTEM_TEXT));
+    if (!tls->ctx) {
+        if (s) {
+            s->tls = tls;
+            tls->users++;
+        }
+        return s;
+    }
     BIO *bio = BIO_new(wire_method());
     SSL *ssl = SSL_new(tls->ctx);
     if (!s || !bio || !ssl || (server_name && !expect_name(tls, ssl, server_name))) {
@@ -306,7 +341,8 @@ struct ln_tls_session *ln_tls_session_new(struct ln_tls *tls, const char *server
 }
 
 void ln_tls_session_free(struct ln_tls_session *s) {
-    SSL_free(s->ssl);
+    if (s->ssl)
+        SSL_free(s->ssl);
     ln_tls_close(s->tls);
     free(s);
 }
@@ -389,6 +425,10 @@ static const uint8_t alert[] = {SSL3_RT_ALERT, 3, 3, 0, 2, SSL3_AL_FATAL, SSL_AD
 
 int ln_tls_shake(struct ln_tls_session *s, int fd, uint32_t *events) {
     s->fd = fd;
+    if (!s->ssl) {
+        *events = EPOLLIN;
+        return ln_simulated->shake(fd, &s->tls->simulated, s->agreed);
+    }
     if (s->tls->plain && !s->heard) {
         int rc = look(s, events);
         if (rc != LN_OK)
@@ -429,6 +469,8 @@ static size_t decrypt(struct ln_tls_session *s, char *out, size_t size) {
 }
 
 ssize_t ln_tls_recv(struct ln_tls_session *s, void *space, size_t size) {
+    if (!s->ssl)
+        return ln_simulated->recv(s->fd, space, size, 0);
     size_t most = size - RECORD < sizeof ciphertext ? size - RECORD : sizeof ciphertext;
     ssize_t n = s->over ? 0 : recv(s->fd, ciphertext, most, MSG_DONTWAIT);
     if (n < 0)
@@ -448,6 +490,8 @@ ssize_t ln_tls_recv(struct ln_tls_session *s, void *space, size_t size) {
 }
 
 ssize_t ln_tls_send(struct ln_tls_session *s, const void *data, size_t len) {
+    if (!s->ssl)
+        return ln_simulated->send(s->fd, data, len, 0);
     size_t sent = 0;
     int result = 1;
     while (sent < len && result > 0) { /* a call writes one record */
@@ -468,6 +512,8 @@ bool ln_tls_over(const struct ln_tls_session *s) {
 }
 
 int ln_tls_end(struct ln_tls_session *s) {
+    if (!s->ssl)
+        return LN_OK;
     errno = 0;
     int result =
         s->told ? 0 : SSL_shutdown(s->ssl); /* a second call would wait for the peer's end */
@@ -476,6 +522,14 @@ int ln_tls_end(struct ln_tls_session *s) {
 }
 
 void ln_tls_info(const struct ln_tls_session *s, struct ln_tls_info *out) {
+    if (!s->ssl) {
+        const char *alpn = s->agreed + strlen(s->agreed) + 1;
+        *out = (struct ln_tls_info){"TLSv1.3", "simulated", (const uint8_t *)alpn,
+                                    (unsigned)strlen(alpn), ""};
+        if (s->agreed[0])
+            (void)snprintf(out->peer, sizeof out->peer, "/CN=%.251s", s->agreed);
+        return;
+    }
     X509 *peer = SSL_get0_peer_certificate(s->ssl);
     *out = (struct ln_tls_info){.version = SSL_get_version(s->ssl),
                                 .cipher = SSL_get_cipher_name(s->ssl)};
@@ -485,6 +539,12 @@ void ln_tls_info(const struct ln_tls_session *s, struct ln_tls_info *out) {
 }
 
 size_t ln_tls_peer_certificate(const struct ln_tls_session *s, uint8_t *out) {
+    if (!s->ssl) { /* the path stands for the certificate */
+        size_t len = strlen(s->agreed);
+        if (out)
+            memcpy(out, s->agreed, len);
+        return len;
+    }
     const X509 *peer = SSL_get0_peer_certificate(s->ssl);
     int size = peer ? i2d_X509(peer, out ? &out : NULL) : 0;
     return size > 0 ? (size_t)size : 0;

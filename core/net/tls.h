@@ -32,6 +32,7 @@ struct ln_tls_options {
     bool plain;          /* servers: who does not speak TLS may come, too */
     const uint8_t *alpn; /* protocols as on the wire: each with its length before it */
     unsigned alpn_len;
+    bool simulated; /* for simulated sockets: no file is read, and nothing is encrypted */
 };
 
 /* Reads the files. LN_OK; or -EINVAL, -ENOMEM, with a sentence that names the file. A key that is

@@ -1,5 +1,7 @@
 #include "udp.h"
 
+#include "system.h"
+
 #include <assert.h>
 #include <errno.h>
 #include <linux/sock_diag.h>
@@ -28,8 +30,8 @@ static void on_io(struct ln_io *io, uint32_t events) {
     (void)events;
     for (int i = 0; i < LN_UDP_BATCH && udp->fd >= 0; i++) {
         struct ln_addr from = {.len = sizeof from.ss};
-        ssize_t len =
-            recvfrom(udp->fd, space, LN_LOOP_READ, 0, (struct sockaddr *)&from.ss, &from.len);
+        ssize_t len = LN_SYS(recvfrom, udp->fd, space, LN_LOOP_READ, 0, (struct sockaddr *)&from.ss,
+                             &from.len);
         /* An unconnected socket receives no ICMP errors, so every failure is transient. The loop
          * calls again if a datagram is still waiting. */
         if (len < 0)
@@ -43,9 +45,9 @@ static void on_io(struct ln_io *io, uint32_t events) {
 static int bind_socket(int fd, const struct ln_addr *addr) {
     int on = 1;
     if (addr->ss.ss_family == AF_INET6 &&
-        setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on) != 0)
+        LN_SYS(setsockopt, fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on) != 0)
         return -errno;
-    return bind(fd, (const struct sockaddr *)&addr->ss, addr->len) == 0 ? LN_OK : -errno;
+    return LN_SYS(bind, fd, (const struct sockaddr *)&addr->ss, addr->len) == 0 ? LN_OK : -errno;
 }
 
 int ln_udp_bind(struct ln_loop *loop, const struct ln_addr *addr, ln_udp_fn on_message, void *arg,
@@ -57,13 +59,14 @@ int ln_udp_bind(struct ln_loop *loop, const struct ln_addr *addr, ln_udp_fn on_m
     if (!udp)
         return -ENOMEM;
     *udp = (struct ln_udp){.loop = loop, .family = family, .on_message = on_message, .arg = arg};
-    udp->fd = socket(family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    udp->fd = LN_SYS_IN(ln_loop_process(loop), socket, family,
+                        SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     int rc = udp->fd < 0 ? -errno : bind_socket(udp->fd, addr);
     if (rc == LN_OK)
         rc = ln_io_start(loop, &udp->io, udp->fd, EPOLLIN, on_io);
     if (rc != LN_OK) {
         if (udp->fd >= 0)
-            close(udp->fd);
+            LN_SYS(close, udp->fd);
         free(udp);
         return rc;
     }
@@ -78,7 +81,8 @@ static int transmit(const struct ln_udp *udp, const struct ln_addr *to, size_t c
     for (size_t i = 0; i < count; i++) {
         if (to[i].ss.ss_family != udp->family)
             continue;
-        ssize_t sent = sendto(udp->fd, data, len, 0, (const struct sockaddr *)&to[i].ss, to[i].len);
+        ssize_t sent =
+            LN_SYS(sendto, udp->fd, data, len, 0, (const struct sockaddr *)&to[i].ss, to[i].len);
         return sent < 0 ? -errno : LN_OK;
     }
     return -EAFNOSUPPORT;
@@ -97,13 +101,15 @@ int ln_udp_send(struct ln_udp *udp, const struct ln_addr *to, size_t count, cons
 
 int ln_udp_sock(const struct ln_udp *udp, struct ln_addr *out) {
     out->len = sizeof out->ss;
-    return getsockname(udp->fd, (struct sockaddr *)&out->ss, &out->len) == 0 ? LN_OK : -errno;
+    return LN_SYS(getsockname, udp->fd, (struct sockaddr *)&out->ss, &out->len) == 0 ? LN_OK
+                                                                                     : -errno;
 }
 
 int ln_udp_stats(const struct ln_udp *udp, struct ln_udp_stats *out) {
     uint32_t memory[SK_MEMINFO_VARS] = {0};
     socklen_t len = sizeof memory;
-    int rc = getsockopt(udp->fd, SOL_SOCKET, SO_MEMINFO, memory, &len) == 0 ? LN_OK : -errno;
+    int rc =
+        LN_SYS(getsockopt, udp->fd, SOL_SOCKET, SO_MEMINFO, memory, &len) == 0 ? LN_OK : -errno;
     *out = udp->stats;
     out->dropped = memory[SK_MEMINFO_DROPS];
     return rc;
@@ -116,7 +122,7 @@ static void on_closing(struct ln_job *job) {
 void ln_udp_close(struct ln_udp *udp) {
     assert(udp->fd >= 0);
     ln_io_stop(&udp->io);
-    close(udp->fd);
+    LN_SYS(close, udp->fd);
     udp->fd = -1;
     ln_loop_closing(udp->loop, &udp->close_job, on_closing);
 }

@@ -1,5 +1,7 @@
 #include "unix_file.h"
 
+#include "system.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -129,9 +131,9 @@ int ln_unix_listen(int fd, const struct ln_addr *addr, int backlog, mode_t mode,
                    struct ln_unix_file *out) {
     struct sockaddr_un un;
     memcpy(&un, &addr->ss, sizeof un);
-    if (un.sun_path[0] == '\0') { /* abstract: a name without a file */
-        int rc = bind(fd, (const struct sockaddr *)&addr->ss, addr->len);
-        return rc == 0 && listen(fd, backlog) == 0 ? LN_OK : -errno;
+    if (un.sun_path[0] == '\0' || ln_is_simulated(fd)) { /* a name without a file */
+        int rc = LN_SYS(bind, fd, (const struct sockaddr *)&addr->ss, addr->len);
+        return rc == 0 && LN_SYS(listen, fd, backlog) == 0 ? LN_OK : -errno;
     }
     struct ln_unix_file file = {.ino = 0};
     (void)snprintf(file.path, sizeof file.path, "%.*s", (int)sizeof un.sun_path, un.sun_path);

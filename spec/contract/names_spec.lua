@@ -160,8 +160,7 @@ local function contract(world)
     end)
     client:write "some a b c\r\n"
     till(seen, 1)
-    local view = world.simulated and "string" or "userdata"
-    assert.same({ "string", view, view }, types)
+    assert.same({ "string", "userdata", "userdata" }, types)
   end)
 
   it("give more than three arguments as one list, where they may be as many", function()
@@ -224,11 +223,9 @@ local function contract(world)
     end)
     client:write "KEEP a\r\nKEEP b\r\nother\r\n"
     till(seen, 3)
-    if not world.simulated then -- there they are strings
-      assert.same({ true, true }, raised)
-      misuse("a view of a command that is over", function() resp.words(kept) end)
-      assert.has_error(function() resp.encode(kept) end)
-    end
+    assert.same({ true, true }, raised)
+    misuse("a view of a command that is over", function() resp.words(kept) end)
+    assert.has_error(function() resp.encode(kept) end)
   end)
 end
 

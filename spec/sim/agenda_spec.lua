@@ -1,7 +1,6 @@
 -- The order of events, which everything else stands on: by time, and at equal times by the order of adding.
 
 local agendas = require "lunode.sim.agenda"
-local events = require "lunode.sim.events"
 local prng = require "spec.support.prng"
 
 describe("the agenda", function()
@@ -58,30 +57,6 @@ describe("the agenda", function()
     assert.equal(0, agenda.now)
     assert.is_truthy(agenda:take(5))
     assert.equal(5, agenda.now)
-  end)
-end)
-
-describe("a queue of timers", function()
-  it("keeps its order while entries are added, taken and removed", function()
-    for seed = 1, 50 do
-      local chance, queue, expected = prng.new(seed), events.new(), {}
-      for i = 1, 300 do
-        if chance:odds(0.55) then
-          local entry = { number = i, due = chance:int(0, 20), index = 0 }
-          queue:add(entry, entry.due)
-          expected[#expected + 1] = entry
-        elseif chance:odds(0.4) and #expected > 0 then
-          local gone = table.remove(expected, chance:int(1, #expected))
-          queue:remove(gone)
-          queue:remove(gone) -- again, and nothing happens
-          assert.equal(0, gone.index)
-        elseif #expected > 0 then
-          table.sort(expected, function(a, b) return a.due < b.due or a.due == b.due and a.number < b.number end)
-          assert.equal(table.remove(expected, 1), queue:pop())
-        end
-        assert.equal(#expected, queue.count)
-      end
-    end
   end)
 end)
 

@@ -323,6 +323,17 @@ describe("a member that has started without its store, and so without its users,
 end)
 
 describe("a member whose log cannot be read", function()
+  -- Flips a bit of the payload in the log's only segment, until the result is called.
+  local function damage_log(disk, payload)
+    local directories, journal = require "lunode.sim.directory", disk:find "data/log (log)"
+    local _, inode = next(directories.view(journal).inodes)
+    local bit = inode.id << 32 | assert(directories.read(inode, inode.used, 0):find(payload, 1, true)) - 1
+    journal.corrupt[bit] = true
+    return function()
+      journal.corrupt[bit] = nil
+    end
+  end
+
   for _, kind in ipairs { "kv", "service" } do
     sim_it(("admits no client of %s without a leader, until it has read its last entries"):format(kind), ONCE,
       function(world)
@@ -339,11 +350,10 @@ describe("a member whose log cannot be read", function()
         world:kill(leader)
         cluster:reopen(odd)
         local log = cluster:node(odd).cluster.storage.log
-        local last = log.facts.entries[log:last()]
-        log.journal.corrupt[last] = true
+        local repair = damage_log(world:get(odd).disk, log:read(log:last())[1].payload)
         world:run(10)
         assert.is_false(knows_users())
-        log.journal.corrupt[last] = nil
+        repair()
         assert.is_true(knows_users())
       end)
   end

@@ -38,6 +38,9 @@ local function writer()
         told.synced, told.state = index, state
       end))
     end
+    if told.flushes then -- else a write waits while a sync is in progress
+      assert(h:flush())
+    end
   end
   more()
   loop.timer(0.001, more, 0.001)
@@ -106,6 +109,7 @@ describe("a simulated log", function()
 
   it("loses nothing that was flushed when its process is killed", function()
     told = new_told()
+    told.flushes = true
     local world = sim.new { seed = 3, trace = 0 }
     world:node("n", writer)
     for _ = 1, 30 do

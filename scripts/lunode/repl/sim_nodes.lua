@@ -26,7 +26,7 @@ end
 
 local function find_locals(node)
   local known, handles = lives[node.env], node:require("lunode.loop").handles()
-  local found = locals.find { node.main, member_of(node), handles, node.loop.holders, node.env }
+  local found = locals.find { node.main, member_of(node), handles, node.env }
   lives[node.env] = { cells = found.cells, misses = known and known.misses or 0 }
   return found
 end

@@ -1,6 +1,7 @@
 -- Brings code into a node: compiles script files and modules for an environment, and clones functions into it.
 -- Refuses what would lead back to the real world. Runs nothing.
 
+local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 local store_core = require "lunode.sim.store_core"
 local text_file = require "lunode.text_file"
 
@@ -88,6 +89,7 @@ local PURE = {
   ["lunode.ranks"] = true, ["lunode.nearby"] = true, ["lunode.script"] = true, ["lunode.limit"] = true,
   ["lunode.geo"] = true, ["lunode.stream"] = true, ["lunode.json"] = true, ["lunode.rdb_bytes"] = true,
   ["lunode.http_parser"] = true, ["lunode.base64"] = true, ["lunode.runner"] = true, ["lunode.gzip"] = true,
+  ["lunode.service.zone"] = true, -- reads the host's tzdata, but never its own zone
 }
 M.PURE = PURE
 
@@ -139,7 +141,7 @@ local function door_of(doors, value)
   local kind = type(value)
   if kind == "userdata" then
     local metatable = debug.getmetatable(value)
-    return metatable and not store_core.is_simulated(value) and doors[metatable]
+    return metatable and not store_core.is_simulated(value) and not processes.box_number(value) and doors[metatable]
   elseif kind == "table" or kind == "function" then
     return doors[value]
   end

@@ -1,5 +1,6 @@
 -- The disk of a node: journals by name, which survive its processes, and power cuts as far as they were synced. How
--- long writes take, and how they fail. Does not know what the records are: lunode.sim.store and lunode.sim.log do.
+-- long writes take, and how they fail. Does not know what the records are: lunode.sim.store and
+-- lunode.sim.directory do.
 --
 -- A write reaches the system at once (a killed process loses nothing), and the disk by a sync. A power cut takes a
 -- suffix of the records that were not synced, as chance has it.
@@ -7,7 +8,7 @@
 -- After a sync that has failed the system takes the records for written: they can still be read, and the next sync is a
 -- success, but the disk never gets them. Only `renew` writes them again.
 
-local journals = require "lunode.sim.log_journal"
+local directories = require "lunode.sim.directory"
 
 local M = {}
 
@@ -31,7 +32,6 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@field ahead {at: number, count: integer}[]  writes that are still to come, see will_write: the records before each
 ---@field torn boolean       the power failed in the midst of a record: what is left of it follows the records
 ---@field corrupt table<any, true>  the rows or records that fail their checksum
----@field base lunode.sim.log_facts?  of a log: the state before its first record
 ---@field holder any         who has it open, where only one may
 ---@field released fun()?    hears that the process has ended
 ---@field lost fun(kept: integer)?  hears of a power cut, and how many records it has left
@@ -308,7 +308,7 @@ function methods:copy()
     local journal = self.journals[name]
     copy[i] = {
       name = name, journal = journal, records = table.move(journal.records, 1, self:safe_count(journal), 1, {}),
-      corrupt = shallow(journal.corrupt), base = journal.base and journals.copy_facts(journal.base),
+      corrupt = shallow(journal.corrupt), base = journal.base and directories.copy(journal.base),
     }
   end
   return copy
@@ -320,7 +320,7 @@ function methods:restore(copy)
   self.journals, self.names, self.files, self.flipped = {}, {}, copy.files, 0
   for i, saved in ipairs(copy) do
     local journal, count = saved.journal, #saved.records
-    journal.records, journal.corrupt, journal.base = saved.records, saved.corrupt, saved.base
+    journal.records, journal.corrupt, journal.base, journal.view = saved.records, saved.corrupt, saved.base, nil
     journal.synced, journal.before, journal.dropped, journal.ahead, journal.torn = count, count, nil, {}, false
     self.journals[saved.name], self.names[i] = journal, saved.name
   end
@@ -347,7 +347,7 @@ function methods:drop_future()
     local kept = math.max(safe, written_count(self, journal))
     if kept < #journal.records then
       journal.records = table.move(journal.records, 1, kept, 1, {})
-      journal.synced, journal.before, journal.ahead = safe, safe, {}
+      journal.synced, journal.before, journal.ahead, journal.view = safe, safe, {}, nil
     end
   end
 end
@@ -362,11 +362,14 @@ function methods:cut()
     local most = math.max(safe, math.min(journal.dropped or count, written_count(self, journal)))
     local kept = safe + self.rng:integer(0, most - safe)
     journal.torn = kept < count and (torn ~= nil or self.rng:chance(0.5))
+    local remnant = journal.torn and journal.base and kept < most
+      and directories.tear(journal.records[kept + 1], self.rng)
     for i = count, kept + 1, -1 do
       journal.records[i] = nil
     end
-    journal.synced, journal.before, journal.synced_at, journal.dropped = kept, kept, now, nil
-    journal.ahead = {}
+    journal.records[kept + 1] = remnant or nil
+    journal.synced, journal.before, journal.synced_at, journal.dropped = #journal.records, #journal.records, now, nil
+    journal.ahead, journal.view = {}, nil
     if kept < count then
       self.node:note("disk", ("%s: %d of %d records are lost%s"):format(name, count - kept, count,
         journal.torn and ", the next one is torn" or ""))

@@ -69,6 +69,19 @@ function M.blame(err, thread)
   return info and ("%s:%d: %s"):format(info.short_src, info.currentline, text) or err
 end
 
+---Takes the results of pcall around a binding, which blames a bad argument on the simulator's line that called it.
+---REQUIRES: a tail call.
+---@param ok boolean
+---@param ... any
+---@return any ...
+function M.blame_caller(ok, ...)
+  if ok then
+    return ...
+  end
+  local message = type((...)) == "string" and (...):match("^[^\n]-/sim/[%w_]+%.lua:%d+: (.*)$")
+  error(message or (...), message and 2 or 0)
+end
+
 -- Whether the simulator has called the node on this thread, so that the outermost frames are the spec's.
 local function is_on_thread_of_spec()
   for level = 1, DEEPEST do
@@ -87,6 +100,7 @@ local function trim(text, is_of_other_thread)
     return text
   end
   local own, cuts = frames:gsub("\n\t%[C%]: in function 'lunode%.watchdog%.call'.*$", "")
+  own = own:gsub("\n\t%[C%]: in %?\n\t%[C%]: in function 'lunode%.sim%.process%.run'$", "")
   local before_gap = cuts == 0 and not is_of_other_thread and own:match "^.*%(skipping %d+ levels%)"
   frames = (before_gap and is_on_thread_of_spec() and before_gap or own)
     :gsub("\n\t%[C%]: in [^\n]*(\n\t[^\n]*" .. OURS .. ")", "%1"):gsub("\n\t[^\n]*" .. OURS .. "[^\n]*", "")

@@ -24,7 +24,7 @@ function M.module(node)
 
   -- Tells the outcome when the disk has done it; where the process has ended by then, nothing was done.
   local function run_first()
-    node.loop.internal_timer(disk:delay "sync", function()
+    node.loop:internal_timer(disk:delay "sync", function()
       local path, what, callback, fn = table.unpack(table.remove(queue, 1))
       if queue[1] then
         run_first()

@@ -5,10 +5,7 @@
 local faults = require "lunode.sim.net.faults"
 local hosts = require "lunode.sim.net.host"
 local links = require "lunode.sim.net.link"
-local processes = require "lunode.sim.process"
-local tcp_client = require "lunode.sim.tcp_client"
-local tcp_server = require "lunode.sim.tcp_server"
-local udp = require "lunode.sim.udp"
+local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
 local M = {}
 
@@ -83,19 +80,16 @@ end
 ---@param node lunode.sim.node
 ---@return table<string, fun(): table>
 function methods:doors(node)
-  local host = self.by_address[node.address]
-  local process
-  host:power_on()
-  local function door(module)
+  self.by_address[node.address]:power_on()
+  local function door(open)
     return function()
-      process = process or processes.new(node, host)
-      return module.new(process)
+      return open(node.loop.process)
     end
   end
   return {
-    ["lunode.tcp_client"] = door(tcp_client),
-    ["lunode.tcp_server"] = door(tcp_server),
-    ["lunode.udp"] = door(udp),
+    ["lunode.tcp_client"] = door(processes.open_tcp_client),
+    ["lunode.tcp_server"] = door(processes.open_tcp_server),
+    ["lunode.udp"] = door(processes.open_udp),
   }
 end
 
@@ -189,18 +183,9 @@ function methods:name(name, addresses)
 end
 
 ---@param name string
----@return lunode.sim.address[]? addresses
----@return string? status
+---@return string[] addresses  empty: the name is not found
 function methods:resolve(name)
-  local found = self.by_name[name:lower():gsub("%.$", "")]
-  if not found or #found == 0 then
-    return nil, "ENOTFOUND"
-  end
-  local addresses = {}
-  for i, host in ipairs(found) do
-    addresses[i] = { family = "tcp", host = host }
-  end
-  return addresses
+  return self.by_name[name:lower():gsub("%.$", "")] or {}
 end
 
 -- ---------------------------------------------------------------- faults

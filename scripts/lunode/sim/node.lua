@@ -200,7 +200,7 @@ local function drive(self, kind, seconds)
     return
   end
   -- As with the real loop, a step is a turn at least, also one of no seconds.
-  local turns, limit = loop.turns, math.max(world.now + seconds, loop.free_at)
+  local turns, limit = loop.turns, math.max(world.now + math.max(seconds, loop.lag), loop.free_at)
   loop.step_limit = limit
   loop:schedule()
   world:drive(limit, function()
@@ -293,14 +293,14 @@ end
 ---Stops the process, as SIGSTOP does; what arrives meanwhile waits.
 function methods:pause()
   if self.state == "up" then
-    self.state = "paused"
+    self.state, self.loop.paused = "paused", true
     self:note "pause"
   end
 end
 
 function methods:resume()
   if self.state == "paused" then
-    self.state = "up"
+    self.state, self.loop.paused = "up", false
     self:note "resume"
     if self.waiting == "start" then
       self.loop:wake(self.world.now)
@@ -347,7 +347,7 @@ function methods:set_monotonic(uptime, rate)
   local clock = self.monotonic
   self.monotonic = { origin = clock.origin + uptime + (clock.rate - rate) * self.world.now, rate = rate }
   if self.waiting == "start" then
-    self.loop.monotonic = self.monotonic
+    self.loop:set_monotonic(self.monotonic)
   end
 end
 
@@ -360,7 +360,7 @@ local KINDS = {
 
 -- Where the callback of a handle was written, if that can be told.
 local function place_of(handle)
-  local fn = rawget(handle, "fn")
+  local fn = loops.callback_of(handle)
   if type(fn) == "function" then
     local info = debug.getinfo(fn, "S")
     return ("%s:%d"):format(info.short_src, info.linedefined)

@@ -5,6 +5,7 @@
 -- that happens in the same order in each run. Two keys that have none cannot be put in order: that raises.
 
 local hash = require "lunode.hash"
+local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
 local getmetatable, next, rawget, type = getmetatable, next, rawget, type
 
@@ -368,10 +369,19 @@ local function make_setmetatable(self)
   end
 end
 
+-- Timers, connections and other handles are numbered by their process.
+local ORDINALS = {
+  __mode = "k",
+  __index = function(_, object)
+    local number = processes.box_number(object)
+    return number and number | 1 << 40
+  end,
+}
+
 ---@param node lunode.sim.node
 ---@return table  pairs, next, setmetatable, tostring, string, table; take(object)
 function M.new(node)
-  local self = setmetatable({ node = node, count = 0, ordinals = setmetatable({}, { __mode = "k" }) }, metatable)
+  local self = setmetatable({ node = node, count = 0, ordinals = setmetatable({}, ORDINALS) }, metatable)
   self.pairs, self.next = make_pairs(self), make_next(self)
   self.tostring, self.setmetatable = make_tostring(self), make_setmetatable(self)
   self.string, self.table = string_library(self, self.tostring), table_library()

@@ -18,7 +18,7 @@ function M.module(node)
   return {
     run = function(password, hash, callback)
       idle_at = math.max(idle_at, loop.now()) + SECONDS -- one thread runs the jobs in order
-      node.loop.internal_timer(idle_at - loop.now(), function()
+      node.loop:internal_timer(idle_at - loop.now(), function()
         if hash then
           return callback(mac.verify_password(hash, password))
         end

@@ -27,7 +27,7 @@ end
 function methods:kill(signal)
   if not self.over then
     self.timer:close()
-    self.timer = self.node.loop.internal_timer(0, function()
+    self.timer = self.node.loop:internal_timer(0, function()
       finish(self, "signal", signal or "TERM")
     end)
   end
@@ -54,7 +54,7 @@ function M.module(node)
       local self = setmetatable({
         node = node, callback = callback, over = false, pipes_closed = false, timer = nil,
       }, metatable)
-      self.timer = node.loop.internal_timer(seconds or SECONDS, function()
+      self.timer = node.loop:internal_timer(seconds or SECONDS, function()
         for what, text in pairs { output = output, errors = errors } do -- either first: they are apart
           if text ~= "" then
             write(self, what, text)

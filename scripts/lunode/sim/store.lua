@@ -4,6 +4,7 @@
 local callable = require "lunode.task.callable"
 local core = require "lunode.sim.store_core" --[[@as lunode.sim.store_core]]
 local directories = require "lunode.sim.store_directory"
+local errors = require "lunode.sim.errors"
 local hosts = require "lunode.sim.store_host"
 
 local M = {}
@@ -38,15 +39,6 @@ local function adapt(node, options)
   return adapted
 end
 
--- The binding blames a bad argument on the line that called it, which is in this file. REQUIRES: a tail call.
-local function blame_caller(ok, ...)
-  if ok then
-    return ...
-  end
-  local message = type((...)) == "string" and (...):match "^[^\n]-/sim/store%.lua:%d+: (.*)$"
-  error(message or (...), message and 2 or 0)
-end
-
 local function check_dir(dir, name)
   if type(dir) ~= "string" and type(dir) ~= "number" then
     error(("bad argument #1 to '%s' (string expected, got %s)"):format(name, dir == nil and "no value" or type(dir)), 3)
@@ -61,7 +53,7 @@ function M.module(node)
   local module = {}
 
   function module.open(dir, options)
-    return blame_caller(pcall(function()
+    return errors.blame_caller(pcall(function()
       return core.open(dir, adapt(node, options), hosts.new(node))
     end))
   end

@@ -1,7 +1,6 @@
 -- The kernel's side of a simulated UDP socket: its port, its receive buffer, and the path of its datagrams over the
--- links. Calls no script; that is lunode.sim.udp's job.
+-- links.
 
-local address = require "lunode.sim.net.address"
 local poll = require "lunode.sim.net.poll"
 
 local M = {}
@@ -10,6 +9,11 @@ local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
 local BUFFER = 212992 -- Linux's default size of the send and receive buffers
 local HEADER = 28 -- bytes on the wire in addition to the payload
 local MAX_DELAY = 0.25 -- seconds that a fault adds to a reordered datagram
+
+---@param host string
+local function is_ipv6(host)
+  return host:find(":", 1, true) ~= nil
+end
 
 ---@class lunode.sim.datagram
 ---@field id integer  identifies the message in the trace
@@ -43,7 +47,7 @@ end
 local function find(host, ip, port)
   for _, socket in ipairs(host.udp_ports[port] or {}) do
     local own = socket.local_host
-    if address.is_ipv6(own) == address.is_ipv6(ip) and (own == ip or is_wildcard(own) or is_wildcard(ip)) then
+    if is_ipv6(own) == is_ipv6(ip) and (own == ip or is_wildcard(own) or is_wildcard(ip)) then
       return socket
     end
   end
@@ -132,11 +136,12 @@ function methods:events()
   return self.queue[1] ~= nil, false, false
 end
 
----@return lunode.sim.datagram?
-function methods:receive()
-  local datagram = table.remove(self.queue, 1)
-  self.charged = self.charged - (datagram and charge(datagram.data) or 0)
-  return datagram
+---REQUIRES: a datagram is waiting.
+---@return string data
+function methods:recv()
+  local data = table.remove(self.queue, 1).data
+  self.charged = self.charged - charge(data)
+  return data
 end
 
 -- ---------------------------------------------------------------- sending
@@ -167,7 +172,7 @@ end
 ---@return string? status  nil if the datagram was sent
 function methods:send(data, ip, port, now)
   local host, source = self.host, self.local_host
-  local net, loopback = host.net, address.is_ipv6(source) and "::1" or "127.0.0.1"
+  local net, loopback = host.net, is_ipv6(source) and "::1" or "127.0.0.1"
   if is_wildcard(ip) then
     ip = is_wildcard(source) and loopback or source
   end

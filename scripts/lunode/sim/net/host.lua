@@ -112,7 +112,7 @@ end
 local function listen_on_path(self, listener)
   local path = listener.local_host
   if self.paths[path] then
-    return path:sub(1, 1) == "@" and "EADDRINUSE" or "UNIX_LIVE"
+    return path:sub(1, 1) == "@" and "EADDRINUSE" or "EUNIX_LIVE"
   end
   self.paths[path] = listener
 end

@@ -25,7 +25,7 @@ local function probe(self)
       return
     end
     self.heard, self.probes, wait = now, 0, settings.idle
-  elseif self.probes >= settings.count or (self.user_timeout and self.probes > 0 and silent >= self.user_timeout) then
+  elseif self.probes >= settings.count then
     self:fail "ETIMEDOUT"
     return
   else
@@ -34,22 +34,19 @@ local function probe(self)
   self.world:at(now + wait, probe, self)
 end
 
+---A socket option. "keepalive" turns probing on or off, and "idle" must follow if it is on.
 ---@param self lunode.sim.socket
----@param options {idle: integer, interval: integer, count: integer}  idle = 0: off; else 0 is what the system does
-function M.set(self, options)
-  if options.idle == 0 then
-    self.keepalive = false
-    return
+---@param name "keepalive"|"idle"|"interval"|"count"
+---@param value integer
+function M.set(self, name, value)
+  if name == "keepalive" then
+    self.keepalive, self.probes = value ~= 0 and { idle = 0, interval = INTERVAL, count = COUNT }, 0
+  elseif self.keepalive then
+    self.keepalive[name] = value
   end
-  self.keepalive = {
-    idle = options.idle,
-    interval = options.interval > 0 and options.interval or INTERVAL,
-    count = options.count > 0 and options.count or COUNT,
-  }
-  self.probes = 0
-  if self.connected and not self.probing then
+  if name == "idle" and not self.probing then
     self.probing = true
-    self.world:at(self.world.now + options.idle, probe, self)
+    self.world:at(self.world.now + value, probe, self)
   end
 end
 

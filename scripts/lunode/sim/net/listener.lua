@@ -1,13 +1,17 @@
 -- Listening sockets as a kernel has them: which addresses and ports they have, and the backlog of connections that
 -- nobody has accepted yet. How those come about is lunode.sim.net.handshake's.
 
-local address = require "lunode.sim.net.address"
 local poll = require "lunode.sim.net.poll"
 
 local M = {}
 
 -- Linux's: as long an answer to a SYN is sent again and again (tcp_synack_retries = 5); then it is forgotten.
 local HANDSHAKE = 63
+
+---@param host string
+local function is_ipv6(host)
+  return host:find(":", 1, true) ~= nil
+end
 
 ---@class lunode.sim.listener
 ---@field host lunode.sim.host
@@ -47,7 +51,7 @@ end
 ---Whether it takes connections to the address.
 ---@param host string
 function methods:takes(host)
-  local own, six = self.local_host, address.is_ipv6(host)
+  local own, six = self.local_host, is_ipv6(host)
   return own == host or (own == "::" and (six or not self.ipv6_only)) or (own == "0.0.0.0" and not six)
 end
 

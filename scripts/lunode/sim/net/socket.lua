@@ -1,12 +1,11 @@
 -- One end of a connection, as a kernel has it: what has arrived and nobody has read, what is sent and not
 -- acknowledged, the end of either side, resets. It outlives the process that opened it as far as a real one does.
--- Knows no callbacks of scripts; what a process makes of it is lunode.sim.stream's.
+-- A process reaches it through lunode.sim.system.
 --
 -- A segment that is lost is sent again after a while, and all behind it wait: so bytes stay in order, and none is
 -- lost but with the connection. Errors and their order are Linux's.
 
 local buffers = require "lunode.task.buffer"
-local keepalive = require "lunode.sim.net.keepalive"
 local poll = require "lunode.sim.net.poll"
 local transport = require "lunode.sim.net.transport"
 
@@ -90,7 +89,8 @@ function M.new(host, id, family)
     black = false,
     asking = false, -- how long until the peer is asked whether it has room
     unanswered_since = false,
-    user_timeout = false,
+    window_probes = 0, -- so many of those questions had no answer
+    handshake = false, -- what has arrived of the peer's part of a TLS handshake
     keepalive = false,
     probing = false,
     probes = 0,
@@ -318,14 +318,6 @@ function methods:forget()
     self.listener:settle(self)
   end
   self:bury()
-end
-
----@param options {idle: integer, interval: integer, count: integer}  see lunode.sim.net.keepalive
----@param user_timeout number  seconds that the peer's machine may leave unanswered what it was sent; 0: what the
----  system does
-function methods:set_keepalive(options, user_timeout)
-  self.user_timeout = user_timeout > 0 and user_timeout
-  keepalive.set(self, options)
 end
 
 return M

@@ -147,11 +147,11 @@ end
 local function ask_for_room(self)
   local now = self.world.now
   if self.dead or self.unsent.size == 0 then
-    self.asking, self.unanswered_since = false, false
+    self.asking, self.unanswered_since, self.window_probes = false, false, 0
     return
   elseif not (reaches_peer(self) and is_answered(self)) then
-    self.unanswered_since = self.unanswered_since or now
-    if now - self.unanswered_since >= (self.user_timeout or GIVE_UP) then
+    self.unanswered_since, self.window_probes = self.unanswered_since or now, math.min(self.window_probes + 1, 255)
+    if now - self.unanswered_since >= GIVE_UP then
       self:fail "ETIMEDOUT"
       return
     end
@@ -159,7 +159,7 @@ local function ask_for_room(self)
     self:reset_by_peer()
     return
   else
-    self.unanswered_since = false
+    self.unanswered_since, self.window_probes, self.heard = false, 0, now
   end
   self.asking = math.min(self.asking * 2, LAST_WINDOW_PROBE)
   self.world:at(now + self.asking, ask_for_room, self)
@@ -306,11 +306,10 @@ end
 
 function run_rto(self)
   local now = self.world.now
-  local limit = self.user_timeout or GIVE_UP
   self.rto_running = false
   if self.dead or (not self.stalled and self.unacknowledged == 0) then
     return
-  elseif self.waiting_since and now - self.waiting_since >= limit - 1e-9 then
+  elseif self.waiting_since and now - self.waiting_since >= GIVE_UP - 1e-9 then
     self:fail "ETIMEDOUT"
     return
   end
@@ -320,7 +319,7 @@ function run_rto(self)
   if self.stalled or self.unacknowledged > 0 then
     self.rto_running = true
     self.rto = math.min(self.rto * 2, LAST_RTO)
-    self.world:at(math.min(now + self.rto, (self.waiting_since or now) + limit), run_rto, self)
+    self.world:at(math.min(now + self.rto, (self.waiting_since or now) + GIVE_UP), run_rto, self)
   end
 end
 

@@ -1,0 +1,266 @@
+/* The real process of a Lua state, and calls from C into Lua: lua_loop.h and lua_process.h. */
+#include "lua_process.h"
+
+#include <stdio.h>
+
+#define LOOP_TYPE "lunode.loop"
+
+/* The address of this is the real process's key in the registry. */
+static const char process_key = 0;
+
+/* A loop that was still in use when its state closed: kept in sight of leak checkers. */
+static struct ln_loop *volatile left_behind;
+
+/* ---- the real process */
+
+static int process_gc(lua_State *L) {
+    struct ln_process *p = luaL_checkudata(L, 1, LOOP_TYPE);
+    if (!p->loop)
+        return 0;
+    ln_job_cancel(&p->job);
+    /* A script may leave through os.exit inside of a callback, or start timers in its finalizers:
+     * then the loop is still in use, and goes with the process. */
+    if (ln_loop_close(p->loop) != LN_OK)
+        left_behind = p->loop;
+    p->loop = NULL;
+    return 0;
+}
+
+static struct ln_process *check_open(lua_State *L, struct ln_process *p) {
+    if (!p->loop) /* a finalizer that runs after ours */
+        luaL_error(L, "the event loop has ended with its Lua state");
+    return p;
+}
+
+static struct ln_process *push_real(lua_State *L) {
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &process_key) == LUA_TUSERDATA)
+        return check_open(L, lua_touserdata(L, -1));
+    lua_pop(L, 1);
+    struct ln_process *p = ln_new_state(L, sizeof *p, LN_PROCESS_VALUES, LOOP_TYPE, process_gc);
+    int rc = ln_loop_open(&p->loop);
+    if (rc != LN_OK)
+        luaL_error(L, "cannot create the event loop: %s", ln_status_text(rc));
+    lua_rawgeti(L, LUA_REGISTRYINDEX, LUA_RIDX_MAINTHREAD);
+    p->main = lua_tothread(L, -1);
+    lua_pop(L, 1);
+    lua_pushvalue(L, -1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &process_key);
+    return p;
+}
+
+struct ln_loop *ln_lua_loop(lua_State *L) {
+    struct ln_loop *loop = push_real(L)->loop;
+    lua_pop(L, 1);
+    return loop;
+}
+
+lua_State *ln_lua_main(lua_State *L) {
+    lua_State *main = push_real(L)->main;
+    lua_pop(L, 1);
+    return main;
+}
+
+/* ---- either kind of process */
+
+struct ln_process *ln_process_open(lua_State *L) {
+    if (!luaL_testudata(L, 1, LN_SIM_PROCESS_TYPE))
+        return push_real(L);
+    lua_pushvalue(L, 1);
+    return lua_touserdata(L, 1);
+}
+
+void ln_process_module(lua_State *L, const luaL_Reg *functions) {
+    lua_newtable(L);
+    lua_insert(L, -2);
+    luaL_setfuncs(L, functions, 1);
+}
+
+struct ln_process *ln_process_of(lua_State *L) {
+    return check_open(L, lua_touserdata(L, lua_upvalueindex(1)));
+}
+
+void ln_process_push(lua_State *L, struct ln_process *p) {
+    if (p->simulated)
+        ln_sim_push(L, p, LN_SIM_SELF);
+    else
+        (void)push_real(L);
+}
+
+void *ln_process_new_box(lua_State *L, struct ln_process *p, size_t size, int user_values) {
+    return p->simulated ? ln_sim_new_box(L, p, size) : lua_newuserdatauv(L, size, user_values);
+}
+
+/* ---- pins */
+
+int ln_pin(lua_State *L, int index) {
+    lua_pushvalue(L, index);
+    return luaL_ref(L, LUA_REGISTRYINDEX);
+}
+
+void ln_unpin(lua_State *L, int *ref) {
+    luaL_unref(L, LUA_REGISTRYINDEX, *ref);
+    *ref = LUA_NOREF;
+}
+
+int ln_process_pin(lua_State *L, struct ln_process *p, int index) {
+    if (!p->simulated)
+        return ln_pin(L, index);
+    index = lua_absindex(L, index);
+    ln_sim_push(L, p, LN_SIM_PINS);
+    lua_pushvalue(L, index);
+    int ref = luaL_ref(L, -2);
+    lua_pop(L, 1);
+    return ref;
+}
+
+void ln_process_unpin(lua_State *L, struct ln_process *p, int *ref) {
+    if (!p->simulated) {
+        ln_unpin(L, ref);
+        return;
+    }
+    ln_sim_push(L, p, LN_SIM_PINS);
+    luaL_unref(L, -1, *ref);
+    lua_pop(L, 1);
+    *ref = LUA_NOREF;
+}
+
+void ln_process_push_pinned(lua_State *L, struct ln_process *p, int ref) {
+    if (!p->simulated) {
+        lua_rawgeti(L, LUA_REGISTRYINDEX, ref);
+        return;
+    }
+    ln_sim_push(L, p, LN_SIM_PINS);
+    lua_rawgeti(L, -1, ref);
+    lua_replace(L, -2);
+}
+
+/* ---- callbacks */
+
+static int add_traceback(lua_State *L) {
+    const char *message = lua_tostring(L, 1);
+    if (!message && luaL_callmeta(L, 1, "__tostring"))
+        message = lua_tostring(L, -1);
+    if (!message)
+        message = lua_pushfstring(L, "(error object is a %s value)", luaL_typename(L, 1));
+    luaL_traceback(L, L, message, 1);
+    return 1;
+}
+
+/* For callers that want to see what was raised: a string gets its traceback, other values stay as
+ * they are. */
+static int keep_value(lua_State *L) {
+    return lua_type(L, 1) == LUA_TSTRING ? add_traceback(L) : 1;
+}
+
+void ln_report(lua_State *L) {
+    int top = lua_gettop(L);
+    const char *second = NULL;
+    bool told = false;
+    const char *traceback = luaL_tolstring(L, top, NULL);
+    (void)push_real(L);
+    if (lua_getiuservalue(L, -1, LN_ERROR_HANDLER) == LUA_TFUNCTION) {
+        lua_pushvalue(L, top + 1);
+        told = lua_pcall(L, 1, 0, 0) == LUA_OK;
+        second = told ? NULL : lua_tostring(L, -1);
+    }
+    if (!told)
+        (void)fprintf(stderr, "lunode: %s\n", traceback);
+    if (second)
+        (void)fprintf(stderr, "lunode: and on_error failed: %s\n", second);
+    lua_settop(L, top);
+}
+
+void ln_process_report(lua_State *L, struct ln_process *p) {
+    if (p->simulated)
+        ln_sim_report(L, p);
+    else
+        ln_report(L);
+}
+
+/* Calls fn(arg, …the nargs values below the message handler on top of the stack). False: what was
+ * raised lies on the stack instead. */
+static bool call(lua_State *L, lua_CFunction fn, void *arg, int nargs) {
+    int base = lua_gettop(L) - nargs - 1;
+    lua_pushcfunction(L, fn);
+    lua_pushlightuserdata(L, arg);
+    if (nargs > 0)
+        lua_rotate(L, base + 1, 3);
+    bool ok = lua_pcall(L, nargs + 1, 0, base + 1) == LUA_OK;
+    lua_remove(L, base + 1);
+    return ok;
+}
+
+bool ln_process_try(struct ln_process *p, lua_CFunction fn, void *arg) {
+    lua_State *L = p->main;
+    if (!lua_checkstack(L, LUA_MINSTACK) || (p->simulated && !ln_sim_enter(p))) {
+        lua_pushnil(L); /* if memory is short, Lua keeps a few slots for this */
+        return false;
+    }
+    if (p->simulated)
+        ln_sim_push(L, p, LN_SIM_TRY_TRACEBACK);
+    else
+        lua_pushcfunction(L, keep_value);
+    return call(L, fn, arg, 0);
+}
+
+bool ln_protect(lua_State *L, lua_CFunction fn, void *p, int nargs) {
+    if (!lua_checkstack(L, LUA_MINSTACK)) {
+        (void)fprintf(stderr, "lunode: out of memory for a callback\n");
+        lua_pop(L, nargs);
+        return false;
+    }
+    lua_pushcfunction(L, add_traceback);
+    bool ok = call(L, fn, p, nargs);
+    if (!ok) {
+        ln_report(L);
+        lua_pop(L, 1);
+    }
+    return ok;
+}
+
+bool ln_process_call(struct ln_process *p, lua_CFunction fn, void *arg, int nargs) {
+    lua_State *L = p->main;
+    if (!p->simulated)
+        return ln_protect(L, fn, arg, nargs);
+    if (!ln_sim_enter(p) || !lua_checkstack(L, LUA_MINSTACK)) {
+        lua_pop(L, nargs);
+        return false;
+    }
+    ln_sim_push(L, p, LN_SIM_TRACEBACK);
+    bool ok = call(L, fn, arg, nargs);
+    if (!ok) {
+        ln_sim_report(L, p);
+        lua_pop(L, 1);
+    }
+    return ok;
+}
+
+/* ---- arguments */
+
+static int call_upvalue(lua_State *L) {
+    lua_pushvalue(L, lua_upvalueindex(1));
+    lua_insert(L, 1);
+    lua_call(L, lua_gettop(L) - 1, LUA_MULTRET);
+    return lua_gettop(L);
+}
+
+bool ln_to_callback(lua_State *L, int index) {
+    index = lua_absindex(L, index);
+    if (lua_istable(L, index) && luaL_getmetafield(L, index, "__call") != LUA_TNIL) {
+        lua_copy(L, index, -1);
+        lua_pushcclosure(L, call_upvalue, 1);
+        lua_replace(L, index);
+    }
+    return lua_isfunction(L, index);
+}
+
+void ln_check_callback(lua_State *L, int index) {
+    if (!ln_to_callback(L, index))
+        luaL_checktype(L, index, LUA_TFUNCTION);
+}
+
+int64_t ln_check_seconds(lua_State *L, int index) {
+    lua_Number seconds = luaL_checknumber(L, index);
+    luaL_argcheck(L, seconds >= 0, index, "seconds must not be negative");
+    return seconds > 9e9 ? INT64_MAX : (int64_t)(seconds * (lua_Number)LN_SECOND + 0.5);
+}

@@ -1,0 +1,92 @@
+/* A process as the I/O bindings see it: its loop, and the Lua values that are pinned for it.
+ *
+ * A Lua state has one real process, and any number of simulated ones (sim_process.c). The modules
+ * loop, tcp_client, tcp_server, udp and log are opened once for each process, which is the first
+ * upvalue of their functions. The real process pins values in the registry. A simulated one pins
+ * them in a table of its own, so that a world can be collected while its handles are active. */
+#ifndef LUNODE_BINDINGS_LUA_PROCESS_H
+#define LUNODE_BINDINGS_LUA_PROCESS_H
+
+#include "lua_loop.h"
+#include "system.h"
+
+#define LN_SIM_PROCESS_TYPE "lunode.sim.process"
+
+/* User values of a process. */
+enum {
+    LN_ERROR_HANDLER = 1,
+    LN_DEFERRED,
+    LN_RUNNING,
+    LN_RESOLVER,
+    LN_PROCESS_VALUES = LN_RESOLVER
+};
+
+struct ln_process {
+    struct ln_loop *loop; /* NULL: closed */
+    lua_State *main;      /* runs the callbacks */
+    bool simulated;
+    bool dead; /* simulated: it has ended, and nothing is called any more */
+    struct ln_job job;
+    lua_Integer deferred;               /* functions in the list LN_DEFERRED */
+    lua_Integer running, running_count; /* of the list LN_RUNNING: called, and all */
+};
+
+/* For a luaopen function: pushes its argument if that is a simulated process, else the real one. */
+struct ln_process *ln_process_open(lua_State *L);
+
+/* Pushes a module whose functions have the process on top of the stack as their upvalue. */
+void ln_process_module(lua_State *L, const luaL_Reg *functions);
+
+/* The process of the running function of such a module. Raises if its loop is closed. */
+struct ln_process *ln_process_of(lua_State *L);
+
+/* Pushes the userdata of the process. */
+void ln_process_push(lua_State *L, struct ln_process *p);
+
+/* Pushes a userdata with at most two user values, which p outlives. */
+void *ln_process_new_box(lua_State *L, struct ln_process *p, size_t size, int user_values);
+
+/* As ln_pin, ln_unpin, ln_protect and ln_report; calls run on p->main. */
+int ln_process_pin(lua_State *L, struct ln_process *p, int index);
+void ln_process_unpin(lua_State *L, struct ln_process *p, int *ref);
+void ln_process_push_pinned(lua_State *L, struct ln_process *p, int ref);
+bool ln_process_call(struct ln_process *p, lua_CFunction fn, void *arg, int nargs);
+void ln_process_report(lua_State *L, struct ln_process *p);
+
+/* As ln_process_call without arguments, but what fn raises is left on the stack: a string with its
+ * traceback, or any other value as it is. */
+bool ln_process_try(struct ln_process *p, lua_CFunction fn, void *arg);
+
+/* In loop.c: the number of a signal such as "TERM", or -1. */
+int ln_signal_number(const char *name);
+
+/* ---- in sim_process.c; REQUIRES: p is simulated */
+
+enum ln_sim_value {
+    LN_SIM_SELF = 1,
+    LN_SIM_PINS,
+    LN_SIM_LOOP,          /* lunode.sim.loop */
+    LN_SIM_SYSTEM,        /* lunode.sim.system */
+    LN_SIM_TRACEBACK,     /* the message handler of ln_process_call */
+    LN_SIM_TRY_TRACEBACK, /* and that of ln_process_try */
+};
+void ln_sim_push(lua_State *L, struct ln_process *p, enum ln_sim_value which);
+
+void *ln_sim_new_box(lua_State *L, struct ln_process *p, size_t size);
+
+/* The box's number in the order of creation; 0 if the value is no box of a simulated process. */
+lua_Integer ln_sim_box_number(lua_State *L, int index);
+
+/* Counts a call into the node's code. False: the process has ended. */
+bool ln_sim_enter(struct ln_process *p);
+void ln_sim_report(lua_State *L, struct ln_process *p);
+
+/* A timer's delay, such that the script's floating-point clock never shows it to be early. */
+int64_t ln_sim_delay(struct ln_process *p, int64_t delay);
+
+/* ---- in sim_system.c */
+
+/* Records the end of a connection in the trace. fd may be -1. */
+void ln_sim_note_close(struct ln_process *p, int fd, int status);
+
+#endif
