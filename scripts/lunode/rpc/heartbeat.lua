@@ -12,11 +12,12 @@ end
 
 local function check_life(self)
   local now, stats, set = loop.clock(), self.conn:stats(), self.options
-  local alive = stats.bytes_read ~= self.bytes_read or stats.queued > 0 and stats.bytes_written ~= self.bytes_written
   -- A ping waits behind the kernel's queue. Bytes that are acknowledged promptly prove nothing, because the kernel of a
-  -- stopped process does that too.
-  local delivered = stats.bytes_written - self.conn:unacknowledged()
-  alive = alive or delivered > self.delivered and delivered < self.bytes_written
+  -- stopped process does that too. Our own queue alone is no backlog: it also holds what this iteration has written.
+  local unacknowledged = self.conn:unacknowledged()
+  local delivered = stats.bytes_written - unacknowledged
+  local has_backlog = delivered < self.bytes_written or stats.queued > 0 and unacknowledged > 0
+  local alive = stats.bytes_read ~= self.bytes_read or has_backlog and delivered > self.delivered
   self.bytes_read, self.bytes_written, self.delivered = stats.bytes_read, stats.bytes_written, delivered
   local held_up = now - self.looked > 2 * interval(self)
   self.looked = now
