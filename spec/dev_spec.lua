@@ -14,12 +14,12 @@ describe("./dev", function()
   end
 
   local function dev(...)
-    return process.run { "./dev", ..., env = { PATH = bin, LUNODE_NO_INSTALL = false } }
+    return process.run { "./dev", env = { PATH = bin, LUNODE_NO_INSTALL = false }, ... }
   end
 
   before_each(function()
     bin = tmp.dir()
-    for _, name in ipairs { "cat", "dirname", "env", "find", "mkdir", "nproc", "rm", "sh", "sort", "xargs" } do
+    for name in ("cat dirname env find grep mkdir nproc rm sed sh sort xargs"):gmatch "%S+" do
       os.execute(("ln -s $(command -v %s) %s"):format(name, tmp.quote(bin)))
     end
     program("id", "echo 1000")
@@ -91,16 +91,35 @@ describe("./dev", function()
 
   it("wants Debian's Node.js and npm for tests where the system has brought none", function()
     program("dpkg-query", 'for p; do case $p in nodejs | npm) ;; *) echo "$p=installed" ;; esac; done')
-    local _, _, err = dev "test"
+    local _, _, err = dev("test", "--all")
     assert.is_truthy(err:find("LUNODE_NO_INSTALL=1: nodejs npm\n", 1, true), err)
     program("node", "exit 1")
-    _, _, err = dev "test"
+    _, _, err = dev("test", "--all")
     assert.is_truthy(err:find("LUNODE_NO_INSTALL=1: npm\n", 1, true), err)
+  end)
+
+  it("wants outside peers only for the specs that use them", function()
+    program("dpkg-query", 'for p; do [ "$p" = chromium ] || echo "$p=installed"; done')
+    program("cmake", "exit 1")
+    local tree = tmp.dir()
+    assert(os.execute(("cp -R dev spec %s"):format(tmp.quote(tree))))
+    for filter, is_wanted in pairs { [""] = false, ["kv/zsets"] = false, ["page/"] = true, ["--all"] = true } do
+      local _, _, err = process.run {
+        tree .. "/dev", "test", filter ~= "" and filter or nil, env = { PATH = bin, LUNODE_NO_INSTALL = false },
+      }
+      assert.matches(is_wanted and "LUNODE_NO_INSTALL=1: chromium" or "the debug build failed", err)
+    end
+  end)
+
+  it("lists in the second tier only spec files that exist", function()
+    for line in tmp.read("spec/second_tier.txt"):gmatch "%f[^\n][^#\n][^\n]*" do
+      assert(tmp.read(line:match "^peers (.*)" or line:match "^slow (.*)" or ""), line)
+    end
   end)
 
   it("configures an existing build again, so that it finds libraries that were installed since", function()
     local tree = tmp.dir()
-    os.execute(("cp dev %s && ln -s $(command -v grep) %s"):format(tmp.quote(tree), tmp.quote(bin)))
+    os.execute("cp dev " .. tmp.quote(tree))
     program("cmake", [[
       echo "$1" >>calls
       mkdir -p build/release
@@ -152,7 +171,7 @@ describe("./dev in a small project", function()
 
   it("type-checks new source files against the old ones, and neither old files nor specs", function()
     if not tmp.read(LUALS) then
-      return pending "lua-language-server is not in build/luals (./dev test installs it with micromamba)"
+      return pending "lua-language-server is not in build/luals (./dev test --all installs it with micromamba)"
     end
     write(LUALS, "")
     os.execute(('ln -sf "$PWD/%s" %s'):format(LUALS, tmp.quote(tree .. "/" .. LUALS)))

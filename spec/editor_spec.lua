@@ -31,7 +31,7 @@ end)
 describe("lua-language-server", function()
   it("knows sim_it and its world, and flags misspelled callbacks", function()
     if not tmp.read(LUALS) then
-      return pending "lua-language-server is not in build/luals (./dev test installs it with micromamba)"
+      return pending "lua-language-server is not in build/luals (./dev test --all installs it with micromamba)"
     end
     local dir, root = tmp.dir(), select(2, process.run { "pwd" }):match "[^\n]+"
     tmp.write(dir .. "/x_spec.lua", SOURCE)

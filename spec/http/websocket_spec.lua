@@ -188,7 +188,7 @@ describe("a WebSocket", function()
 
   it("delivers all messages before a close to Python's websockets, which reads them slowly", function()
     if process.run { "/usr/bin/python3", "-c", "import websockets" } ~= 0 then
-      pending "python3-websockets is not installed (./dev test installs it)"
+      pending "python3-websockets is not installed (./dev test --all installs it)"
     end
     local url = serve(function(socket)
       for _ = 1, 140 do

@@ -73,7 +73,7 @@ describe("lunode kv --tls-port", function()
       })();
     ]]):format(node.tls_port, path), env = { NODE_PATH = "build/clients/node_modules" } }
     if err:find "Cannot find module" then
-      return pending "npm's ioredis is not here (./dev test installs it)"
+      return pending "npm's ioredis is not here (./dev test --all installs it)"
     end
     assert.same({ 0, "hello app\nNOPERM\nNOPERM\n", "" }, { code, out, err })
   end)

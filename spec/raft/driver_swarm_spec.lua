@@ -107,6 +107,9 @@ describe("a cluster in a swarm", function()
   end)
 
   it("has answered its clients, made members take copies, and changed the membership", function()
+    if tally.runs == 0 then
+      pending "it sums up the tests above, which did not run"
+    end
     assert.is_true(tally.done > 50 * tally.runs, tally.done .. " operations were answered: the faults were too many")
     assert.is_true(tally.copies >= 4, "only " .. tally.copies .. " copies were taken")
     assert.is_true(tally.changes >= 10, "only " .. tally.changes .. " changes were made")

@@ -15,7 +15,7 @@ local GUIDE = assert(tmp.read "docs/guide/browser.md")
 
 local function start_nginx(address, members)
   if not os.execute "test -x /usr/sbin/nginx" then
-    pending "nginx is not installed (./dev test installs it)"
+    pending "nginx is not installed (./dev test --all installs it)"
   end
   local dir = tmp.dir()
   local site = GUIDE:match "```nginx\n(.-)```":gsub("listen 80", "listen " .. address):gsub("10%.0%.0%.(%d):8080",

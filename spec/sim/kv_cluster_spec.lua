@@ -45,6 +45,9 @@ describe("a cluster of key-value nodes", function()
   end)
 
   it("has met there what it is to be proven against", function()
+    if totals.lives == 0 then
+      pending "it sums up the tests above, which did not run"
+    end
     for name, least in pairs { ok = 1000, unknown = 5, refused = 10, lives = 50, compared = 3000, replaced = 1 } do
       assert.is_true(totals[name] >= least, ("%s: %d"):format(name, totals[name]))
     end

@@ -8,7 +8,7 @@ local worlds = require "spec.sim.kv_cluster_worlds"
 local PUSHES = 60
 
 -- Over all seeds: what would not happen would not be tested.
-local totals = { got = 0, waited = 0, lost = 0 }
+local totals = { runs = 0, got = 0, waited = 0, lost = 0 }
 
 -- Pushes elements of its own until so many were acknowledged.
 local function producer(me, told, places)
@@ -116,7 +116,7 @@ local function judge(told)
   end
   assert.is_true(missing <= told.lost, ("%d elements are lost, %d can be"):format(missing, told.lost))
   totals.got, totals.waited = totals.got + count(told.got), totals.waited + told.waited
-  totals.lost = totals.lost + missing
+  totals.runs, totals.lost = totals.runs + 1, totals.lost + missing
 end
 
 describe("a queue", function()
@@ -170,6 +170,9 @@ describe("a queue", function()
   end)
 
   it("has met there what it is to be proven against", function()
+    if totals.runs == 0 then
+      pending "it sums up the tests above, which did not run"
+    end
     assert.is_true(totals.got > 500 and totals.waited > 20)
   end)
 end)

@@ -18,7 +18,7 @@ local FLAGS = {
 ---@return lunode.test.process
 function M.start(url, ...)
   if not os.execute "command -v chromium >/dev/null" then
-    require("busted").pending "chromium is not installed (./dev test installs it)"
+    require("busted").pending "chromium is not installed (./dev test --all installs it)"
   end
   local home = tmp.dir()
   local command = { "chromium", "--user-data-dir=" .. home .. "/profile", "--dump-dom", url, ... }

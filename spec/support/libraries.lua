@@ -1,4 +1,4 @@
--- The client libraries that people have, and their programs in spec/support/clients; ./dev test installs them.
+-- The client libraries that people have, and their programs in spec/support/clients; ./dev test --all installs them.
 --
 --   local libraries = require "spec.support.libraries"
 --   local program, why = libraries.program "ioredis.js"      -- nil where the library is not here
@@ -67,7 +67,7 @@ local metatable = { __index = methods, __name = "spec.program" }
 function M.program(name, more)
   local words, why = kinds[name:match "%.(%a+)$"](FOLDER .. name, more)
   if not words then
-    return nil, why .. " (./dev test installs it)"
+    return nil, why .. " (./dev test --all installs it)"
   end
   return setmetatable({ requests = 0, words = words, process = nil }, metatable)
 end
