@@ -4,6 +4,7 @@
 --   curl localhost:8080/contacts -H "Authorization: Bearer $TOKEN" -d '{"name": "Bo", "email": "bo@x", "age": 9}'
 --   curl "localhost:8080/contacts?by=age&limit=20&after=$CURSOR" -H "Authorization: Bearer $TOKEN"
 -- Clients of --listen can call the operations without a login: keep that port private, or set --requirepass-file.
+---@diagnostic disable: redundant-return-value
 local crypto = require "lunode.crypto"
 local http = require "lunode.http"
 local service = require "lunode.service"

@@ -120,6 +120,18 @@ describe_both("lunode.crypto", function(world)
   end)
 end)
 
+describe("lunode.crypto in a service's operation", function()
+  sim_it("makes tokens, and refuses to wait for a password hash", { seeds = 1 }, function(world)
+    local kit = require "spec.service.kit"
+    local cluster = kit.start(world, kit.script([[write = {
+      try = function() return { #crypto.token(), select(2, pcall(crypto.hash_password, "x")) } end,
+    }]], 'local crypto = require "lunode.crypto"'), { members = 1 })
+    local result = cluster:run(function(client) return client:try() end)
+    assert.equal(43, result[1])
+    assert.matches("crypto.hash_password inside a service operation", result[2])
+  end)
+end)
+
 describe("lunode.crypto in the simulator", function()
   local function results(seed)
     local world, list = sim.new { seed = seed }, nil

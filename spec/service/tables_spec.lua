@@ -148,6 +148,7 @@ describe("a table", function()
     } do
       assert.equal("EINVAL " .. case[2], people.fails("insert", case[1]))
     end
+    assert.equal("email", select(2, people.on("insert", {})).data.field)
     assert.same({}, people.try "rows")
     local record = people.on("insert", { email = ("@"):rep(1022), level = 2.0, team = null })
     assert.same({ id = record.id, email = ("@"):rep(1022), level = 2 }, people.on("get", record.id))

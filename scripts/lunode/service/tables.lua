@@ -208,9 +208,10 @@ local function encode_part(self, index, at, value)
 end
 
 local function index_of(self, op, name)
-  local index = type(name) == "string" and self.indexes[name]
-    or refuse(self, nil, "EINVAL", "there is no index " .. tostring(name):sub(1, 64))
-  if filling_of(op)[index.tag] then
+  local index = self.indexes[name]
+  if not index or type(name) ~= "string" then
+    refuse(self, nil, "EINVAL", "there is no index " .. tostring(name):sub(1, 64))
+  elseif filling_of(op)[index.tag] then
     refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
   end
   return index

@@ -103,7 +103,7 @@ end
 function M.table_of(schema, key)
   local slash = schema and find(key, "/", 1, true)
   local table_ = slash and schema and rawget(schema.tables, key:sub(1, slash - 1))
-  return table_, table_ and key:sub(slash + 1)
+  return table_, table_ and key:sub(slash + 1) or ""
 end
 
 -- ---------------------------------------------------------------- the catalog
