@@ -57,6 +57,21 @@ local function is_running(pid)
 end
 
 describe("lunode up", function()
+  it("gives each member its own port setting, and is ready even if a fixed port is taken", function()
+    local here = workspace()
+    tmp.write(here.dir .. "/site.lua", [[local http, service = require "lunode.http", require "lunode.service"
+      return service.define { name = "site", settings = { port = 9000, is_fixed = false }, serve = function(node)
+        local port = service.settings.is_fixed and 9000 or service.settings.port
+        assert(http.listen(node.host .. ":" .. port, { ["GET /"] = function() return node.id end }))
+      end }]])
+    local up = here.start("site.lua", "--members", "2", "--", "--port", "9100")
+    assert.matches("node n2: [^\n]*, port 9101\n", up:stdout())
+    wait.till(function() return here.get(9100, "/") .. here.get(9101, "/") == "n1n2" end)
+    up:kill "TERM"
+    assert.equal(0, up:wait(30))
+    here.start("site.lua", "--", "--is-fixed")
+  end)
+
   it("has a directory on which `lunode attach` evaluates on every member", function()
     local here = workspace()
     here.start()

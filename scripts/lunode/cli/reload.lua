@@ -9,10 +9,11 @@ local M = {}
 M.help = [[
 usage: lunode reload [--spec FILE] DATA|unix:PATH
 
-Hot-reloads a service (`lunode run FILE`) through the console of a running member. All members reread and validate their
-scripts, then switch at the same log position. Data, connections and timers are kept. If a member's script is invalid or
-differs from the others, all members keep the old code, and the message names that member. The command waits for a data
-migration to finish. In a sharded service it reloads only the group of that member.
+Hot-reloads a service (`lunode run FILE`) through the console of a running member. All members reread their scripts and
+settings and rehearse `serve`, then switch at the same log position. Data, connections, timers and listening sockets are
+kept. If a member's script is invalid or differs from the others, all members keep the old code, and the message names
+that member. The command waits for a data migration to finish and for `serve` to start. In a sharded service it reloads
+only the group of that member.
 
 A custom node switches one member at a time, and keeps its connections and `self.state`. DATA is the directory of one
 member, or that of `lunode up` for all of them. A script with an error leaves the old code running.
@@ -30,10 +31,11 @@ exit codes:
   1    the old code is still running; see the error message
   2    usage error
   3    the outcome is unknown, or the members will switch later; see the message
+  4    the new code is running, but its `serve` has failed; the old listeners stay open
   130  interrupted]]
 
 local SECONDS = 10
-local EXIT_UNKNOWN = 3
+local EXIT_UNKNOWN, EXIT_SERVE = 3, 4
 
 local function ask(path, on_interrupt)
   local peer <close> = require("lunode.rpc").peer("unix:" .. path,
@@ -84,6 +86,13 @@ local function reload(path, on_interrupt)
   elseif result.member then
     print(("%s runs the new code of %s"):format(result.member, result.name))
     return 0
+  end
+  if result.warning then
+    files.complain("warning: " .. result.warning)
+  end
+  if result.serve_failure then
+    return files.complain(("the new code runs, but its serve has failed on %s"):format(result.serve_failure),
+      EXIT_SERVE)
   end
   local absent = table.concat(result.absent or {}, ", ")
   print(("%s version %s runs on all members%s%s%s"):format(result.name, result.version,

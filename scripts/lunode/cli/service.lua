@@ -281,13 +281,14 @@ local function console(member)
     followed = followed.new(member),
     methods = {
       reload = function(_, seconds)
-        local code, err = member.upgrades:reload(seconds)
+        local code, err, failure = member.upgrades:reload(seconds)
         if err then
           error(err, 0)
         end
         return {
           name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent(),
-          group = member.groups and member.groups.name,
+          group = member.groups and member.groups.name, serve_failure = failure,
+          warning = member.upgrades.warning,
         }
       end,
     },

@@ -47,12 +47,15 @@ local LINGER = 1 -- seconds in which a client that goes on sending may read why 
 ---@field private accepted integer  connections so far
 ---@field private grace lunode.timer?  drops the connections that remain after `close`
 ---@field private closing boolean
+---@field private successor lunode.http.server?  has taken its listening socket
 ---@field on_close fun()?  called once, when the server stops listening
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.server" }
 
 ---@class lunode.http.connection
 ---@field number integer  in the order of arrival
+---@field server lunode.http.server  changes in `hand_over`
+---@field task lunode.task
 ---@field stream lunode.task.stream
 ---@field is_idle boolean  it waits for a request
 ---@field socket lunode.http.websocket|false
@@ -219,6 +222,10 @@ local function serve_requests(self, connection, reader)
         return false -- who has nothing to ask is let go without a word
       end
       connection.is_idle, guard.deadline = false, FOREVER
+      if connection.server ~= self then
+        self = connection.server
+        class, given = self.class, self.options
+      end
       request, has_input = parser:take_request(data, given.max_body)
     end
     local is_whole = request ~= nil
@@ -289,15 +296,22 @@ local function serve_websocket(self, connection, socket, run)
   task.shield(math.huge, websocket.await_end, socket)
 end
 
-local function serve(self, stream)
+local function admit(self, connection)
   self.accepted = self.accepted + 1
-  local connection <close> = setmetatable({
-    number = self.accepted, stream = stream, is_idle = false, socket = false,
-  }, self.connection_metatable)
-  self.connections[connection] = true
+  connection.number, connection.server, self.connections[connection] = self.accepted, self, true
+  return setmetatable(connection, self.connection_metatable)
+end
+
+local function serve(self, stream)
+  while self.successor do -- it was accepted before the handover, and its TLS handshake has ended since
+    self = self.successor
+  end
+  local connection <close> = admit(self, {
+    stream = stream, task = scheduler.current(), is_idle = false, socket = false,
+  })
   local socket, run = serve_http(self, connection)
   if socket then
-    serve_websocket(self, connection, socket, run)
+    serve_websocket(connection.server, connection, socket, run)
   end
 end
 
@@ -316,7 +330,7 @@ function M.listen(address, routes, given)
   local self = setmetatable({
     options = options.check(given, OPTIONS, "http.listen"), routes = routing.new(routes, "http.listen"), listener = nil,
     cors = nil, class = nil, connections = {}, connection_metatable = {}, accepted = 0, grace = nil,
-    closing = false, on_close = nil,
+    closing = false, on_close = nil, successor = nil,
   }, metatable)
   self.cors = self.options.cors and cors.new(self.options.cors)
   self.class = requests.class(self.options, self.cors)
@@ -363,6 +377,42 @@ local function each_connection(self)
   return ipairs(list)
 end
 
+local function is_same_tls(one, other)
+  if type(one) ~= "table" or type(other) ~= "table" then
+    return one == other
+  end
+  for _, options_of_one in ipairs { one, other } do
+    for name in next, options_of_one do -- the result does not depend on the order
+      if not is_same_tls(one[name], other[name]) then
+        return false
+      end
+    end
+  end
+  return true
+end
+
+---Gives the idle connections to the server that has taken the listening socket. Closing them instead would fail each
+---request that is already on its way. They stay if the TLS options differ, because the new ones may be stricter.
+---@param successor lunode.http.server
+---@param seconds number  for TLS handshakes in progress
+---@return lunode.task[] tasks  of those connections
+function methods:hand_over(successor, seconds)
+  local tasks = {}
+  if self.closing or not is_same_tls(self.options.tls, successor.options.tls) then
+    return tasks
+  end
+  self.successor = successor
+  loop.timer(self.options.tls and seconds or 0, function()
+    self.listener:close()
+  end)
+  for _, connection in each_connection(self) do
+    if connection.is_idle then
+      self.connections[connection], tasks[#tasks + 1] = nil, admit(successor, connection).task
+    end
+  end
+  return tasks
+end
+
 ---Stops listening. Requests in progress are answered, then their connections close. WebSockets close with the
 ---code 1001.
 ---@param seconds? number  until the remaining connections, such as endless streams, are dropped (default: never)
@@ -374,7 +424,9 @@ function methods:close(seconds)
     self.on_close()
   end
   self.closing = true
-  self.listener:close()
+  if not self.successor then
+    self.listener:close()
+  end
   for _, connection in each_connection(self) do
     if connection.is_idle then
       connection.stream:close()

@@ -6,6 +6,8 @@
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
+local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
 local M = {}
@@ -31,10 +33,19 @@ local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 ---@field files table<string, string|false>  what the script has read while it loaded, by path
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
+---@field listeners table<string, lunode.node.listener>  by address; not those on port 0 or at the top level
+---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over
+---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
 ---@field is_discarded boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.resources" }
+
+---@class lunode.node.listener
+---@field address string
+---@field object any
+---@field stop fun(object: any)
+---@field heir lunode.node.listener?  has its socket
 
 ---@class lunode.node.top_listener
 ---@field set lunode.node.resources
@@ -50,7 +61,8 @@ local in_use = {} ---@type lunode.node.resources[]  the sets of code that has op
 function M.new()
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
-    taken = {}, files = {}, is_discarded = false, is_displaced = false,
+    taken = {}, files = {}, is_discarded = false, is_displaced = false, listeners = {}, predecessors = {},
+    is_rehearsal = false,
   }, metatable)
 end
 
@@ -75,7 +87,7 @@ end
 function methods:running()
   local list = {}
   for _, one in ipairs(self.tasks) do
-    list[#list + 1] = not ENDED[one:status()] and one or nil
+    list[#list + 1] = owners[one] == self and not ENDED[one:status()] and one or nil
   end
   self.tasks, self.prune_at = list, math.max(MIN_PRUNED, 2 * #list)
   return list
@@ -104,6 +116,12 @@ function methods:spawn(fn, ...)
   return adopt(self, task.spawn(fn, ...), cancel)
 end
 
+---Calls a function now, as a task of the set. It must not wait.
+---@param fn function
+function methods:run_now(fn)
+  scheduler.resume(adopt(self, scheduler.host(fn)))
+end
+
 -- ---------------------------------------------------------------- closing
 
 local function close_all(self)
@@ -111,10 +129,12 @@ local function close_all(self)
   self.opened = {}
   for _, resource in ipairs(opened) do
     local object = resource.object
-    if owners[object] then
+    if owners[object] == self then
       cancel(object)
-    elseif object then -- a connection is aborted, because a peer that does not read would keep it open
-      (type(resource.object) == "userdata" and object.abort or object.close)(object)
+    elseif object and getmetatable(object) ~= scheduler.metatable then
+      -- A connection is aborted, because a peer that does not read would keep it open.
+      local finish = type(object) == "userdata" and object.abort or object.close
+      finish(object)
     end
   end
 end
@@ -134,6 +154,62 @@ local function wait_for_tasks(self)
   end
 end
 
+local function drain(server)
+  server:close(M.GRACE)
+end
+
+local function socket_of(listener)
+  return type(listener.object) == "table" and listener.object.listener or listener.object
+end
+
+local function each_listener(self)
+  local list = {}
+  for i, address in ipairs(sorted.keys(self.listeners)) do
+    list[i] = self.listeners[address]
+  end
+  return ipairs(list)
+end
+
+local function stop_all(self, kept)
+  for _, resource in ipairs(self.opened) do
+    local object = resource.object
+    if object and resource.stop and not kept[object] then
+      resource.stop(object)
+    end
+  end
+end
+
+---Stops what `close` stops at once, except for the TCP listeners, which serve until a successor takes their sockets.
+function methods:retire()
+  local kept = {}
+  for _, listener in each_listener(self) do
+    kept[listener.object] = not listener.address:find "^udp "
+    self.listeners[listener.address] = kept[listener.object] and listener or nil
+  end
+  stop_all(self, kept)
+end
+
+---Whether a successor has taken all of its listening sockets.
+---@return boolean
+function methods:is_replaced()
+  for _, listener in each_listener(self) do
+    if not listener.heir then
+      return false
+    end
+  end
+  return true
+end
+
+---Takes its listening sockets back from a successor that has failed.
+function methods:reclaim()
+  for _, listener in each_listener(self) do
+    if listener.heir then
+      socket_of(listener):take(socket_of(listener.heir))
+      listener.heir = nil
+    end
+  end
+end
+
 ---Frees the addresses, stops the timers and cancels the tasks now. HTTP requests get the grace period to finish, and
 ---outgoing connections stay open for them.
 ---@return lunode.task  ends when all is closed
@@ -141,12 +217,16 @@ function methods:close()
   for address, listener in pairs(top_listeners) do -- only removes
     top_listeners[address] = listener.set ~= self and listener or nil
   end
-  for _, resource in ipairs(self.opened) do
-    local object = resource.object
-    if object and resource.stop then
-      resource.stop(object)
+  for _, listener in each_listener(self) do
+    local heir = listener.heir
+    if heir and heir.stop == drain and listener.stop == drain then
+      for _, one in ipairs(listener.object:hand_over(heir.object, M.GRACE)) do
+        owners[one] = nil
+      end
     end
   end
+  self.listeners, self.predecessors = {}, {}
+  stop_all(self, {})
   return task.spawn(function()
     task.with_timeout(M.GRACE, wait_for_tasks, self)
     close_all(self)
@@ -212,18 +292,78 @@ local function listen_at_top(self, address, stop, open)
   return listener.open()
 end
 
-local function listen(self, address, stop, fn, ...)
-  if self.is_loading and not address:find ":0$" then
-    local args = table.pack(...)
-    return listen_at_top(self, address, stop, function()
-      return fn(table.unpack(args, 1, args.n))
-    end)
+local function is_same_port(one, other)
+  local port = one:match ":%d+$"
+  return port and port == other:match ":%d+$" and one:match "^udp " == other:match "^udp "
+end
+
+-- The listener of a predecessor that has the address, or else one that has its port.
+local function predecessor_on(self, address)
+  local found
+  for _, set in ipairs(self.predecessors) do
+    for _, listener in each_listener(set) do
+      if not listener.heir and (listener.address == address or not found and is_same_port(listener.address, address))
+      then
+        found = listener
+      end
+    end
   end
-  local object, err, code = add(self, stop, fn(...))
-  if not object then
-    logger.warn("the service cannot listen on %s: %s", address, err)
+  return found or self.is_rehearsal and top_listeners[address] or nil
+end
+
+-- `open(true)` listens on a free port instead. A new listener starts there, and then takes its predecessor's socket.
+local function open_after(self, before, listener, open)
+  if self.is_rehearsal or before.address == listener.address then
+    local object, err, code = open(true)
+    listener.object = object
+    if not object or self.is_rehearsal then
+      return object, err, code
+    elseif socket_of(listener):take(socket_of(before)) then
+      before.heir = listener
+      return object
+    end
+    listener.stop(object) -- the old code has closed its listener
+  end
+  local object, err, code = open()
+  if code == "EADDRINUSE" then -- as when 127.0.0.1 becomes 0.0.0.0
+    before.stop(before.object)
+    return open()
   end
   return object, err, code
+end
+
+local function listen(self, address, stop, open)
+  local is_fixed = not address:find ":0$"
+  if self.is_loading and is_fixed then
+    return listen_at_top(self, address, stop, open)
+  end
+  local listener, before = { address = address, stop = stop }, is_fixed and predecessor_on(self, address)
+  local object, err, code
+  if before then
+    object, err, code = open_after(self, before, listener, open)
+  else
+    object, err, code = open()
+  end
+  if not object then
+    logger.warn("the service cannot listen on %s: %s", address, err)
+  elseif is_fixed then
+    listener.object, self.listeners[address] = object, listener
+  end
+  return add(self, stop, object, err, code)
+end
+
+local function listen_on_address(self, stop, fn, address, first, second)
+  return listen(self, tostring(address), stop, function(is_spare)
+    return fn(is_spare and (address:find "^unix:" and "127.0.0.1:0" or address:gsub("%d+$", "0")) or address, first,
+      second)
+  end)
+end
+
+local function listen_on_port(self, prefix, fn, host, port, first, second)
+  local is_unix = tostring(host):find "^unix:"
+  return listen(self, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, function(is_spare)
+    return fn(is_spare and is_unix and "127.0.0.1" or host, is_spare and 0 or port, first, second)
+  end)
 end
 
 -- ---------------------------------------------------------------- the wrapped functions
@@ -243,26 +383,26 @@ local function copy(given)
   return new
 end
 
-local function join(host, port)
-  return ("%s:%s"):format(tostring(host), tostring(port))
-end
-
-local function drain(server)
-  server:close(M.GRACE)
+-- A rehearsal ends before anything has an effect outside of the process.
+local function outside(self, fn, ...)
+  if self.is_rehearsal then
+    scheduler.check_wait()
+  end
+  return fn(...)
 end
 
 local function client(self, fn, ...)
-  return add(self, nil, fn(...))
+  return add(self, nil, outside(self, fn, ...))
 end
 
 local function callback(self, fn, ...)
   return add(self, close, fn(...))
 end
 
--- A script cannot wait while it loads.
+-- A script cannot wait while it loads, or in a rehearsal.
 local function read_file(self, fn, path, options)
-  if not self.is_loading or type(path) ~= "string" or options and options.callback then
-    return fn(path, options)
+  if not (self.is_loading or self.is_rehearsal) or type(path) ~= "string" or options and options.callback then
+    return outside(self, fn, path, options)
   end
   local text, err, code = file_io.read_now(path, options and options.max or MAX_FILE)
   self.files[path] = text or false
@@ -270,17 +410,25 @@ local function read_file(self, fn, path, options)
 end
 
 local WRAPPERS = {
-  ["lunode.file"] = { read = read_file },
+  ["lunode.file"] = { read = read_file, write = outside },
+  ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = client },
   ["lunode.loop"] = { timer = callback, before_sleep = callback, signal = callback },
   ["lunode.redis"] = { connect = client },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
-  ["lunode.tcp_client"] = { connect = callback },
+  ["lunode.tcp_client"] = {
+    connect = function(self, fn, ...)
+      return add(self, close, outside(self, fn, ...))
+    end,
+  },
   ["socket.core"] = { tcp = client, connect = client }, -- as lunode.socket installs them
   ssl = { wrap = client },
   ["lunode.http"] = {
-    client = client, websocket = client,
+    websocket = client,
+    client = function(self, fn, ...) -- it connects at its first request
+      return add(self, nil, fn(...))
+    end,
     listen = function(self, fn, address, routes, options)
       if type(routes) == "table" then
         routes = copy(routes)
@@ -288,13 +436,13 @@ local WRAPPERS = {
           routes[route] = in_set(self, handler)
         end
       end
-      return listen(self, tostring(address), drain, fn, address, routes, options)
+      return listen_on_address(self, drain, fn, address, routes, options)
     end,
   },
   ["lunode.rpc"] = {
     peer = client,
     serve = function(self, fn, address, ...)
-      return listen(self, tostring(address), close, fn, address, ...)
+      return listen_on_address(self, close, fn, address, ...)
     end,
   },
   ["lunode.task"] = {
@@ -303,7 +451,7 @@ local WRAPPERS = {
       return adopt(self, fn(...), (self.is_loading or not self.is_whole) and cancel or nil)
     end,
     listen = function(self, fn, host, port, options, handler)
-      return listen(self, join(host, port), close, fn, host, port, options, in_set(self, handler, cancel))
+      return listen_on_port(self, "", fn, host, port, options, in_set(self, handler, cancel))
     end,
   },
   ["lunode.tcp_server"] = {
@@ -316,12 +464,12 @@ local WRAPPERS = {
           return on_connect and on_connect(conn)
         end
       end
-      return listen(self, join(host, port), close, fn, host, port, options)
+      return listen_on_port(self, "", fn, host, port, options)
     end,
   },
   ["lunode.udp"] = {
     bind = function(self, fn, host, port, options)
-      return listen(self, "udp " .. join(host, port), close, fn, host, port, options)
+      return listen_on_port(self, "udp ", fn, host, port, options)
     end,
   },
 }

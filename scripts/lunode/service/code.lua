@@ -65,6 +65,9 @@ local function run(code, text, scripts, find)
   end)
   local chunk, err = compile(text, file)
   local result = (chunk or error(err, 0))()
+  if require("lunode.service").is_service(result) and result.settings[1] then
+    globals.redact_print(own)
+  end
   globals.close(own)
   find = find or M.find
   return result

@@ -5,12 +5,14 @@ local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.keyed"
 local msgpack = require "lunode.msgpack"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
 M.NAME = "service.failures"
 local CALLS, EFFECTS, FAILED = deferred.CALLS, deferred.EFFECTS, deferred.FAILED
 local PAGE, PAGE_BYTES = 1000, 4 << 20 -- records, and bytes of their arguments, after which a list ends
+local MAX_EXAMINED = 10000 -- without returning to the loop
 local USAGE = errors.definite("EINVAL", M.NAME .. ' takes "LIST" and optionally the id to continue after, '
   .. '"PENDING" and optionally the cursor to continue after, or "RETRY" or "DROP" and an id')
 
@@ -109,6 +111,42 @@ function M.first(machine)
     left = left - 1
     return left >= 0 and step() or nil
   end
+end
+
+---Describes the pending work that new code could not run. It examines at most MAX_EXAMINED records.
+---@param machine lunode.service.machine
+---@param new lunode.service
+---@return string?
+function M.orphans(machine, new)
+  local old, removed = machine.code and machine.has_write_sets and machine.code.definition, {}
+  for _, kind in ipairs(old and { "deferrable", "effects" } or {}) do
+    for name in pairs(old[kind]) do -- into another table: the order does not show
+      removed[kind .. " " .. name] = not new[kind][name] and 0 or nil
+    end
+  end
+  local left, parts = MAX_EXAMINED, {}
+  local function count(kind, name)
+    local what = name and kind .. " " .. name
+    if removed[what] then
+      removed[what] = removed[what] + 1
+    end
+  end
+  for _, index in ipairs(next(removed) and { CALLS, EFFECTS } or {}) do
+    for record in each(machine, machine.store, index, keyed.behind(index)) do
+      count(deferred.kind(record) == "effect" and "effects" or "deferrable", record.name)
+      count("deferrable", record.effect and record.effect.done)
+      count("deferrable", record.effect and record.effect.failed)
+      left = left - 1
+      if left <= 0 then
+        break
+      end
+    end
+  end
+  for _, what in ipairs(sorted.keys(removed)) do
+    parts[#parts + 1] = removed[what] > 0 and ("%s (%d)"):format(what:match " (.*)", removed[what]) or nil
+  end
+  return parts[1] and ("the new code lacks what pending work needs: %s. That work will fail; to run it, restore the "
+    .. "name and retry it with service.failures"):format(table.concat(parts, ", "))
 end
 
 return M

@@ -4,6 +4,7 @@
 -- While an entry of format 1 runs, clocks and random numbers raise, too: every member runs such an entry.
 
 local runners = require "lunode.runner"
+local secrets = require "lunode.secrets"
 
 local M = {}
 
@@ -103,6 +104,19 @@ function M.new(require_one)
     return (name == "os" or name == "io") and globals[name] or require_one(name)
   end
   return globals
+end
+
+---Keeps secrets out of what `print` writes.
+---@param globals table
+function M.redact_print(globals)
+  local print = globals.print
+  function globals.print(...)
+    local values = table.pack(...)
+    for i = 1, values.n do
+      values[i] = type(values[i]) == "string" and secrets.redact(values[i]) or values[i]
+    end
+    return print(table.unpack(values, 1, values.n))
+  end
 end
 
 ---The script has ended: from now on its operations run, and what one keeps in a new global would be lost at the next

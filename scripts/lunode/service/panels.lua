@@ -92,7 +92,8 @@ function M.view(member, id)
         name = id or definition.name, service = definition.name, address = member:address(),
         kind = ("%s, version %d"):format(definition.name, definition.version),
         started = loop.time() - (loop.now() - member.started), backup = member.followed,
-        problem = member.health:problem() or not member.gate.is_open and gates.CLOSED.message or nil,
+        problem = member.health:problem() or not member.gate.is_open and gates.CLOSED.message
+          or member.serving:problem(),
       }
     end,
     cluster = function()

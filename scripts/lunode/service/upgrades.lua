@@ -4,13 +4,14 @@
 --
 -- Members tell each other what they have (raft/facts.lua), and to read their files again:
 --
---   {"code", {id, version, {operation, …}, where clients reach it}}
+--   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error}}
 --   {"reload"}                                  {"reload", what is wrong with its file, if anything}
 
 local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local facts = require "lunode.raft.facts"
+local failures = require "lunode.service.failures"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.migration"
@@ -28,6 +29,7 @@ local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this lim
 
 ---@class lunode.service.upgrades
 ---@field own lunode.service.code  what is in this member's file
+---@field warning string?  about the pending work that `own` lacks
 ---@field facts lunode.raft.facts
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.upgrades" }
@@ -42,13 +44,14 @@ function M.new(driver, writer, read_code, own, address)
   local self = setmetatable({
     driver = driver, writer = writer, machine = writer.machine, read_code = read_code, own = own, address = address,
     facts = nil,
-    faults = {}, -- what was wrong with others' files, by their ids
+    faults = {}, -- what was wrong with others' files, by their ids; false: nothing
     linked = {}, -- ids of members that are connected
     proposed = false,
     refused = {}, -- ids of code that could not take over
   }, metatable)
   self.facts = facts.new(driver, "code", function()
-    return { self.own.id, self.own.definition.version, self.own.definition.operations, self.address() }
+    local definition = self.own.definition
+    return { self.own.id, definition.version, definition.operations, self.address(), writer.member.serving:outcome() }
   end)
   return self
 end
@@ -162,23 +165,61 @@ function methods:read()
     code, err = nil,
     ("%s now defines another service, %s; this is a member of %s"):format(code.file, code.definition.name,
       name)
-  elseif code and code ~= self.own then
-    self.own = code
-    if code.id == self.machine.code_id and self.machine.has_write_sets then -- only this member's settings are new
-      self.machine.code, self.machine.code_failure = code, nil
-      self.machine:notify("on_code", code.id, code.definition.version)
-    end
-    self.facts:tell_all()
-    self:look()
   end
-  return code, err
+  if not code or code == self.own then
+    return code, err
+  end
+  err = self.writer.member.serving:rehearse(code)
+  if err then
+    code.resources:discard()
+    return nil, err
+  end
+  self.own, self.warning = code, select(2, pcall(failures.orphans, self.machine, code.definition))
+  if self.warning then
+    logger.warn("%s", self.warning)
+  end
+  if code.id == self.machine.code_id and self.machine.has_write_sets then -- only this member's settings are new
+    self.machine.code, self.machine.code_failure = code, nil
+    self.machine:notify("on_code", code.id, code.definition.version)
+    self.writer.member.serving:look()
+  end
+  self:announce()
+  self:look()
+  return code
+end
+
+---Tells the other members that this one's code, or the state of its `serve`, has changed.
+function methods:announce()
+  self.facts:tell_all()
+end
+
+-- Whether every connected member has read its files and has tried the code's `serve`; and where that has failed.
+local function is_deployed(self, code)
+  local is_done, problems = true, {}
+  for _, id in ipairs(self.driver:config().ids) do
+    local started, failure = table.unpack(self.facts.told[id] or {}, 5, 6) -- nil from an older release
+    if id == self.driver.id then
+      started, failure = self.writer.member.serving:outcome()
+    elseif self.linked[id] and self.faults[id] == nil then
+      is_done = false
+    end
+    if (id == self.driver.id or self.linked[id]) and code.definition.serve and started ~= nil then
+      is_done = is_done and started == code.id
+      problems[#problems + 1] = started == code.id and failure and ("%s: %s"):format(id, failure) or nil
+    end
+  end
+  return is_done, problems[1] and table.concat(problems, "; ")
 end
 
 ---Has all members read their files again, and waits until they run what is there. In a task.
 ---@param seconds number
 ---@return lunode.service.code? code  that runs now
 ---@return lunode.rpc.error? err  definite: the old code stays. "EINPROGRESS": the leader is switching, or migrating
+---@return string? failure  of the new code's `serve`, after its rehearsal
 function methods:reload(seconds)
+  if self.own.id == self.machine.code_id then
+    self.warning = nil
+  end
   local code, err = self:read()
   if not code then
     return nil, errors.definite("ECODE", err)
@@ -192,9 +233,7 @@ function methods:reload(seconds)
   end
   local ends = loop.now() + seconds
   while true do
-    if self.machine.code_id == code.id then
-      return code
-    elseif self.refused[code.id] then
+    if self.refused[code.id] and self.machine.code_id ~= code.id then
       return nil, errors.definite("ECODE", self.refused[code.id])
     end
     for _, id in ipairs(self.driver:config().ids) do
@@ -202,7 +241,10 @@ function methods:reload(seconds)
         return nil, errors.definite("ECODE", ("%s: %s"):format(id, self.faults[id]))
       end
     end
-    if loop.now() > ends then
+    local is_done, failure = is_deployed(self, code)
+    if self.machine.code_id == code.id and (is_done or loop.now() > ends) then
+      return code, nil, failure
+    elseif loop.now() > ends then
       break
     end
     task.sleep(AGAIN)
@@ -273,7 +315,7 @@ end
 ---@param what any[]
 function methods:was_answered(from, what)
   if what[1] == "reload" then
-    self.faults[from] = type(what[2]) == "string" and what[2] or nil
+    self.faults[from] = type(what[2]) == "string" and what[2]
   else
     self.facts:was_answered(from)
   end

@@ -296,17 +296,21 @@ local function raise_unyieldable()
     .. "a __tostring, an xpcall handler, or a module that require is loading); wait before or after it", 0)
 end
 
-local forbidden = nil
+local forbidden, was_refused = nil, false
 
 ---Has every wait raise, until this is called with nil.
 ---@param where string?  completes the error, after the name of the function that waits
+---@return boolean was_refused  a wait has raised since the last call, even if that error was caught
 function M.forbid_waiting(where)
-  forbidden = where
+  local before = was_refused
+  forbidden, was_refused = where, false
+  return before
 end
 
 local function check_runner(what)
   local task = M.current()
   if forbidden then
+    was_refused = true
     error(what .. " " .. forbidden, 4)
   elseif not task or not task.thread then
     error(what .. " outside of a task: call it inside of task.spawn(function() … end)", 4)
@@ -346,6 +350,7 @@ end
 ---happened.
 function M.check_wait()
   if forbidden and not (current and running() == current.thread) then
+    was_refused = true
     error("a call that waits " .. forbidden, 0)
   elseif not isyieldable() and M.current() then
     raise_unyieldable()
