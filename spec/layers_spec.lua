@@ -60,3 +60,47 @@ describe("the layers", function()
     end
   end)
 end)
+
+-- The same within kv/. The other files at its top (the registry, the keys' grammar, users) form the lowest layer.
+local KV_LAYERS = { "init figures metrics", "groups", "commands", "cluster", "path", "custom", "node", "data" }
+
+describe("the folders of kv", function()
+  local kv_depth = {}
+  for i, layer in ipairs(KV_LAYERS) do
+    for name in layer:gmatch "%S+" do
+      kv_depth[name] = i
+    end
+  end
+
+  local function upward(own, source)
+    local found, code = {}, source:gsub("%f[^\n\0]%s*%-%-[^\n]*", "")
+    for name, part in code:gmatch "require[%s(,]*[\"'](lunode%.kv%f[^%w_]%.?([%w_]*)[%w_.]*)" do
+      if (kv_depth[part == "" and "init" or part] or math.huge) < (kv_depth[own] or math.huge) then
+        found[#found + 1] = name
+      end
+    end
+    return found
+  end
+
+  it("are violated by a require that goes up", function()
+    assert.same({ "lunode.kv.path", "lunode.kv" }, upward("node", 'require "lunode.kv.path" require "lunode.kv"'))
+    assert.same({ "lunode.kv.data.db" }, upward("keys", 'require("lunode.kv.data.db").open()'))
+    assert.same({}, upward("path", 'require "lunode.kv.node.stats" require "lunode.kv.keys" require "lunode.resp"'))
+  end)
+
+  it("form no cycle", function()
+    local _, paths = process.run { "find", "scripts/lunode/kv", "-name", "*.lua" }
+    local found, seen = {}, {}
+    for path, own, separator in paths:gmatch "(scripts/lunode/kv/([%w_]+)([./])[^\n]*)" do
+      assert(kv_depth[own] or separator == ".", "the folder of " .. path .. " has no layer")
+      seen[own] = true
+      for _, name in ipairs(upward(own, assert(tmp.read(path)))) do
+        found[#found + 1] = ("%s requires %s"):format(path, name)
+      end
+    end
+    assert.equal("", table.concat(found, "\n"))
+    for name in pairs(kv_depth) do
+      assert(seen[name], "there is no module lunode.kv." .. name)
+    end
+  end)
+end)

@@ -13,7 +13,7 @@ local redis = require "spec.support.redis"
 local resp = require "lunode.resp"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 
 local ELECTION_TIMEOUT = 0.2 -- on a machine with time for us
 

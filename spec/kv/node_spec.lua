@@ -5,7 +5,7 @@ local loop = require "lunode.loop"
 local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 
 describe("a node", function()
   local node, dir

@@ -2,7 +2,7 @@
 
 local command = require "lunode.kv.command"
 local fake_node = require "spec.kv.fake_node"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local lunode = require "spec.support.lunode"
 local resp = require "lunode.resp"
 

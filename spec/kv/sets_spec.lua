@@ -1,6 +1,6 @@
 -- What the comparison with redis-server (differential_spec) does not show: shapes of RESP3, walks, chance.
 local command = require "lunode.kv.command"
-local context = require "lunode.kv.path.context"
+local context = require "lunode.kv.node.context"
 local database = require "lunode.kv.data.db"
 local keys = require "lunode.kv.keys"
 local lunode = require "spec.support.lunode"

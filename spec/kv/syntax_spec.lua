@@ -1,5 +1,5 @@
 local resp = require "lunode.resp"
-local syntax = require "lunode.kv.commands.syntax"
+local syntax = require "lunode.kv.syntax"
 local usage = require "lunode.kv.commands.usage"
 
 -- As a client gets them: fields in their order.

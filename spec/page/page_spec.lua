@@ -12,8 +12,8 @@ local function with_node(world, options, fn)
     local kv = require "lunode.kv"
     local node = assert(kv.start { host = "0.0.0.0", port = 6380, dir = "data", requirepass = options.password })
     local metrics = require "lunode.metrics"
-    metrics.collect(function(writer) require("lunode.kv.node.metrics").collect(node, writer) end)
-    assert(metrics.listen("0.0.0.0:80", { view = require("lunode.kv.node.figures").view(node) }))
+    metrics.collect(function(writer) require("lunode.kv.metrics").collect(node, writer) end)
+    assert(metrics.listen("0.0.0.0:80", { view = require("lunode.kv.figures").view(node) }))
   end)
   local done = false
   world:node("reader", function()

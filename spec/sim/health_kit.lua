@@ -140,7 +140,7 @@ function kv:get(name, key, is_stale)
 end
 
 function kv.view(_, node, load)
-  return load("lunode.kv.node.figures").view(node)
+  return load("lunode.kv.figures").view(node)
 end
 
 function M.kv(world, options)

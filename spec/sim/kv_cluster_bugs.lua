@@ -35,7 +35,7 @@ return {
   },
   {
     name = "a command draws lots on its own",
-    module = "lunode.kv.path.context", from = "if not self.seed and not self.db.writing then", to = "if true then",
+    module = "lunode.kv.node.context", from = "if not self.seed and not self.db.writing then", to = "if true then",
     scenario = random("alike", "NETWORK"), violation = DIVERGED,
   },
   {

@@ -148,7 +148,7 @@ end
 
 -- The reply to a command after a replay of a member's log, as a continuous backup has it.
 local function restore(node, ...)
-  local source, restored = require("lunode.kv.node.followed").new(node), fake_node.new()
+  local source, restored = require("lunode.kv.cluster.followed").new(node), fake_node.new()
   for _, entry in ipairs(source.log():read(1, source.last(), 1 << 30)) do
     local payload = source.translate(entry, 0).payload
     local time, seed, at = replica.HEAD:unpack(payload)

@@ -2,7 +2,7 @@
 
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local etcd = require "lunode.etcd"
-local followed = require "lunode.kv.node.followed"
+local followed = require "lunode.kv.cluster.followed"
 local kv_kit = require "spec.sim.kv_kit"
 local maps = require "lunode.groups.map"
 local placed = require "spec.sim.placed_kit"

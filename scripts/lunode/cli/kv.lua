@@ -1,7 +1,7 @@
 -- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
 local cluster_options = require "lunode.node.process.cluster_options"
-local followed = require "lunode.kv.node.followed"
+local followed = require "lunode.kv.cluster.followed"
 local kinds = require "lunode.kv.node.parameter_kinds"
 local logger = require "lunode.logger"
 local node_options = require "lunode.node.process.options"
@@ -439,15 +439,15 @@ function M.main(words)
       return M.help
     end,
     collect = function(node, writer)
-      require("lunode.kv.node.metrics").collect(node, writer)
+      require("lunode.kv.metrics").collect(node, writer)
     end,
     view = function(node)
-      return require("lunode.kv.node.figures").view(node)
+      return require("lunode.kv.figures").view(node)
     end,
     overview = function()
       return require "lunode.groups.overview"
     end,
-    changes = CHANGES, renew = renew, set_tls = require("lunode.kv.node.servers").set_tls,
+    changes = CHANGES, renew = renew, set_tls = require("lunode.kv.path.servers").set_tls,
   }, table.move(words, 2, #words, 1, {}))
 end
 

@@ -4,7 +4,7 @@ local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
 local expiries = require "lunode.kv.data.expiries"
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local services = require "lunode.cli.readable_service"
 
 local M = {}

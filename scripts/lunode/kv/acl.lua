@@ -3,14 +3,14 @@
 -- A session whose user may do everything has no `user`: nothing is asked about its commands.
 local accounts = require "lunode.acl.check"
 local check = require "lunode.kv.acl_check"
+local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local log = require "lunode.acl.log"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local rules = require "lunode.acl.rules"
-local sort = require "lunode.kv.commands.sort"
 local stores = require "lunode.acl.store"
 
 local M = {}
@@ -179,7 +179,7 @@ local function update_sessions(self, name, is_loaded)
       end
       if session.user then
         self.node.blocking:authorize_again(session)
-        require("lunode.kv.path.tracking").user_changed(session) -- which requires this module
+        self.node.tracking:user_changed(session)
       end
       session:update()
     elseif session == current then
@@ -204,7 +204,7 @@ function methods:note(session, reason, context, object, username)
     self.denied[reason] = self.denied[reason] + 1
     log.add(self.log, {
       count = 1, reason = reason, context = context, object = object, username = username, at = now,
-      client = require("lunode.kv.commands.client").describe(session, now):gsub("\n$", ""),
+      client = session:describe(now):gsub("\n$", ""),
     }, self.node.settings.acllog_length)
   end
 end
@@ -212,7 +212,7 @@ end
 -- BY and GET of SORT read keys that no argument names.
 local function sort_fault(user, entry, args)
   local option = (entry.name == "sort" or entry.name == "sort_ro") and not check.reads_all(user)
-    and sort.pattern_option(args, not entry.write)
+    and command.built_in(command.find_registered "sort").pattern_option(args, not entry.write)
   return option and errors.quoting("ERR %s option of SORT denied due to insufficient ACL permissions.", option) or nil
 end
 

@@ -1,7 +1,8 @@
 -- What the rules of a user permit: commands, keys, channels. Knows nothing of sessions, and changes no rules.
 local check = require "lunode.acl.check"
 local command = require "lunode.kv.command"
-local getkeys = require "lunode.kv.path.getkeys"
+local entries = require "lunode.kv.entry"
+local getkeys = require "lunode.kv.getkeys"
 local glob = require "lunode.glob"
 
 local M = {}
@@ -12,17 +13,17 @@ M.CATEGORIES = {
   "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
 }
 
-local CATEGORY = {}
-for _, name in ipairs(M.CATEGORIES) do
-  CATEGORY[name] = true
-end
+local CATEGORY = entries.to_set(M.CATEGORIES)
 
--- Commands of Redis 7.0 that are not here: rules that people have may name them.
-local FOREIGN = {}
-for name in ([[asking bgrewriteaof failover migrate module pfdebug pfselftest psync replconf replicaof restore-asking
-  slaveof sync debug]]):gmatch "%S+" do
-  FOREIGN[name] = true
-end
+-- Groups that are a category, under that category's name.
+local GROUP_CATEGORY = {
+  string = "string", generic = "keyspace", connection = "connection", bitmap = "bitmap", list = "list", hash = "hash",
+  set = "set", ["sorted-set"] = "sortedset", stream = "stream",
+  hyperloglog = "hyperloglog", geo = "geo",
+}
+
+-- They are in the categories of what they sort; and one is about a connection.
+local OF_OTHER_CATEGORIES = { sort = true, sort_ro = true, wait = true, waitaof = true }
 
 -- ---------------------------------------------------------------- names
 
@@ -41,7 +42,7 @@ function M.is_command(name)
   if entry then
     return not container or command.subcommand(entry, sub) ~= nil
   end
-  return FOREIGN[container or name] or false
+  return command.FOREIGN[container or name] or false
 end
 
 ---@param name string
@@ -73,11 +74,26 @@ function M.entry(name)
   return entry and sub and command.subcommand(entry, sub) or entry
 end
 
+-- Redis derives categories from flags in the same way. Containers belong to none but @slow.
+local function categories(entry)
+  local options = entry.options
+  local flags, set = entries.to_set(options.flags), entries.to_set(options.acl)
+  set.write, set.read = flags.write, flags.readonly and not set.scripting
+  set.admin, set.pubsub, set.blocking = flags.admin or set.admin, flags.pubsub, flags.blocking
+  set.dangerous = set.dangerous or flags.admin
+  set.fast, set.slow = flags.fast, not flags.fast
+  local group = options.run and not OF_OTHER_CATEGORIES[entry.name] and GROUP_CATEGORY[options.group]
+  if group then
+    set[group] = true
+  end
+  return set
+end
+
 ---@param entry lunode.kv.entry
 ---@return table<string, boolean>
 function M.categories(entry)
   if not entry.categories then
-    entry.categories = require("lunode.kv.commands.introspect").categories(entry)
+    entry.categories = categories(entry)
   end
   return entry.categories
 end

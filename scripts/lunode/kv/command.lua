@@ -19,7 +19,7 @@ local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 local suggest = require "lunode.options.suggest"
-local syntax = require "lunode.kv.commands.syntax"
+local syntax = require "lunode.kv.syntax"
 
 local M = {}
 
@@ -46,7 +46,7 @@ local M = {}
 ---@field acl? string[]           categories beyond those that follow from the flags and the group
 ---@field tips? string[]
 ---@field summary? string
----@field syntax? string  the usage, for COMMAND DOCS and redis-cli's hints; see kv.commands.syntax
+---@field syntax? string  the usage, for COMMAND DOCS and redis-cli's hints; see kv.syntax
 ---@field since? string
 ---@field complexity? string
 ---@field deprecated? {since: string, replaced_by: string}
@@ -56,7 +56,7 @@ local M = {}
 ---  searched from position `from`
 ---@field behind? any[][]  a list of {word, from, access}: a key follows `word`, which is searched from position `from`
 ---@field more_keys? string[][]  a list of {access, notes}, for keys that are derived from other arguments
----@field getkeys? fun(args: string[]): table?  returns the key positions, instead of the fields above (kv.path.getkeys)
+---@field getkeys? fun(args: string[]): table?  returns the key positions, instead of the fields above (kv.getkeys)
 ---@field arrive? fun(session: lunode.kv.session, args: string[]): any, table?, string[]?  runs on arrival, even if the
 ---  session has pending commands. It returns the reply; or nil to continue with `run`, optionally followed by another
 ---  command definition and its arguments
@@ -228,6 +228,12 @@ function M.command(name, options)
   end)
 end
 
+---Commands of Redis 7.0 that are not here. ACL rules and rename-command may name them.
+M.FOREIGN = entries.to_set {
+  "asking", "bgrewriteaof", "debug", "failover", "migrate", "module", "pfdebug", "pfselftest", "psync", "replconf",
+  "replicaof", "restore-asking", "slaveof", "sync",
+}
+
 -- Those that have another name now, or none, by the names that they had: the log goes on to call them so.
 local renamed = {}
 
@@ -236,7 +242,7 @@ local function rename(name, new)
   local entry = by_name[name:upper()]
   if not entry then
     -- A command of Redis that a node lacks is disabled already.
-    local is_foreign = not renamed[name:upper()] and require("lunode.kv.acl_check").is_command(name:lower())
+    local is_foreign = not renamed[name:upper()] and (M.FOREIGN[name:lower():match "^[^|]*"] or M.resolve(name))
     return not is_foreign and "there is no command " .. name or nil
   elseif new:find "[%c|]" or #new > LONGEST_NEW_NAME then
     return ("%q cannot be a command's name"):format(new)

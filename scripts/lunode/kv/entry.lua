@@ -36,6 +36,7 @@ local M = {}
 ---  the command that a transaction queues instead
 ---@field inner? fun(args: string[], in_script: boolean?): lunode.kv.entry?, string[]  returns the command that this one
 ---  wraps
+---@field pattern_option? fun(args: string[], read_only: boolean): string?  of SORT: an option that reads other keys
 ---@field reading lunode.kv.entry?  the read-only variant, which runs if a write would wait or be refused
 ---@field direct boolean  the command has no subcommands
 ---@field subcommands table<string, lunode.kv.entry>
@@ -117,7 +118,9 @@ local function what_it_touches(options)
   return names_keys and "keys" or "all"
 end
 
-local function to_set(list)
+---@param list string[]?
+---@return table<string, true>
+function M.to_set(list)
   local set = {}
   for _, word in ipairs(list or {}) do
     set[word] = true
@@ -142,7 +145,7 @@ end
 ---@param container? lunode.kv.entry  the command that it is a subcommand of
 ---@return lunode.kv.entry
 function M.new(name, options, container)
-  local flags, arity, counted_as = to_set(options.flags), options.arity or -1, options.counted_as
+  local flags, arity, counted_as = M.to_set(options.flags), options.arity or -1, options.counted_as
   local own_short_form = options.views or options.short or options.list
   name = name:lower()
   if counted_as == nil then

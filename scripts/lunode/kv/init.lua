@@ -8,7 +8,7 @@ local acl = require "lunode.kv.acl"
 local channels = require "lunode.kv.node.channels"
 local cluster = require "lunode.kv.cluster"
 local command = require "lunode.kv.command"
-local context = require "lunode.kv.path.context"
+local context = require "lunode.kv.node.context"
 local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local dispatch = require "lunode.kv.path.dispatch"
@@ -26,8 +26,8 @@ local parameters = require "lunode.kv.node.parameters"
 local replicas = require "lunode.replica"
 local replicated_watches = require "lunode.kv.cluster.watches"
 local routers = require "lunode.kv.path.router"
-local save = require "lunode.kv.node.save"
-local servers = require "lunode.kv.node.servers"
+local save = require "lunode.kv.commands.save"
+local servers = require "lunode.kv.path.servers"
 local stats_module = require "lunode.kv.node.stats"
 local timing = require "lunode.kv.node.timing"
 local tracking = require "lunode.kv.path.tracking"
@@ -316,7 +316,7 @@ function methods:commit()
     if self.eviction then
       self.eviction:end_turn()
     end
-    self.writes:end_turn(self.ctx.now or self:read_clock())
+    self.writes:end_turn()
   end
   if self.blocking.released[1] and not self.lasting then
     loop.defer(function() end) -- closing the entry has answered commands that others wait for
@@ -401,7 +401,7 @@ function open_data(node, options)
     if not ok then
       return nil, err, code
     end
-    return cluster.open(node, options)
+    return cluster.open(node, options, options.cluster.groups and require("lunode.kv.groups").open)
   end
   node.replica, err, code, reason = replicas.open {
     dir = options.dir,
@@ -595,7 +595,7 @@ function methods:finish()
   if self.closed then
     return
   elseif not self.failed then
-    self.writes:end_turn(self.ctx.now or self:read_clock())
+    self.writes:end_turn()
     if self:is_waiting() and self.timers.grace then
       return
     end

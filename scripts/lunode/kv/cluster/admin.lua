@@ -1,6 +1,6 @@
 -- RAFT: the commands that look after the cluster that a node is a member of. What they do is raft/admin.lua's.
 local command = require "lunode.kv.command"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local later_reply = require "lunode.kv.path.later"
 local resp = require "lunode.resp"
 

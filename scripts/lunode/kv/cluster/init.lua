@@ -8,7 +8,7 @@
 local admin = require "lunode.raft.admin"
 local canonical = require "lunode.kv.cluster.canonical"
 local idle_times = require "lunode.kv.cluster.idle_times"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
@@ -115,10 +115,11 @@ end
 ---Opens the member, and with it the node's keys.
 ---@param node lunode.kv.node
 ---@param options lunode.kv.options
+---@param open_groups? fun(node: lunode.kv.node, given: table): table?, string?, lunode.code?  for a shard
 ---@return fun()? start  to be called once the node listens
 ---@return string? err, lunode.code? code
 ---@return string? reason  as kv.start
-function M.open(node, options)
+function M.open(node, options, open_groups)
   local given, talk = options.cluster, places.parts()
   local err, code, reason
   node.cluster, err, code, reason = places.open(given, talk, {
@@ -130,13 +131,7 @@ function M.open(node, options)
         return attach(node, store)
       end,
       apply = function(entry)
-        if entry.format >= 2 then
-          entry.time = entry.clock or entry.time
-        end
-        if entry.format >= 3 then
-          node.db:use_packed()
-        end
-        return node.writes:apply(entry) and entry.index or node.cluster.LATER
+        return node.writes.applier:apply(entry) and entry.index or node.cluster.LATER
       end,
     },
     on_role = function(role, term, leader)
@@ -153,13 +148,13 @@ function M.open(node, options)
     return nil, err, code, reason
   end
   node:use_log(replicated.new, node.cluster, places.patience(given))
-  if given.groups then
+  if open_groups then
     err = require("lunode.kv.cluster.adopt").shard_refusal(node.db, options.dir)
     if err then
       node.cluster:close()
       return nil, err, "EINVAL"
     end
-    err, code = select(2, require("lunode.kv.groups").open(node, given.groups))
+    err, code = select(2, open_groups(node, given.groups))
     if err then
       return nil, err, code
     end

@@ -29,8 +29,7 @@ local buggify = require "lunode.buggify"
 local committed = require "lunode.kv.path.committed"
 local declarations = require "lunode.kv.custom.declarations"
 local errors = require "lunode.kv.errors"
-local frees = require "lunode.kv.path.freeing"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local proposals = require "lunode.kv.cluster.proposals"
 local reads = require "lunode.kv.cluster.reads"
@@ -125,7 +124,7 @@ function methods:runs_now(session, entry)
 end
 
 function methods:leads()
-  return self.standing:leads()
+  return self.driver:is_leader()
 end
 
 function methods:redirection(request)
@@ -181,7 +180,7 @@ end
 local function is_full(self)
   if self.full == nil then
     local ok, err, code = true, nil, nil
-    if self.standing:leads() then
+    if self.driver:is_leader() then
       ok, err, code = self.driver:room(FULL)
     elseif self.driver:is_started() and self.driver:is_full() then
       ok, err, code = false, "the disk of this member is full", "ENOSPC"
@@ -213,7 +212,7 @@ end
 
 local function take_write(self, request)
   local session, entry, args = request.session, acl.encode(request.entry, request.args)
-  local is_freeing = frees(entry, args or NO_ARGS)
+  local is_freeing = log_commands.frees(entry, args or NO_ARGS)
   local refusal = self:log_refusal(entry) or not is_freeing and is_full(self)
     or session and self.driver:is_behind() and BEHIND
   local bytes = not refusal and (request.payload or encode(self, request, entry, args))
@@ -259,7 +258,7 @@ end
 ---@param ... string
 ---@return boolean done  false: it waits
 function methods:internal(name, ...)
-  if self.standing:leads() then
+  if self.driver:is_leader() then
     self:submit_own(name, ...)
   end
   return false
@@ -372,17 +371,25 @@ function methods:was_answered(_, what)
   end
 end
 
+-- Applies a committed entry, on every member. Runs in the applier's coroutine. kv.cluster describes the formats.
 function apply(self, entry)
+  local db, format = self.node.db, entry.format
+  if format >= 2 then
+    entry.time = entry.clock or entry.time
+  end
+  if format >= 3 and not db.packs then
+    db:use_packed()
+  end
   local origin, number, term = TAG:unpack(entry.bytes, entry.at)
   if term ~= entry.term then
     return -- it was appended too late; where it comes from, it counts as lost
   end
   local proposal = origin == self.origin and self.proposals:take(number) or nil
-  self.applying, self.node.executor.is_legacy = proposal, entry.format < RECORDED
-  if entry.format >= 5 then
-    self.node.db:use_format_5()
-  elseif entry.format >= RECORDED then
-    self.node.db:use_format_4()
+  self.applying, self.node.executor.is_legacy = proposal, format < RECORDED
+  if format >= 5 and not db.format_5 then
+    db:use_format_5()
+  elseif format >= RECORDED and not db.format_4 then
+    db:use_format_4()
   end
   entry.at = entry.at + TAG_BYTES
   if proposal then
@@ -394,13 +401,6 @@ function apply(self, entry)
     conclude(self, proposal)
   end
   self.node.dispatcher.end_turn() -- the clock was the entry's, and the session, too
-end
-
----Applies a committed entry, on every member.
----@param entry lunode.entry  with its `term`
----@return boolean done  false: it is to be asked again
-function methods:apply(entry)
-  return self.applier:apply(entry)
 end
 
 -- ---------------------------------------------------------------- time
@@ -449,11 +449,12 @@ function methods:end_turn()
     close_proposal(self)
   end
   self.full = nil
-  if self.proposals:count() > 0 then
-    self.proposals:pump()
-  end
-  self.reads:ask(self.driver)
   self.applied, self.waiting = self.driver.applied, self:count_waiting()
+  if self.waiting > 0 then
+    self.proposals:pump()
+    self.reads:ask(self.driver)
+    self.waiting = self:count_waiting()
+  end
 end
 
 ---There is room again, perhaps.

@@ -3,7 +3,7 @@
 --
 -- A shard names the members of its own group, which forward commands for other shards. A standalone node names itself.
 local command = require "lunode.kv.command"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local members = require "lunode.kv.cluster.members"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"

@@ -5,7 +5,7 @@ local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
-local frees = require "lunode.kv.path.freeing"
+local log_commands = require "lunode.kv.log_commands"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
@@ -83,7 +83,7 @@ function methods:index()
     local entry = command.find_logged(name)
     if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
       and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry)) then
-      self.kinds[entry] = entry.reads and "read" or frees(entry, NO_ARGS) and "free" or "write"
+      self.kinds[entry] = entry.reads and "read" or log_commands.frees(entry, NO_ARGS) and "free" or "write"
       command.bind(entry.reads and self.reads or self.writes, name, entry)
     end
   end

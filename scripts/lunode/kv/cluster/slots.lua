@@ -2,7 +2,7 @@
 -- its replicas. Changes nothing of the cluster: RAFT does (raft.admin).
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.cluster.members"
 local numbers = require "lunode.kv.numbers"

@@ -2,7 +2,7 @@
 -- Runs none.
 
 local errors = require "lunode.kv.errors"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
 local places = require "lunode.node.member"

@@ -7,7 +7,7 @@
 --
 --   {"survey", number, words}   → {"survey", number, reply}
 local blocking = require "lunode.kv.path.blocking"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
@@ -39,9 +39,9 @@ end
 ---@param ctx lunode.kv.ctx
 ---@param name string  of the command
 ---@return boolean
-function M.is_wanted(ctx, name)
-  local session, node = ctx.session, ctx.node
-  if not (node.survey and session and session.conn and session.command.name == name) or ctx.in_transaction then
+function methods:is_wanted(ctx, name)
+  local session, node = ctx.session, self.node
+  if not (session and session.conn and session.command.name == name) or ctx.in_transaction then
     return false
   end
   return not (session.redirects or node.writes.standing.redirects)

@@ -4,7 +4,7 @@
 -- Nothing is applied while the script runs, so members look ahead for it. The entry has one command, which does nothing
 -- when its turn comes: "\0script_end" "INDEX PLACE" verdict, of the script's entry and its place in that.
 local batch = require "lunode.batch"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local proposals = require "lunode.kv.cluster.proposals"
 
 local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES

@@ -7,7 +7,7 @@
 -- previous release has the built-in ones, and the log carries the recordings of custom ones.
 local command = require "lunode.kv.command"
 local facts = require "lunode.raft.facts"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"

@@ -7,7 +7,7 @@
 -- applied; time: of the last WATCH, in milliseconds; changed: 0 or 1; state: twice the key's database, plus 1 if the
 -- key existed. EXEC deletes the row. What is left over, by connections that ended, is deleted after KEPT; an EXEC that
 -- comes even later finds nothing, and is refused.
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
 

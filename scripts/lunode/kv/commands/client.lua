@@ -3,9 +3,10 @@ local channels = require "lunode.kv.node.channels"
 local command = require "lunode.kv.command"
 local connection = require "lunode.kv.commands.connection"
 local errors = require "lunode.kv.errors"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+local sessions = require "lunode.kv.path.session"
 
 local NO_CLIENT = resp.error("ERR No such client")
 local BAD_ID = resp.error("ERR Invalid client ID")
@@ -18,62 +19,9 @@ command.command("CLIENT", {
   summary = "A container for client connection commands",
 })
 
-local function address(host, port)
-  if not host then
-    return "" -- it closed meanwhile
-  end
-  return (host:find(":", 1, true) and "[%s]:%d" or "%s:%d"):format(host, port)
-end
-
-local function flags_of(session)
-  local is_blocked = session.blocked or session.is_held or session:waits_elsewhere()
-  local flags = (session.monitors and "O" or "") .. (channels.class(session) == "pubsub" and "P" or "")
-    .. (session.multi and "x" or "") .. (is_blocked and "b" or "") .. (session.tracking and "t" or "")
-    .. (session.tracking and session.tracking.bcast and "B" or "") .. (session:has_dirty_keys() and "d" or "")
-    .. (session.order.is_leaving and "c" or "") .. (session.no_evict and "e" or "")
-    .. (session.no_touch and "T" or "")
-    .. ((session.conn:peer() or ""):find("^unix:") and "U" or "")
-  return flags ~= "" and flags or "N"
-end
-
 -- Another group's node is none of the clients that people mean.
 local function class_of(session)
   return session.is_node and "master" or channels.class(session)
-end
-
--- One line of CLIENT LIST, with Redis's fields. Those we have no such thing for are as in an idle Redis.
-local function describe(session, now)
-  local conn, multi, count = session.conn, session.multi, channels.own_count
-  local stats, library = conn:stats(), session.library or {}
-  return table.concat({
-    "id=" .. session.id,
-    "addr=" .. address(conn:peer()),
-    "laddr=" .. address(conn:sock()),
-    "fd=" .. stats.fd,
-    "name=" .. session.name,
-    "age=" .. (now - session.created) // 1000,
-    "idle=" .. (now - session.last) // 1000,
-    "flags=" .. flags_of(session),
-    "db=" .. session.database,
-    "sub=" .. count(session, "channels"),
-    "psub=" .. count(session, "patterns"),
-    "ssub=" .. count(session, "shards"),
-    "multi=" .. (multi and multi.count or -1),
-    "watch=" .. session:count_watched(),
-    "qbuf=" .. (stats.kept or 0),
-    "qbuf-free=0 argv-mem=0",
-    "multi-mem=" .. (multi and multi.bytes or 0),
-    "rbs=0 rbp=0 obl=0 oll=0",
-    "omem=" .. stats.queued,
-    "tot-mem=" .. stats.queued + (multi and multi.bytes or 0),
-    "events=r",
-    "cmd=" .. (session.command and session.command.name or "NULL"),
-    "user=" .. (session.user_name or "default"),
-    "redir=" .. (session.tracking and session.tracking.redirect or -1),
-    "resp=" .. session.protocol,
-    "lib-name=" .. (library["lib-name"] or ""),
-    "lib-ver=" .. (library["lib-ver"] or ""),
-  }, " ") .. "\n"
 end
 
 command.command("CLIENT|ID", {
@@ -124,7 +72,7 @@ command.command("CLIENT|INFO", {
   tips = { "nondeterministic_output" },
   summary = "Returns information about the current client connection.",
   run = function(ctx)
-    return resp.verbatim(describe(ctx.session, ctx.now))
+    return resp.verbatim(ctx.session:describe(ctx.now))
   end,
 })
 
@@ -179,7 +127,7 @@ command.command("CLIENT|LIST", {
   run = function(ctx, ...)
     local lines = {}
     for i, session in ipairs(selected(ctx, ...)) do
-      lines[i] = describe(session, ctx.now)
+      lines[i] = session:describe(ctx.now)
     end
     return resp.verbatim(table.concat(lines))
   end,
@@ -206,12 +154,12 @@ local FILTERS = {
   end,
   ADDR = function(text)
     return function(session)
-      return address(session.conn:peer()) == text
+      return sessions.address(session.conn:peer()) == text
     end
   end,
   LADDR = function(text)
     return function(session)
-      return address(session.conn:sock()) == text
+      return sessions.address(session.conn:sock()) == text
     end
   end,
   MAXAGE = function(text, ctx)
@@ -291,6 +239,23 @@ command.command("CLIENT|KILL", {
   end,
 })
 
-help.command("CLIENT", { group = "connection", since = "5.0.0" })
+local BAD_REASON = resp.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
 
-return { describe = describe }
+command.command("CLIENT|UNBLOCK", {
+  arity = -3, flags = { "admin", "noscript", "loading", "stale" }, group = "connection", since = "5.0.0",
+  complexity = "O(log N) where N is the number of client connections",
+  summary = "Unblock a client blocked in a blocking command from a different connection",
+  run = function(ctx, id, how, ...)
+    if ... then
+      return errors.subcommand_syntax(ctx, "CLIENT")
+    end
+    how = how and how:upper() or "TIMEOUT"
+    if how ~= "TIMEOUT" and how ~= "ERROR" then
+      return BAD_REASON
+    end
+    local session = ctx.node:find_session(numbers.integer(id))
+    return session and ctx.node.blocking:unblock(session, how) and 1 or 0
+  end,
+})
+
+help.command("CLIENT", { group = "connection", since = "5.0.0" })

@@ -1,4 +1,4 @@
--- CLIENT REPLY, PAUSE, UNPAUSE, NO-EVICT, NO-TOUCH: how the node treats connections, one or all of them.
+-- CLIENT REPLY, PAUSE, UNPAUSE, NO-EVICT, NO-TOUCH, TRACKING: how the node treats connections, one or all of them.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
@@ -130,5 +130,161 @@ command.command("CLIENT|NO-EVICT", {
   run = function(ctx, word)
     ctx.session:set_no_evict(is_on(word))
     return resp.OK
+  end,
+})
+
+-- ---- CLIENT TRACKING, CACHING, TRACKINGINFO, GETREDIR
+
+local NO_REDIRECT = resp.error("ERR The client ID you want redirect to does not exist")
+local PREFIX_NEEDS_BCAST = resp.error("ERR PREFIX option requires BCAST mode to be enabled")
+local SWITCHED = resp.error("ERR You can't switch BCAST mode on/off before disabling tracking for this client, and "
+  .. "then re-enabling it with a different mode.")
+local BOTH = resp.error("ERR You can't specify both OPTIN mode and OPTOUT mode")
+local BCAST_OPT = resp.error("ERR OPTIN and OPTOUT are not compatible with BCAST")
+local OPT_SWITCHED = resp.error("ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and "
+  .. "then re-enabling it with a different mode.")
+
+-- Prefixes may not overlap: a key would be told twice.
+local function check_prefixes(given, existing)
+  for _, prefix in ipairs(given) do
+    for _, other in ipairs(existing) do
+      if prefix:sub(1, #other) == other or other:sub(1, #prefix) == prefix then
+        error(errors.quoting("ERR Prefix '%s' overlaps with an existing prefix '%s'. Prefixes for a single client must "
+          .. "not overlap.", prefix, other), 0)
+      end
+    end
+  end
+  for i, prefix in ipairs(given) do
+    for j = i + 1, #given do
+      local other = given[j]
+      if prefix:sub(1, #other) == other or other:sub(1, #prefix) == prefix then
+        error(errors.quoting("ERR Prefix '%s' overlaps with another provided prefix '%s'. Prefixes for a single client "
+          .. "must not overlap.", prefix, other), 0)
+      end
+    end
+  end
+end
+
+local function parse_modes(node, args)
+  local modes, i = { redirect = 0, prefixes = {} }, 2
+  while i <= #args do
+    local word = args[i]:upper()
+    if word == "REDIRECT" and args[i + 1] then
+      if modes.redirect ~= 0 then
+        error(resp.error("ERR A client can only redirect to a single other client"), 0)
+      end
+      modes.redirect = numbers.integer(args[i + 1])
+      if not node:find_session(modes.redirect) then
+        error(NO_REDIRECT, 0)
+      end
+      i = i + 1
+    elseif word == "BCAST" or word == "OPTIN" or word == "OPTOUT" or word == "NOLOOP" then
+      modes[word:lower()] = true
+    elseif word == "PREFIX" and args[i + 1] then
+      modes.prefixes[#modes.prefixes + 1] = args[i + 1]
+      i = i + 1
+    else
+      error(errors.SYNTAX, 0)
+    end
+    i = i + 1
+  end
+  return modes
+end
+
+local function turn_on(session, modes)
+  local before = session.tracking
+  if #modes.prefixes > 0 and not modes.bcast then
+    error(PREFIX_NEEDS_BCAST, 0)
+  elseif before and (before.bcast or false) ~= (modes.bcast or false) then
+    error(SWITCHED, 0)
+  elseif modes.bcast and (modes.optin or modes.optout) then
+    error(BCAST_OPT, 0)
+  elseif modes.optin and modes.optout then
+    error(BOTH, 0)
+  elseif before and (modes.optin and before.optout or modes.optout and before.optin) then
+    error(OPT_SWITCHED, 0)
+  end
+  if modes.bcast then
+    check_prefixes(modes.prefixes, before and before.prefixes or {})
+    modes.prefixes = table.move(modes.prefixes, 1, #modes.prefixes, #(before and before.prefixes or {}) + 1,
+      before and before.prefixes or {})
+    if #modes.prefixes == 0 then
+      modes.prefixes = { "" }
+    end
+    table.sort(modes.prefixes)
+  end
+  session.node.tracking:start(session, modes)
+end
+
+command.command("CLIENT|TRACKING", {
+  arity = -3, variadic = true, flags = FLAGS, group = "connection", since = "6.0.0",
+  complexity = "O(1). Some options may introduce additional complexity.",
+  summary = "Enable or disable server assisted client side caching support",
+  run = function(ctx, args)
+    local modes, word = parse_modes(ctx.node, args), args[1]:lower()
+    if word == "on" then
+      ctx.node.acl:check_again(ctx.session, "client|tracking", {})
+      turn_on(ctx.session, modes)
+    elseif word == "off" then
+      ctx.node.tracking:stop(ctx.session)
+    else
+      return errors.SYNTAX
+    end
+    return resp.OK
+  end,
+})
+
+local NOT_OPTING = resp.error("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or "
+  .. "OPTOUT mode enabled")
+local ONLY_OPTIN = resp.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.")
+local ONLY_OPTOUT = resp.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
+
+command.command("CLIENT|CACHING", {
+  arity = 3, flags = FLAGS, group = "connection", since = "6.0.0", complexity = "O(1)",
+  summary = "Instruct the server about tracking or not keys in the next request",
+  run = function(ctx, word)
+    local modes = ctx.session.tracking
+    word = word:lower()
+    if not modes or not (modes.optin or modes.optout) then
+      return NOT_OPTING
+    elseif word ~= "yes" and word ~= "no" then
+      return errors.SYNTAX
+    elseif word == "yes" and not modes.optin then
+      return ONLY_OPTIN
+    elseif word == "no" and not modes.optout then
+      return ONLY_OPTOUT
+    end
+    modes.caching = word == "yes"
+    return resp.OK
+  end,
+})
+
+command.command("CLIENT|GETREDIR", {
+  arity = 2, flags = FLAGS, group = "connection", since = "6.0.0", complexity = "O(1)",
+  summary = "Get tracking notifications redirection client ID if any",
+  run = function(ctx)
+    local modes = ctx.session.tracking
+    return modes and modes.redirect or -1
+  end,
+})
+
+command.command("CLIENT|TRACKINGINFO", {
+  arity = 2, flags = FLAGS, group = "connection", since = "6.2.0", complexity = "O(1)",
+  summary = "Return information about server assisted client side caching for the current connection",
+  run = function(ctx)
+    local modes = ctx.session.tracking
+    if not modes then
+      return resp.map { "flags", resp.set { "off" }, "redirect", -1, "prefixes", {} }
+    end
+    local flags = { "on" }
+    for _, flag in ipairs { "bcast", "optin", "optout" } do
+      flags[#flags + 1] = modes[flag] and flag or nil
+    end
+    if modes.caching ~= nil then
+      flags[#flags + 1] = modes.caching and "caching-yes" or "caching-no"
+    end
+    flags[#flags + 1] = modes.noloop and "noloop" or nil
+    flags[#flags + 1] = modes.is_broken and "broken_redirect" or nil
+    return resp.map { "flags", resp.set(flags), "redirect", modes.redirect, "prefixes", modes.prefixes }
   end,
 })

@@ -1,10 +1,10 @@
 -- Commands about the connection itself: PING ECHO HELLO AUTH QUIT RESET SELECT. CLIENT has its own file.
+local admission = require "lunode.kv.path.admission"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local info = require "lunode.kv.commands.info"
 local keys = require "lunode.kv.keys"
-local modes = require "lunode.kv.path.session_modes"
 local numbers = require "lunode.kv.numbers"
 local replication = require "lunode.kv.cluster.replication_info"
 local resp = require "lunode.resp"
@@ -141,7 +141,7 @@ command.command("RESET", {
   run = function(ctx)
     transactions.reset(ctx.session)
     ctx.session:reset()
-    modes.update_quiet(ctx.session)
+    admission.update_quiet(ctx.session)
     return RESET
   end,
 })

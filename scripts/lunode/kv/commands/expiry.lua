@@ -4,7 +4,7 @@ local buggify = require "lunode.buggify"
 local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
 local errors = require "lunode.kv.errors"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 

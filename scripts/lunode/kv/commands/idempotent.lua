@@ -13,9 +13,9 @@
 local command = require "lunode.kv.command"
 local dedup = require "lunode.node.dedup"
 local errors = require "lunode.kv.errors"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local hash = require "lunode.hash"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 

@@ -1,15 +1,16 @@
 -- COMMAND and its subcommands: what the registry knows, in Redis's shapes. COMMAND DOCS has no "history": entries do
 -- not record it.
+local acl_check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local glob = require "lunode.glob"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local resp = require "lunode.resp"
-local syntax = require "lunode.kv.commands.syntax"
+local syntax = require "lunode.kv.syntax"
 local usage = require "lunode.kv.commands.usage"
 
-local null = resp.null
+local null, to_set = resp.null, require("lunode.kv.entry").to_set
 
 local NO_KEYS = resp.error("ERR The command has no key arguments")
 local NO_COMMAND = resp.error("ERR Invalid command specified")
@@ -20,24 +21,11 @@ local FLAGS = { "loading", "stale" }
 
 -- ---- COMMAND INFO
 
--- The order in which Redis lists flags and categories.
+-- The order in which Redis lists flags.
 local FLAG_ORDER = {
   "write", "readonly", "denyoom", "admin", "pubsub", "noscript", "blocking", "loading", "stale", "skip_monitor",
   "fast", "no_auth", "no_mandatory_keys", "no_async_loading", "skip_slowlog", "no_multi", "allow_busy", "movablekeys",
 }
-local CATEGORY_ORDER = {
-  "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo", "stream",
-  "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
-}
--- Groups that are a category, under that category's name.
-local GROUP_CATEGORY = {
-  string = "string", generic = "keyspace", connection = "connection", bitmap = "bitmap", list = "list", hash = "hash",
-  set = "set", ["sorted-set"] = "sortedset", stream = "stream",
-  hyperloglog = "hyperloglog", geo = "geo",
-}
-
--- They are in the categories of what they sort; and one is about a connection.
-local OF_OTHER_CATEGORIES = { sort = true, sort_ro = true, wait = true, waitaof = true }
 
 local function statuses(set, order, prefix)
   local list = {}
@@ -47,29 +35,6 @@ local function statuses(set, order, prefix)
     end
   end
   return resp.set(list)
-end
-
-local function to_set(list)
-  local set = {}
-  for _, name in ipairs(list or {}) do
-    set[name] = true
-  end
-  return set
-end
-
--- Redis derives categories from flags in the same way. Containers belong to none but @slow.
-local function categories(entry)
-  local options = entry.options
-  local flags, set = to_set(options.flags), to_set(options.acl)
-  set.write, set.read = flags.write, flags.readonly and not set.scripting
-  set.admin, set.pubsub, set.blocking = flags.admin or set.admin, flags.pubsub, flags.blocking
-  set.dangerous = set.dangerous or flags.admin
-  set.fast, set.slow = flags.fast, not flags.fast
-  local group = options.run and not OF_OTHER_CATEGORIES[entry.name] and GROUP_CATEGORY[options.group]
-  if group then
-    set[group] = true
-  end
-  return set
 end
 
 local function key_spec(access, notes, begin_search, find_keys)
@@ -149,7 +114,7 @@ local function describe(entry)
     options.arity,
     statuses(flags, FLAG_ORDER, ""),
     keys[1], keys[2], keys[3],
-    statuses(categories(entry), CATEGORY_ORDER, "@"),
+    statuses(acl_check.categories(entry), acl_check.CATEGORIES, "@"),
     resp.set(options.tips or {}),
     key_specs(options),
     resp.set(subcommands),
@@ -252,7 +217,7 @@ local filters = {
     return pattern == "*" or glob.match(pattern, entry.name, true)
   end,
   ACLCAT = function(entry, category)
-    return categories(entry)[category:lower()] or false
+    return acl_check.categories(entry)[category:lower()] or false
   end,
   MODULE = function() -- there are no modules
     return false
@@ -340,5 +305,3 @@ command.command("COMMAND|GETKEYSANDFLAGS", {
 })
 
 help.command("COMMAND", { group = "server", acl = { "connection" }, since = "5.0.0" })
-
-return { categories = categories }

@@ -1,7 +1,7 @@
 -- LATENCY: the spikes of events over time, and how the times of commands are spread. What is kept, kv.node.timing
 -- decides.
 local command = require "lunode.kv.command"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 

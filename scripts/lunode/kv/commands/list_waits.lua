@@ -4,7 +4,7 @@ local command = require "lunode.kv.command"
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local lists = require "lunode.kv.commands.lists"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
 
 local join, null, null_array = blocking.join, resp.null, resp.null_array

@@ -2,17 +2,14 @@
 -- its caches, so a key's figure is the size of its rows.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local help = require "lunode.kv.commands.help"
-local keys = require "lunode.kv.keys"
-local list = require "lunode.kv.data.list"
+local help = require "lunode.kv.help"
+local key_bytes = require "lunode.kv.node.key_bytes"
 local loop = require "lunode.loop"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
 local M = {}
 
-local LENGTH_BYTES = 1 -- in front of a list's element
-local DEADLINE_BYTES = 64 -- of the two rows of a field's deadline, about
 local SAMPLES = 5 -- elements looked at, as in Redis; 0: all
 
 local TIPS = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" }
@@ -32,46 +29,6 @@ local function by_mean(sizes, count)
   return sum * math.max(count, #sizes) // math.max(#sizes, 1)
 end
 
--- As of `elements`; several lie in a row. The list is not opened, because that would count as a use of it.
-local function list_elements(db, value, samples, extrapolate)
-  local home, version, count, more = keys.collection(value)
-  local c, sizes = { prefix = keys.element_prefix(home, version), count = count, more = more }, {}
-  for i, element in ipairs(list.range(db, c, 0, (samples > 0 and math.min(samples, count) or count) - 1)) do
-    sizes[i] = #element + LENGTH_BYTES
-  end
-  return extrapolate(sizes, count)
-end
-
--- The rows of a collection's elements: from the first few, what all of them take.
-local function elements(db, value, samples, extrapolate)
-  local home, version, count = keys.collection(value)
-  if keys.type(value) == keys.LIST then
-    return list_elements(db, value, samples, extrapolate)
-  elseif keys.type(value) == keys.STRING then
-    return math.min(count * keys.STRING_CHUNK, keys.string_length(value))
-  end
-  local prefix = keys.element_prefix(home, version)
-  local sizes, extra = {}, keys.first_deadline(value) and DEADLINE_BYTES or 0 -- as if each field had one
-  for row, element in db.store:scan(prefix, keys.past(prefix)) do
-    sizes[#sizes + 1] = #row + #element + extra
-    if #sizes == samples then
-      break
-    end
-  end
-  return extrapolate(sizes, count)
-end
-
----What a key takes in the store.
----@param db lunode.kv.db
----@param row string    its row, and what that says
----@param value string
----@param samples integer  elements that are looked at; 0: all
----@param extrapolate fun(sizes: integer[], count: integer): integer  the size of all elements, from the samples
----@return integer bytes
-function M.size(db, row, value, samples, extrapolate)
-  return #row + #value + (keys.is_collection(value) and elements(db, value, samples, extrapolate) or 0)
-end
-
 command.command("MEMORY|USAGE", {
   arity = -3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO", group = "server", since = "4.0.0",
   complexity = "O(N) where N is the number of samples.", summary = "Estimate the memory usage of a key",
@@ -87,7 +44,7 @@ command.command("MEMORY|USAGE", {
       end
     end
     local row, value, size = ctx.db:find_prefix(key)
-    return size and #row + size or value and M.size(ctx.db, row, value, samples, by_mean)
+    return size and #row + size or value and key_bytes.size(ctx.db, row, value, samples, by_mean)
   end,
 })
 

@@ -1,7 +1,7 @@
 -- OBJECT: what Redis would tell of how a value lies in its memory. Ours lie in a store; the encodings are those that
 -- Redis chooses for such a value when it is new.
 local command = require "lunode.kv.command"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local key_use = require "lunode.kv.node.key_use"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"

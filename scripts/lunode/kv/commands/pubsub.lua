@@ -8,11 +8,10 @@ local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local glob = require "lunode.glob"
-local help = require "lunode.kv.commands.help"
-local log_commands = require "lunode.kv.path.log_commands"
+local help = require "lunode.kv.help"
+local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
-local survey = require "lunode.kv.cluster.survey"
 
 -- What the two counts are over that the confirmations tell: channels and patterns together, shard channels alone.
 local function count_of(session, kind)
@@ -190,7 +189,7 @@ local function with_subscribers(ctx, command_name, args, describe)
     end
     return describe(counts)
   end
-  if not survey.is_wanted(ctx, "pubsub|" .. command_name) then
+  if not (ctx.node.survey and ctx.node.survey:is_wanted(ctx, "pubsub|" .. command_name)) then
     return combine {}
   end
   return ctx.node.survey:answer(ctx.session, table.move(args, 1, #args, 2, { SUBSCRIBERS.log_name }), combine)

@@ -3,7 +3,7 @@
 --
 -- It follows from what is in the keys, and so is the same on each member. Before keys format 4 a command is charged for
 -- the whole size of its keys; from then on, for the part that it goes through.
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
 
 local M = {}

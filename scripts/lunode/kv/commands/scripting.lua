@@ -5,9 +5,9 @@
 -- members have, and in the log before it.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local lasting = require "lunode.kv.path.lasting"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
 local runners = require "lunode.kv.commands.script_runner"
 local script = require "lunode.script"

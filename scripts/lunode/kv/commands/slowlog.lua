@@ -1,7 +1,7 @@
 -- SLOWLOG: the commands that have taken long. What is in it, kv.node.timing decides.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 

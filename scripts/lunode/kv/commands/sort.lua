@@ -9,8 +9,6 @@ local resp = require "lunode.resp"
 local score = require "lunode.score"
 local slot = require "lunode.slot"
 
-local M = {}
-
 local null = resp.null
 
 local NOT_NUMBERS = resp.error("ERR One or more scores can't be converted into double")
@@ -69,7 +67,7 @@ end
 ---@param args string[]
 ---@param read_only boolean
 ---@return "BY"|"GET"|nil
-function M.pattern_option(args, read_only)
+local function pattern_option(args, read_only)
   local first
   pcall(parse, args, read_only, function(option)
     first = first or option
@@ -258,4 +256,4 @@ command.command("SORT_RO", {
   end,
 })
 
-return M
+command.find("sort").pattern_option = pattern_option

@@ -3,7 +3,7 @@
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local groups = require "lunode.kv.data.stream_groups"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local ids = require "lunode.kv.data.stream_id"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"

@@ -1,4 +1,4 @@
--- RAFT TRACE: follows commands on a key, as this member sees them. What it sees, kv.node.trace decides.
+-- RAFT TRACE: follows commands on a key, as this member sees them. What it sees, kv.cluster.trace decides.
 local command = require "lunode.kv.command"
 local loop = require "lunode.loop"
 local numbers = require "lunode.kv.numbers"
@@ -45,7 +45,7 @@ command.command("RAFT|TRACE", {
       traces[node]:close()
     end
     if seconds > 0 then
-      traces[node] = require("lunode.kv.node.trace").start(node, key, seconds)
+      traces[node] = require("lunode.kv.cluster.trace").start(node, key, seconds)
     end
     return resp.OK
   end,

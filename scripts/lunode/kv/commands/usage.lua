@@ -1,4 +1,4 @@
--- How Redis's commands are used, name by name, in the notation of kv.commands.syntax: for the arguments that COMMAND
+-- How Redis's commands are used, name by name, in the notation of kv.syntax: for the arguments that COMMAND
 -- DOCS tells. One that is not here has none; a command of your own has its text in its entry (`syntax`).
 return {
   append = "key value",

@@ -2,7 +2,7 @@
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local zset = require "lunode.kv.data.zset"

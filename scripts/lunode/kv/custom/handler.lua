@@ -2,7 +2,7 @@
 -- calls on the same data has the same effect as the handler had, because they reach built-in code only.
 local collections = require "lunode.kv.custom.collections"
 local command = require "lunode.kv.command"
-local context = require "lunode.kv.path.context"
+local context = require "lunode.kv.node.context"
 local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

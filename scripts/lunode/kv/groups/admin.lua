@@ -2,7 +2,7 @@
 -- lunode.groups.answers.
 local answers = require "lunode.groups.answers"
 local command = require "lunode.kv.command"
-local help = require "lunode.kv.commands.help"
+local help = require "lunode.kv.help"
 local later = require "lunode.kv.path.later"
 local resp = require "lunode.resp"
 local task = require "lunode.task"

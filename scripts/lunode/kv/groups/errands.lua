@@ -1,7 +1,7 @@
 -- A node's own commands for other groups, each with its reply; no client has sent them. What was refused because a
 -- group has another leader, or none for now, is sent again (kv.groups.router).
 local loop = require "lunode.loop"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"

@@ -5,7 +5,7 @@
 --
 --   0xFF "at home" → ""    it has been done
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local task = require "lunode.task"
 
 local M = {}

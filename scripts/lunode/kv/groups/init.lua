@@ -10,7 +10,7 @@ local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
 local keys = require "lunode.kv.keys"
 local liveness = require "lunode.kv.groups.liveness"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local members = require "lunode.kv.cluster.members"
 local moving = require "lunode.groups.moves"
 local pieces = require "lunode.kv.groups.pieces"
@@ -133,6 +133,8 @@ function methods:check(entry, args)
     error(refusal, 0)
   end
 end
+
+methods.each_command = key_slots.each
 
 function methods.slot_of(_, entry, args)
   return key_slots.of(entry, args)

@@ -1,6 +1,6 @@
 -- In which slots a command's keys are, its queued commands' of a transaction included. Knows no groups.
-local getkeys = require "lunode.kv.path.getkeys"
-local log_commands = require "lunode.kv.path.log_commands"
+local getkeys = require "lunode.kv.getkeys"
+local log_commands = require "lunode.kv.log_commands"
 local slot = require "lunode.slot"
 
 local M = {}

@@ -8,7 +8,7 @@
 --   sleep   until one of the keys changes. Clients are woken one at a time, in the order of their arrival
 local blocking = require "lunode.kv.path.blocking"
 local errands = require "lunode.kv.groups.errands"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"

@@ -7,7 +7,7 @@
 -- group then answers NOSCRIPT, and SCRIPT EXISTS says 0.
 local errands = require "lunode.kv.groups.errands"
 local key_slots = require "lunode.kv.groups.key_slots"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local runners = require "lunode.kv.commands.script_runner"
 local script = require "lunode.script"

@@ -6,7 +6,7 @@
 local buggify = require "lunode.buggify"
 local expiries = require "lunode.kv.data.expiries"
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 
 local M = {}
 

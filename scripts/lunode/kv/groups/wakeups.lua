@@ -5,7 +5,7 @@
 --   probe key type address   → FOUND, WRONG_TYPE or 0. Unless it is FOUND, the next change of the key sends:
 --   wake key                 to that address
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"

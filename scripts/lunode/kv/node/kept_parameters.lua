@@ -321,7 +321,7 @@ restrict("tls-protocols", function(value)
     and "a node speaks TLS 1.2 and 1.3; raise MinProtocol in OpenSSL's configuration file (OPENSSL_CONF)"
 end)
 
--- These show options of the node (kv.node.servers). In Redis, setting a file's name again reloads the file.
+-- These show options of the node (kv.path.servers). In Redis, setting a file's name again reloads the file.
 for _, name in ipairs { "tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients", "tls-port",
   "tls-cluster" } do
   local is_file, is_reloaded = name:find "file$", name ~= "tls-port" and name ~= "tls-cluster"

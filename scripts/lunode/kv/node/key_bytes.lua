@@ -3,8 +3,8 @@
 -- Small keys are sampled. A sample that hits a large key would multiply its size by thousands, so large keys are
 -- measured one by one instead: when they are written, and when a continuous sweep over all keys meets them.
 local keys = require "lunode.kv.keys"
+local list = require "lunode.kv.data.list"
 local loop = require "lunode.loop"
-local memory = require "lunode.kv.commands.memory"
 local sampler = require "lunode.kv.data.sampler"
 
 local M = {}
@@ -15,6 +15,48 @@ local FIRST_SWEEP, SWEEP = 4096, 64 -- keys a tick: until all have been seen onc
 local MAX_LARGE = 65536 -- large keys that fit into the limit
 local ELEMENTS = 16 -- from which the size of a collection is estimated
 local RUN = 16 -- consecutive keys of a sample: a seek costs several times as much as a step
+local LENGTH_BYTES = 1 -- in front of a list's element
+local DEADLINE_BYTES = 64 -- of the two rows of a field's deadline, about
+
+-- As of `elements`; several lie in a row. The list is not opened, because that would count as a use of it.
+local function list_elements(db, value, samples, extrapolate)
+  local home, version, count, more = keys.collection(value)
+  local c, sizes = { prefix = keys.element_prefix(home, version), count = count, more = more }, {}
+  for i, element in ipairs(list.range(db, c, 0, (samples > 0 and math.min(samples, count) or count) - 1)) do
+    sizes[i] = #element + LENGTH_BYTES
+  end
+  return extrapolate(sizes, count)
+end
+
+-- The rows of a collection's elements: from the first few, what all of them take.
+local function elements(db, value, samples, extrapolate)
+  local home, version, count = keys.collection(value)
+  if keys.type(value) == keys.LIST then
+    return list_elements(db, value, samples, extrapolate)
+  elseif keys.type(value) == keys.STRING then
+    return math.min(count * keys.STRING_CHUNK, keys.string_length(value))
+  end
+  local prefix = keys.element_prefix(home, version)
+  local sizes, extra = {}, keys.first_deadline(value) and DEADLINE_BYTES or 0 -- as if each field had one
+  for row, element in db.store:scan(prefix, keys.past(prefix)) do
+    sizes[#sizes + 1] = #row + #element + extra
+    if #sizes == samples then
+      break
+    end
+  end
+  return extrapolate(sizes, count)
+end
+
+---What a key takes in the store.
+---@param db lunode.kv.db
+---@param row string    its row, and what that says
+---@param value string
+---@param samples integer  elements that are looked at; 0: all
+---@param extrapolate fun(sizes: integer[], count: integer): integer  the size of all elements, from the samples
+---@return integer bytes
+function M.size(db, row, value, samples, extrapolate)
+  return #row + #value + (keys.is_collection(value) and elements(db, value, samples, extrapolate) or 0)
+end
 
 ---@class lunode.kv.key_bytes
 ---@field private node lunode.kv.node
@@ -76,7 +118,7 @@ end
 function methods:measure(row, value)
   local db, bytes = self.db, #row + #value
   if keys.is_collection(value) then
-    bytes = memory.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS, extrapolate)
+    bytes = M.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS, extrapolate)
   end
   if bytes > self.threshold or self.large[row] then
     self:note(row, bytes)

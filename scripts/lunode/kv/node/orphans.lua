@@ -1,7 +1,7 @@
 -- Deletes the rank rows that emptied sorted sets left behind before keys format 5. A node that has opened data of an
 -- older format searches its store once, in small steps, and logs the deletion of what it finds.
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local zset_ranks = require "lunode.kv.data.zset_ranks"
 

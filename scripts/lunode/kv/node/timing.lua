@@ -5,7 +5,7 @@
 -- their entries) one call of 128 is timed, and stands for the others. All others are always timed; and so is each call
 -- where somebody looks closer: with slowlog-log-slower-than below its default, or a latency monitor.
 local loop = require "lunode.loop"
-local secrets = require "lunode.kv.path.secrets"
+local secrets = require "lunode.kv.node.secrets"
 
 local M = {}
 

@@ -13,15 +13,12 @@ local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local longdouble = require "lunode.kv.data.longdouble"
 local loop = require "lunode.loop"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
 local sorted = require "lunode.sorted"
-
-require "lunode.kv.commands.client" -- the container
 
 local NOTHING = resp.raw ""
 
@@ -487,24 +484,5 @@ M.UNBLOCK = entries.new("unblock", { variadic = true, counted_as = false, run = 
   ctx.session.unblocks = nil
   return NOTHING
 end })
-
-local BAD_REASON = resp.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
-
-command.command("CLIENT|UNBLOCK", {
-  arity = -3, flags = { "admin", "noscript", "loading", "stale" }, group = "connection", since = "5.0.0",
-  complexity = "O(log N) where N is the number of client connections",
-  summary = "Unblock a client blocked in a blocking command from a different connection",
-  run = function(ctx, id, how, ...)
-    if ... then
-      return errors.subcommand_syntax(ctx, "CLIENT")
-    end
-    how = how and how:upper() or "TIMEOUT"
-    if not REPLIES[how] then
-      return BAD_REASON
-    end
-    local session = ctx.node:find_session(numbers.integer(id))
-    return session and ctx.node.blocking:unblock(session, how) and 1 or 0
-  end,
-})
 
 return M

@@ -1,6 +1,6 @@
 -- Who has to know which keys a command has changed: those who watch keys, who wait for elements, who cache values.
 -- While there are none, no command pays for it.
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 
 local M = {}
 

@@ -13,7 +13,7 @@ local buggify = require "lunode.buggify"
 local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local lasting = require "lunode.kv.path.lasting"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 

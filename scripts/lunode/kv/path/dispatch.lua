@@ -9,10 +9,8 @@ local buggify = require "lunode.buggify"
 local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
 local lasting = require "lunode.kv.path.lasting"
-local modes = require "lunode.kv.path.session_modes"
 local resp = require "lunode.resp"
 
-local HOLD = require("lunode.kv.node.gate").HOLD
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
 local getmetatable, list = getmetatable, executors.list
 
@@ -70,22 +68,6 @@ local function start(node, session, entry, args)
   node.router:route(request)
 end
 
--- Returns whether the command has to wait; if not, the command to run, or nil and the reply.
-local function authorize(node, session, name, args)
-  local entry, reply = admission.admit(session, name, args)
-  local waits = reply == HOLD
-  if waits or not (session.special or entry and entry.arrive) then
-    return waits, entry, reply, args
-  elseif entry and node.lasting then
-    waits, entry, reply = node.lasting:meet(session, entry)
-  end
-  if waits or entry and node.paused and modes.is_paused(session, entry) then
-    return true
-  end
-  modes.update_quiet(session, entry)
-  return false, modes.apply(session, entry, reply, name, args)
-end
-
 local function receive(node, session, name, args)
   local order = session.order
   if order.state ~= "ready" then
@@ -94,7 +76,7 @@ local function receive(node, session, name, args)
     end
     return order:postpone(name, args)
   end
-  local waits, entry, reply, own = authorize(node, session, name, args)
+  local waits, entry, reply, own = admission.authorize(session, name, args)
   if waits then
     order:suspend()
     return order:postpone(name, args)

@@ -15,9 +15,9 @@
 -- closed; the node lives.
 local acl = require "lunode.kv.acl"
 local errors = require "lunode.kv.errors"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local key_use = require "lunode.kv.node.key_use"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"

@@ -3,7 +3,7 @@
 -- Entries of a standalone node carry no format, so the log itself must say where the switch happened: a replay then
 -- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry instead.
 local batch = require "lunode.batch"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 
 local M = {}
 

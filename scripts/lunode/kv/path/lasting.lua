@@ -13,7 +13,6 @@ local blocking = require "lunode.kv.path.blocking"
 local loop = require "lunode.loop"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
-local survey = require "lunode.kv.cluster.survey"
 
 local M = {}
 
@@ -276,7 +275,7 @@ end
 function M.kill(ctx, kind)
   local node, words = ctx.node, { kind, "KILL" }
   local own = kill_here(node, kind)
-  if not (node.groups and survey.is_wanted(ctx, kind:lower() .. "|kill")) then
+  if not (node.groups and node.survey:is_wanted(ctx, kind:lower() .. "|kill")) then
     return own
   elseif node.lasting then -- a reply that waits would not be sent before the script ends
     node.survey:ask(words, function() end)

@@ -20,7 +20,7 @@
 ---@field has_databases fun(self): boolean  whether databases other than 0 can be used
 ---@field may_slice fun(self, session: table?): boolean  whether the running script may continue in time slices
 ---@field count_waiting fun(self): integer  entries and reads that are not done
----@field end_turn fun(self, now: integer)  makes the writes of this event loop iteration an entry
+---@field end_turn fun(self, now: integer?)  makes the writes of this event loop iteration an entry
 ---@field resume fun(self)  the disk may have room again
 ---@field set_sync fun(self, sync: string)
 ---@field stop fun(self)  the node begins to close

@@ -3,7 +3,7 @@
 local command = require "lunode.kv.command"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
-local secrets = require "lunode.kv.path.secrets"
+local secrets = require "lunode.kv.node.secrets"
 
 local M = {}
 

@@ -321,6 +321,67 @@ function methods:unwatch()
   return same
 end
 
+-- ---- CLIENT LIST
+
+---An address as CLIENT LIST shows it.
+---@param host string?
+---@param port integer?
+---@return string
+function M.address(host, port)
+  if not host then
+    return "" -- it closed meanwhile
+  end
+  return (host:find(":", 1, true) and "[%s]:%d" or "%s:%d"):format(host, port)
+end
+
+local function flags_of(session)
+  local is_blocked = session.blocked or session.is_held or session:waits_elsewhere()
+  local flags = (session.monitors and "O" or "") .. (channels.class(session) == "pubsub" and "P" or "")
+    .. (session.multi and "x" or "") .. (is_blocked and "b" or "") .. (session.tracking and "t" or "")
+    .. (session.tracking and session.tracking.bcast and "B" or "") .. (session:has_dirty_keys() and "d" or "")
+    .. (session.order.is_leaving and "c" or "") .. (session.no_evict and "e" or "")
+    .. (session.no_touch and "T" or "")
+    .. ((session.conn:peer() or ""):find("^unix:") and "U" or "")
+  return flags ~= "" and flags or "N"
+end
+
+---One line of CLIENT LIST, with Redis's fields. Those we have no such thing for are as in an idle Redis.
+---@param now integer
+---@return string
+function methods:describe(now)
+  local conn, multi, count = self.conn, self.multi, channels.own_count
+  local stats, library = conn:stats(), self.library or {}
+  return table.concat({
+    "id=" .. self.id,
+    "addr=" .. M.address(conn:peer()),
+    "laddr=" .. M.address(conn:sock()),
+    "fd=" .. stats.fd,
+    "name=" .. self.name,
+    "age=" .. (now - self.created) // 1000,
+    "idle=" .. (now - self.last) // 1000,
+    "flags=" .. flags_of(self),
+    "db=" .. self.database,
+    "sub=" .. count(self, "channels"),
+    "psub=" .. count(self, "patterns"),
+    "ssub=" .. count(self, "shards"),
+    "multi=" .. (multi and multi.count or -1),
+    "watch=" .. self:count_watched(),
+    "qbuf=" .. (stats.kept or 0),
+    "qbuf-free=0 argv-mem=0",
+    "multi-mem=" .. (multi and multi.bytes or 0),
+    "rbs=0 rbp=0 obl=0 oll=0",
+    "omem=" .. stats.queued,
+    "tot-mem=" .. stats.queued + (multi and multi.bytes or 0),
+    "events=r",
+    "cmd=" .. (self.command and self.command.name or "NULL"),
+    "user=" .. (self.user_name or "default"),
+    "redir=" .. (self.tracking and self.tracking.redirect or -1),
+    "resp=" .. self.protocol,
+    "lib-name=" .. (library["lib-name"] or ""),
+    "lib-ver=" .. (library["lib-ver"] or ""),
+  }, " ") .. "\n"
+end
+
 -- ---- output
 
 ---Sends bytes that are replies. They queue up where the client does not read: it may send a whole pipeline first. What

@@ -1,19 +1,18 @@
 -- MULTI EXEC DISCARD WATCH UNWATCH. A transaction is one command in the log, so it is never torn: neither by a crash
 -- nor by a change of leadership.
 --
--- What a session sends after MULTI is queued in session.multi as it arrives (kv.path.session_modes); EXEC makes one
+-- What a session sends after MULTI is queued in session.multi as it arrives (kv.path.admission); EXEC makes one
 -- command of it, "\0exec" if any of it writes. Errors of single commands undo these alone. Whether a key that is
 -- watched has changed is asked of this node's memory (kv.path.watches) right before the transaction runs or is
 -- proposed, when nothing is under way that could still change it: its entry then lies directly behind all that was
 -- looked at, or is not committed at all. So nobody else has to check it again.
 --
 --   args of exec = (count name argument…)…      count: of the words that follow
-local SUBSCRIBERS_PING = require("lunode.kv.path.session_modes").SUBSCRIBERS_PING
+local SUBSCRIBERS_PING = require("lunode.kv.path.admission").SUBSCRIBERS_PING
 local acl = require "lunode.kv.acl"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
-local frees = require "lunode.kv.path.freeing"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
@@ -198,7 +197,7 @@ function M.queue(session, entry, name, args)
   multi.count = multi.count + 1
   multi.writes = multi.writes or entry.write or node.writes.is_replicated and entry.may_replicate or false
   multi.reads = multi.reads or entry.reads
-  multi.frees = multi.frees and (frees(entry, args) or not (entry.write or entry.may_replicate))
+  multi.frees = multi.frees and (log_commands.frees(entry, args) or not (entry.write or entry.may_replicate))
   multi.replicates = multi.replicates or entry.write or entry.may_replicate
   words.nests = words.nests or recordings.may_be_needed(entry)
   words.is_barrier = words.is_barrier or not (entry.write or entry.reads or entry.may_replicate) -- as SELECT or AUTH

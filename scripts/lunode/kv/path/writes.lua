@@ -15,10 +15,9 @@ local committed = require "lunode.kv.path.committed"
 local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local executor = require "lunode.kv.path.executor"
-local frees = require "lunode.kv.path.freeing"
 local keys = require "lunode.kv.keys"
 local keys_format = require "lunode.kv.path.keys_format"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 
 local M = {}
 
@@ -174,7 +173,7 @@ end
 ---@param session? lunode.kv.session
 ---@return any refusal
 function methods:refusal_of(entry, args, session)
-  if self.refusal and not frees(entry, args) then
+  if self.refusal and not log_commands.frees(entry, args) then
     return self.refusal
   end
   local refusal = entry.guard and entry.guard(session)
@@ -207,7 +206,7 @@ local function add_to_batch(self, request)
   end
   local ok, err, code = self.replica:room(bytes + RESERVE)
   self.node.executor.room = ok and bytes + RESERVE - TO_FREE or 0
-  if not ok and code ~= "EAGAIN" and frees(request.entry, request.args) then
+  if not ok and code ~= "EAGAIN" and log_commands.frees(request.entry, request.args) then
     ok, err, code = self.replica:reserve(bytes)
   end
   if not ok then
@@ -376,14 +375,14 @@ local function close_entry(self, now)
   if self.requests then
     local requests = self.requests
     self.requests = nil
-    self.replica:propose(self.batch:take(), now, requests)
+    self.replica:propose(self.batch:take(), now or self.node.ctx.now or self.node:read_clock(), requests)
   elseif self.batch:commands() > 0 then
     record(self)
   end
 end
 
 ---At the end of each turn of the loop: its commands become an entry.
----@param now integer  milliseconds since the epoch
+---@param now integer?  milliseconds since the epoch (default: the time of this turn)
 function methods:end_turn(now)
   close_entry(self, now)
   while self.waits_for_turn_end and not self.newest do

@@ -20,8 +20,7 @@
 --                whether the part only reads[, if it is a retry: when the transaction began, in milliseconds]}
 --   slots      = (slot:u16)…
 --   part       = MessagePack array of the arguments that a transaction has in one group (kv.path.transactions)
-local frees = require "lunode.kv.path.freeing"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
@@ -175,7 +174,7 @@ end
 local function only_frees(args)
   local deletes, writes = false, false
   transactions.each(msgpack.decode(args[4]), function(entry, _, own)
-    local is_freeing = frees(entry, own)
+    local is_freeing = log_commands.frees(entry, own)
     deletes, writes = deletes or is_freeing, writes or not is_freeing and (entry.write or entry.may_replicate)
   end)
   return deletes and not writes

@@ -10,7 +10,7 @@
 -- A step gets BUSY or MOVED (parts.lua) if a slot is locked or elsewhere. The last steps are left out of a large reply.
 local buggify = require "lunode.buggify"
 local key_slots = require "lunode.kv.groups.key_slots"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local parts = require "lunode.kv.groups.transactions.parts"

@@ -2,7 +2,7 @@
 -- their keys they go there as they are, and are one entry.
 local across = require "lunode.kv.groups.across"
 local key_slots = require "lunode.kv.groups.key_slots"
-local log_commands = require "lunode.kv.path.log_commands"
+local log_commands = require "lunode.kv.log_commands"
 local plans = require "lunode.kv.groups.transactions.plan"
 local resp = require "lunode.resp"
 local slot = require "lunode.slot"

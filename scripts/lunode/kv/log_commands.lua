@@ -16,7 +16,7 @@ local own = {}
 ---@param options? {variadic: boolean?, keys: integer[]?, access: any, touches: boolean?, counted_as: string?}
 ---   keys: as in kv.command; without them it counts as changing any key, unless it tells of its changes itself:
 ---   touches = false; verify(args) raises where this node could not run what is in it; counted_as: the client's command
----   that it is a form of, for the statistics; frees: a full disk takes it (kv.path.freeing)
+---   that it is a form of, for the statistics; frees: a full disk takes it (`frees`)
 ---@return lunode.kv.entry
 function M.add(name, run, options)
   local all = { run = run, flags = { "write" }, log_name = "\0" .. name, counted_as = false }
@@ -37,6 +37,28 @@ end
 ---@return lunode.kv.entry? entry
 function M.find_own(name)
   return own["\0" .. name]
+end
+
+-- What is taken while the disk is full, from a reserve in the log: it makes space, or nothing of it is left over.
+local FREEING = {}
+for name in ([[
+  del unlink flushall flushdb getdel expire expireat pexpire pexpireat hdel srem spop zrem zpopmin zpopmax
+  zremrangebyrank zremrangebyscore zremrangebylex lpop rpop lrem ltrim xdel xtrim expire_row evict unwatch
+  forget_watches
+]]):gmatch "%S+" do
+  FREEING[name] = true
+end
+
+---Whether all that a command writes frees space.
+---@param entry lunode.kv.entry
+---@param args string[]  of EXEC, with `frees`: that holds for each of its commands
+---@return boolean
+function M.frees(entry, args)
+  local frees = entry.options.frees
+  if type(frees) == "function" then
+    return frees(args)
+  end
+  return FREEING[entry.name] or frees or args.frees or false
 end
 
 -- ---- databases

@@ -6,7 +6,7 @@
 -- (origin, number), see cluster/replicated.lua.
 
 local batch = require "lunode.batch"
-local getkeys = require "lunode.kv.path.getkeys"
+local getkeys = require "lunode.kv.getkeys"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
