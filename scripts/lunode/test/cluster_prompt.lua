@@ -55,7 +55,10 @@ local function start_of(file)
     return start_kv
   end
   local text, err = text_file.read(file)
-  return require("lunode.service.code").is_service(text or error(err, 0)) and start_service
+  if not text then
+    error(err, 0)
+  end
+  return require("lunode.service.code").is_service(text) and start_service
     or require("lunode.node.custom.code").is_node(text) and start_custom
     or error(("%s does not return node.define or service.define; a plain script runs in a sim_it test, which "
       .. "`lunode test --repl` opens"):format(file), 0)
