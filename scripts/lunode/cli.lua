@@ -70,32 +70,10 @@ end
 
 local verbs = {}
 
-function verbs.run(words)
-  return verb_module("run").main(words)
-end
-
-function verbs.repl(words)
-  return verb_module("repl").main(words)
-end
-
-function verbs.attach(words)
-  return verb_module("attach").main(words)
-end
-
-function verbs.kv(words)
-  return verb_module("kv").main(words)
-end
-
-for _, verb in ipairs {
-  "new", "reload", "up", "cluster", "trace", "import", "export", "backup", "restore", "check", "dump",
-} do
+for _, verb in ipairs(VERBS) do -- but for the two below
   verbs[verb] = function(words)
     return verb_module(verb).main(words)
   end
-end
-
-function verbs.test(words)
-  return verb_module("test").main(words)
 end
 
 function verbs.version(words)

@@ -182,9 +182,9 @@ local bugs = {
   {
     name = "the log is reset before the copy is in force", module = "lunode.raft.effects",
     scenario = cut_during_install, violation = CORRUPT,
-    from = "self.storage:put_snapshot(meta, function(err)",
+    from = "self.storage:put_snapshot(meta, self:when_durable(function()",
     to = "local function put(fn) reset_log(self, asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
-      .. "put(function(err)",
+      .. "put(self:when_durable(function()",
   },
   {
     name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data",

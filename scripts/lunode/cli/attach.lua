@@ -5,6 +5,8 @@ local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 
+local complain = require("lunode.cli.files").report
+
 local M = {}
 
 local SECONDS = 30
@@ -40,10 +42,6 @@ exit codes:
   1    the code raised an error, or there is no node to attach to
   2    usage error
   130  interrupted]]
-
-local function complain(text)
-  io.stderr:write("lunode: ", text, "\n")
-end
 
 -- A directory has its console in it.
 local function path_of(word)
@@ -96,17 +94,7 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local options, message, exit_code = arguments.read(words, 2, true)
-  if options == "help" then
-    print(M.help)
-    return 0
-  elseif options and #options.files > 1 then
-    options, message = nil, "give only one socket or data directory"
-  end
-  if not options then
-    complain(exit_code and message or message .. " (see `lunode help attach`)")
-    return exit_code or 2
-  end
+  local options = arguments.read(words)
   local path = path_of(options.files[1] or "data")
   if #path > 107 then
     complain(("%s: a socket path is limited to 107 bytes; change to a directory closer to it and use a "

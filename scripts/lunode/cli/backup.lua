@@ -1,7 +1,9 @@
 -- `lunode backup`: a consistent copy of a node's data, of one that runs or of one that does not.
 
+local arguments = require "lunode.cli.arguments"
 local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
+local interruptible = require "lunode.cli.interruptible"
 local loop = require "lunode.loop"
 local ownership = require "lunode.cli.ownership"
 local readable = require "lunode.cli.readable"
@@ -180,7 +182,11 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  return copy.main(words, "DATA and OUT are", M.help, run, { continuous = true, keep = "text" }, "--continuous")
+  local names, given = arguments.read(words, { continuous = arguments.FLAG, keep = arguments.TEXT })
+  arguments.expect(words, #names, "DATA and OUT are", given.continuous and 1 or 2, 2)
+  return interruptible.run(function(on_interrupt)
+    return run(names[1], names[2], on_interrupt, given)
+  end)
 end
 
 return M

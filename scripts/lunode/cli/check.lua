@@ -1,5 +1,6 @@
 -- `lunode check`: looks for damage in a data directory, and changes nothing.
 
+local arguments = require "lunode.cli.arguments"
 local check_rows = require "lunode.cli.check_rows"
 local check_service = require "lunode.cli.check_service"
 local files = require "lunode.cli.files"
@@ -290,13 +291,8 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, given = files.read(words, 1, "DATA is", { format = { "text", "json" }, config = "text" })
-  if names == "help" then
-    print(M.help)
-    return 0
-  elseif not names then
-    return files.complain(given .. " (see `lunode help check`)", files.EXIT_USAGE)
-  end
+  local names, given = arguments.read(words, { format = arguments.choice { "text", "json" }, config = arguments.TEXT })
+  arguments.expect(words, #names, "DATA is", 1)
   return history.is_one(names[1]) and run_history(names[1], given.format, run, given.config)
     or run(names[1], given.format, nil, given.config)
 end

@@ -1,6 +1,7 @@
 -- `lunode cluster`: looks after a cluster of key-value nodes, from outside: asks a node, with RAFT, and shows what it
 -- says. What the cluster does about it is raft/admin.lua's; a member that lost the others is cluster_recover's.
 
+local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local groups = require "lunode.cli.groups"
@@ -93,73 +94,12 @@ for _, verb in ipairs(groups.VERBS) do
   VERBS[#VERBS + 1], IS_OF_GROUPS[verb] = verb, true
 end
 
-local function nodes_of(text)
-  local list = {}
-  for word in (text .. ","):gmatch "([^,]*)," do
-    local address = options.address(word)
-    if not address then
-      return nil
-    end
-    list[#list + 1] = { address = word, host = address.host, port = address.port }
-  end
-  return list
-end
-
-local function seconds(text)
-  local value = tonumber(text)
-  return value and value > 0 and value <= 86400 and value + 0.0 or nil
-end
-
-local KNOWN = {
-  node = { parse = nodes_of, accepts = "HOST:PORT, or a comma-separated list of them" },
-  format = { parse = options.one_of { "text", "json" }, accepts = "text or json" },
-  timeout = { parse = seconds, accepts = "seconds, greater than 0 and at most 86400" },
+local OPTIONS = dial_options.add_to {
+  node = dial_options.NODES, format = arguments.choice { "text", "json" }, timeout = arguments.seconds(86400),
   rate = { parse = kinds.parse_bytes, accepts = "bytes per second, such as 20mb, or 0 for no limit" },
-  from = { parse = function(id) return id ~= "" and id end, accepts = "a member id" },
-  yes = {}, ["dry-run"] = {}, ["no-wait"] = {},
+  from = { parse = options.nonempty, accepts = "a member id" },
+  yes = arguments.FLAG, ["dry-run"] = arguments.FLAG, ["no-wait"] = arguments.FLAG,
 }
-local NAMES = { "--format", "--help", "--node", "--timeout", "--yes", "--rate", "--dry-run", "--no-wait", "--from" }
-for _, option in ipairs(dial_options.options) do
-  KNOWN[option.name], NAMES[#NAMES + 1] = option.flag and {} or option, "--" .. option.name
-end
-
-local function unknown(word)
-  return nil, ("unknown option %s%s"):format(word, suggest.hint(word, NAMES))
-end
-
--- Returns the words that are no options, and the options.
-local function read(words)
-  local names, given, i = {}, {}, 2
-  while i <= #words do
-    local word = words[i]
-    local name, value = word:match "^%-%-([^=]+)=(.*)$"
-    name = name or word:match "^%-%-(.+)$"
-    local option = name and KNOWN[name]
-    if word == "--help" or word == "-h" then
-      return "help"
-    elseif word:sub(1, 1) ~= "-" then
-      names[#names + 1] = word
-    elseif not option then
-      return unknown(word)
-    elseif not option.parse then
-      if value then
-        return nil, ("--%s takes no value"):format(name)
-      end
-      given[name] = true
-    else
-      if not value then
-        i = i + 1
-        value = words[i]
-      end
-      given[name] = value and option.parse(value)
-      if not given[name] then
-        return nil, ("--%s: %q is not acceptable; give %s"):format(name, value or "", option.accepts)
-      end
-    end
-    i = i + 1
-  end
-  return names, given
-end
 
 -- ---------------------------------------------------------------- asking
 
@@ -380,7 +320,7 @@ local WANTS = {
 }
 local TIMEOUTS = { wait = 60, verify = 86400, rebuild = 86400 } -- seconds
 
-local function fault_of(names, given)
+local function fault_of(words, names, given)
   local verb = names[1]
   if given.from and verb ~= "rebuild" then
     return "--from is an option of rebuild"
@@ -392,10 +332,9 @@ local function fault_of(names, given)
     return "a subcommand is required: " .. table.concat(VERBS, ", ")
   elseif not wants then
     return ("unknown subcommand %q%s"):format(verb, suggest.hint(verb, VERBS))
-  elseif #names - 1 < wants[1] or #names - 1 > wants[2] then
-    return ("%s: %s expected, but %d %s given"):format(verb, wants[3], #names - 1,
-      #names == 2 and "argument was" or "arguments were")
-  elseif verb == "add" and not options.address(names[3]) then
+  end
+  arguments.expect(words, #names - 1, ("%s: %s"):format(verb, wants[3]), wants[1], wants[2])
+  if verb == "add" and not options.address(names[3]) then
     return ("add: %q is not acceptable; give HOST:PORT"):format(names[3])
   end
 end
@@ -422,19 +361,15 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, given = read(words)
-  if names == "help" then
-    print(M.help)
-    return 0
-  end
-  local fault = not names and given or fault_of(names, given)
+  local names, given = arguments.read(words, OPTIONS)
+  local fault = fault_of(words, names, given)
   if fault then
-    return files.complain(fault .. " (see `lunode help cluster`)", files.EXIT_USAGE)
+    arguments.refuse(words, "%s", fault)
   end
   local variable = os.getenv "LUNODE_NODE"
-  given.node = given.node or nodes_of(variable and variable ~= "" and variable or "127.0.0.1:6380")
+  given.node = given.node or OPTIONS.node.parse(variable and variable ~= "" and variable or "127.0.0.1:6380")
   if not given.node then
-    return files.complain(("LUNODE_NODE: %q is not acceptable; give %s"):format(variable, KNOWN.node.accepts),
+    return files.complain(("LUNODE_NODE: %q is not acceptable; give %s"):format(variable, OPTIONS.node.accepts),
       files.EXIT_USAGE)
   end
   given.timeout = given.timeout or TIMEOUTS[names[1]] or IS_OF_GROUPS[names[1]] and 86400 or 10

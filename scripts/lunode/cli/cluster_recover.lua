@@ -18,10 +18,6 @@ local function others(survivor)
   return table.concat(list, ", ")
 end
 
-local function entries(count)
-  return count == 1 and "1 entry" or ("%d entries"):format(count)
-end
-
 local function tell(dir, survivor)
   local unsure = survivor.last - survivor.committed
   print(("%s contains member %s of the cluster %s, whose other members are %s."):format(dir, survivor.id,
@@ -32,7 +28,7 @@ local function tell(dir, survivor)
   if unsure > 0 then
     print(("Entries up to %d are known to be committed. The %s after that may be uncommitted, "
       .. "and will be treated as committed.")
-      :format(survivor.committed, entries(unsure)))
+      :format(survivor.committed, files.count(unsure, "entry")))
   end
   print [[
 Writes that the other members acknowledged but this member did not receive will be lost; their number is unknown here.
@@ -41,22 +37,13 @@ If another member can still be started, start it instead. If it has a longer log
     .. "add servers with empty directories and new ids."):format(survivor.id))
 end
 
-local function is_confirmed(yes)
-  if yes then
-    return true
-  end
-  io.stdout:write "Continue? (yes or no) "
-  io.stdout:flush()
-  return io.read("l") == "yes"
-end
-
 local function run(dir, survivor, yes)
   local obstacle = survivor:obstacle()
   if obstacle then
     return files.complain(("nothing was changed: %s"):format(obstacle))
   end
   tell(dir, survivor)
-  if not is_confirmed(yes) then
+  if not files.confirm(yes) then
     return files.complain("nothing was changed: not confirmed (--yes skips the confirmation)")
   end
   local done = task.event()

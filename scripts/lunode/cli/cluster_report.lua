@@ -2,6 +2,7 @@
 
 local canonical = require "lunode.kv.cluster.canonical"
 local contents = require "lunode.raft.contents"
+local files = require "lunode.cli.files"
 local keys = require "lunode.kv.keys"
 local readable = require "lunode.cli.readable"
 local readable_service = require "lunode.cli.readable_service"
@@ -103,10 +104,6 @@ function M.is_clean(report)
   return true
 end
 
-local function rows(count)
-  return count == 1 and "1 row" or ("%d rows"):format(count)
-end
-
 local function add_advice(lines, report)
   local agreeing, diverged = 0, {}
   for _, member in ipairs(report.members) do
@@ -128,12 +125,13 @@ end
 ---@return string
 function M.render(report)
   local lines = { ("%s: compared %s at entry %d; %s"):format(
-    report.group and "group " .. report.group or "cluster " .. report.cluster, rows(report.rows), report.index,
+    report.group and "group " .. report.group or "cluster " .. report.cluster, files.count(report.rows, "row"),
+    report.index,
     report.differing > 0 and ("%d of them %s"):format(report.differing, report.differing == 1 and "differs" or "differ")
     or M.is_clean(report) and "all members are identical" or "not all members could be compared") }
   for _, member in ipairs(report.members) do
     lines[#lines + 1] = ("%s  %s%s"):format(member.id, member.result, member.reason ~= "" and ": " .. member.reason
-      or member.differing > 0 and " in " .. rows(member.differing) or "")
+      or member.differing > 0 and " in " .. files.count(member.differing, "row") or "")
   end
   for _, difference in ipairs(report.differences) do
     lines[#lines + 1] = difference.name

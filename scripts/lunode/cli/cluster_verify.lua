@@ -2,11 +2,11 @@
 -- result. The work is done by raft/integrity.lua.
 
 local codes = require "lunode.codes"
+local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local maps = require "lunode.groups.map"
-local options = require "lunode.options.parser"
 local reports = require "lunode.cli.cluster_report"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
@@ -77,9 +77,7 @@ local function find_groups(access, nodes)
   for i, name in ipairs(maps.names(map)) do
     groups[i] = { name = name, nodes = {} }
     for _, id in ipairs(sorted.keys(map.groups[name].nodes)) do
-      local where = map.groups[name].nodes[id]
-      local address = options.address(where)
-      table.insert(groups[i].nodes, address and { address = where, host = address.host, port = address.port })
+      table.insert(groups[i].nodes, dial_options.node(map.groups[name].nodes[id]))
     end
   end
   return groups

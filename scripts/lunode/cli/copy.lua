@@ -3,7 +3,6 @@
 
 local backup = require "lunode.node.backup"
 local files = require "lunode.cli.files"
-local interruptible = require "lunode.cli.interruptible"
 local keys = require "lunode.kv.keys"
 local log_tail = require "lunode.cli.log_tail"
 local loop = require "lunode.loop"
@@ -136,32 +135,6 @@ function M.copy(from, to, on_interrupt, limit)
   local result, seconds = perform(from, opened.store, tail, to, on_interrupt)
   opened:close()
   return result, result and seconds or opened:explain(seconds)
-end
-
----A verb that copies one directory to another: reads its command line, and runs it so that Ctrl-C ends it in good
----order.
----@param words string[]  the whole command line; words[1] is the verb
----@param what string     what its two names are: "DATA and OUT are"
----@param help string
----@param run fun(from: string, to: string?, on_interrupt: fun(fn: fun()), given: table): integer
----@param known? table   options, as files.read takes them
----@param short? string  the option with which one name will do: DATA is ./data then
----@return integer code
-function M.main(words, what, help, run, known, short)
-  local fewest = 2
-  for _, word in ipairs(words) do
-    fewest = short and word:match "^[^=]+" == short and 1 or fewest
-  end
-  local names, message = files.read(words, 2, what, known, fewest)
-  if names == "help" then
-    print(help)
-    return 0
-  elseif not names then
-    return files.complain(("%s (see `lunode help %s`)"):format(message, words[1]), files.EXIT_USAGE)
-  end
-  return interruptible.run(function(on_interrupt)
-    return run(names[1], names[2], on_interrupt, message)
-  end)
 end
 
 return M

@@ -21,6 +21,41 @@ M.help = [[
 The password is read from the environment variable LUNODE_REQUIREPASS. LUNODE_USER, LUNODE_CACERT and so on set the
 options with those names.]]
 
+---Adds these options to those of a subcommand, and returns them.
+---@param known table<string, lunode.cli.option>
+---@return table<string, lunode.cli.option>
+function M.add_to(known)
+  for _, option in ipairs(M.options) do
+    known[option.name] = option --[[@as lunode.cli.option]]
+  end
+  return known
+end
+
+---@class lunode.cli.node
+---@field address string  "HOST:PORT"
+---@field host string
+---@field port integer
+
+---@param address string
+---@return lunode.cli.node?  nil if the address is malformed
+function M.node(address)
+  local parsed = options.address(address)
+  return parsed and { address = address, host = parsed.host, port = parsed.port }
+end
+
+---The value of --node.
+---@type lunode.cli.option
+M.NODES = { accepts = "HOST:PORT, or a comma-separated list of them", parse = function(addresses)
+  local list = {}
+  for word in (addresses .. ","):gmatch "([^,]*)," do
+    if not M.node(word) then
+      return nil
+    end
+    list[#list + 1] = M.node(word)
+  end
+  return list
+end }
+
 ---@class lunode.cli.caller
 ---@field user string?
 ---@field password string?
@@ -42,7 +77,7 @@ function M.read(given)
 end
 
 ---Connects to a node by the Redis protocol, in a task.
----@param node { address: string, host: string, port: integer }
+---@param node lunode.cli.node
 ---@param as lunode.cli.caller
 ---@param timeout number
 ---@return table? peer  a lunode.repl.redis_peer

@@ -1,5 +1,6 @@
 -- `lunode dump`: what is in a data directory, in readable form. Changes nothing.
 
+local arguments = require "lunode.cli.arguments"
 local check_service = require "lunode.cli.check_service"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
@@ -87,8 +88,7 @@ local function dump_rows(opened, state)
   end
 end
 
-local dump_store
-function dump_store(dir, info, state)
+local function dump_store(dir, info, state)
   if info.locked then
     return files.complain(("the store in %s is not shown because process %s has it open; "
       .. "make a backup (`lunode backup %s OUT`) and dump that"):format(dir, info.pid or "?", dir))
@@ -134,13 +134,8 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, given = files.read(words, 1, "DATA is", { log = true, store = true })
-  if names == "help" then
-    print(M.help)
-    return 0
-  elseif not names then
-    return files.complain(given .. " (see `lunode help dump`)", files.EXIT_USAGE)
-  end
+  local names, given = arguments.read(words, { log = arguments.FLAG, store = arguments.FLAG })
+  arguments.expect(words, #names, "DATA is", 1)
   local ok, result = pcall(run, names[1], given)
   if ok then
     return result

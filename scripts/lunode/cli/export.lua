@@ -1,6 +1,7 @@
 -- `lunode export`: writes a consistent state of a node or a sharded deployment to an RDB file. The work is done by the
 -- modules in cli/export.
 
+local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
 local file = require "lunode.cli.export.file"
 local files = require "lunode.cli.files"
@@ -44,11 +45,7 @@ exit codes:
   2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
----@type table<string, any>
-local OPTIONS = { ["for"] = sorted.keys(outputs.DIALECTS) }
-for _, option in ipairs(dial_options.options) do
-  OPTIONS[option.name] = option.flag or "text"
-end
+local OPTIONS = dial_options.add_to { ["for"] = arguments.choice(sorted.keys(outputs.DIALECTS)) }
 
 local LOADERS = {
   [outputs.BASE_VERSION] = "Redis 5.0 and later, and Valkey", [outputs.VERSION_7] = "Redis 7.0 and later, and Valkey",
@@ -124,15 +121,10 @@ end
 ---@param words string[]  the whole command line; words[1] is the subcommand
 ---@return integer code
 function M.main(words)
-  local names, given = files.read(words, 2, "a source and FILE are", OPTIONS)
-  if names == "help" then
-    print(M.help)
-    return 0
-  elseif not names then
-    return files.complain(given .. " (see `lunode help export`)", files.EXIT_USAGE)
-  end
+  local names, given = arguments.read(words, OPTIONS)
+  arguments.expect(words, #names, "a source and FILE are", 2)
   return interruptible.run(function(on_interrupt)
-    return run(names[1], names[2], given --[[@as table]], on_interrupt)
+    return run(names[1], names[2], given, on_interrupt)
   end)
 end
 

@@ -1,19 +1,24 @@
--- What the verbs about data directories share: words of their command lines, sizes, a line of progress. Knows no data.
+-- What the verbs about data directories share: messages, paths, sizes, a line of progress. Knows no data.
 
 local loop = require "lunode.loop"
 local shell = require "lunode.node.process.shell"
-local suggest = require "lunode.options.suggest"
 
 local M = {}
 
 M.EXIT_FAILURE, M.EXIT_USAGE, M.EXIT_INTERRUPTED = 1, 2, 130
+
+---Writes a message to standard error as it is, such as a traceback.
+---@param text string
+function M.report(text)
+  io.stderr:write("lunode: ", text, "\n")
+end
 
 ---Tells on the standard error what is wrong, and returns the exit code.
 ---@param text string
 ---@param code? integer  (default 1)
 ---@return integer code
 function M.complain(text, code)
-  io.stderr:write("lunode: ", require("lunode.logger").escape(text), "\n")
+  M.report(require("lunode.logger").escape(text))
   return code or M.EXIT_FAILURE
 end
 
@@ -37,57 +42,16 @@ function M.greet(peer, path)
   return true
 end
 
----Reads a command line: names of files, and options that are known.
----@param words string[]  words[1] is the verb
----@param count integer   so many names there must be
----@param what string     what these are: "DATA OUT"
----@param known? table<string, true|string[]|"text">  options: true takes no value, a list is what it may be
----@param fewest? integer  as few names will do (default `count`)
----@return string[]|"help"|nil names
----@return table|string options_or_message
-function M.read(words, count, what, known, fewest)
-  known = known or {}
-  local names, given, i = {}, {}, 2
-  while i <= #words do
-    local word = words[i]
-    local name, value = word:match "^%-%-([^=]+)=?(.*)$"
-    if word == "--help" or word == "-h" then
-      return "help", {}
-    elseif word == "--" then
-      table.move(words, i + 1, #words, #names + 1, names)
-      break
-    elseif not name and word:sub(1, 1) ~= "-" then
-      names[#names + 1] = word
-    elseif known[name] == true and value == "" then
-      given[name] = true
-    elseif known[name] and known[name] ~= true then
-      if not word:find("=", 1, true) then
-        i, value = i + 1, words[i + 1] or ""
-      end
-      local choices = known[name] ~= "text" and known[name] or { value ~= "" and value or nil }
-      given[name] = nil
-      for _, choice in ipairs(choices) do
-        given[name] = choice == value and value or given[name]
-      end
-      if given[name] ~= value then
-        return nil, ("--%s: %q is not acceptable; give %s"):format(name, value,
-          known[name] == "text" and "a value" or "one of " .. table.concat(choices, ", "))
-      end
-    else
-      local all = { "--help" }
-      for option in pairs(known) do
-        all[#all + 1] = "--" .. option
-      end
-      table.sort(all)
-      return nil, ("unknown option %s%s"):format(word, suggest.hint(word, all))
-    end
-    i = i + 1
+---Asks whether to continue, unless --yes was given.
+---@param yes boolean?
+---@return boolean
+function M.confirm(yes)
+  if yes then
+    return true
   end
-  if #names > count or #names < (fewest or count) then
-    return nil,
-      ("%s expected, but %d %s given"):format(what, #names, #names == 1 and "argument was" or "arguments were")
-  end
-  return names, given
+  io.stdout:write "Continue? (yes or no) "
+  io.stdout:flush()
+  return io.read "l" == "yes"
 end
 
 ---@param path string

@@ -1,5 +1,6 @@
 -- The verbs of `lunode cluster` about groups that share the slots: shows them, and has slots moved. It asks a node,
 -- with GROUPS, which has the map changed. The groups move slots by themselves, also when this program has ended.
+local claims = require "lunode.groups.claims"
 local files = require "lunode.cli.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
@@ -149,15 +150,6 @@ local function plan(given, ask, words)
   end
 end
 
-local function is_confirmed(given)
-  if given.yes then
-    return true
-  end
-  io.stdout:write "Continue? (yes or no) "
-  io.stdout:flush()
-  return io.read("l") == "yes"
-end
-
 -- Waits until all of these moves have ended, and tells how far they are. A node that is asked may not have the map yet
 -- that has them.
 local function follow(given, ask, moves, slots, version)
@@ -174,7 +166,7 @@ local function follow(given, ask, moves, slots, version)
     for _, move in ipairs(map and map.moves or moves) do
       if move.id >= moves[1].id and move.id <= moves[#moves].id then
         is_done = false
-        left = left + move.last - move.first + 1 - shown.taken(move, told)
+        left = left + move.last - move.first + 1 - claims.taken(move, told)
       end
     end
     if is_done then
@@ -258,7 +250,7 @@ local function replace(given, ask, words, names)
   print(describe(before, after))
   if given["dry-run"] then
     return 0
-  elseif not is_confirmed(given) then
+  elseif not files.confirm(given.yes) then
     return files.complain(NOT_CONFIRMED)
   end
   local changed, err = commit(given, ask, words, before, after, describe)
@@ -294,7 +286,7 @@ local function change(given, ask, words)
   end
   if given["dry-run"] then
     return 0
-  elseif slots > 0 and not is_confirmed(given) then
+  elseif slots > 0 and not files.confirm(given.yes) then
     return files.complain(NOT_CONFIRMED)
   end
   local changed, err = commit(given, ask, words, before, after, shown.plan)

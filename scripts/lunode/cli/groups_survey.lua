@@ -1,6 +1,6 @@
 -- Asks the members of a sharded deployment for their state, with GROUPS SELF. Prints nothing.
+local dial_options = require "lunode.cli.dial_options"
 local json = require "lunode.json"
-local options = require "lunode.options.parser"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -14,8 +14,8 @@ local MAX_CONCURRENT = 50 -- groups
 ---@param ask lunode.cli.ask
 ---@return table? state
 local function ask_member(where, ask)
-  local address = options.address(where)
-  local text = address and ask({ address = where, host = address.host, port = address.port }, TIMEOUT, "GROUPS", "SELF")
+  local node = dial_options.node(where)
+  local text = node and ask(node, TIMEOUT, "GROUPS", "SELF")
   local state = text and json.decode(text)
   if type(state) == "table" and not state.candidate then
     state.leader = state.leader ~= json.null and state.leader or nil

@@ -1,5 +1,6 @@
 -- What `lunode cluster groups` shows, and what a plan would move, as text. Asks nobody.
 local align = require("lunode.cli.cluster_table").align
+local claims = require "lunode.groups.claims"
 local files = require "lunode.cli.files"
 local maps = require "lunode.groups.map"
 local replacement = require "lunode.groups.replacement"
@@ -34,21 +35,9 @@ local function number(n)
   return (("%d"):format(n):reverse():gsub("(%d%d%d)", "%1,"):reverse():gsub("^,", ""))
 end
 
----@param move lunode.groups.move
----@param told table<string, table>  what GROUPS SELF says, by group
----@return integer slots  that are at the target
-function M.taken(move, told)
-  for _, one in ipairs(told[move.to] and told[move.to].moves or {}) do
-    if one.id == move.id then
-      return one.taken
-    end
-  end
-  return 0
-end
-
 local function move_line(move, told)
   local size = move.last - move.first + 1
-  local part = M.taken(move, told) / size
+  local part = claims.taken(move, told) / size
   return { ("move %d"):format(move.id), ("%s → %s"):format(move.from, move.to),
     ("%d-%d"):format(move.first, move.last), bar(part, BAR // 2), ("%.0f %%"):format(part * 100),
     move.cancelled and "cancelled" or "" }

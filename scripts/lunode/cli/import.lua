@@ -2,6 +2,7 @@
 -- is done by the modules in cli/import.
 
 local addresses = require "lunode.rpc.options"
+local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
@@ -218,27 +219,15 @@ local function source_tls(settings)
   return next(files_given) and files_given or settings.source_tls
 end
 
--- The settings, and where from.
-local function read(words)
-  local first = words[2] and words[2]:sub(1, 1) ~= "-"
-  local from = table.remove(words, first and 2 or #words > 1 and #words or nil)
-  local settings, message = options.read(OPTIONS, table.move(words, 2, #words, 1, {}), os.getenv)
-  return settings, message, from
-end
-
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  for _, word in ipairs(words) do
-    if word == "--help" or word == "-h" then
-      print(M.help)
-      return 0
-    end
-  end
-  local settings, message, from = read(table.move(words, 1, #words, 1, {}))
-  if not settings or #words < 2 then
-    return files.complain((message or "a source address or file is required") .. " (see `lunode help import`)",
-      files.EXIT_USAGE)
+  local rest = table.move(words, 2, #words, 1, {})
+  local at = rest[1] and not rest[1]:find "^%-" and 1 or #rest -- the source is the first word or the last
+  local from = not (rest[at] == "--help" or rest[at] == "-h") and table.remove(rest, at)
+  local settings = arguments.settle(words, options.read(OPTIONS, rest, os.getenv))
+  if not from then
+    arguments.refuse(words, "a source address or file is required")
   elseif settings.source_key and not settings.source_cert then
     return files.complain("--source-key needs --source-cert", files.EXIT_USAGE)
   end

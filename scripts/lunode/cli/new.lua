@@ -1,5 +1,6 @@
 -- `lunode new`: writes the beginning of a custom node or a service into a new directory.
 
+local arguments = require "lunode.cli.arguments"
 local files = require "lunode.cli.files"
 
 local M = {}
@@ -209,17 +210,12 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local names, message = files.read(words, 2, "`node` or `service`, and NAME are")
-  if names == "help" then
-    print(M.help)
-    return 0
-  elseif names and not TEMPLATES[names[1]] then
-    names, message = nil, ("cannot create a %q; use `lunode new node|service NAME`"):format(names[1])
-  elseif names and not names[2]:find "^%a[%w_]*$" then
-    names, message = nil, ("%q is not acceptable; a name consists of letters, digits and _"):format(names[2])
-  end
-  if not names then
-    return files.complain(message .. " (see `lunode help new`)", files.EXIT_USAGE)
+  local names = arguments.read(words, {})
+  arguments.expect(words, #names, "`node` or `service`, and NAME are", 2)
+  if not TEMPLATES[names[1]] then
+    arguments.refuse(words, "cannot create a %q; use `lunode new node|service NAME`", names[1])
+  elseif not names[2]:find "^%a[%w_]*$" then
+    arguments.refuse(words, "%q is not acceptable; a name consists of letters, digits and _", names[2])
   end
   local name = names[2]
   if files.exists(name) then

@@ -1,5 +1,6 @@
 -- `lunode reload`: makes the members of a service or a custom node read their scripts again and switch to them.
 
+local arguments = require "lunode.cli.arguments"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
 local layouts = require "lunode.cli.up_layout"
@@ -58,25 +59,6 @@ local function ask(path, on_interrupt)
   return result
 end
 
--- The words without --spec FILE, and that file.
-local function read(words)
-  local rest, spec, i = {}, nil, 1
-  while i <= #words do
-    local value = words[i]:match "^%-%-spec=(.+)$"
-    if words[i] == "--spec" then
-      i = i + 1
-      value = words[i] or ""
-    end
-    if value then
-      spec = value
-    else
-      rest[#rest + 1] = words[i]
-    end
-    i = i + 1
-  end
-  return rest, spec
-end
-
 local function reload(path, on_interrupt)
   local result, err, is_unknown = ask(path, on_interrupt)
   if is_unknown then
@@ -105,16 +87,10 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local rest, spec = read(words)
-  local names, message = files.read(rest, 1, "DATA is")
-  if names == "help" then
-    print(M.help)
-    return 0
-  elseif not names or spec == "" then
-    return files.complain(("%s (see `lunode help reload`)"):format(names and "--spec needs a file name"
-      or message), files.EXIT_USAGE)
-  elseif spec and require("lunode.cli.test").main { "test", spec } ~= 0 then
-    return files.complain(("the old code stays: %s fails"):format(spec))
+  local names, given = arguments.read(words, { spec = { parse = arguments.TEXT.parse, accepts = "a file name" } })
+  arguments.expect(words, #names, "DATA is", 1)
+  if given.spec and require("lunode.cli.test").main { "test", given.spec } ~= 0 then
+    return files.complain(("the old code stays: %s fails"):format(given.spec))
   end
   return interruptible.run(function(on_interrupt)
     local layout = files.exists(names[1] .. "/cluster.json") and layouts.read(names[1])

@@ -7,6 +7,8 @@ local loop = require "lunode.loop"
 local task = require "lunode.task"
 local text_file = require "lunode.text_file"
 
+local complain = require("lunode.cli.files").report
+
 local M = {}
 
 M.help = [[
@@ -56,10 +58,6 @@ exit codes:
   1    the code raised an error, or a file does not exist
   2    usage error
   130  interrupted]]
-
-local function complain(text)
-  io.stderr:write("lunode: ", text, "\n")
-end
 
 -- Runs the FILEs in the prompt's environment.
 local function run_files(session, files)
@@ -113,14 +111,7 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local options, message, exit_code = arguments.read(words, 2)
-  if options == "help" then
-    print(M.help)
-    return 0
-  elseif not options then
-    complain(exit_code and message or message .. " (see `lunode help repl`)")
-    return exit_code or 2
-  end
+  local options = arguments.read(words)
   log.open()
   text_file.install()
   budget.set(nil, true)

@@ -1,8 +1,10 @@
 -- `lunode restore`: copies a backup into a new data directory.
 
+local arguments = require "lunode.cli.arguments"
 local copy = require "lunode.cli.copy"
 local files = require "lunode.cli.files"
 local history = require "lunode.cli.history"
+local interruptible = require "lunode.cli.interruptible"
 local moments = require "lunode.cli.moment"
 local ownership = require "lunode.cli.ownership"
 local readable = require "lunode.cli.readable"
@@ -101,7 +103,11 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  return copy.main(words, "BACKUP and DATA are", M.help, run, { to = "text" }, "--to")
+  local names, given = arguments.read(words, { to = arguments.TEXT })
+  arguments.expect(words, #names, "BACKUP and DATA are", given.to and 1 or 2, 2)
+  return interruptible.run(function(on_interrupt)
+    return run(names[1], names[2], on_interrupt, given)
+  end)
 end
 
 return M

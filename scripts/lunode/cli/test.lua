@@ -1,8 +1,11 @@
 -- `lunode test`: the command line of the spec runner, which is lunode/test/runner.lua.
 
-local suggest = require "lunode.options.suggest"
+local arguments = require "lunode.cli.arguments"
+local parser = require "lunode.options.parser"
 
 local M = {}
+
+local complain = require("lunode.cli.files").report
 
 M.help = [[
 usage: lunode test [OPTION…] [FILE|DIRECTORY…]
@@ -47,12 +50,7 @@ exit codes:
 
 -- ---------------------------------------------------------------- options
 
-local function integer(low, high)
-  return function(text)
-    local number = text:find "^%d+$" and math.tointeger(text)
-    return number and number >= low and number <= high and number or nil
-  end
-end
+local integer, path = parser.integer, parser.nonempty
 
 local function seconds(text)
   local number = text:find "^[%d.]+$" and tonumber(text)
@@ -106,10 +104,6 @@ local function tags(text)
   return list
 end
 
-local function path(text)
-  return text ~= "" and text or nil
-end
-
 local SEED = "an integer from 0 to 9223372036854775807"
 
 local OPTIONS = {
@@ -139,88 +133,22 @@ local EXCLUSIVE = {
   { "repl", "junit" }, { "repl", "coverage" }, { "repl", "rewrite" }, { "repl", "shuffle" }, { "repl", "jobs" },
 }
 
-local function refuse(format, ...)
-  error({ message = format:format(...) }, 0)
-end
-
-local function unknown(word)
-  local names = { "--help" }
-  for name in pairs(OPTIONS) do
-    names[#names + 1] = "--" .. name
-  end
-  table.sort(names)
-  refuse("unknown option %s%s", word, suggest.hint(word, names))
-end
-
--- Reads one option at words[i]; returns the position of its last word.
-local function read_option(settings, words, i)
-  local word = words[i]
-  local name, text = word:match "^%-%-([^=]+)=(.*)$"
-  name = name or word:match "^%-%-(.+)$"
-  local option = OPTIONS[name or ""]
-  if not option then
-    unknown(name and "--" .. name or word)
-  elseif option.flag then
-    if text then
-      refuse("--%s takes no value", name)
-    end
-    settings[name] = true
-    return i
-  elseif not text and option.optional then
-    settings[name] = true
-    return i
-  elseif not text then
-    i = i + 1
-    text = words[i]
-  end
-  local value = text and option.parse(text)
-  if value == nil then
-    refuse(
-      "--%s: %s; give %s",
-      name,
-      text and ("%q is not acceptable"):format(text) or "a value is required",
-      option.accepts
-    )
-  end
-  settings[name] = value
-  return i
-end
-
--- Returns settings and paths, or "help".
 local function read(words)
-  local settings, paths = {}, {}
-  local i, only_paths = 2, false
-  while i <= #words do
-    local word = words[i]
-    if only_paths or word:sub(1, 1) ~= "-" then
-      paths[#paths + 1] = word
-    elseif word == "--" then
-      only_paths = true
-    elseif word == "--help" or word == "-h" then
-      return "help"
-    else
-      i = read_option(settings, words, i)
-    end
-    i = i + 1
-  end
+  local paths, settings = arguments.read(words, OPTIONS)
   for _, pair in ipairs(EXCLUSIVE) do
     if settings[pair[1]] and settings[pair[2]] then
-      refuse("--%s and --%s cannot be combined; give only one of them", pair[1], pair[2])
+      arguments.refuse(words, "--%s and --%s cannot be combined; give only one of them", pair[1], pair[2])
     end
   end
   if settings.repl and not settings.seed then
-    refuse "--repl needs --seed; the report of a failure ends with the whole command"
+    arguments.refuse(words, "--repl needs --seed; the report of a failure ends with the whole command")
   elseif settings.random and settings.seeds and settings.seeds.first then
-    refuse "--random and a range of seeds cannot be combined; give --seeds a number"
+    arguments.refuse(words, "--random and a range of seeds cannot be combined; give --seeds a number")
   end
   return settings, paths
 end
 
 -- ---------------------------------------------------------------- running
-
-local function complain(text)
-  io.stderr:write("lunode: ", text, "\n")
-end
 
 -- The process of one file: see lunode.test.runner, which starts it.
 local function run_child(dir)
@@ -329,18 +257,7 @@ function M.main(words)
   if words[2] == "--child" then
     return run_child(words[3])
   end
-  local ok, settings, paths = pcall(read, words)
-  if not ok then
-    if type(settings) ~= "table" then
-      error(settings, 0)
-    end
-    complain(settings.message .. "; see `lunode help test`")
-    return 2
-  elseif settings == "help" then
-    print(M.help)
-    return 0
-  end
-  return run(settings, paths)
+  return run(read(words))
 end
 
 return M

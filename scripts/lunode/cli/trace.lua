@@ -1,5 +1,6 @@
 -- `lunode trace`: what a command goes through in a cluster, put together from what each member has seen (RAFT TRACE).
 
+local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local loop = require "lunode.loop"
@@ -40,23 +41,11 @@ exit codes:
   2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
-local function seconds(text)
-  local value = math.tointeger(tonumber(text))
-  return value and value >= 1 and value <= 3600 and value or nil
-end
-
-local function addresses(text)
-  local list = {}
-  for word in text:gmatch "[^,]+" do
-    list[#list + 1] = options.address(word) and word
-  end
-  return list[1] and table.concat(list, ",") == text and list or nil
-end
-
 local OPTIONS = {
-  { name = "node", value = "", help = "", default = "127.0.0.1:6380", parse = addresses,
-    accepts = "HOST:PORT, or a comma-separated list of them" },
-  { name = "timeout", value = "", help = "", default = "60", parse = seconds, accepts = "seconds, from 1 to 3600" },
+  { name = "node", value = "", help = "", default = "127.0.0.1:6380", parse = dial_options.NODES.parse,
+    accepts = dial_options.NODES.accepts },
+  { name = "timeout", value = "", help = "", default = "60", parse = options.integer(1, 3600),
+    accepts = "seconds, from 1 to 3600" },
 }
 table.move(dial_options.options, 1, #dial_options.options, #OPTIONS + 1, OPTIONS)
 
@@ -73,12 +62,6 @@ end
 
 -- ---------------------------------------------------------------- asking
 
-local function connect(address, as)
-  local where = options.address(address)
-  where.address = address
-  return dial_options.connect(where, as, PATIENCE)
-end
-
 -- What a member answers; nil where it does not, as it has just ended, say.
 local function ask(peer, ...)
   local ok, reply = pcall(peer.call, peer, ...)
@@ -88,8 +71,8 @@ end
 -- Connections to all members that can be reached, the first of those given first. Their members follow the key.
 local function connect_all(nodes, as, key, limit)
   local first, err
-  for _, address in ipairs(nodes) do
-    first, err = connect(address, as)
+  for _, node in ipairs(nodes) do
+    first, err = dial_options.connect(node, as, PATIENCE)
     if first then
       break
     end
@@ -103,9 +86,8 @@ local function connect_all(nodes, as, key, limit)
   end
   local peers = { first }
   for _, member in ipairs(status.members) do
-    if member.id ~= status.id and member.client ~= "" then
-      peers[#peers + 1] = connect(member.client, as)
-    end
+    local node = member.id ~= status.id and dial_options.node(member.client)
+    peers[#peers + 1] = node and dial_options.connect(node, as, PATIENCE) or nil
   end
   for _, peer in ipairs(peers) do
     ask(peer, "RAFT", "TRACE", key, limit)
@@ -205,25 +187,20 @@ local function run(settings, words)
 end
 
 local function run_guarded(...)
-  local signal <close> = setmetatable({ loop.signal("INT", function()
+  local _ <close> = loop.signal("INT", function()
     os.exit(files.EXIT_INTERRUPTED)
-  end) }, { __close = function(self)
-    self[1]:close()
-  end })
+  end)
   local ok, result = pcall(run, ...)
-  return ok and result or files.complain(tostring(result), options.EXIT_FAILURE), signal
+  return ok and result or files.complain(tostring(result), options.EXIT_FAILURE)
 end
 
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
   local given, rest = split(words)
-  local settings, message, code = options.read(OPTIONS, given, os.getenv)
-  if settings == "help" then
-    print(M.help)
-    return 0
-  elseif not settings or not rest[1] then
-    return files.complain((message or "trace needs a key") .. " (see `lunode help trace`)", code or options.EXIT_USAGE)
+  local settings = arguments.settle(words, options.read(OPTIONS, given, os.getenv))
+  if not rest[1] then
+    arguments.refuse(words, "trace needs a key")
   end
   return (task.run(run_guarded, settings, rest)) or 1
 end

@@ -1,4 +1,5 @@
 -- `lunode up`: runs a local cluster of kv nodes, a service or a custom node in the foreground, one process per node.
+local arguments = require "lunode.cli.arguments"
 local children = require "lunode.cli.up_child"
 local files = require "lunode.cli.files"
 local layouts = require "lunode.cli.up_layout"
@@ -83,8 +84,7 @@ exit codes:
 ---@field ports? fun(index: integer): string[]  options for the port settings of a node
 
 ---@param words string[]
----@return lunode.cli.up.request|"help"|nil request
----@return string? err
+---@return lunode.cli.up.request
 local function read_request(words)
   local own, extra, script = {}, {}, nil
   for i = 2, #words do
@@ -98,14 +98,12 @@ local function read_request(words)
       own[#own + 1] = words[i]
     end
   end
-  local request, err = options.read(OPTIONS, own, function() end) -- LUNODE_DATA and LUNODE_LISTEN describe one node
-  if type(request) ~= "table" then
-    return request, err
-  end
+  -- Not from the environment: LUNODE_DATA and LUNODE_LISTEN describe one node.
+  local request = arguments.settle(words, options.read(OPTIONS, own, function() end))
   for _, word in ipairs(extra) do
     if options.one_of(layouts.RESERVED)(word:match "^%-%-([^=]+)") then
-      return nil, ("%s cannot be passed to the nodes, because `lunode up` manages their addresses and directories")
-        :format(word:match "^[^=]+")
+      arguments.refuse(words, "%s cannot be passed to the nodes, because `lunode up` manages their addresses and "
+        .. "directories", word:match "^[^=]+")
     end
   end
   request.script, request.extra = script, extra
@@ -359,16 +357,9 @@ end
 ---@param words string[]  the whole command line; words[1] is the subcommand
 ---@return integer code
 function M.main(words)
-  local request, err = read_request(words)
-  if request == "help" then
-    print(M.help)
-    return 0
-  elseif not request then
-    return files.complain(err .. " (see `lunode help up`)", files.EXIT_USAGE)
-  end
-  ---@cast request lunode.cli.up.request
-  local definition
+  local request, definition = read_request(words), nil
   if request.script then
+    local err
     definition, err = load_script(request)
     if not definition then
       return files.complain(("cannot load a %s from %s: %s"):format(request.is_custom and "node" or "service",

@@ -39,8 +39,11 @@ local function owners(reports)
   return owner
 end
 
--- How many slots of a move its target has taken, as it says.
-local function taken(move, reports)
+---How many slots of a move its target has taken, as it says.
+---@param move lunode.groups.move
+---@param reports table<string, table>  by group
+---@return integer
+function M.taken(move, reports)
   for _, told in ipairs(reports[move.to] and reports[move.to].moves or {}) do
     if told.id == move.id then
       return told.taken
@@ -59,7 +62,7 @@ local function is_wrong(move, owner, reports)
     end
     there = there + (name == move.to and 1 or 0)
   end
-  return there > taken(move, reports)
+  return there > M.taken(move, reports)
 end
 
 ---The map, with slots where the groups say that they are, and no number or id that was used already.

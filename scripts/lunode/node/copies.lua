@@ -47,8 +47,7 @@ local function take_snapshot(self, retries, fn)
     end
     local snapshot, err, code = self.store():snapshot()
     if not snapshot and code == "EINVAL" and retries > 0 then
-      loop.timer(RETRY_AFTER, function(timer)
-        timer:close()
+      loop.timer(RETRY_AFTER, function()
         take_snapshot(self, retries - 1, fn)
       end)
       return

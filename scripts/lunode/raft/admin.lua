@@ -7,8 +7,8 @@
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
 --   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
 
+local configs = require "lunode.raft.config"
 local integrity = require "lunode.raft.integrity"
-local join = require "lunode.raft.join"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
@@ -98,18 +98,10 @@ methods.ask = ask
 ---@param id string
 ---@param up boolean
 function methods:link_changed(id, up)
-  if up then
-    return
-  end
-  local numbers = {}
-  for number, question in pairs(self.asked) do
-    if question.to == id then
-      numbers[#numbers + 1] = number
+  for _, number in ipairs(up and {} or sorted.keys(self.asked)) do
+    if self.asked[number] and self.asked[number].to == id then
+      end_question(self, number, nil, "the connection was lost", false)
     end
-  end
-  table.sort(numbers)
-  for _, number in ipairs(numbers) do
-    end_question(self, number, nil, "the connection was lost", false)
   end
 end
 
@@ -145,7 +137,7 @@ local function own_status(admin)
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
   }
-  for i, peer in ipairs(status.role == "leader" and status.peers or {}) do
+  for i, peer in ipairs(status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }
   end
   return own
@@ -167,7 +159,7 @@ local function change_here(admin, change, fn)
     member:transfer(change.id, finish)
   elseif change.kind == "rebuild" then
     admin.integrity:begin_rebuild(change.id, change.address, fn)
-  elseif change.kind == "add" and join.is_wildcard(change.address) then
+  elseif change.kind == "add" and configs.is_wildcard(change.address) then
     loop.defer(function()
       fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
         :format(change.address, change.id), true)
@@ -214,7 +206,6 @@ end
 ---@param fn fun(refusal: string?)  once, later; what was refused begins with a word, as Redis's errors do: TRYAGAIN and
 ---  CLUSTERDOWN pass by themselves, of UNKNOWN nobody knows whether it was done
 function methods:change(wanted, fn)
-  local core = self.member.core
   local function done(ok, text, definite, passing)
     if ok then
       fn()
@@ -224,14 +215,14 @@ function methods:change(wanted, fn)
       fn(("UNKNOWN %s: it may or may not have been done; see RAFT STATUS"):format(text or "no answer"))
     end
   end
-  if not core or not core.leader then
+  if not self.member:leader() then
     return loop.defer(function()
       fn "CLUSTERDOWN The cluster is down: there is no leader now, and nothing was changed"
     end)
-  elseif core.role == "leader" then
+  elseif self.member:is_leader() then
     return change_here(self, wanted, done)
   end
-  ask(self, core.leader, CHANGE_PATIENCE, done, "change", wanted)
+  ask(self, self.member:leader(), CHANGE_PATIENCE, done, "change", wanted)
 end
 
 ---Begins a comparison of all members' contents, or reports on one.

@@ -547,6 +547,4 @@ function methods:status()
   }
 end
 
-M.methods = methods
-
 return M

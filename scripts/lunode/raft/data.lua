@@ -8,7 +8,6 @@
 
 local copies = require "lunode.raft.store_snapshots"
 local loop = require "lunode.loop"
-local storage = require "lunode.raft.storage"
 local stores = require "lunode.store"
 
 local M = {}
@@ -324,12 +323,7 @@ function methods:cut_log(keep)
     elseif self.installing or mark.index < disk.log:first() then
       return -- what comes takes the place of the log
     end
-    local ok, failure, code = disk.log:truncate_prefix(mark.index)
-    if ok then
-      driver:step { type = "snapshot_saved", index = mark.index }
-    elseif not storage.is_full(code) then
-      driver:fail(failure)
-    end
+    driver:compact(mark.index)
     loop.defer(function()
       if not driver.closed then
         self:cut_log()
@@ -417,8 +411,6 @@ function methods:installed(meta)
   end
   if ok then
     self.driver.health:was_replaced()
-  end
-  if ok then
     ok, err = self:remove_other()
   end
   if not ok then

@@ -378,13 +378,9 @@ function M.open(options)
   end
   local term, vote = disk.log:state()
   self.hard_state = { term = term, vote = vote }
-  disk.log:sync(function(sync_err) -- what a killed process had only written counts from now on
-    if sync_err and not self.closed then
-      self:fail(sync_err)
-    elseif not self.closed then
-      start(self)
-    end
-  end)
+  disk.log:sync(self:when_durable(function() -- what a killed process had only written counts from now on
+    start(self)
+  end))
   return self
 end
 

@@ -6,6 +6,7 @@ local core = require "lunode.raft.core"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local message = require "lunode.raft.message"
+local requests = require "lunode.raft.requests"
 local storage = require "lunode.raft.storage"
 
 local M = {}
@@ -35,6 +36,30 @@ function M:ask_machine(fn, ...)
   self:fail(result)
 end
 
+---Makes the callback of a write that the member cannot do without: it fails the member, or calls `fn` if that is open.
+---@param fn? fun()
+---@return fun(err: string?)
+function M:when_durable(fn)
+  return function(err)
+    if err then
+      self:fail(err)
+    elseif fn and not self.closed then
+      fn()
+    end
+  end
+end
+
+---Drops the log's entries up to an index, which a durable snapshot covers. On a full disk a later call does it.
+---@param index integer
+function M:compact(index)
+  local ok, err, code = self.storage.log:truncate_prefix(index)
+  if ok then
+    self:step { type = "snapshot_saved", index = index }
+  elseif not storage.is_full(code) then
+    self:fail(err)
+  end
+end
+
 ---Records a cause of bad health, or its end, so that it outlasts a restart.
 ---@param name string
 ---@param reason string?
@@ -42,9 +67,7 @@ function M:keep_cause(name, reason)
   local has_changed = (reason == nil) ~= (self.health.causes[name] == nil)
   self.health:set(name, reason)
   if has_changed then
-    self.storage:keep_causes(self.health.causes, function(err)
-      return err and self:fail(err)
-    end)
+    self.storage:keep_causes(self.health.causes, self:when_durable())
   end
 end
 
@@ -279,16 +302,11 @@ function M:begin_sync()
   end
   self.writing = nil
   self.syncing[#self.syncing + 1] = batch
-  local ok, err = self.storage.log:sync(function(err)
-    if self.closed then
-      return
-    elseif err then
-      return self:fail(err)
-    end
+  local ok, err = self.storage.log:sync(self:when_durable(function()
     assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
     self:send_all(batch.after)
     self:step(batch.persisted)
-  end)
+  end))
   if not ok then
     self:fail(err)
   end
@@ -305,14 +323,7 @@ local function reset_log(self, asked, fn)
   end
   local ok, err, code = disk.log:truncate_prefix(asked.index, asked.log_term)
   if ok then
-    ok, err, code = disk.log:sync(function(sync_err)
-      if self.closed then
-        return
-      elseif sync_err then
-        return self:fail(sync_err)
-      end
-      fn()
-    end)
+    ok, err, code = disk.log:sync(self:when_durable(fn))
   end
   if storage.is_full(code) then
     loop.timer(AGAIN, function()
@@ -328,12 +339,7 @@ end
 -- A snapshot that was received takes the place of the log and of the state machine.
 local function install(self, asked)
   local meta = self.state:begin_install(assert(self.state:complete(), "there is nothing to install"))
-  self.storage:put_snapshot(meta, function(err)
-    if self.closed then
-      return
-    elseif err then
-      return self:fail(err)
-    end
+  self.storage:put_snapshot(meta, self:when_durable(function()
     reset_log(self, asked, function()
       self:stand_at(meta)
       if self.state:installed(meta) then
@@ -344,7 +350,7 @@ local function install(self, asked)
         self:step { type = "snapshot_installed", index = asked.index, log_term = asked.log_term, ok = true }
       end
     end)
-  end)
+  end))
 end
 
 ---Where the state machine stands now.
@@ -373,10 +379,7 @@ local function tell_role(self, role)
     logger.info("raft: %s is %s in term %d%s", self.id, (role.role:gsub("_", " ")), role.term,
       role.leader and role.leader ~= self.id and (", and %s leads"):format(role.leader) or "")
   elseif not self.closed then
-    local ok, err = xpcall(self.options.on_role, debug.traceback, role.role, role.term, role.leader)
-    if not ok then
-      loop.report(err)
-    end
+    requests.call(self.options.on_role, role.role, role.term, role.leader)
   end
 end
 

@@ -33,7 +33,7 @@ end
 
 ---It has changed.
 function methods:tell_all()
-  for _, id in ipairs(self.member.core and self.member.core.config.ids or {}) do
+  for _, id in ipairs(self.member:config().ids) do
     if id ~= self.member.id then
       tell(self, id)
     end
@@ -56,7 +56,7 @@ function methods:tick()
   if not next(self.unanswered) then
     return
   end
-  for _, id in ipairs(self.member.core and self.member.core.config.ids or {}) do
+  for _, id in ipairs(self.member:config().ids) do
     local due = self.unanswered[id]
     if due and due <= loop.now() then
       tell(self, id)

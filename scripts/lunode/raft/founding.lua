@@ -138,22 +138,18 @@ end
 local function finish(self)
   local driver = self.driver
   self.ending = true
-  driver.storage:keep_founding(self.disks, config_of(self), function(err)
-    if driver.closed then
-      return
-    elseif err then
-      return driver:fail(err)
-    end
+  driver.storage:keep_founding(self.disks, config_of(self), driver:when_durable(function()
     self:close()
     driver.founding = nil
     driver:begin()
     if not driver.closed then
       say_to_all(driver, self.founders)
     end
-  end)
+  end))
 end
 
-local function conclude(self)
+---Ends the bootstrap if there is nobody to wait for.
+function methods:conclude()
   if has_all(self) then
     self.agreed[self.driver.id] = true
   end
@@ -162,18 +158,13 @@ local function conclude(self)
   end
 end
 
----Whether there is nobody to wait for.
-function methods:conclude()
-  conclude(self)
-end
-
 ---The disk of a founder is known durably.
 ---@param id string
 ---@param disk string
 function methods:learn(id, disk)
   if self.founders.members[id] and not self.disks[id] and not self.ending then
     self.disks[id] = disk
-    conclude(self)
+    self:conclude()
     say_to_all(self.driver, self.founders)
   end
 end
@@ -205,7 +196,7 @@ function M.hear(driver, from, frame, reply)
     elseif has_all(self) and is_known(self, disks) then
       self.agreed[from] = true
     end
-    conclude(self)
+    self:conclude()
   end
   if reply and (driver.founding or driver.storage.founded) then
     reply(frame_of(driver))

@@ -29,15 +29,13 @@ local WILDCARD = "%s is a wildcard address, which other machines cannot connect 
 local MALFORMED = "its request is malformed" -- also how releases before 0.3.0 answer "move"
 local TOO_OLD = "it runs a release before 0.3.0; keep the old address until all members are upgraded"
 
-M.is_wildcard = configs.is_wildcard
-
 -- ---------------------------------------------------------------- who is asked
 
 -- What the leader makes of it.
 local function change_for(driver, id, address, is_move)
   local config = driver.core.config
   local member = config.members[id]
-  if (is_move or not member) and M.is_wildcard(address) then
+  if (is_move or not member) and configs.is_wildcard(address) then
     return nil, "refused", WILDCARD:format(address)
   elseif is_move then
     for _, other in ipairs(config.ids) do
@@ -63,11 +61,11 @@ end
 ---@param frame any[]
 ---@param reply fun(frame: any[])
 function M.answer(driver, id, frame, reply)
-  local core, address = driver.core, frame[2]
+  local address = frame[2]
   if frame[1] ~= "join" and frame[1] ~= "move" or type(address) ~= "string" then
     return reply { "joined", "refused", MALFORMED, "" }
-  elseif not core or core.role ~= "leader" then
-    local leader = core and core.leader and core.config.members[core.leader]
+  elseif not driver:is_leader() then
+    local leader = driver:config().members[driver:leader()]
     return reply { "joined", leader and "elsewhere" or "waits", "there is no leader", leader and leader.address or "" }
   end
   local change, verdict, text = change_for(driver, id, address, frame[1] == "move")
@@ -78,7 +76,7 @@ function M.answer(driver, id, frame, reply)
     if not err then
       logger.info("raft: %s is now %s, as it requested", id, BECAME[change.kind] or "at " .. address)
     end
-    local removed = driver.core and driver.core.config.removed[id]
+    local removed = driver:config().removed[id]
     reply { "joined", removed and "refused" or not err and change.kind == "promote" and "voter" or "waits",
       err and err.message or "it is a learner now", "" }
   end)
@@ -114,11 +112,7 @@ local function on_joined(self, frame)
   if verdict == "voter" then
     tell(self, "this member is a voter now")
     self.address = nil
-    self.driver.storage:keep_joined(function(err)
-      if err and not self.driver.closed then
-        self.driver:fail(err)
-      end
-    end)
+    self.driver.storage:keep_joined(self.driver:when_durable())
   elseif verdict == "refused" then
     local is_move = self.request == "move"
     tell(self, "the cluster at %s refuses this member%s: %s", self.asked, is_move and "'s new address" or "",
@@ -222,7 +216,7 @@ function M.start(driver, address)
   end
   -- A server that is a member already must still restart. Any other stops here, as an older leader would add it.
   local own = driver.transport.options.address
-  if address and M.is_wildcard(own) and not driver.core.config.members[driver.id] then
+  if address and configs.is_wildcard(own) and not driver.core.config.members[driver.id] then
     loop.defer(function()
       driver:fail("cannot join the cluster: " .. WILDCARD:format(own))
     end)

@@ -7,10 +7,13 @@ local founding = require "lunode.raft.founding"
 local join = require "lunode.raft.join"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local requests = require "lunode.raft.requests"
 local storage = require "lunode.raft.storage"
 local transport = require "lunode.raft.transport"
 
 local M = {}
+
+local call_owner = requests.call
 
 M.MAX_PAYLOAD = 16 << 20
 local MAX_MESSAGE = M.MAX_PAYLOAD + (4 << 20)
@@ -126,16 +129,6 @@ local function has_room(self, message)
   return self.storage.log:room(bytes)
 end
 
--- What the driver's owner hears of. It must not raise; if it does, that is reported, and harms nobody.
-local function call_owner(fn, ...)
-  if fn then
-    local ok, err = xpcall(fn, debug.traceback, ...)
-    if not ok then
-      loop.report(err)
-    end
-  end
-end
-
 ---Tells another member something that is no matter of Raft's. It comes in the order in which it was told, or it is lost
 ---with the connection, and `on_link` tells that.
 ---@param id string
@@ -223,7 +216,7 @@ local function accept(self, who, fn)
     return fn "the id is invalid"
   elseif self.storage.group == "" and who.group ~= "" then
     return self.storage:adopt(who.group, function(failure)
-      if failure and not self.closed then
+      if failure then
         self:fail(failure)
       end
       return failure and fn(failure) or accept(self, who, fn)
@@ -290,15 +283,16 @@ function M:open_transport()
       on_frame(self, id, frame, reply, disk)
     end,
     on_reply = function(id, frame)
-      if type(frame) == "table" and frame[1] == "have" then
+      local kind = type(frame) == "table" and frame[1]
+      if kind == "have" then
         self.snapshots:on_have(id, frame)
-      elseif type(frame) == "table" and frame[1] == "message" then
+      elseif kind == "message" then
         on_ahead(self, id, frame)
-      elseif type(frame) == "table" and frame[1] == "clock" then
+      elseif kind == "clock" then
         self.clock:was_answered(id, frame)
-      elseif type(frame) == "table" and frame[1] == "answer" then
+      elseif kind == "answer" then
         call_owner(self.options.on_answer, id, frame[2])
-      elseif type(frame) == "table" and frame[1] == "founding" then
+      elseif kind == "founding" then
         founding.hear(self, id, frame)
       end
     end,

@@ -110,22 +110,12 @@ local function finish(self, making)
     local ok, err = disk:drop(making.meta.name)
     return not ok and driver:fail(err) or nil
   end
-  disk:put_snapshot(making.meta, function(err)
-    if driver.closed then
-      return
-    elseif err then
-      return driver:fail(err)
-    end
+  disk:put_snapshot(making.meta, driver:when_durable(function()
     logger.info("raft: created a snapshot up to entry %d, in %d chunks", making.meta.index, making.meta.chunks)
     if cut >= disk.log:first() then
-      local ok, failure, code = disk.log:truncate_prefix(cut)
-      if ok then
-        driver:step { type = "snapshot_saved", index = cut }
-      elseif not storage.is_full(code) then
-        driver:fail(failure)
-      end
+      driver:compact(cut)
     end
-  end)
+  end))
 end
 
 -- A piece a turn: others have their say in between.

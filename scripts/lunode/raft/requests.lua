@@ -54,13 +54,20 @@ end
 
 -- ---------------------------------------------------------------- callbacks
 
--- One that raises harms no other.
-local function call(fn, ...)
+---Calls a function of the driver's owner. An error in it is reported, and harms nothing else.
+---@param fn function?
+---@param ... any
+function M.call(fn, ...)
+  if not fn then
+    return
+  end
   local ok, err = xpcall(fn, debug.traceback, ...)
   if not ok then
     loop.report(err)
   end
 end
+
+local call = M.call
 
 local function call_all(list, ...)
   for i = 1, #list do
@@ -149,7 +156,7 @@ end
 -- Whether more can be committed: a majority needs room, with something in reserve for what frees space.
 local function cluster_room(driver)
   local core = driver.core
-  if not core or core.role ~= "leader" then
+  if not driver:is_leader() then
     return true
   elseif driver:is_full() then
     return nil, "the disk is full", "ENOSPC"
@@ -232,7 +239,7 @@ function methods:hand_over()
   local driver = self.driver
   local options, core = driver.options, driver.core
   if not self.handing_over and loop.now() >= self.handed_over + HAND_OVER * options.election_timeout
-    and core and core.role == "leader" and driver:is_full() and successor(core) then
+    and driver:is_leader() and driver:is_full() and successor(core) then
     self.handed_over = loop.now()
     self.handing_over = loop.timer(REPORTS * options.heartbeat, function()
       transfer_to_successor(self)
@@ -245,9 +252,7 @@ end
 function methods:has_room()
   if self.said_no then
     self.said_no = false
-    if self.driver.options.on_room then
-      call(self.driver.options.on_room)
-    end
+    call(self.driver.options.on_room)
   end
 end
 
@@ -425,17 +430,12 @@ end
 
 -- In the order in which they were proposed.
 local function end_placed(self, last, err)
-  local indexes = {}
-  for index in pairs(self.placed) do
-    if index <= last then
-      indexes[#indexes + 1] = index
-    end
-  end
-  table.sort(indexes)
-  for _, index in ipairs(indexes) do
+  for _, index in ipairs(sorted.keys(self.placed)) do
     local placed = self.placed[index]
-    self.placed[index] = nil
-    call(placed.fn, nil, err)
+    if index <= last then
+      self.placed[index] = nil
+      call(placed.fn, nil, err)
+    end
   end
 end
 

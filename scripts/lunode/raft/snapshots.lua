@@ -11,6 +11,7 @@ local buggify = require "lunode.buggify"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local sorted = require "lunode.sorted"
 local storage = require "lunode.raft.storage"
 
 local M = {}
@@ -49,9 +50,7 @@ end
 ---@param message table  core's, of type "snapshot"
 function methods:send(message)
   local driver, to = self.driver, message.to
-  if self.transfers[to] then
-    end_transfer(self, self.transfers[to], false)
-  end
+  self:abort(to)
   local source, err
   if driver.transport:is_ready(to) then
     source, err = driver.state:source()
@@ -130,15 +129,10 @@ function methods:tick(patience)
   if next(self.transfers) == nil then
     return
   end
-  local stuck = {}
-  for to, transfer in pairs(self.transfers) do
-    if loop.now() - transfer.moved >= patience then
-      stuck[#stuck + 1] = to
+  for _, to in ipairs(sorted.keys(self.transfers)) do
+    if self.transfers[to] and loop.now() - self.transfers[to].moved >= patience then
+      self:abort(to)
     end
-  end
-  table.sort(stuck)
-  for _, to in ipairs(stuck) do
-    self:abort(to)
   end
 end
 
