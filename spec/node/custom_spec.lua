@@ -162,6 +162,21 @@ describe("self.peers", function()
 end)
 
 describe("self.store", function()
+  sim_it("has a write on disk when its acknowledgement arrives", { seeds = 10 }, function(world)
+    local cluster = world:cluster(script "self:serve { put = function(_, value) self.store:put('k', value) end }", 1)
+    local is_acknowledged = false
+    world:node("client", function()
+      require("lunode.rpc").peer "n1:7000":call("put", { 7 }, { callback = function(_, err)
+        is_acknowledged = assert(not err, err)
+      end })
+    end)
+    assert(world:run_until(function() return is_acknowledged end))
+    world:crash "n1"
+    world:restart "n1"
+    world:run(1)
+    assert.equal(7, cluster:get "n1".store:get "k")
+  end)
+
   it("keeps values in order across a power failure", function()
     local world, _, run = start("", 1)
     run("n1", function(self)
@@ -295,6 +310,23 @@ describe("a workload", function()
       assert.error_matches(function() workload:check() end, "not linearizable")
     end)
   end
+
+  it("decides a history in which nearly all writes have an unknown outcome", function()
+    local world = sim.new()
+    local workload = world:cluster(central "self.store", 1):workload("set", {
+      protocol = function(address, name, key, value)
+        local peer <close> = require("lunode.rpc").peer(address)
+        local is_lost = name == "add" and world.now < 3
+        local result, err = peer:call(is_lost and #value % 2 == 0 and "none" or name, { key, value })
+        return result, is_lost and "lost" or err
+      end,
+    })
+    world:run(3)
+    workload:check()
+    for _, key in ipairs(select(2, workload.history:check "set")) do
+      assert.is_true(key.steps < 5000)
+    end
+  end)
 
   it("rejects a node that answers nothing, and says why", function()
     local workload = sim.new():cluster(script "self:serve {}", 1):workload("register", { clients = 1 })

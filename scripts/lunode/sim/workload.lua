@@ -7,7 +7,8 @@ local histories = require "lunode.sim.history"
 local M = {}
 
 local OPTIONS = fields.set "clients protocol"
-local PER_KEY = 40 -- operations; short histories stay decidable when many outcomes are unknown
+-- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
+local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
 local RECOVERY = 60 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
@@ -57,6 +58,9 @@ local function client(plan, number)
       return name == "read" and result or nil, failure
     end)
     plan.errors[name] = err or false
+    if err and name ~= "read" and not (type(err) == "table" and err.definite) then
+      plan.count = plan.count + UNKNOWN_WRITE
+    end
     -- A member that works keeps its client for a while, so that systems with a leader make progress too.
     at = (err or loop.random(1, 3) == 1) and loop.random(1, #plan.addresses) or at
     return not err
