@@ -13,11 +13,11 @@ local service = require "lunode.service"
 return service.define {
   name = "relay",
   settings = { signing_key = service.secret, rate = 5.0, attempts = 20 },
-  timers = { purge = { at = "03:00" } },
+  timers = { purge = { at = "03:00", zone = "Europe/Berlin" } },
   write = {
     subscribe = function(ctx, topic, url) ctx.store:put(("to/%q/%s"):format(topic, url), url) end,
     publish = function(ctx, topic, body)
-      if type(body) ~= "string" then return nil, "the body must be a string", "EINVAL" end
+      if type(body) ~= "string" then error { code = "EINVAL", message = "the body must be a string" } end
       local settings = service.settings
       for _, url in ctx.store:scan_prefix(("to/%q/"):format(topic)) do
         ctx:effect("post", { url, body },
@@ -45,12 +45,11 @@ return service.define {
   effects = {
     post = function(id, url, body) -- it may run twice, so subscribers deduplicate by the id
       local signature = crypto.hex(crypto.hmac(service.settings.signing_key, id .. "." .. body))
-      local response, err = http.request("POST", url, {
+      local response = assert(http.request("POST", url, {
         body = body, headers = { ["Webhook-Id"] = id, ["Webhook-Signature"] = signature },
-      })
-      if not response then return nil, err end
+      }))
       if response.status >= 300 then
-        return nil, { message = "HTTP " .. response.status, retry_after = response.headers["retry-after"] }
+        error { message = "HTTP " .. response.status, retry_after = response.headers["retry-after"] }
       end
     end,
   },

@@ -54,7 +54,10 @@ end
 ---@field since? integer  the time of a send's receiver
 ---@field args? string  for the operation `done`
 
--- Notes a failure in the job. Raises if the error has no text.
+---Notes a failure in the job. Raises if the error has no text.
+---@param job lunode.service.attempt_job
+---@param err any
+---@param code any
 local function describe(job, err, code)
   local seconds = type(err) == "table" and tonumber(err.retry_after)
   if seconds and seconds == seconds then
@@ -166,7 +169,7 @@ local function record_outcome(job, writer)
   if send and job.verdict == "unknown" then -- it may have run, so it cannot fail
     send.misses, send.since = (send.misses or 0) + 1, math.max(send.since, writer.time, job.since or 0)
     return retry(job, writer, record, backoff(math.min(send.misses, MAX_MISSES)))
-  elseif send then
+  elseif send and job.verdict ~= "keep" then -- else it has run, and a retry must find its receipt
     sends.end_round(writer, record)
   end
   record.tries = (record.tries or 0) + 1

@@ -359,8 +359,9 @@ local function add_effect(op, id, name, args, options, send)
   if not fault and effect.failed ~= nil then
     local key_of_done = record.key
     record.key, fault = key_of(op, effect.failed, args)
-    fault = fault or effect.done and record.key ~= key_of_done
-      and "`done` and `failed` must both have a key, or neither"
+    if not fault and effect.done and record.key ~= key_of_done then
+      fault = "`done` and `failed` must both have a key, or neither"
+    end
   end
   return fault or M.add(op.machine, op.rows, record)
 end
@@ -436,7 +437,7 @@ local function reshard(op, definition)
     local record = assert(M.get(op.rows, row))
     local effect = record.effect
     local key = new_key(definition, record, effect and (effect.done or effect.failed) or not effect and record.name)
-    if M.kind(record) == "send" then
+    if effect and M.kind(record) == "send" then
       effect.send.key = new_key(definition, record, record.name)
         or error(("the pending send %s has no key: add %s to `keys`"):format(record.id, record.name), 0)
       M.update(op.rows, record)

@@ -49,11 +49,10 @@ function M.leave(view, row, record, activate)
   else
     active = active - 1
   end
-  local step = first < past and view:scan(row .. PLACE:pack(first), row .. PLACE:pack(past))
   while first < past do
-    local entry, id = step()
+    local entry, id = view:scan(row .. PLACE:pack(first), row .. PLACE:pack(past))()
     first = entry and PLACE:unpack(entry, #row + 1) or past
-    if not entry or not activate(id, active) then
+    if not (entry and id) or not activate(id, active) then
       break
     end
     view:delete(entry)

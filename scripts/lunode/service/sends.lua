@@ -43,7 +43,7 @@ local function execute(writer, key, name, packed)
   if err then
     local is_rejected = err == writer.member.executor.rejection and err.code ~= "EWAIT" and err.code ~= "EAGAIN"
     return is_rejected and "rejected" or "crashed", { code = err.code, message = err.message }
-  elseif bytes and #bytes > deferred.MAX_BYTES then
+  elseif bytes and #bytes >= deferred.MAX_BYTES then
     writer.pending:rollback()
     return "crashed", { code = "EMSGSIZE", message = ("the result is larger than %d bytes"):format(deferred.MAX_BYTES) }
   end
@@ -56,7 +56,7 @@ end
 ---@param args any[]
 ---@return string result  as MessagePack
 function M.receive(writer, key, args)
-  local pending, _, id, since, name, packed = writer.pending, table.unpack(args, 1, 5)
+  local pending, id, since, name, packed = assert(writer.pending), table.unpack(args, 2, 5)
   local row, result = requests.find_receipt(pending, key, id)
   if not name then
     requests.release_receipt(pending, row, math.max(since, writer.time))
@@ -75,7 +75,7 @@ end
 -- ---------------------------------------------------------------- the sender
 
 local function receipt_id(record)
-  local send = record.effect.send
+  local send = record.effect.send --[[@as lunode.service.send]]
   return send.is_release and record.id or ("%s/%d"):format(record.id, send.round)
 end
 
@@ -85,18 +85,19 @@ end
 ---@return string? status  nil: the outcome is unknown
 ---@return any detail  as service.deliver returns it; without a status { code, message, since }
 function M.attempt(member, record)
-  local send = record.effect.send
+  local send = record.effect.send --[[@as lunode.service.send]]
   local args = { send.key or false, requests.id_of("send", receipt_id(record)), send.since, n = 3 }
   if not send.is_release then
     args[4], args[5], args.n = record.name, record.args, 5
   end
   local outcome, err = member:invoke(keyed.DELIVER, args, { caller = access.CONSOLE })
-  err = err or outcome.err
-  if err then
-    return nil, err
+  if not outcome or outcome.err then
+    return nil, err or outcome and outcome.err
+  elseif buggify "service loses the answer to a send" then
+    return nil, { code = "ELOST", message = "the answer was lost" }
   end
   local answer = type(outcome.value[1]) == "table" and outcome.value[1] or outcome.value -- without a key: of each group
-  if FINAL[answer[1]] and not buggify "service loses the answer to a send" then
+  if FINAL[answer[1]] then
     return answer[1], answer[2]
   end
   return nil, { code = "EAGAIN", message = "the receiving group has not accepted it yet", since = answer[2] }
@@ -106,7 +107,7 @@ end
 ---@param writer lunode.service.writer
 ---@param record lunode.service.deferred
 function M.end_round(writer, record)
-  local send = record.effect.send
+  local send = record.effect.send --[[@as lunode.service.send]]
   if not send.is_release then
     deferred.put(writer.machine, writer.pending, {
       id = receipt_id(record), key = record.key, due = writer.time, name = record.name, args = deferred.NO_ARGUMENTS,

@@ -173,7 +173,7 @@ function methods:renew()
   for _, name in ipairs(self.leads and suggest.names(wanted) or {}) do
     arm(self, name, 0)
   end
-  if self.leads and self.member.machine.store:scan(ROW, PAST)() then
+  if self.leads and self.member.machine.format >= write_set.WORKFLOWS then
     self.member.writer:add { run = forget_removed, frees = true, done = function() end }
   end
 end
