@@ -58,43 +58,48 @@ int ln_unknown_option(lua_State *L, const char *key, const char *const names[]);
 /* Raises so where the table at index has a key that is not among the names. */
 void ln_check_names(lua_State *L, int index, const char *const names[]);
 
-int luaopen_lunode_decoder(lua_State *L);
-int luaopen_lunode_geo(lua_State *L);
-int luaopen_lunode_gzip(lua_State *L);
-int luaopen_lunode_hash(lua_State *L);
-int luaopen_lunode_rdb_bytes(lua_State *L);
-int luaopen_lunode_base64(lua_State *L);
-int luaopen_lunode_batch(lua_State *L);
-int luaopen_lunode_bits(lua_State *L);
-int luaopen_lunode_budget(lua_State *L);
-int luaopen_lunode_file_io(lua_State *L);
-int luaopen_lunode_password_io(lua_State *L);
-int luaopen_lunode_node_store_thread(lua_State *L);
-int luaopen_lunode_hll(lua_State *L);
-int luaopen_lunode_http_parser(lua_State *L);
-int luaopen_lunode_json(lua_State *L);
-int luaopen_lunode_lcs(lua_State *L);
-int luaopen_lunode_limit(lua_State *L);
-int luaopen_lunode_log(lua_State *L);
-int luaopen_lunode_loop(lua_State *L);
-int luaopen_lunode_msgpack(lua_State *L);
-int luaopen_lunode_nearby(lua_State *L);
-int luaopen_lunode_probe(lua_State *L);
-int luaopen_lunode_program(lua_State *L);
-int luaopen_lunode_ranks(lua_State *L);
-int luaopen_lunode_resp(lua_State *L);
-int luaopen_lunode_runner(lua_State *L);
-int luaopen_lunode_score(lua_State *L);
-int luaopen_lunode_script(lua_State *L);
-int luaopen_lunode_sim_process(lua_State *L);
-int luaopen_lunode_sim_store_core(lua_State *L);
-int luaopen_lunode_slot(lua_State *L);
-int luaopen_lunode_store(lua_State *L);
-int luaopen_lunode_stream(lua_State *L);
-int luaopen_lunode_supervisor(lua_State *L);
-int luaopen_lunode_tcp_client(lua_State *L);
-int luaopen_lunode_tcp_server(lua_State *L);
-int luaopen_lunode_udp(lua_State *L);
-int luaopen_lunode_watchdog(lua_State *L);
+/* The modules that the binary preloads. */
+#define LN_MODULES(X)                                                                              \
+    X(base64, "base64")                                                                            \
+    X(batch, "batch")                                                                              \
+    X(bits, "bits")                                                                                \
+    X(budget, "budget")                                                                            \
+    X(decoder, "decoder")                                                                          \
+    X(file_io, "file_io")                                                                          \
+    X(geo, "geo")                                                                                  \
+    X(gzip, "gzip")                                                                                \
+    X(hash, "hash")                                                                                \
+    X(hll, "hll")                                                                                  \
+    X(http_parser, "http_parser")                                                                  \
+    X(json, "json")                                                                                \
+    X(lcs, "lcs")                                                                                  \
+    X(limit, "limit")                                                                              \
+    X(log, "log")                                                                                  \
+    X(loop, "loop")                                                                                \
+    X(msgpack, "msgpack")                                                                          \
+    X(nearby, "nearby")                                                                            \
+    X(node_store_thread, "node.store_thread")                                                      \
+    X(password_io, "password_io")                                                                  \
+    X(probe, "probe")                                                                              \
+    X(program, "program")                                                                          \
+    X(ranks, "ranks")                                                                              \
+    X(rdb_bytes, "rdb_bytes")                                                                      \
+    X(resp, "resp")                                                                                \
+    X(runner, "runner")                                                                            \
+    X(score, "score")                                                                              \
+    X(script, "script")                                                                            \
+    X(sim_process, "sim.process")                                                                  \
+    X(sim_store_core, "sim.store_core")                                                            \
+    X(slot, "slot")                                                                                \
+    X(store, "store")                                                                              \
+    X(stream, "stream")                                                                            \
+    X(supervisor, "supervisor")                                                                    \
+    X(tcp_client, "tcp_client")                                                                    \
+    X(tcp_server, "tcp_server")                                                                    \
+    X(udp, "udp")                                                                                  \
+    X(watchdog, "watchdog")
+
+#define LN_DECLARE_MODULE(symbol, name) int luaopen_lunode_##symbol(lua_State *L);
+LN_MODULES(LN_DECLARE_MODULE)
 
 #endif

@@ -13,47 +13,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-static const luaL_Reg modules[] = {
-    {"lunode.decoder", luaopen_lunode_decoder},
-    {"lunode.geo", luaopen_lunode_geo},
-    {"lunode.gzip", luaopen_lunode_gzip},
-    {"lunode.hash", luaopen_lunode_hash},
-    {"lunode.rdb_bytes", luaopen_lunode_rdb_bytes},
-    {"lunode.base64", luaopen_lunode_base64},
-    {"lunode.batch", luaopen_lunode_batch},
-    {"lunode.bits", luaopen_lunode_bits},
-    {"lunode.budget", luaopen_lunode_budget},
-    {"lunode.file_io", luaopen_lunode_file_io},
-    {"lunode.password_io", luaopen_lunode_password_io},
-    {"lunode.hll", luaopen_lunode_hll},
-    {"lunode.http_parser", luaopen_lunode_http_parser},
-    {"lunode.json", luaopen_lunode_json},
-    {"lunode.lcs", luaopen_lunode_lcs},
-    {"lunode.limit", luaopen_lunode_limit},
-    {"lunode.log", luaopen_lunode_log},
-    {"lunode.loop", luaopen_lunode_loop},
-    {"lunode.msgpack", luaopen_lunode_msgpack},
-    {"lunode.nearby", luaopen_lunode_nearby},
-    {"lunode.node.store_thread", luaopen_lunode_node_store_thread},
-    {"lunode.probe", luaopen_lunode_probe},
-    {"lunode.program", luaopen_lunode_program},
-    {"lunode.ranks", luaopen_lunode_ranks},
-    {"lunode.resp", luaopen_lunode_resp},
-    {"lunode.runner", luaopen_lunode_runner},
-    {"lunode.score", luaopen_lunode_score},
-    {"lunode.script", luaopen_lunode_script},
-    {"lunode.sim.process", luaopen_lunode_sim_process},
-    {"lunode.sim.store_core", luaopen_lunode_sim_store_core},
-    {"lunode.slot", luaopen_lunode_slot},
-    {"lunode.store", luaopen_lunode_store},
-    {"lunode.stream", luaopen_lunode_stream},
-    {"lunode.supervisor", luaopen_lunode_supervisor},
-    {"lunode.tcp_client", luaopen_lunode_tcp_client},
-    {"lunode.tcp_server", luaopen_lunode_tcp_server},
-    {"lunode.udp", luaopen_lunode_udp},
-    {"lunode.watchdog", luaopen_lunode_watchdog},
-    {NULL, NULL},
-};
+#define PRELOAD(symbol, name) {"lunode." name, luaopen_lunode_##symbol},
+static const luaL_Reg modules[] = {LN_MODULES(PRELOAD){NULL, NULL}};
 
 /* The scripts are found from where the binary is, so that an installation can be moved:
  * PREFIX/bin/lunode, PREFIX/share/lua/5.4/lunode/cli.lua, PREFIX/lib/lua/5.4/lunode/edit.so. */

@@ -1,9 +1,9 @@
 /* store:packed: small collections of one type, each in its key's row. One call reads that row and
  * writes it again; replies are encoded from its bytes. What is not such a row is left to others. */
 #include "packed.h"
-#include "resp_value.h"
 #include "scored.h"
 #include "store_methods.h"
+#include "store_reply.h"
 #include "view.h"
 
 #include <errno.h>
@@ -81,9 +81,15 @@ static int packed_forget(lua_State *L) {
     return 0;
 }
 
-static const char *packed_of(const struct row *row, size_t *len) {
-    *len = row->box->base.value.len - row->head;
-    return row->box->base.value.data + row->head;
+/* These two REQUIRE that the row is HERE. */
+static struct ln_packed_reader reader_of(const struct row *row) {
+    const struct ln_value *value = &row->box->base.value;
+    return ln_packed_read(value->data + row->head, value->len - row->head);
+}
+
+static unsigned count_of(const struct row *row) {
+    const struct ln_value *value = &row->box->base.value;
+    return ln_packed_count(value->data + row->head, value->len - row->head);
 }
 
 /* What is not HERE as results: false, there is no such key; nothing, it is another's. */
@@ -115,14 +121,15 @@ static void push_value(lua_State *L, const struct row *row, const struct ln_pack
 static int packed_get(lua_State *L) {
     struct row row;
     struct ln_packed_entry e;
-    size_t name_len, len;
+    size_t name_len;
     const char *name = ln_check_bytes(L, 4, &name_len);
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
     lua_pushboolean(L, true);
-    bool there = ln_packed_find(packed, len, row.box->type, name, name_len, &e);
+    const struct ln_value *value = &row.box->base.value;
+    bool there = ln_packed_find(value->data + row.head, value->len - row.head, row.box->type, name,
+                                name_len, &e);
     if (there)
         push_value(L, &row, &e, lua_islightuserdata(L, 4));
     ln_value_release(&row.box->base.value);
@@ -131,12 +138,10 @@ static int packed_get(lua_State *L) {
 
 static int packed_count(lua_State *L) {
     struct row row;
-    size_t len;
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
-    lua_pushinteger(L, ln_packed_count(packed, len));
+    lua_pushinteger(L, count_of(&row));
     ln_value_release(&row.box->base.value);
     return 1;
 }
@@ -144,15 +149,13 @@ static int packed_count(lua_State *L) {
 static int packed_entries(lua_State *L) {
     struct row row;
     struct ln_packed_entry e;
-    size_t len;
     bool values = lua_toboolean(L, 4);
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
+    struct ln_packed_reader r = reader_of(&row);
     lua_Integer count = 0;
-    lua_createtable(L, (int)ln_packed_count(packed, len) * (values ? 2 : 1), 0);
+    lua_createtable(L, (int)count_of(&row) * (values ? 2 : 1), 0);
     while (ln_packed_next_entry(&r, row.box->type, &e)) {
         push_bytes(L, &e.name, false);
         lua_rawseti(L, -2, ++count);
@@ -161,7 +164,7 @@ static int packed_entries(lua_State *L) {
         push_value(L, &row, &e, false);
         lua_rawseti(L, -2, ++count);
     }
-    bool is_whole = count == (lua_Integer)ln_packed_count(packed, len) * (values ? 2 : 1);
+    bool is_whole = count == (lua_Integer)count_of(&row) * (values ? 2 : 1);
     ln_value_release(&row.box->base.value);
     return is_whole ? 1 : luaL_error(L, "the store has a damaged collection");
 }
@@ -177,42 +180,20 @@ struct range {
     int protocol;
 };
 
-static char *put_bulk(char *at, const struct ln_packed_piece *piece) {
-    *at++ = '$';
-    if (piece->len < 10)
-        *at++ = (char)('0' + piece->len);
-    else
-        at += ln_resp_format_integer((int64_t)piece->len, at);
-    *at++ = '\r';
-    *at++ = '\n';
-    if (piece->len > 0)
-        memcpy(at, piece->data, piece->len);
-    at += piece->len;
-    *at++ = '\r';
-    *at++ = '\n';
-    return at;
-}
-
-static int put_scored(struct ln_buffer *out, const struct ln_packed_entry *e, int protocol) {
-    int rc = protocol == 3 ? ln_resp_put_array(out, 2) : LN_OK;
-    if (rc == LN_OK)
-        rc = ln_resp_put_bulk(out, e->name.data, e->name.len);
-    return rc == LN_OK ? ln_resp_put_double(out, ln_score_decode(e->value.data), protocol) : rc;
-}
-
 static int put_entry(struct ln_buffer *out, const struct ln_packed_entry *e,
                      const struct range *range) {
     if (range->what == SCORES)
-        return put_scored(out, e, range->protocol);
+        return ln_reply_put_scored(out, e->name.data, e->name.len, ln_score_decode(e->value.data),
+                                   range->protocol);
     char *space = NULL;
     int rc = ln_buffer_reserve(out, e->name.len + e->value.len + (size_t)2 * AROUND_BULK, &space);
     if (rc != LN_OK)
         return rc;
     char *at = space;
     if (range->what != VALUES)
-        at = put_bulk(at, &e->name);
+        at = ln_reply_write_bulk(at, e->name.data, e->name.len);
     if (range->what != KEYS)
-        at = put_bulk(at, &e->value);
+        at = ln_reply_write_bulk(at, e->value.data, e->value.len);
     ln_buffer_commit(out, (size_t)(at - space));
     return LN_OK;
 }
@@ -220,9 +201,7 @@ static int put_entry(struct ln_buffer *out, const struct ln_packed_entry *e,
 /* The entries from first to last, which are there. */
 static int put_range(struct ln_buffer *out, const struct row *row, const struct range *range) {
     struct ln_packed_entry entries[LN_PACKED_COUNT];
-    size_t len;
-    const char *packed = packed_of(row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
+    struct ln_packed_reader r = reader_of(row);
     int rc = LN_OK, count = 0;
     for (lua_Integer i = 0; rc == LN_OK && i <= range->last; i++) {
         if (i == LN_PACKED_COUNT || !ln_packed_next_entry(&r, row->box->type, &entries[count]))
@@ -261,7 +240,6 @@ static int packed_reply(lua_State *L) {
                                               [LN_PACKED_ZSET] = LN_RESP_ARRAY,
                                               [LN_PACKED_HASH] = LN_RESP_MAP};
     struct row row;
-    size_t len;
     struct range range = {.first = luaL_optinteger(L, 4, 0),
                           .last = luaL_optinteger(L, 5, -1),
                           .what = (enum what)luaL_checkoption(L, 6, "keys", whats),
@@ -271,8 +249,7 @@ static int packed_reply(lua_State *L) {
     if (found != HERE)
         return push_not_here(L, found);
     luaL_argcheck(L, range.what != SCORES || row.box->type == LN_PACKED_ZSET, 6, "no scores");
-    const char *packed = packed_of(&row, &len);
-    size_t count = (size_t)clamp(&range, ln_packed_count(packed, len));
+    size_t count = (size_t)clamp(&range, count_of(&row));
     struct ln_buffer *out = ln_resp_rows_begin();
     int rc = !out ? -ENOMEM : count > 0 ? put_range(out, &row, &range) : LN_OK;
     ln_value_release(&row.box->base.value);
@@ -292,14 +269,12 @@ static int packed_reply(lua_State *L) {
 static int packed_at(lua_State *L) {
     struct row row;
     struct ln_packed_entry e;
-    size_t len;
     lua_Integer index = luaL_checkinteger(L, 4);
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
-    index += index < 0 ? ln_packed_count(packed, len) : 0;
+    struct ln_packed_reader r = reader_of(&row);
+    index += index < 0 ? count_of(&row) : 0;
     bool there = index >= 0;
     for (lua_Integer i = 0; there && i <= index; i++)
         there = ln_packed_next_entry(&r, row.box->type, &e);
@@ -328,13 +303,12 @@ static int packed_pick(lua_State *L) {
     struct row row;
     struct ln_packed_entry e;
     struct hashed all[LN_PACKED_COUNT];
-    size_t len, count = 0, first = 0;
+    size_t count = 0, first = 0;
     lua_Integer hash = luaL_checkinteger(L, 4), offset = luaL_checkinteger(L, 5);
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
+    struct ln_packed_reader r = reader_of(&row);
     while (count < LN_PACKED_COUNT && ln_packed_next_entry(&r, row.box->type, &e))
         all[count++] = (struct hashed){ln_member_hash(e.name.data, e.name.len), e.name};
     qsort(all, count, sizeof *all, compare_hashed);
@@ -350,14 +324,13 @@ static int packed_pick(lua_State *L) {
 static int packed_find(lua_State *L) {
     struct row row;
     struct ln_packed_entry e;
-    size_t name_len, len;
+    size_t name_len;
     const char *name = ln_check_bytes(L, 4, &name_len);
     lua_Integer from = luaL_checkinteger(L, 5), at = 0;
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
-    const char *packed = packed_of(&row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
+    struct ln_packed_reader r = reader_of(&row);
     bool there = false;
     while (!there && ln_packed_next_entry(&r, row.box->type, &e))
         there = at++ >= from && e.name.len == name_len &&
@@ -372,9 +345,7 @@ static int packed_find(lua_State *L) {
 /* How many of a sorted set's entries come before a score and a member. */
 static lua_Integer count_before(const struct row *row, const char *key, size_t key_len) {
     struct ln_packed_entry e;
-    size_t len;
-    const char *packed = packed_of(row, &len);
-    struct ln_packed_reader r = ln_packed_read(packed, len);
+    struct ln_packed_reader r = reader_of(row);
     lua_Integer count = 0;
     while (ln_packed_next_entry(&r, LN_PACKED_ZSET, &e) &&
            ln_key_compare(e.value.data, (size_t)(e.end - e.value.data), key, key_len) < 0)

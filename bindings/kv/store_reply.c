@@ -11,25 +11,6 @@ enum {
     SHORT = 8,   /* rows of a piece */
 };
 
-static char *put_line_end(char *at) {
-    memcpy(at, "\r\n", 2);
-    return at + 2;
-}
-
-static char *put_bulk(char *at, const char *data, size_t len) {
-    if (len < 10) {
-        const char head[] = {'$', (char)('0' + len), '\r', '\n'};
-        memcpy(at, head, sizeof head);
-        at += sizeof head;
-    } else {
-        *at++ = '$';
-        at = put_line_end(at + ln_resp_format_integer((int64_t)len, at));
-    }
-    if (len > 0)
-        memcpy(at, data, len);
-    return put_line_end(at + len);
-}
-
 /* A row's key, value, or both. */
 static int put_row(struct ln_reply *r, const struct ln_overlay_row *row, size_t start) {
     struct ln_buffer *b = r->elements;
@@ -42,9 +23,9 @@ static int put_row(struct ln_reply *r, const struct ln_overlay_row *row, size_t 
     }
     char *at = space;
     if (r->what != LN_REPLY_VALUES)
-        at = put_bulk(at, row->key + start, row->klen - start);
+        at = ln_reply_write_bulk(at, row->key + start, row->klen - start);
     if (r->what != LN_REPLY_KEYS)
-        at = put_bulk(at, row->value, row->vlen);
+        at = ln_reply_write_bulk(at, row->value, row->vlen);
     b->tail += (size_t)(at - space);
     return LN_OK;
 }
@@ -53,10 +34,8 @@ static int put_row(struct ln_reply *r, const struct ln_overlay_row *row, size_t 
 static int put_scored(struct ln_reply *r, const char *key, size_t len) {
     if (len < LN_SCORE_BYTES)
         return -EINVAL;
-    int rc = r->protocol == 3 ? ln_resp_put_array(r->elements, 2) : LN_OK;
-    if (rc == LN_OK)
-        rc = ln_resp_put_bulk(r->elements, key + LN_SCORE_BYTES, len - LN_SCORE_BYTES);
-    return rc == LN_OK ? ln_resp_put_double(r->elements, ln_score_decode(key), r->protocol) : rc;
+    return ln_reply_put_scored(r->elements, key + LN_SCORE_BYTES, len - LN_SCORE_BYTES,
+                               ln_score_decode(key), r->protocol);
 }
 
 /* The end of the walk is one of its own kind: LN_EOF. */

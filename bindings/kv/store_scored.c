@@ -1,8 +1,8 @@
 /* store:scored: members with scores on their way from sorted sets into another one, or into a
  * reply, without a string of Lua's for each. */
-#include "resp_value.h"
 #include "scored.h"
 #include "store_combine.h"
+#include "store_reply.h"
 
 #include <errno.h>
 #include <math.h>
@@ -133,12 +133,10 @@ static int scored_count(lua_State *L) {
 
 static int put_entry(struct ln_buffer *out, const struct ln_scored *s,
                      const struct ln_scored_entry *e, bool scores, int protocol) {
-    int rc = scores && protocol == 3 ? ln_resp_put_array(out, 2) : LN_OK;
-    if (rc == LN_OK)
-        rc = ln_resp_put_bulk(out, ln_scored_name(s, e) + LN_HASH_BYTES, e->len - LN_HASH_BYTES);
-    if (rc == LN_OK && scores)
-        rc = ln_resp_put_double(out, e->score, protocol);
-    return rc;
+    const char *member = ln_scored_name(s, e) + LN_HASH_BYTES;
+    size_t len = e->len - LN_HASH_BYTES;
+    return scores ? ln_reply_put_scored(out, member, len, e->score, protocol)
+                  : ln_resp_put_bulk(out, member, len);
 }
 
 static int scored_reply(lua_State *L) {

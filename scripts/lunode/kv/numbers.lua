@@ -26,6 +26,19 @@ function M.int32(text)
   return n >= -0x80000000 and n <= 0x7FFFFFFF and n or error(errors.NOT_INT32, 0)
 end
 
+---Raises `refusal` where the text is no integer of at least `least`.
+---@param text string
+---@param least integer
+---@param refusal lunode.resp.raw
+---@return integer
+function M.at_least(text, least, refusal)
+  local n = parse(text)
+  if not n or n < least then
+    error(refusal, 0)
+  end
+  return n
+end
+
 ---a + b, or nil where it does not fit into 64 bits.
 ---@param a integer
 ---@param b integer

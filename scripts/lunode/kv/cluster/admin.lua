@@ -1,7 +1,7 @@
 -- RAFT: the commands that look after the cluster that a node is a member of. What they do is raft/admin.lua's.
 local command = require "lunode.kv.command"
 local help = require "lunode.kv.help"
-local later_reply = require "lunode.kv.path.later"
+local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 
 local VERSION = "0.1.0" -- that RAFT is there since
@@ -11,19 +11,16 @@ local NO_CLUSTER = resp.error("ERR This instance is not a member of a cluster")
 local BUSY = resp.error("ERR too many cluster admin requests are pending; try again")
 
 -- Runs fn(admin, finish), whose answer comes later.
-local function later(ctx, fn, ...)
+local function later(ctx, fn, wanted)
   local admin = ctx.node.admin
   if not admin then
     return NO_CLUSTER
   elseif admin.count >= MOST_ASKED then
     return BUSY
   end
-  local finish = later_reply.begin(ctx)
-  if not finish then
-    return later_reply.NO_CLIENT
-  end
-  fn(admin, finish, ...)
-  return later_reply.NOTHING
+  return orders.answer_later(ctx, function(finish)
+    fn(admin, finish, wanted)
+  end)
 end
 
 local function subcommand(name, arity, syntax, summary, complexity, run)

@@ -60,10 +60,10 @@ end
 
 ---Where clients reach a member.
 ---@param node lunode.kv.node
----@param id string
+---@param id string?
 ---@return string? host, integer? port
 function M.client_address(node, id)
-  return M.split(node.db.store:get(M.row(id)))
+  return M.split(id and node.db.store:get(M.row(id)))
 end
 
 ---@param address string?  "HOST:PORT"

@@ -43,10 +43,7 @@ end
 
 local function add_replica(lines, node)
   local leader = node.cluster:leader()
-  local host, port = nil, nil
-  if leader then
-    host, port = members.client_address(node, leader)
-  end
+  local host, port = members.client_address(node, leader)
   local silence = node.writes.standing:silence()
   for _, line in ipairs {
     { "role", "slave" },
@@ -125,10 +122,7 @@ function M.role(node)
     return { "master", node.cluster:commit_index(), list }
   end
   local leader = node.cluster:leader()
-  local host, port = nil, nil
-  if leader then
-    host, port = members.client_address(node, leader)
-  end
+  local host, port = members.client_address(node, leader)
   return { "slave", host or "", port or 0, leader and "connected" or "connect", node.cluster.applied }
 end
 

@@ -6,6 +6,7 @@
 -- a restart while that member is down. A member that has never reported counts as knowing all commands: the
 -- previous release has the built-in ones, and the log carries the recordings of custom ones.
 local command = require "lunode.kv.command"
+local entries = require "lunode.kv.entry"
 local facts = require "lunode.raft.facts"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
@@ -24,14 +25,6 @@ local metatable = { __index = methods, __name = "lunode.kv.vocabulary" }
 local function names()
   local list, own = command.logged_names(), log_commands.own_names()
   return table.move(own, 1, #own, #list + 1, list)
-end
-
-local function set_of(list)
-  local set = {}
-  for _, name in ipairs(list) do
-    set[name] = true
-  end
-  return set
 end
 
 ---@param member lunode.raft.driver
@@ -78,14 +71,14 @@ function methods:was_told(from, what, answer)
     end)
   end
   self.known = {}
-  self.facts:was_told(from, set_of(list), answer)
+  self.facts:was_told(from, entries.to_set(list), answer)
 end
 
 local function commands_of(self, id)
   local told = self.facts.told
   local stored = not told[id] and self.member:commands_of(id)
   if stored then
-    told[id] = set_of(msgpack.decode(stored))
+    told[id] = entries.to_set(msgpack.decode(stored))
   end
   return told[id]
 end

@@ -25,11 +25,6 @@ local TOO_MANY = resp.error(("ERR the libraries take %d MiB already; FUNCTION DE
 ---@field text string
 ---@field functions {name: string, description: string?, flags: string[]}[]
 
-local function get(db, row)
-  local value, err = db.store:get(row)
-  return err and error("the store failed: " .. err, 0) or value
-end
-
 local function unpack_library(name, value)
   local described, at = VALUE:unpack(value)
   local functions = {}
@@ -43,7 +38,7 @@ end
 ---@param name string
 ---@return lunode.kv.library?
 function M.find(db, name)
-  local value = get(db, ROW .. name)
+  local value = db:stored(ROW .. name)
   return value and unpack_library(name, value)
 end
 
@@ -52,7 +47,7 @@ end
 ---@param name string  the function's
 ---@return lunode.kv.library?
 function M.find_by_function(db, name)
-  local library = get(db, NAME_ROW .. name)
+  local library = db:stored(NAME_ROW .. name)
   return library and M.find(db, library)
 end
 
@@ -109,7 +104,7 @@ function M.add(db, libraries, replace)
   for _, one in ipairs(libraries) do
     for _, described in ipairs((resp.decode(one.described))) do
       local row = NAME_ROW .. described[1]
-      if get(db, row) or db.format_4 and taken[described[1]:lower()] then
+      if db:stored(row) or db.format_4 and taken[described[1]:lower()] then
         error(errors.quoting("ERR Function %s already exists", described[1]), 0)
       end
       db:put_own(row, one.name)

@@ -6,6 +6,7 @@ local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+local small = require "lunode.kv.commands.small"
 
 local HASH, words = keys.HASH, resp.words
 
@@ -103,11 +104,7 @@ local function expire(ctx, name, unit, args)
     replies[#replies + 1], has_changed = reply, has_changed or reply > UNCHANGED
   end
   if c and has_changed then
-    db.collections:changed(c)
-    ctx:notify("h", at > db.now and "hexpire" or "hdel", key)
-    if c.count == 0 then
-      ctx:notify("g", "del", key)
-    end
+    small.removed(ctx, c, "h", at > db.now and "hexpire" or "hdel")
   end
   return replies
 end

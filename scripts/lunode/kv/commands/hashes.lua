@@ -218,11 +218,7 @@ command.command("HDEL", {
     end
     if deleted > 0 then
       c.count = c.count - deleted
-      db.collections:changed(c)
-      ctx:notify("h", "hdel", key)
-      if c.count == 0 then
-        ctx:notify("g", "del", key)
-      end
+      small.removed(ctx, c, "h", "hdel")
     end
     return deleted
   end,
@@ -331,15 +327,6 @@ command.command("HSCAN", {
 
 -- ---- chance
 
--- With a count and WITHVALUES, clients of RESP3 get pairs.
-local function pairs_of(list)
-  local grouped = {}
-  for i = 1, #list, 2 do
-    grouped[#grouped + 1] = { list[i], list[i + 1] }
-  end
-  return grouped
-end
-
 -- As members.random, for a hash with expired fields.
 local function random_live(ctx, c, wanted, what)
   local db, width, list = ctx.db, what == "both" and 2 or 1, {}
@@ -361,19 +348,14 @@ command.command("HRANDFIELD", {
   tips = RANDOM, complexity = "O(N) where N is the number of fields returned",
   summary = "Get one or multiple random fields from a hash",
   run = function(ctx, key, count, option, excess)
-    local wanted = count and members.random_count(count)
-    if excess or option and option:lower() ~= "withvalues" then
-      return errors.SYNTAX
-    elseif option then
-      members.check_doubled(wanted)
-    end
+    local wanted = members.random_options(count, option, excess, "withvalues")
     local name = not count and members.pick_small(ctx, key, HASH)
     if name then
       return name
     end
     local few = count and members.random_small(ctx, key, HASH, wanted, option ~= nil)
     if few then
-      return option and ctx:protocol() == 3 and pairs_of(few) or few
+      return option and ctx:protocol() == 3 and small.pairs(few) or few
     end
     local c = ctx.db.collections:read(key, HASH)
     local has_expired, what = c and deadlines.count_expired(ctx.db, c) > 0, option and "both" or "keys"
@@ -386,7 +368,7 @@ command.command("HRANDFIELD", {
     end
     local list = has_expired and random_live(ctx, c, wanted, what)
       or members.random(ctx, c.prefix, c.count, wanted, what)
-    return option and ctx:protocol() == 3 and pairs_of(list) or list
+    return option and ctx:protocol() == 3 and small.pairs(list) or list
   end,
 })
 

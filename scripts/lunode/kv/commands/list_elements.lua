@@ -3,7 +3,6 @@ local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
-local lists = require "lunode.kv.commands.lists"
 local numbers = require "lunode.kv.numbers"
 local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
@@ -158,7 +157,7 @@ command.command("LTRIM", {
       first, last = c.count, c.count - 1
     end
     list.trim(ctx.db, c, first, c.count - 1 - last)
-    lists.removed(ctx, c, "ltrim")
+    small.removed(ctx, c, "l", "ltrim")
     return OK
   end,
 })
@@ -217,7 +216,7 @@ command.command("LREM", {
     if #positions > 0 then
       table.sort(positions)
       list.remove(ctx.db, c, positions)
-      lists.removed(ctx, c, "lrem")
+      small.removed(ctx, c, "l", "lrem")
     end
     return #positions
   end,
@@ -278,9 +277,9 @@ local function lpos_options(args)
     elseif option == "RANK" then
       rank = parse_rank(value)
     elseif option == "COUNT" then
-      count = lists.at_least(value, 0, NEGATIVE_COUNT)
+      count = numbers.at_least(value, 0, NEGATIVE_COUNT)
     elseif option == "MAXLEN" then
-      most = lists.at_least(value, 0, NEGATIVE_LENGTH)
+      most = numbers.at_least(value, 0, NEGATIVE_LENGTH)
     else
       error(errors.SYNTAX, 0)
     end

@@ -6,6 +6,7 @@ local list = require "lunode.kv.data.list"
 local lists = require "lunode.kv.commands.lists"
 local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
+local small = require "lunode.kv.commands.small"
 
 local join, null, null_array = blocking.join, resp.null, resp.null_array
 local LIST = keys.LIST
@@ -93,14 +94,12 @@ command.command("BLMPOP", {
   complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
   summary = "Pop elements from a list, or block until one is available",
   run = function(ctx, args)
-    local names, word, rest = lists.counted_keys(args, 2)
-    local at_left = lists.side(word)
-    local count = lists.count_option(args, rest)
+    local names, at_left, count = small.mpop_options(args, 2, lists.SIDES)
     local timeout = blocking.timeout(args[1])
     return lists.pop_first(ctx, names, at_left, count) or blocking.wait(ctx, {
       name = "BLMPOP", type = LIST, keys = names, timeout = timeout,
       args = function(given, seconds)
-        return join({ seconds, tostring(#given) }, given, { word, "COUNT", tostring(count) })
+        return join({ seconds, tostring(#given) }, given, { SIDE[at_left], "COUNT", tostring(count) })
       end,
       put_back = function(reply, put)
         put("put_back_elements", reply[1], SIDE[at_left], table.unpack(reply[2]))

@@ -11,10 +11,6 @@ local small = require "lunode.kv.commands.small"
 local null_array, words = resp.null_array, resp.words
 local LIST = keys.LIST
 
-local NOT_POSITIVE = resp.error("ERR value is out of range, must be positive")
-local NO_KEYS = resp.error("ERR numkeys should be greater than 0")
-local NO_COUNT = resp.error("ERR count should be greater than 0")
-
 local WRITE = { "write", "denyoom" }
 local FAST_WRITE = { "write", "denyoom", "fast" }
 local KEY = { 1, 1, 1 }
@@ -23,33 +19,6 @@ local PUSHED = { [true] = "lpush", [false] = "rpush" }
 local POPPED = { [true] = "lpop", [false] = "rpop" }
 
 local M = {}
-
----Raises `refusal` where the text is no integer of at least `least`.
----@param text string
----@param least integer
----@param refusal lunode.resp.raw
----@return integer
-function M.at_least(text, least, refusal)
-  local n = numbers.parse(text)
-  if not n or n < least then
-    error(refusal, 0)
-  end
-  return n
-end
-
----Elements were taken out of a list.
----@param ctx lunode.kv.ctx
----@param c lunode.kv.collection
----@param event string
-function M.removed(ctx, c, event)
-  ctx.db.collections:changed(c)
-  if ctx.notifies then
-    ctx:notify("l", event, c.key)
-    if c.count == 0 then
-      ctx:notify("g", "del", c.key)
-    end
-  end
-end
 
 -- ---- at the ends
 
@@ -147,7 +116,7 @@ function M.pop(ctx, key, at_left, count, replied)
     return few or c and {}
   end
   local elements = list.pop(ctx.db, c, at_left, count, replied and not ctx.keeps)
-  M.removed(ctx, c, POPPED[at_left])
+  small.removed(ctx, c, "l", POPPED[at_left])
   return elements
 end
 
@@ -165,7 +134,7 @@ function M.pop_one(ctx, key, at_left)
     local c = db.collections:open(key, LIST)
     if c then
       element = list.take(db, c, at_left)
-      M.removed(ctx, c, POPPED[at_left])
+      small.removed(ctx, c, "l", POPPED[at_left])
     end
   end
   return element or nil
@@ -187,7 +156,7 @@ for name, about in pairs {
       if not count then
         return M.pop_one(ctx, key, at_left)
       end
-      return M.pop(ctx, key, at_left, M.at_least(count, 0, NOT_POSITIVE), true) or null_array
+      return M.pop(ctx, key, at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
     end,
     views = function(ctx, key)
       local db = ctx.db
@@ -213,6 +182,7 @@ end
 -- ---- between lists
 
 local SIDES = { LEFT = true, RIGHT = false }
+M.SIDES = SIDES
 
 ---Whether a command's word says LEFT; raises where it says neither that nor RIGHT.
 ---@param word string?
@@ -258,7 +228,7 @@ function M.move(ctx, source, target, from_left, to_left)
     collections:changed(other)
   end
   ctx:notify("l", PUSHED[to_left], target)
-  M.removed(ctx, c, POPPED[from_left])
+  small.removed(ctx, c, "l", POPPED[from_left])
   return element
 end
 
@@ -283,36 +253,6 @@ command.command("RPOPLPUSH", {
   end,
 })
 
----The keys of `numkeys key … word [COUNT count]`, the position of the word, and the count; raises Redis's errors.
----@param args string[]
----@param first integer  where numkeys is
----@return string[] keys, string word, integer count
-function M.counted_keys(args, first)
-  local count = M.at_least(args[first], 1, NO_KEYS)
-  local word = count < #args and args[first + count + 1]
-  if not word then
-    error(errors.SYNTAX, 0)
-  end
-  return table.move(args, first + 1, first + count, 1, {}), word, first + count + 2
-end
-
----What follows the word: [COUNT count].
----@param args string[]
----@param first integer
----@return integer count
-function M.count_option(args, first)
-  if args[first] == nil then
-    return 1
-  elseif args[first]:upper() ~= "COUNT" or args[first + 1] == nil then
-    error(errors.SYNTAX, 0)
-  end
-  local count = M.at_least(args[first + 1], 1, NO_COUNT)
-  if args[first + 2] then
-    error(errors.SYNTAX, 0)
-  end
-  return count
-end
-
 ---Takes elements off the first of the lists that there is: LMPOP's reply, or nil.
 ---@param ctx lunode.kv.ctx
 ---@param names string[]
@@ -335,9 +275,7 @@ command.command("LMPOP", {
   complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
   summary = "Pop elements from a list",
   run = function(ctx, args)
-    local names, word, rest = M.counted_keys(args, 1)
-    local at_left = M.side(word)
-    local count = M.count_option(args, rest)
+    local names, at_left, count = small.mpop_options(args, 1, SIDES)
     return M.pop_first(ctx, names, at_left, count, true) or null_array
   end,
 })

@@ -25,22 +25,17 @@ local MOST_BYTES = 64 << 20 -- of texts
 local TOO_MANY = resp.error(("ERR the scripts that are loaded take %d MiB already; SCRIPT FLUSH drops them")
   :format(MOST_BYTES >> 20))
 
-local function get(db, row)
-  local value, err = db.store:get(row)
-  return err and error("the store failed: " .. err, 0) or value
-end
-
 ---@param db lunode.kv.db
 ---@param sha string
 ---@return string? text
 function M.find(db, sha)
-  local value = get(db, ROW .. sha)
+  local value = db:stored(ROW .. sha)
   return value and value:sub(TEXT)
 end
 
 local function drop_oldest(db)
   local row, sha = db.store:scan(AGE_ROW, AGE_END)()
-  local length = #get(db, ROW .. sha) - TEXT + 1
+  local length = #db:stored(ROW .. sha) - TEXT + 1
   db:put_own(row, nil)
   db:put_own(ROW .. sha, nil)
   return length
@@ -52,12 +47,12 @@ end
 ---@param text string
 ---@param loaded boolean
 function M.add(db, sha, text, loaded)
-  local old = get(db, ROW .. sha)
+  local old = db:stored(ROW .. sha)
   if old and (not loaded or old:byte() == LOADED) then
     return
   end
   local number, evals, bytes = 0, 0, 0
-  local counts = get(db, COUNTS)
+  local counts = db:stored(COUNTS)
   if counts then
     number, evals, bytes = COUNTS_VALUE:unpack(counts)
   end
@@ -113,9 +108,9 @@ end
 ---@param db lunode.kv.db
 ---@param sha string
 function M.unload(db, sha)
-  local old = get(db, ROW .. sha)
+  local old = db:stored(ROW .. sha)
   if old and old:byte() == LOADED then
-    local number, evals, bytes = COUNTS_VALUE:unpack(get(db, COUNTS))
+    local number, evals, bytes = COUNTS_VALUE:unpack(db:stored(COUNTS))
     db:put_own(ROW .. sha, nil)
     db:put_own(COUNTS, COUNTS_VALUE:pack(number, evals, bytes - (#old - TEXT + 1)))
   end
@@ -124,7 +119,7 @@ end
 ---Forgets all.
 ---@param db lunode.kv.db
 function M.flush(db)
-  if get(db, COUNTS) then
+  if db:stored(COUNTS) then
     db.store:delete_range(ROW, ROW_END)
     db.store:delete_range(AGE_ROW, AGE_END)
     db:put_own(COUNTS, nil)

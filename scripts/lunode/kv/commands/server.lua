@@ -149,7 +149,6 @@ command.command("WAIT", {
 })
 
 local BAD_LOCAL = resp.error("ERR value is out of range, value must between 0 and 1")
-local BAD_REPLICAS = resp.error("ERR value is out of range, must be positive")
 
 -- Blocks the client until the log of a standalone node is synced. The sync starts now, whatever `appendfsync` says.
 local function wait_for_sync(node, session, milliseconds)
@@ -181,7 +180,7 @@ command.command("WAITAOF", {
     if wanted < 0 or wanted > 1 then
       return BAD_LOCAL
     elseif (numbers.parse(replicas) or -1) < 0 then
-      return BAD_REPLICAS
+      return errors.NOT_POSITIVE
     end
     local milliseconds, log = parse_timeout(text), node.replica.log
     if node.cluster then

@@ -12,8 +12,6 @@ local small = require "lunode.kv.commands.small"
 local words = resp.words
 local SET = keys.SET
 
-local NOT_POSITIVE = resp.error("ERR value is out of range, must be positive")
-local BAD_NUMKEYS = resp.error("ERR numkeys should be greater than 0")
 local TOO_MANY_KEYS = resp.error("ERR Number of keys can't be greater than number of args")
 local NEGATIVE_LIMIT = resp.error("ERR LIMIT can't be negative")
 
@@ -91,13 +89,7 @@ command.command("SADD", {
 -- `deleted` members are gone, by a command that Redis calls `event`.
 local function shrink(ctx, c, deleted, event)
   c.count = c.count - deleted
-  ctx.db.collections:changed(c)
-  if ctx.notifies then
-    ctx:notify("s", event, c.key)
-    if c.count == 0 then
-      ctx:notify("g", "del", c.key)
-    end
-  end
+  small.removed(ctx, c, "s", event)
 end
 
 command.command("SREM", {
@@ -256,7 +248,7 @@ command.command("SRANDMEMBER", {
 local function pop_several(ctx, key, count)
   local wanted, db = numbers.parse(count), ctx.db
   if not wanted or wanted < 0 then
-    return NOT_POSITIVE
+    return errors.NOT_POSITIVE
   end
   local c = db.collections:open(key, SET)
   if not c or wanted == 0 then
@@ -418,7 +410,7 @@ command.command("SINTERCARD", {
   run = function(ctx, args)
     local count, limit = numbers.parse(args[1]), 0
     if not count or count < 1 then
-      return BAD_NUMKEYS
+      return errors.BAD_NUMKEYS
     elseif count > #args - 1 then
       return TOO_MANY_KEYS
     end

@@ -1,7 +1,21 @@
--- What commands on small collections share: those that are one row, which the boxes of kv.data.db read and write.
+-- What the commands on lists, sets, sorted sets and hashes share. A small collection is one row, which the boxes of
+-- kv.data.db read and write.
+local errors = require "lunode.kv.errors"
+local numbers = require "lunode.kv.numbers"
+local resp = require "lunode.resp"
+
 local M = {}
 
----A command has taken elements out of one, and tells of it.
+local BAD_COUNT = resp.error("ERR count should be greater than 0")
+
+local function notify_removal(ctx, class, event, key, left)
+  ctx:notify(class, event, key)
+  if left == 0 then
+    ctx:notify("g", "del", key)
+  end
+end
+
+---A command has taken elements out of a small collection, and tells of it.
 ---@param ctx lunode.kv.ctx
 ---@param class string  of the event, and the event: Redis's
 ---@param event string
@@ -10,10 +24,19 @@ local M = {}
 function M.took(ctx, class, event, key, left)
   ctx.db:shrank(left)
   if ctx.notifies then
-    ctx:notify(class, event, key)
-    if left == 0 then
-      ctx:notify("g", "del", key)
-    end
+    notify_removal(ctx, class, event, key, left)
+  end
+end
+
+---The same for an open collection, whose count is current.
+---@param ctx lunode.kv.ctx
+---@param c lunode.kv.collection
+---@param class string
+---@param event string
+function M.removed(ctx, c, class, event)
+  ctx.db.collections:changed(c)
+  if ctx.notifies then
+    notify_removal(ctx, class, event, c.key, c.count)
   end
 end
 
@@ -30,6 +53,35 @@ function M.remove(ctx, class, event, packed, args)
     M.took(ctx, class, event, args[1], left)
   end
   return removed == false and 0 or removed
+end
+
+---Parses `numkeys key… end [COUNT count]` of LMPOP, ZMPOP and their blocking forms. Raises Redis's errors.
+---@param args string[]
+---@param first integer  the position of numkeys
+---@param ends table<string, boolean>  by their names
+---@return string[] keys, boolean end, integer count
+function M.mpop_options(args, first, ends)
+  local count = numbers.at_least(args[first], 1, errors.BAD_NUMKEYS)
+  local at = first + math.min(count, #args) + 1
+  local chosen, option = ends[(args[at] or ""):upper()], args[at + 1]
+  if chosen == nil or option and (option:upper() ~= "COUNT" or not args[at + 2]) then
+    error(errors.SYNTAX, 0)
+  end
+  local limit = option and numbers.at_least(args[at + 2], 1, BAD_COUNT) or 1
+  if args[at + 3] then
+    error(errors.SYNTAX, 0)
+  end
+  return table.move(args, first + 1, at - 1, 1, {}), chosen, limit
+end
+
+---@param list table  name, value, …
+---@return table  { { name, value }, … }
+function M.pairs(list)
+  local result = {}
+  for i = 1, #list, 2 do
+    result[#result + 1] = { list[i], list[i + 1] }
+  end
+  return result
 end
 
 return M

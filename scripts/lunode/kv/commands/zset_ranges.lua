@@ -363,7 +363,7 @@ for name, entry in pairs {
       local c = db.collections:open(key, ZSET)
       local removed = c and remove_large(db, c, by, from, to) or 0
       if removed > 0 then
-        zsets.removed(ctx, c, event)
+        small.removed(ctx, c, "z", event)
       end
       return removed
     end,

@@ -5,6 +5,7 @@ local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
+local small = require "lunode.kv.commands.small"
 local zset = require "lunode.kv.data.zset"
 local zsets = require "lunode.kv.commands.zsets"
 
@@ -74,16 +75,10 @@ command.command("BZMPOP", {
     .. "sorted set, and M being the number of elements popped.",
   summary = "Remove and return members with scores in a sorted set or block until one is available",
   run = function(ctx, args)
-    local count, highest, limit = zsets.zmpop_options(args, 2)
+    local sets, highest, limit = small.mpop_options(args, 2, zsets.ENDS)
     local timeout = blocking.timeout(args[1])
-    for i = 3, count + 2 do
-      local list = zsets.pop(ctx, args[i], highest, limit)
-      if list then
-        return { args[i], zsets.pairs(list) }
-      end
-    end
-    return blocking.wait(ctx, {
-      name = "BZMPOP", type = ZSET, keys = table.move(args, 3, count + 2, 1, {}), timeout = timeout,
+    return zsets.pop_first(ctx, sets, highest, limit) or blocking.wait(ctx, {
+      name = "BZMPOP", type = ZSET, keys = sets, timeout = timeout,
       args = function(names, seconds)
         return join({ seconds, tostring(#names) }, names, { highest and "MAX" or "MIN", "COUNT", tostring(limit) })
       end,

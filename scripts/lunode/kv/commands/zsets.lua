@@ -20,9 +20,6 @@ local XX_NX = resp.error("ERR XX and NX options at the same time are not compati
 local GT_LT_NX = resp.error("ERR GT, LT, and/or NX options at the same time are not compatible")
 local ONE_PAIR = resp.error("ERR INCR option supports a single increment-element pair")
 local NAN = resp.error("ERR resulting score is not a number (NaN)")
-local NOT_POSITIVE = resp.error("ERR value is out of range, must be positive")
-local BAD_NUMKEYS = resp.error("ERR numkeys should be greater than 0")
-local BAD_COUNT = resp.error("ERR count should be greater than 0")
 
 local EMPTY = resp.raw "*0\r\n"
 
@@ -262,25 +259,11 @@ command.command("ZREM", {
       end
     end
     if removed > 0 then
-      M.removed(ctx, c, "zrem")
+      small.removed(ctx, c, "z", "zrem")
     end
     return removed
   end,
 })
-
----Members of a sorted set are gone, by a command that Redis calls `event`.
----@param ctx lunode.kv.ctx
----@param c lunode.kv.collection
----@param event string
-function M.removed(ctx, c, event)
-  ctx.db.collections:changed(c)
-  if ctx.notifies then
-    ctx:notify("z", event, c.key)
-    if c.count == 0 then
-      ctx:notify("g", "del", c.key)
-    end
-  end
-end
 
 -- ---- scores and ranks asked for
 
@@ -438,17 +421,7 @@ end
 ---@param list table  member, score …; or pairs already
 ---@return table
 function M.reply(ctx, list)
-  return ctx:protocol() == 3 and type(list[1]) ~= "table" and M.pairs(list) or list
-end
-
----@param list table  member, score …
----@return table  { { member, score }, … }
-function M.pairs(list)
-  local result = {}
-  for i = 1, #list, 2 do
-    result[#result + 1] = { list[i], list[i + 1] }
-  end
-  return result
+  return ctx:protocol() == 3 and type(list[1]) ~= "table" and small.pairs(list) or list
 end
 
 command.command("ZRANDMEMBER", {
@@ -456,12 +429,7 @@ command.command("ZRANDMEMBER", {
   tips = { "nondeterministic_output" }, complexity = "O(N) where N is the number of elements returned",
   summary = "Get one or multiple random elements from a sorted set",
   run = function(ctx, key, count, option, excess)
-    local wanted = count and members.random_count(count)
-    if excess or option and option:lower() ~= "withscores" then
-      return errors.SYNTAX
-    elseif option then
-      members.check_doubled(wanted)
-    end
+    local wanted = members.random_options(count, option, excess, "withscores")
     local member = not count and members.pick_small(ctx, key, ZSET)
     if member then
       return member
@@ -524,7 +492,7 @@ function M.pop(ctx, key, highest, limit, protocol)
     return c and {}
   end
   local list = zset.pop(db, c, highest, limit, protocol)
-  M.removed(ctx, c, highest and "zpopmax" or "zpopmin")
+  small.removed(ctx, c, "z", highest and "zpopmax" or "zpopmin")
   return list
 end
 
@@ -546,7 +514,7 @@ for name, entry in pairs {
       end
       local limit = numbers.parse(count)
       if not limit or limit < 0 then
-        return NOT_POSITIVE
+        return errors.NOT_POSITIVE
       end
       local list = M.pop(ctx, key, highest, limit, not ctx.keeps and ctx:protocol() or nil) or {}
       return type(list) == "table" and M.reply(ctx, list) or list
@@ -554,35 +522,21 @@ for name, entry in pairs {
   })
 end
 
-local ENDS = { MIN = false, MAX = true }
+M.ENDS = { MIN = false, MAX = true }
 
----What ZMPOP and BZMPOP are given from their number of keys on.
----@param args string[]
----@param first integer  where that number is
----@return integer count    of keys, which follow it
----@return boolean highest  from the end
----@return integer limit
-function M.zmpop_options(args, first)
-  local count = numbers.parse(args[first])
-  if not count or count < 1 then
-    error(BAD_NUMKEYS, 0)
-  end
-  local at = count < #args and first + count + 1 or #args + 1
-  local highest = ENDS[(args[at] or ""):upper()]
-  if highest == nil then
-    error(errors.SYNTAX, 0)
-  end
-  local limit
-  for i = at + 1, #args, 2 do
-    if args[i]:upper() ~= "COUNT" or limit or not args[i + 1] then
-      error(errors.SYNTAX, 0)
-    end
-    limit = numbers.parse(args[i + 1])
-    if not limit or limit < 1 then
-      error(BAD_COUNT, 0)
+---Takes members from the first of the sorted sets that exists: ZMPOP's reply, or nil.
+---@param ctx lunode.kv.ctx
+---@param names string[]
+---@param highest boolean
+---@param limit integer
+---@return table?
+function M.pop_first(ctx, names, highest, limit)
+  for _, key in ipairs(names) do
+    local list = M.pop(ctx, key, highest, limit)
+    if list then
+      return { key, small.pairs(list) }
     end
   end
-  return count, highest, limit or 1
 end
 
 command.command("ZMPOP", {
@@ -593,14 +547,7 @@ command.command("ZMPOP", {
   summary = "Remove and return members with scores in a sorted set",
   listed = true,
   run = function(ctx, args)
-    local count, highest, limit = M.zmpop_options(args, 1)
-    for i = 2, count + 1 do
-      local list = M.pop(ctx, args[i], highest, limit)
-      if list then
-        return { args[i], M.pairs(list) }
-      end
-    end
-    return resp.null_array
+    return M.pop_first(ctx, small.mpop_options(args, 1, M.ENDS)) or resp.null_array
   end,
 })
 

@@ -693,6 +693,15 @@ function methods:put_own(row, value)
   end
 end
 
+---A row as the store has it. Raises if it cannot be read.
+---@param row string
+---@return string?
+function methods:stored(row)
+  local value, err = self.store:get(row)
+  check(err)
+  return value
+end
+
 ---Deletes a key of any type.
 ---@param key string
 ---@return boolean existed

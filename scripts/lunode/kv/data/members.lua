@@ -3,6 +3,7 @@
 local buggify = require "lunode.buggify"
 local cursors = require "lunode.kv.data.cursor"
 local deadlines = require "lunode.kv.data.field_deadlines"
+local errors = require "lunode.kv.errors"
 local glob = require "lunode.glob"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
@@ -397,12 +398,20 @@ function M.random_small(ctx, key, type, wanted, values)
   return entries and sample_from(ctx, entries, wanted, width)
 end
 
----A count whose double must not overflow either: with values, Redis has it so.
----@param n integer
-function M.check_doubled(n)
-  if n < -(math.maxinteger // 2) or n > math.maxinteger // 2 then
+---The count of HRANDFIELD and ZRANDMEMBER, if they have one. Raises Redis's errors.
+---@param count string?
+---@param option string?
+---@param excess string?  any further argument
+---@param name string  of the option that adds the values; the doubled count must not overflow then
+---@return integer?
+function M.random_options(count, option, excess, name)
+  local n = count and M.random_count(count)
+  if excess or option and option:lower() ~= name then
+    error(errors.SYNTAX, 0)
+  elseif option and math.abs(n) > math.maxinteger // 2 then
     error(OUT_OF_RANGE, 0)
   end
+  return n
 end
 
 return M

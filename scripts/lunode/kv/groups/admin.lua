@@ -3,7 +3,7 @@
 local answers = require "lunode.groups.answers"
 local command = require "lunode.kv.command"
 local help = require "lunode.kv.help"
-local later = require "lunode.kv.path.later"
+local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 local task = require "lunode.task"
 
@@ -13,6 +13,12 @@ local NO_GROUPS = resp.error("ERR this node is in no group; start it with --topo
 
 local function reply(text, err)
   return text or resp.error("ERR " .. err)
+end
+
+local function in_task(ctx, fn)
+  return orders.answer_later(ctx, function(finish)
+    task.spawn(fn, finish)
+  end)
 end
 
 local function subcommand(name, arity, syntax, summary, complexity, run)
@@ -49,28 +55,18 @@ subcommand("CHANGE", -4, "version order [arg [arg ...]]",
   "Apply a change if the shard map still has the given version (0: any version)", "O(N) where N is the number of slots",
   function(ctx, _, version, ...)
     local words = { ... }
-    local finish = later.begin(ctx)
-    if not finish then
-      return later.NO_CLIENT
-    end
-    task.spawn(function()
+    return in_task(ctx, function(finish)
       local ok, text, err = pcall(answers.change, ctx.node.topology, math.tointeger(tonumber(version)), words)
       finish(reply(ok and text or nil, tostring(ok and err or text)))
     end)
-    return later.NOTHING
   end)
 
 subcommand("EXPORT", 5, "group step id", "A step of `lunode cluster backup`; the reply is MessagePack",
   "O(N) where N is the number of rows", function(ctx, groups, ...)
     local words = { ... }
-    local finish = later.begin(ctx)
-    if not finish then
-      return later.NO_CLIENT
-    end
-    task.spawn(function()
+    return in_task(ctx, function(finish)
       finish(reply(answers.export(groups, words)))
     end)
-    return later.NOTHING
   end)
 
 help.command("GROUPS", { group = "cluster", since = VERSION })

@@ -170,12 +170,10 @@ end
 local function leader_elsewhere(node)
   local leader = node.cluster:leader()
   local own = node.groups.map.groups[node.groups.name]
-  local host, port = nil, nil
   if own and own.nodes[leader] then -- the address that the other group knows, so that it can tell which member fails
     return resp.error("MOVED 0 " .. own.nodes[leader])
-  elseif leader then
-    host, port = members.client_address(node, leader)
   end
+  local host, port = members.client_address(node, leader)
   return host and resp.error(("MOVED 0 %s:%d"):format(host, port)) or failure "there is no leader"
 end
 

@@ -10,6 +10,7 @@
 local buggify = require "lunode.buggify"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local resp = require "lunode.resp"
 
 local M = {}
 
@@ -173,6 +174,25 @@ function methods:complete(number, bytes, count)
 end
 
 -- ---- later commands
+
+local NOTHING, NO_CLIENT = resp.raw "", resp.error("ERR this command blocks, so it needs a client connection")
+
+---For a handler that asks others first. Its connection takes no more commands until `finish` is called.
+---@param ctx lunode.kv.ctx
+---@param start fun(finish: fun(reply: any))
+---@return any reply  of the handler
+function M.answer_later(ctx, start)
+  local order = ctx.session and ctx.session.order
+  if not order then
+    return NO_CLIENT
+  end
+  local request = order:add(ctx.session.command, nil, 1)
+  order:drain()
+  start(function(reply)
+    order:complete(request.number, resp.encode(reply, request.protocol), 1)
+  end)
+  return NOTHING
+end
 
 ---Later commands wait until all requests are answered.
 ---@param may_block boolean?  the last request can wait indefinitely

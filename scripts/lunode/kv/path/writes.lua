@@ -298,11 +298,7 @@ function methods:resume()
   local stalled = self.stalled
   self.stalled = nil
   for _, request in ipairs(stalled or {}) do
-    if self.stalled then
-      self.stalled[#self.stalled + 1] = request
-    else
-      self:propose(request)
-    end
+    self:submit(request)
   end
 end
 
