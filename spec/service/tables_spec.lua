@@ -257,6 +257,26 @@ describe("a new index", function()
     assert.same({ 300 + 299, {} }, { people.entries(), people.problems() })
   end)
 
+  sim_it("does not use up the idempotency key of a call that came too early", { seeds = 1 }, function(world)
+    local people = start(world, "", nil, 3)
+    local function once(key, ...)
+      local args = { "k", ... }
+      return people:run(function(client) return client:call("on", args, { key = key }) end)
+    end
+    people.try("fill", "k", 300)
+    for _, name in ipairs(people.names) do
+      people.files[name] = kit.source(FIELDS:format(ALL, "version = 2"), BEFORE)
+    end
+    assert.is_nil(people.deploy(ALL, "version = 2"))
+    local _, err = once("early", "find", "email", "1@x")
+    assert.same({ "EAGAIN", false }, { err.code, err.definite }) -- an attempt in transit may still succeed
+    assert.equal("EEXIST", select(2, once("taken", "insert", { id = "002", email = "@" })).code)
+    people.finish()
+    people.on("delete", "002")
+    assert.equal("001", assert(once("early", "find", "email", "1@x")).id)
+    assert.equal("EEXIST", select(2, once("taken", "insert", { id = "002", email = "@" })).code)
+  end)
+
   for _, remedy in ipairs { "a change of one record", "a reload without the index" } do
     sim_it("reports a duplicate, loses nothing, and finishes after " .. remedy, { seeds = 1 }, function(world)
       local people = start(world, "")

@@ -73,6 +73,7 @@ function M.write(call, writer)
     if not record then
       return
     end
+    member.executor.op.is_early = false
   end
   local handler = machine.code.definition.write[call.name] or builtin(writer, call.name)
   if not handler then
@@ -86,7 +87,9 @@ function M.write(call, writer)
     end
     record = not call.refusal and record or nil
   end
-  if record then
+  if record and call.err and call.request.key and member.executor.op.is_early then
+    call.err.definite = false -- the key stays unused for a retry, so an attempt in transit may still succeed
+  elseif record then
     record.id = call.err and call.err ~= member.executor.rejection and record.crash_id or record.id
     requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, member.key_window)
   end

@@ -212,6 +212,7 @@ local function index_of(self, op, name)
   if not index or type(name) ~= "string" then
     refuse(self, nil, "EINVAL", "there is no index " .. tostring(name):sub(1, 64))
   elseif filling_of(op)[index.tag] then
+    op.is_early = true
     refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
   end
   return index

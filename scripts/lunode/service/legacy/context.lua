@@ -76,11 +76,6 @@ function methods.wait()
   error { code = "ENOTSUP", message = "there is no ctx:wait until all members are upgraded" }
 end
 
--- Release 0.1.0 cannot load a service with tables, so it runs none of these calls.
-methods.tables = setmetatable({}, { __index = function()
-  error({ code = "ENOTSUP", message = "there is no ctx.tables until all members are upgraded and have been connected" })
-end })
-
 ---The keys that this group has, for an operation without a key, a timer, or `migrate`: `for key in ctx:keys() do`. As
 ---long as it is at one, `ctx.store` has the rows of that.
 ---@return fun(): string?

@@ -157,11 +157,9 @@ end
 ---@return boolean has_removed
 function M.changes(machine, view, definition)
   local schema, old, added, first = definition.tables or { tags = NONE, indexes = NONE }, {}, {}, nil
-  -- An entry of format 1 writes no catalog.
-  local before = M.catalog(machine) or machine.code and machine.code.definition.tables or { tags = NONE }
   local migrates = definition.migrate and definition.version > (machine.version or definition.version)
   local has_removed = false
-  for _, tag in ipairs(before.tags) do
+  for _, tag in ipairs((M.catalog(machine) or NONE).tags or NONE) do
     old[tag] = not (migrates and definition.spread ~= machine.is_spread) -- resharding drops all entries
     has_removed = has_removed or not schema.indexes[tag]
   end
