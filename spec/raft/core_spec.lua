@@ -113,6 +113,17 @@ describe("an event", function()
   end)
 end)
 
+describe("a follower", function()
+  it("drops a heartbeat that commits more than it says was replicated", function()
+    local r = core.new(options())
+    local update = r:step { type = "message", message = {
+      type = "heartbeat", from = "n2", to = "n1", term = 1, session = 1, round = 0, sent = 0, match = 0, commit = 5,
+    } }
+    assert.matches("not replicated here", update.dropped[1].reason)
+    assert.equal(0, r.commit)
+  end)
+end)
+
 describe("a server alone", function()
   it("leads at once, and commits what it has persisted", function()
     local n = leader()

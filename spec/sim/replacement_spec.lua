@@ -260,6 +260,7 @@ full_it("a move to a dead group can be cancelled, and the group removed", SEEDS,
   order(g1, "cancel")
   await(world, "the move never ends", function() return not node_of(g1).groups.map.moves[1] end)
   assert.matches("cancelled", ask(g1, "GROUPCOPY", "BEGIN", "g2", "1", "2", "9000", "9000").err)
+  assert.matches("is empty", ask(g1, "GROUPCOPY", "BEGIN", "g2", "1", "99", "9000", "8000").err)
   order(g1, "remove-group", "g2")
   assert.equal(0, ask(g1, "DBSIZE"))
 end)

@@ -65,12 +65,15 @@ local function refuse_unknown(words, word, known)
 end
 
 -- Reads the option at words[i], and returns the position of its last word.
+---@param known table<string, lunode.cli.option>
 local function read_option(words, i, known, given)
   local word, text = words[i]:match "^(%-%-[^=]+)=(.*)$"
   word = word or words[i]
   local name = word:match "^%-%-(%w.*)" or word
-  local option = known[name] or refuse_unknown(words, word, known)
-  if option.flag and text then
+  local option = known[name]
+  if not option then
+    refuse_unknown(words, word, known)
+  elseif option.flag and text then
     M.refuse(words, "%s takes no value", word)
   elseif option.flag or option.optional and not text then
     given[name] = true

@@ -184,7 +184,7 @@ local function copy(access, nodes, id, source, deadline)
   if status and status.leader ~= source then
     print(("transferring leadership to %s"):format(source))
     ok, err = access.change(nodes, "TRANSFER", source)
-    ok = ok or codes.cause(err, "not_sound") -- REBUILD overrules that
+    ok = ok or codes.cause(err, "not_sound") ~= nil -- REBUILD overrules that
   end
   if ok then
     print(("rebuilding %s from a snapshot of %s"):format(id, source))

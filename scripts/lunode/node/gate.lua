@@ -38,9 +38,8 @@ local methods = {}
 M.methods = methods
 
 ---Adds the gate's own fields to an object of a derived class.
----@generic T
----@param self T
----@return T
+---@param self table
+---@return any self
 function M.init(self)
   self.started, self.has_caught_up, self.closed, self.is_reading = loop.now(), false, false, false
   self.scanned, self.last_change, self.pending = 0, 0, {}

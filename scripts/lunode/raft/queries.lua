@@ -34,7 +34,7 @@ end
 ---@return boolean
 function M:is_current()
   local core = self.core
-  return self:is_established() and core.config.quorum == 1 and core.config:is_voter(self.id)
+  return core ~= nil and self:is_established() and core.config.quorum == 1 and core.config:is_voter(self.id)
     and self.applied >= core.commit
 end
 
@@ -265,7 +265,7 @@ end
 ---Calls `fn` after each step of the Raft core; nil ends that. Steps cost nothing extra otherwise. REQUIRES: started.
 ---@param fn fun(event: table, update: table)?
 function M:trace_steps(fn)
-  local core = assert(self.core)
+  local core = assert(self.core) --[[@as table]]
   core.step = nil
   local step = core.step
   core.step = fn and function(_, event)
