@@ -55,6 +55,7 @@ M.SECTIONS = {
     { "ENOENT", "The file, directory or key does not exist" },
     { "EEXIST", "The target contains data, or a key or a unique value is taken" },
     { "ENOTDIR", "A part of the path is not a directory" },
+    { "ENXIO", "The path names a socket, which cannot be opened as a file" },
     { "EACCES", "The operating system or etcd denies access" },
     { "ENOSPC", "The disk is full", retry = "never", http = 507 },
     { "EDQUOT", "The disk quota is exhausted; handled like ENOSPC" },
