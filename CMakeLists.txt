@@ -393,6 +393,8 @@ set(BINDING_SOURCES
     bindings/limits/watchdog.c
     bindings/script/pattern.c
     bindings/script/script.c
+    bindings/sim/sim_agenda.c
+    bindings/sim/sim_keys.c
     bindings/sim/sim_process.c
     bindings/sim/sim_system.c
     bindings/store/store.c

@@ -88,6 +88,8 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(runner, "runner")                                                                            \
     X(score, "score")                                                                              \
     X(script, "script")                                                                            \
+    X(sim_agenda, "sim.agenda")                                                                    \
+    X(sim_keys, "sim.keys")                                                                        \
     X(sim_process, "sim.process")                                                                  \
     X(sim_store_core, "sim.store_core")                                                            \
     X(slot, "slot")                                                                                \

@@ -55,8 +55,9 @@ describe("the catalogue of error codes", function()
     end
     collect("core/status.h", assert(tmp.read "core/status.h"))
     for path, text in pairs(sources) do
-      collect(path, text)
+      collect(path, (text:gsub('"ENXIO"', ""))) -- the simulated kernel's answer to a seek, which only the C log sees
     end
+    used.EAFNOSUPPORT, used.EALREADY = "core/net/udp.c", "core/net/tcp_stream_tls.c" -- as errno values
     for code, path in pairs(used) do
       wrong[code] = not codes.of[code][1] and "add it to lunode.codes; it is in " .. path or nil
     end

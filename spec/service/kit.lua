@@ -92,9 +92,6 @@ end
 ---  is_log_short: a member that lags by a few kilobytes needs a snapshot
 function M.start(world, script, options)
   options = options or {}
-  if options.step_seconds then
-    require("lunode.sim.order").disable_cache()
-  end
   local self = setmetatable({
     world = world, options = options, members = {}, names = {}, is_released = {}, clients = 0, signals = {},
     visits = {}, requirepass = options.requirepass,

@@ -10,8 +10,8 @@ describe("the agenda", function()
       for _ = 1, 300 do
         if chance:odds(0.6) then
           count = count + 1
-          local at = agenda.now + chance:int(0, 8) / (seed % 2 == 0 and 1 or 2048) -- seconds, or milliseconds
-          local entry = { fn = print, number = count, due = at, cancelled = false, order = 0 }
+          local at = agenda:now() + chance:int(0, 8) / (seed % 2 == 0 and 1 or 2048) -- seconds, or milliseconds
+          local entry = { fn = print, number = count, due = at, cancelled = false }
           agenda:add(entry, at)
           expected[#expected + 1] = entry
         elseif chance:odds(0.2) and #expected > 0 then
@@ -23,7 +23,7 @@ describe("the agenda", function()
           local entry
           repeat entry = agenda:take(math.huge) until not entry or not entry.cancelled
           assert.equal(table.remove(expected, 1), entry)
-          assert.is_true(not entry or agenda.now == entry.due)
+          assert.is_true(not entry or agenda:now() == entry.due)
         end
       end
     end
@@ -33,30 +33,30 @@ describe("the agenda", function()
     local agenda, kept = agendas.new(), setmetatable({}, { __mode = "k" })
     local keep = {}
     for i = 1, 10000 do
-      local entry = { fn = print, a = {}, cancelled = false, order = 0 }
+      local entry = { fn = print, a = {}, cancelled = false }
       agenda:add(entry, i)
       if i % 10 == 0 then keep[#keep + 1] = entry else kept[entry.a] = true agenda:cancel(entry) end
     end
     collectgarbage()
     assert.is_nil(next(kept))
-    assert.is_true(agenda.count < 3000)
+    assert.is_true(agenda:count() < 3000)
     for i, entry in ipairs(keep) do
       local taken
       repeat taken = agenda:take(math.huge) until not taken.cancelled
       assert.equal(entry, taken)
-      assert.equal(10 * i, agenda.now)
+      assert.equal(10 * i, agenda:now())
     end
     assert.is_nil(agenda:take(math.huge))
-    assert.is_true(agenda:is_empty())
+    assert.equal(0, agenda:count())
   end)
 
   it("takes nothing that is later than the limit", function()
     local agenda = agendas.new()
-    agenda:add({ fn = print, cancelled = false, order = 0 }, 5)
+    agenda:add({ fn = print, cancelled = false }, 5)
     assert.is_nil(agenda:take(4.9))
-    assert.equal(0, agenda.now)
+    assert.equal(0, agenda:now())
     assert.is_truthy(agenda:take(5))
-    assert.equal(5, agenda.now)
+    assert.equal(5, agenda:now())
   end)
 end)
 

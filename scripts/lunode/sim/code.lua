@@ -118,7 +118,7 @@ function M.is_for_tests(name)
 end
 
 -- Everything that leads to the real world: modules and their functions, by value.
-local function real_doors()
+local function find_real_doors()
   local doors = {}
   for name, module in next, package.loaded do
     if type(name) == "string" and name:find("^lunode%.") and not PURE[name] and not M.is_for_tests(name) then
@@ -135,6 +135,20 @@ local function real_doors()
     end
   end
   return doors
+end
+
+local known_doors, known_modules = {}, 0
+
+-- The search is slow, so it is repeated only after more modules were loaded.
+local function real_doors()
+  local modules = 0
+  for _ in next, package.loaded do
+    modules = modules + 1
+  end
+  if modules ~= known_modules then
+    known_doors, known_modules = find_real_doors(), modules
+  end
+  return known_doors
 end
 
 local function door_of(doors, value)

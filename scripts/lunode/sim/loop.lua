@@ -165,7 +165,7 @@ function methods:wake(at)
     if alarm then
       world.agenda:cancel(alarm)
     end
-    alarm = self.spare_alarm or { fn = on_alarm, a = self, b = false, cancelled = false, order = 0, at = at }
+    alarm = self.spare_alarm or { fn = on_alarm, a = self, b = false, cancelled = false, at = at }
     self.alarm, self.spare_alarm, alarm.at = alarm, false, at
     world.agenda:add(alarm, at)
   end
@@ -463,7 +463,7 @@ function M.new(node)
     alarm = false, -- the entry of the first turn that is to come later
     spare_alarm = false, -- one that has happened
   }, metatable)
-  self.entry = { fn = on_queued, a = self, b = false, cancelled = false, order = 0 }
+  self.entry = { fn = on_queued, a = self, b = false, cancelled = false }
   self.process = processes.new(self, systems.new(node, self), handle, errors.handle_strings, node.world)
   self:set_monotonic(node.monotonic)
   self.module = new_module(self)

@@ -5,6 +5,11 @@
 -- that happens in the same order in each run. Two keys that have none cannot be put in order: that raises.
 
 local hash = require "lunode.hash"
+---bindings/sim/sim_keys.c
+---@class lunode.sim.keys
+---@field list fun(t: table, bits: integer|false, objects: any[]?): any[]?
+---@field iterator fun(t: table, keys: any[]): function
+local key_lists = require "lunode.sim.keys"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
 local getmetatable, next, rawget, type = getmetatable, next, rawget, type
@@ -29,110 +34,36 @@ end
 
 -- ---------------------------------------------------------------- pairs
 
-local function refuse(self, kind)
-  error(("%s: pairs over keys without an order: two or more are %ss; keep a separate list, "
-    .. "or give the keys an id and sort by it"):format(self.node:where(), kind), 4)
-end
+local HAS_ADDRESS = { table = true, ["function"] = true, userdata = true, thread = true }
 
--- All keys of a table in their order: numbers, strings, booleans, objects by ordinal.
-local function sort_keys(self, t)
-  local numbers, strings, objects = {}, {}, nil
-  local has_true, has_false, nameless = false, false, nil
-  local ordinals = self.ordinals
+-- The keys of a table that are objects, by ordinal.
+local function sorted_objects(self, t)
+  local objects, ordinals, nameless = {}, self.ordinals, nil
   for key in next, t do
-    local kind = type(key)
-    if kind == "string" then
-      strings[#strings + 1] = key
-    elseif kind == "number" then
-      numbers[#numbers + 1] = key
-    elseif kind == "boolean" then
-      if key then has_true = true else has_false = true end
-    else
-      objects = objects or {}
-      objects[#objects + 1] = key
-      if not ordinals[key] then
-        if nameless then
-          refuse(self, kind)
-        end
-        nameless = key
+    if HAS_ADDRESS[type(key)] then
+      if nameless and not ordinals[key] then
+        error(("%s: pairs over keys without an order: two or more are %ss; keep a separate list, "
+          .. "or give the keys an id and sort by it"):format(self.node:where(), type(key)), 4)
       end
+      objects[#objects + 1], nameless = key, not ordinals[key] and key or nameless
     end
   end
-  if #numbers > 1 then
-    table.sort(numbers)
+  if nameless then
+    self:take(nameless)
   end
-  if #strings > 1 then
-    table.sort(strings)
-  end
-  local keys = numbers
-  table.move(strings, 1, #strings, #keys + 1, keys)
-  if has_false then keys[#keys + 1] = false end
-  if has_true then keys[#keys + 1] = true end
-  if objects then
-    if nameless then
-      self:take(nameless)
-    end
-    table.sort(objects, function(a, b)
-      return ordinals[a] < ordinals[b]
-    end)
-    table.move(objects, 1, #objects, #keys + 1, keys)
-  end
-  return keys
+  table.sort(objects, function(a, b)
+    return ordinals[a] < ordinals[b]
+  end)
+  return objects
 end
 
--- Most tables that code iterates over are records with a few recurring sets of keys, so their sorted keys are cached.
--- The cache is a trie over string keys in the order of Lua's own `next`.
-local MAX_SHAPE_NODES = 20000
-local KEYS = {} -- the key of a trie node's sorted list
-local shapes, shape_nodes, max_shape_keys = {}, 0, 16
-
----Turns the cache off for this process. With it, the number of instructions that `pairs` takes depends on earlier
----worlds and on the hash seed, so a test that turns instructions into virtual time would not be reproducible.
-function M.disable_cache()
-  shapes, max_shape_keys = { [KEYS] = {} }, 0
-end
-
--- The caller must not change the list.
-local function sorted_keys(self, t)
-  local shape, count = shapes, 0
-  for key in next, t do
-    local child = shape[key]
-    if not child then
-      if count == max_shape_keys or type(key) ~= "string" or #key > 40 then
-        return sort_keys(self, t)
-      elseif shape_nodes == MAX_SHAPE_NODES then
-        shapes, shape_nodes = {}, 0
-      end
-      child = {}
-      shape[key], shape_nodes = child, shape_nodes + 1
-    end
-    shape, count = child, count + 1
-  end
-  local keys = shape[KEYS]
-  if not keys then
-    keys = sort_keys(self, t)
-    shape[KEYS] = keys
-  end
-  return keys
-end
-
--- The keys in the order of this process. With a seed, that is the sorted order from another start and maybe backwards.
--- The keys 1 to n of a list stay in order, as they do in Lua.
+-- The keys in the order of this process, which its seed may vary.
 local function ordered_keys(self, t)
-  local keys, seed = sorted_keys(self, t), self.node.pairs_seed
-  local count, fixed = #keys, 0
-  if not seed or count < 2 then
-    return keys
+  local seed = self.node.pairs_seed
+  if seed ~= self.seed then
+    self.seed, self.bits = seed, seed and hash.of(seed, self.node.boot) or false
   end
-  while keys[fixed + 1] == fixed + 1 do
-    fixed = fixed + 1
-  end
-  local varied, bits = table.move(keys, 1, fixed, 1, {}), hash.of(seed, self.node.boot)
-  local start, step = bits >> 33, bits & 1 == 0 and 1 or -1
-  for i = fixed + 1, count do
-    varied[i] = keys[fixed + 1 + (start + step * i) % (count - fixed)]
-  end
-  return varied
+  return key_lists.list(t, self.bits) or key_lists.list(t, self.bits, sorted_objects(self, t))
 end
 
 local function check_table(t, name, level)
@@ -142,32 +73,10 @@ local function check_table(t, name, level)
 end
 
 local function make_pairs(self)
-  local function iterate(t, meta)
-    local keys, i = ordered_keys(self, t), 0
-    return function()
-      while true do
-        i = i + 1
-        local key = keys[i]
-        if key == nil then
-          return nil
-        end
-        local value
-        if meta == nil then
-          value = t[key]
-        else
-          value = rawget(t, key)
-        end
-        if value ~= nil then -- else it was taken out on the way
-          return key, value
-        end
-      end
-    end, t, nil
-  end
-
   return function(t)
     local meta = getmetatable(t)
     if meta == nil and type(t) == "table" then
-      return iterate(t)
+      return key_lists.iterator(t, ordered_keys(self, t)), t, nil
     end
     local custom = type(meta) == "table" and rawget(meta, "__pairs")
     if custom then
@@ -178,7 +87,7 @@ local function make_pairs(self)
         self.node:where()), 2)
     end
     check_table(t, "for iterator", 2)
-    return iterate(t, meta)
+    return key_lists.iterator(t, ordered_keys(self, t)), t, nil
   end
 end
 
@@ -226,8 +135,6 @@ local function make_next(self)
 end
 
 -- ---------------------------------------------------------------- text
-
-local HAS_ADDRESS = { table = true, ["function"] = true, userdata = true, thread = true }
 
 local function make_tostring(self)
   return function(...)
@@ -381,7 +288,7 @@ local ORDINALS = {
 ---@param node lunode.sim.node
 ---@return table  pairs, next, setmetatable, tostring, string, table; take(object)
 function M.new(node)
-  local self = setmetatable({ node = node, count = 0, ordinals = setmetatable({}, ORDINALS) }, metatable)
+  local self = setmetatable({ node = node, count = 0, bits = false, ordinals = setmetatable({}, ORDINALS) }, metatable)
   self.pairs, self.next = make_pairs(self), make_next(self)
   self.tostring, self.setmetatable = make_tostring(self), make_setmetatable(self)
   self.string, self.table = string_library(self, self.tostring), table_library()

@@ -7,7 +7,7 @@
 -- The network plugs in as `lunode.sim.net`: net.new(world), net:add(node) for each new node, and net:doors(node), a
 -- table from modules' names to functions that give them, for each life of a node.
 
-local agendas = require "lunode.sim.agenda"
+local agendas = require "lunode.sim.agenda" --[[@as {new: fun(): lunode.sim.agenda}]]
 local code = require "lunode.sim.code"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
@@ -19,6 +19,14 @@ local traces = require "lunode.sim.trace"
 local watchdog = require "lunode.watchdog"
 
 local M = {}
+
+---bindings/sim/sim_agenda.c
+---@class lunode.sim.agenda
+---@field add fun(self, entry: table, at: number)
+---@field take fun(self, limit: number): table?, number
+---@field cancel fun(self, entry: table)
+---@field advance fun(self, limit: number)
+---@field count fun(self): integer
 
 ---@class lunode.sim.world
 ---@field now number     virtual seconds since the world began
@@ -127,7 +135,7 @@ end
 ---@param b? any
 ---@return table event
 function methods:at(time, fn, a, b)
-  local event = { fn = fn, a = a, b = b, cancelled = false, order = 0 }
+  local event = { fn = fn, a = a, b = b, cancelled = false }
   self.agenda:add(event, time)
   return event
 end
@@ -265,13 +273,12 @@ local WATCH = 128 -- events
 local function spin(self, limit, predicate)
   local agenda, watch, checks = self.agenda, self.watch, self.checks
   while true do
-    local entry = agenda:take(limit)
+    local entry, at = agenda:take(limit)
     if not entry then
       return nil
     end
     if not entry.cancelled then
-      self.now = agenda.now
-      self.steps = self.steps + 1
+      self.now, self.steps = at, self.steps + 1
       entry.fn(entry.a, entry.b)
       if checks[1] and not self.failure then
         properties.run_checks(checks)
@@ -352,7 +359,7 @@ function methods:step()
     done = true
     return not before
   end)
-  return not self.agenda:is_empty()
+  return self.agenda:count() > 0
 end
 
 ---Advances virtual time until no node has active handles. Raises an error that lists them if some remain. Use it at the
