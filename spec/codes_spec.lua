@@ -55,7 +55,7 @@ describe("the catalogue of error codes", function()
     end
     collect("core/status.h", assert(tmp.read "core/status.h"))
     for path, text in pairs(sources) do
-      collect(path, (text:gsub('"ENXIO"', ""))) -- the simulated kernel's answer to a seek, which only the C log sees
+      collect(path, text)
     end
     used.EAFNOSUPPORT, used.EALREADY = "core/net/udp.c", "core/net/tcp_stream_tls.c" -- as errno values
     for code, path in pairs(used) do
