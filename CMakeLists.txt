@@ -394,6 +394,7 @@ set(BINDING_SOURCES
     bindings/script/pattern.c
     bindings/script/script.c
     bindings/sim/sim_agenda.c
+    bindings/sim/sim_heap.c
     bindings/sim/sim_keys.c
     bindings/sim/sim_process.c
     bindings/sim/sim_system.c

@@ -2,6 +2,7 @@
  * it does with its arguments is lunode.cli, in Lua. */
 #include "common.h"
 #include "pages.h"
+#include "sim/sim_heap.h"
 
 #include <limits.h>
 #include <lualib.h>
@@ -113,15 +114,14 @@ static void handle_signals(void) {
             (void)sigaction(ends[i], &action, NULL);
 }
 
-/* As Lua's own, but for long strings. */
+/* As Lua's own, but for long strings and for simulations. */
 static void *allocate(void *arg, void *block, size_t old, size_t size) {
     (void)arg;
-    (void)old;
-    if (size == 0) {
+    if (size == 0 && !ln_sim_heap_wanted) {
         free(block);
         return NULL;
     }
-    void *now = realloc(block, size);
+    void *now = ln_sim_heap_wanted ? ln_sim_heap_realloc(block, old, size) : realloc(block, size);
     ln_pages(now, size);
     return now;
 }
