@@ -7,6 +7,7 @@
 --   the limit.
 
 local client = require "lunode.http.client"
+local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
 local loop = require "lunode.loop"
 local server = require "lunode.http.server"
@@ -129,10 +130,7 @@ end
 ---@return lunode.http.response? response  the response, whatever its status
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EMSGSIZE", "EPROTO", …
 function M.request(method, url, options)
-  local given = {}
-  for name, value in pairs(options or {}) do -- into another table: the order does not show
-    given[name] = value
-  end
+  local given = collections.merge({}, options)
   local left = given.redirects or 0
   given.redirects = nil
   if given.callback then

@@ -4,6 +4,7 @@
 -- * A metric has at most 1000 label combinations; further ones are counted under the label value `other`.
 -- * Prometheus drops a whole scrape for one invalid line, so no label, help text or callback may produce one.
 
+local collections = require "lunode.collections"
 local http = require "lunode.http"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -444,9 +445,7 @@ function M.listen(address, options)
     end,
   }
   for _, more in ipairs { own, options and options.routes } do
-    for route, handler in pairs(more) do -- into another table: the order does not show
-      routes[route] = handler
-    end
+    collections.merge(routes, more)
   end
   local ok, server, err, code = pcall(http.listen, address, routes, {
     max_connections = 100, tls = options and options.tls,

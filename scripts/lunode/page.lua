@@ -4,6 +4,7 @@
 -- What a node has beside its metrics (members, tables, keys), its view tells. Reads only.
 
 local authorization = require "lunode.http.authorization"
+local collections = require "lunode.collections"
 local file = require "lunode.file"
 local histories = require "lunode.page.history"
 local logger = require "lunode.logger"
@@ -64,14 +65,6 @@ end
 
 -- ---------------------------------------------------------------- what is served
 
-local function map(list)
-  local object = {}
-  for i = 1, #list, 2 do
-    object[list[i]] = list[i + 1]
-  end
-  return object
-end
-
 ---Returns the status that the members of a cluster report.
 ---@param admin lunode.raft.admin
 ---@return table?
@@ -79,7 +72,7 @@ function M.cluster(admin)
   local done = task.event()
   admin:status(function(status)
     done:resolve(status or false)
-  end, map)
+  end, collections.map_of)
   return done:wait() or nil
 end
 

@@ -1,6 +1,8 @@
 -- The REPL for scripts: a prompt in the script's own process, and a console for `lunode attach`. Both are loaded on
 -- first use, so they cost nothing until then.
 
+local collections = require "lunode.collections"
+
 local M = {}
 
 ---Opens a console: a Unix socket through which `lunode attach` gets a prompt inside this process. Only this user can
@@ -22,10 +24,7 @@ function M.start(objects, on_end)
   local task = require "lunode.task"
   local budget = require "lunode.budget"
   local peers = require("lunode.repl.peers").new()
-  local all = peers:objects()
-  for name, value in pairs(objects or {}) do
-    all[name] = value
-  end
+  local all = collections.merge(peers:objects(), objects)
   local session = require("lunode.repl.session").new(all, {
     print = function(text)
       io.stdout:write(text)

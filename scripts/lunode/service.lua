@@ -3,6 +3,7 @@
 
 local calendar = require "lunode.service.calendar"
 local client = require "lunode.service.client"
+local collections = require "lunode.collections"
 local keyed = require "lunode.service.keyed"
 local member = require "lunode.service.member"
 local settings = require "lunode.node.settings"
@@ -168,10 +169,7 @@ local function deferrable_of(write, read, private)
     end
     all[name] = private[name]
   end
-  for _, name in ipairs(suggest.names(write)) do
-    all[name] = write[name]
-  end
-  return all
+  return collections.merge(all, write)
 end
 
 local function fault_of_frees(frees, write)
@@ -217,14 +215,6 @@ local function keys_of(keys, write, read, has_tags)
     lists[name] = has_tags and list or keyed.without_tags(list)
   end
   return lists
-end
-
-local function set_of(list)
-  local set = {}
-  for _, name in ipairs(list) do
-    set[name] = true
-  end
-  return set
 end
 
 -- The names of both, sorted.
@@ -282,7 +272,7 @@ function M.define(definition)
     tables = tables, tags = definition.tags ~= false,
     effects = definition.effects or {}, deferrable = deferrable,
     migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
-    frees = set_of(definition.frees or {}), panels = definition.panels or {},
+    frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,
   }, metatable)

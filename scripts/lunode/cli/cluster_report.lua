@@ -1,6 +1,7 @@
 -- The report of a verification (raft/verification.lua) in readable form. Asks nobody.
 
 local canonical = require "lunode.kv.cluster.canonical"
+local collections = require "lunode.collections"
 local contents = require "lunode.raft.contents"
 local files = require "lunode.cli.files"
 local keys = require "lunode.kv.keys"
@@ -9,15 +10,7 @@ local readable_service = require "lunode.cli.readable_service"
 
 local M = {}
 
-local quote = readable.quote
-
-local function record(list)
-  local fields = {}
-  for i = 1, #list, 2 do
-    fields[list[i]] = list[i + 1]
-  end
-  return fields
-end
+local quote, record = readable.quote, collections.map_of
 
 -- A diverged row may be malformed, and a long value is cut off, so neither is certain to decode.
 local function decode(row, value, is_service)

@@ -1,5 +1,6 @@
 -- Asks HTTP/1.1 servers. A client has one server, and connections to it that it keeps for the next requests.
 
+local collections = require "lunode.collections"
 local endpoint = require "lunode.task.endpoint"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
@@ -316,11 +317,7 @@ end
 ---@return lunode.http.response? response
 ---@return string? err, lunode.code? code
 function methods:post(target, body, given)
-  local all = { body = body }
-  for name, value in pairs(given or {}) do -- into another table: the order does not show
-    all[name] = value
-  end
-  return self:request("POST", target, all)
+  return self:request("POST", target, collections.merge({ body = body }, given))
 end
 
 ---Closes the idle connections and refuses new requests. Requests in flight continue.

@@ -1,6 +1,7 @@
 -- The opening handshake of a WebSocket (RFC 6455, section 4), on both sides.
 
 local base64 = require "lunode.base64"
+local collections = require "lunode.collections"
 local endpoint = require "lunode.task.endpoint"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
@@ -28,9 +29,7 @@ local OPTIONS = {
   ping_interval = { "seconds", 30 },
 }
 local CLIENT_OPTIONS = { headers = { "table", {} }, timeout = { "seconds", 30 }, tls = { "tls", true } }
-for name, rule in pairs(OPTIONS) do -- into another table: the order does not show
-  CLIENT_OPTIONS[name] = rule
-end
+collections.merge(CLIENT_OPTIONS, OPTIONS)
 
 local GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 local MAX_HEAD = 64 << 10

@@ -1,6 +1,7 @@
 -- A request as its handler has it, and the answer to it on its way out. What a handler cannot have, as the client broke
 -- off or went too far, ends the handler: it is raised as a refusal.
 
+local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
@@ -109,9 +110,7 @@ function M.class(options, cors)
     left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
     max_fields = options.max_fields,
   }
-  for name, method in pairs(methods) do -- into another table: the order does not show
-    shared[name] = method
-  end
+  collections.merge(shared, methods)
   return {
     __name = "lunode.http.request",
     __index = function(self, name)

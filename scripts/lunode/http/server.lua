@@ -11,6 +11,7 @@ local options = require "lunode.rpc.options"
 local requests = require "lunode.http.request"
 local routing = require "lunode.http.routes"
 local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local websocket = require "lunode.http.websocket"
 local wire = require "lunode.http.wire"
@@ -367,14 +368,9 @@ end
 
 -- In the order of arrival, so that a simulated run depends on its seed alone.
 local function each_connection(self)
-  local list = {}
-  for connection in pairs(self.connections) do
-    list[#list + 1] = connection
-  end
-  table.sort(list, function(a, b)
+  return ipairs(sorted.keys(self.connections, function(a, b)
     return a.number < b.number
-  end)
-  return ipairs(list)
+  end))
 end
 
 local function is_same_tls(one, other)

@@ -4,6 +4,7 @@
 
 local codes = require "lunode.codes"
 local resp = require "lunode.resp"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -173,12 +174,7 @@ end
 function methods:restore_commands()
   local commands = {}
   for _, by_key in ipairs { self.settings.commands, self.subscriptions } do
-    local keys = {}
-    for key in pairs(by_key) do
-      keys[#keys + 1] = key
-    end
-    table.sort(keys) -- simulations must be reproducible
-    for _, key in ipairs(keys) do
+    for _, key in ipairs(sorted.keys(by_key)) do -- simulations must be reproducible
       commands[#commands + 1] = by_key[key]
     end
   end

@@ -6,6 +6,7 @@
 -- id that the kernel tells), what, how long, how it ended. One that takes too long is ended: what waits by its
 -- deadline, what does not wait after a second of one turn.
 
+local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 local tcp_server = require "lunode.tcp_server"
@@ -115,9 +116,7 @@ local function new_client(self, connection)
   local all = peers:objects()
   all.os, all.io = guarded_libraries()
   all.patch = rawget(_G, "patch") == nil and patch or nil
-  for name, value in pairs(self.objects) do
-    all[name] = value
-  end
+  collections.merge(all, self.objects)
   client.session, client.peers = require("lunode.repl.session").new(all, { print = print_text }), peers
   peers.env = client.session.env
   return client

@@ -2,6 +2,7 @@
 -- timeline, look at its nodes, and branch it. It is a backend of lunode.repl.prompt. Guide: docs/guide/debugging.md.
 
 local activity = require "lunode.repl.activity"
+local collections = require "lunode.collections"
 local complete = require "lunode.repl.complete"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
@@ -269,10 +270,7 @@ function commands.crash(self, name)
 end
 
 function commands.faults(self)
-  local list, kept = {}, {}
-  for _, id in ipairs(self.timeline.keep or {}) do
-    kept[id] = true
-  end
+  local list, kept = {}, collections.set_of(self.timeline.keep or {})
   for _, fault in ipairs(self.schedule) do
     list[#list + 1] = (not self.timeline.keep or kept[fault.id]) and fault or nil
   end
@@ -282,10 +280,7 @@ function commands.faults(self)
 end
 
 function commands.drop(self, ...)
-  local dropped, keep, time = {}, {}, self.timeline.world.now
-  for _, id in ipairs { ... } do
-    dropped[id] = true
-  end
+  local dropped, keep, time = collections.set_of { ... }, {}, self.timeline.world.now
   local faults = commands.faults(self)
   for _, fault in ipairs(faults) do
     keep[#keep + 1] = not dropped[fault.id] and fault.id or nil
@@ -323,9 +318,7 @@ function methods:complete(before)
     return ok and values or {}
   end
   local env, root = setmetatable({}, { __index = self.session.env }), before:match "([%a_][%w_]*)[%w_.:]*$"
-  for name, value in pairs(self.entered and variables(self.entered) or {}) do
-    env[name] = value
-  end
+  collections.merge(env, self.entered and variables(self.entered))
   for _, node in ipairs(self.timeline.world.nodes) do
     env[node.name] = node.name == root and variables(root) or {}
   end
@@ -346,9 +339,7 @@ function M.new(timeline, options)
       return command(self, ...)
     end
   end
-  for name, value in pairs(options.objects or {}) do
-    objects[name] = value
-  end
+  collections.merge(objects, options.objects)
   self.session = sessions.new(objects, {
     print = options.print, commands = HELP,
     globals = setmetatable({}, { __index = function(_, name) return global(self, name) end }),

@@ -1,6 +1,7 @@
 -- The other end of a console: evaluates in the process whose socket it is given. What it is told is not trusted to be
 -- fit for a terminal.
 
+local collections = require "lunode.collections"
 local console = require "lunode.repl.console"
 local inspect = require "lunode.repl.inspect"
 local rpc = require "lunode.rpc"
@@ -90,10 +91,7 @@ end
 ---@param format? lunode.repl.format
 ---@return lunode.repl.outcome
 function methods:eval(code, format)
-  local wanted = { timeout = self.seconds }
-  for name, value in pairs(format or {}) do
-    wanted[name] = value
-  end
+  local wanted = collections.merge({ timeout = self.seconds }, format)
   local result, err = self.peer:call("eval", { code, wanted }, { timeout = self.seconds + GRACE })
   if err then
     local text = self.gone and "lost the connection to the node; the code may or may not have been executed"

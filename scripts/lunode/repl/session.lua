@@ -2,6 +2,7 @@
 -- interrupted, and be ended when it runs for too long. Knows no terminal and no connection.
 
 local budget = require "lunode.budget"
+local collections = require "lunode.collections"
 local complete = require "lunode.repl.complete"
 local inspect = require "lunode.repl.inspect"
 local loop = require "lunode.loop"
@@ -323,9 +324,7 @@ function M.new(objects, options)
       return name == "lunode.loop" and proxy or require(name)
     end,
   }
-  for name, value in pairs(objects) do
-    given[name] = value
-  end
+  collections.merge(given, objects)
   for _, name in ipairs { "help", "tasks", "connections", "profile" } do
     if not objects[name] and rawget(_G, name) ~= nil then -- a script's global of the same name stays visible
       given[name] = nil

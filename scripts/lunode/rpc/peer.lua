@@ -9,6 +9,7 @@
 -- that nobody waits for: a call ends it, as soon as `backoff` seconds have passed since the last attempt.
 
 local calls = require "lunode.rpc.calls"
+local collections = require "lunode.collections"
 local deadlines = require "lunode.rpc.deadlines"
 local dispatch = require "lunode.rpc.dispatch"
 local errors = require "lunode.rpc.errors"
@@ -346,11 +347,8 @@ end
 ---current values `in_flight` and `held`.
 ---@return table<string, integer>
 function methods:stats()
-  local copy = { in_flight = self.connection and self.connection.in_flight or 0, held = self.held.count }
-  for name, value in pairs(self.settings.gate.stats) do
-    copy[name] = value
-  end
-  return copy
+  local current = { in_flight = self.connection and self.connection.in_flight or 0, held = self.held.count }
+  return collections.merge(current, self.settings.gate.stats)
 end
 
 ---Closes the peer permanently. Pending calls fail, either as not sent or with an unknown outcome.

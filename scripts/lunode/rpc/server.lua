@@ -1,6 +1,7 @@
 -- Listens, and serves each connection. What a connection does is in lunode.rpc.wire, what handlers may in
 -- lunode.rpc.handlers.
 
+local collections = require "lunode.collections"
 local dispatch = require "lunode.rpc.dispatch"
 local handlers = require "lunode.rpc.handlers"
 local options = require "lunode.rpc.options"
@@ -137,11 +138,7 @@ end
 ---@return table<string, integer>
 function methods:stats()
   local gate = self.settings.gate
-  local copy = { active = gate.active, connections = self.listener:connections() }
-  for name, value in pairs(gate.stats) do
-    copy[name] = value
-  end
-  return copy
+  return collections.merge({ active = gate.active, connections = self.listener:connections() }, gate.stats)
 end
 
 ---Whether a handler is running.

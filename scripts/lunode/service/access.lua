@@ -1,6 +1,7 @@
 -- Who may call what of a service. Each protocol asks here, with what its client has said of itself.
 
 local check = require "lunode.acl.check"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.keyed"
 local log = require "lunode.acl.log"
@@ -54,12 +55,7 @@ end
 ---@param hash string?
 ---@return boolean
 local function still_has(user, hash)
-  for _, one in ipairs(user.passwords) do
-    if one == hash then
-      return true
-    end
-  end
-  return not hash or user.nopass
+  return not hash or collections.index_of(user.passwords, hash) ~= nil or user.nopass
 end
 
 ---@param caller lunode.service.caller

@@ -2,6 +2,7 @@
 -- "service.acl"; clients of the Redis protocol as ACL.
 
 local access = require "lunode.service.access"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local rules = require "lunode.acl.rules"
 local subcommands = require "lunode.acl.commands"
@@ -14,22 +15,14 @@ local function fail(format, ...)
   error(errors.definite("EINVAL", format:format(...)), 0)
 end
 
-local function as_map(list)
-  local map = {}
-  for i = 1, #list, 2 do
-    map[list[i]] = list[i + 1]
-  end
-  return map
-end
-
 local function as_set(list)
   return list
 end
 
 local function host_of(member)
   return {
-    users = member.machine.users, file = member.aclfile, no_file = "this member has no --aclfile", map = as_map,
-    set = as_set,
+    users = member.machine.users, file = member.aclfile, no_file = "this member has no --aclfile",
+    map = collections.map_of, set = as_set,
   }
 end
 

@@ -3,6 +3,7 @@
 --
 -- While an entry of format 1 runs, clocks and random numbers raise, too: every member runs such an entry.
 
+local collections = require "lunode.collections"
 local runners = require "lunode.runner"
 local secrets = require "lunode.secrets"
 
@@ -83,21 +84,13 @@ local function ordered_pairs(object)
   end, object, nil
 end
 
-local function copy(library)
-  local new = {}
-  for name, value in next, library do
-    new[name] = value
-  end
-  return new
-end
-
 ---@param require_one fun(name: string): any
 ---@return table
 function M.new(require_one)
   runners.guard(string, table)
   runners.guard(getmetatable("").__index) -- in a simulated node that is another table
-  local globals = copy(_ENV)
-  globals._G, globals.pairs, globals.math = globals, ordered_pairs, copy(math)
+  local globals = collections.merge({}, _ENV)
+  globals._G, globals.pairs, globals.math = globals, ordered_pairs, collections.merge({}, math)
   globals.os, globals.io = guarded_library "os", guarded_library "io"
   globals.math.random, globals.math.randomseed = guarded("math", "random"), guarded("math", "randomseed")
   function globals.require(name)

@@ -2,6 +2,8 @@
 
 local buggify = require "lunode.buggify"
 
+local lower_bound = require("lunode.collections").lower_bound
+
 local M = {}
 
 local CHUNK = buggify.value("service key index chunk", 256, 2, 5) -- keys of a list; a longer one is split
@@ -15,20 +17,6 @@ local metatable = { __index = methods, __name = "lunode.service.key_index" }
 ---@return lunode.service.key_index
 function M.new()
   return setmetatable({ chunks = {}, lasts = {} }, metatable)
-end
-
--- The position of the first element that is not less than the key.
-local function lower_bound(list, key)
-  local low, high = 1, #list + 1
-  while low < high do
-    local middle = (low + high) // 2
-    if list[middle] < key then
-      low = middle + 1
-    else
-      high = middle
-    end
-  end
-  return low
 end
 
 ---@param key string

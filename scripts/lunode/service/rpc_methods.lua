@@ -21,6 +21,7 @@
 
 local answers = require "lunode.groups.answers"
 local access = require "lunode.service.access"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local handlers = require "lunode.rpc.handlers"
@@ -53,14 +54,6 @@ local function groups_of(member)
   return member.groups or error(errors.definite("EINVAL", "this member is in no group"), 0)
 end
 
-local function map_of(list)
-  local map = {}
-  for i = 1, #list, 2 do
-    map[list[i]] = list[i + 1]
-  end
-  return map
-end
-
 local CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER = true, REBUILD = true }
 
 -- Whoever reaches a member may call operations; who may end the cluster is somebody on a member's machine.
@@ -73,7 +66,7 @@ local function look_after(member, from, verb, id, address)
   if verb == "STATUS" then
     member.admin:status(function(status)
       done:resolve(status or nil, not status and "LOADING this member is reading its log" or nil)
-    end, map_of)
+    end, collections.map_of)
   elseif verb == "VERIFY" then
     member.admin:verify(id, function(report, refusal)
       done:resolve(report, refusal)

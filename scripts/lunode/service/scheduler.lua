@@ -11,6 +11,7 @@
 local attempts = require "lunode.service.attempts"
 local buggify = require "lunode.buggify"
 local census = require "lunode.service.census"
+local collections = require "lunode.collections"
 local deferred = require "lunode.service.deferred"
 local keyed = require "lunode.service.keyed"
 local lanes = require "lunode.service.lanes"
@@ -218,10 +219,7 @@ local function run(job, writer)
   local self = job.scheduler
   job.calls, job.failures, job.effects, job.cursors, self.announced = 0, {}, {}, {}, math.maxinteger
   job.counted, job.held, job.are_calls_held = {}, nil, false
-  job.taken, job.ahead, job.backlogs = {}, {}, {}
-  for lane, backlog in pairs(self.backlogs) do -- from a table to a table
-    job.backlogs[lane] = backlog
-  end
+  job.taken, job.ahead, job.backlogs = {}, {}, collections.merge({}, self.backlogs)
   if not writer.machine.code then
     job.refusal = self.member:without_code()
     return

@@ -1,6 +1,7 @@
 -- The clock and the random numbers of Lua's standard library for a simulated member of a service: they follow the
 -- world's clock and seed. The time zone is UTC, so that a seed runs alike on every machine.
 
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 
 local M = {}
@@ -28,9 +29,7 @@ function M.install(os_library, math_library, calendar)
     end
     calendar.time(setmetatable({}, { __index = date })) -- raises for invalid fields
     local time = utc_time(date)
-    for name, value in pairs(calendar.date("!*t", time)) do -- os.time normalises its argument
-      date[name] = value
-    end
+    collections.merge(date, calendar.date("!*t", time)) -- os.time normalises its argument
     return time
   end
   function os_library.date(format, time)

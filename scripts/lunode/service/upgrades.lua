@@ -7,6 +7,7 @@
 --   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error}}
 --   {"reload"}                                  {"reload", what is wrong with its file, if anything}
 
+local collections = require "lunode.collections"
 local deferred = require "lunode.service.deferred"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
@@ -321,15 +322,6 @@ function methods:was_answered(from, what)
   end
 end
 
-local function has(operations, name)
-  for _, operation in ipairs(operations) do
-    if operation == name then
-      return true
-    end
-  end
-  return false
-end
-
 ---Who lacks an operation that others have in their files.
 ---@param name string
 ---@return string? names  nil: nobody has it
@@ -338,7 +330,7 @@ function methods:lacking(name)
   for _, id in ipairs(self.driver:config().ids) do
     local told = self.facts.told[id]
     local operations = id == self.driver.id and self.own.definition.operations or told and told[3] or {}
-    if has(operations, name) then
+    if collections.index_of(operations, name) then
       found = true
     else
       list[#list + 1] = id

@@ -2,6 +2,7 @@
 ---@diagnostic disable: invisible  -- the local helpers read private fields
 
 local buffers = require "lunode.task.buffer"
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
@@ -169,12 +170,8 @@ function methods:connect(host, port)
   elseif tostring(host):find "^unix:" then -- hosts come from URLs and redirects, which must not reach local sockets
     return nil, MESSAGES.ENOTFOUND
   end
-  local options = { connect_timeout = CONNECT_TIMEOUT }
-  for _, source in ipairs { callbacks, self.settings } do
-    for name, value in pairs(source) do -- into another table: the order does not matter
-      options[name] = value
-    end
-  end
+  local options = collections.merge({ connect_timeout = CONNECT_TIMEOUT }, callbacks)
+  collections.merge(options, self.settings)
   local conn = tcp_client.connect(host, port --[[@as integer]], options)
   ---@type lunode.socket.link
   local link = {

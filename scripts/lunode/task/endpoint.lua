@@ -1,5 +1,6 @@
 -- How streams come about: task.connect and task.listen, over lunode.tcp_client and lunode.tcp_server.
 
+local collections = require "lunode.collections"
 local decoders = require "lunode.decoder"
 local scheduler = require "lunode.task.scheduler"
 local streams = require "lunode.task.stream"
@@ -13,10 +14,7 @@ local function connection_options(given, what)
   if given ~= nil and type(given) ~= "table" then
     error(("%s: options must be a table, got a %s"):format(what, type(given)), 3)
   end
-  local options, read_limit, decoding = {}, nil, nil
-  for name, callback in pairs(streams.callbacks) do
-    options[name] = callback
-  end
+  local options, read_limit, decoding = collections.merge({}, streams.callbacks), nil, nil
   for key, value in pairs(given or {}) do -- into another table: the order does not show
     if type(key) == "string" and key:find "^on_" then
       error(("%s: option '%s' is for callbacks; a stream is read by its task"):format(what, key), 3)

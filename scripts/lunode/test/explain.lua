@@ -2,6 +2,7 @@
 -- the command that replays it.
 
 local body = require "lunode.test.body"
+local collections = require "lunode.collections"
 local options_of_run = require "lunode.test.options"
 local tmp = require "lunode.test.tmp"
 local traces = require "lunode.sim.trace"
@@ -18,10 +19,7 @@ local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)test/explain%.lua$" o
 ---@param attempt lunode.test.attempt
 ---@return lunode.sim.planned[]
 function M.applied(attempt)
-  local wanted, list = {}, {}
-  for _, id in ipairs(attempt.keep or {}) do
-    wanted[id] = true
-  end
+  local wanted, list = collections.set_of(attempt.keep or {}), {}
   for _, fault in ipairs(attempt.world.schedule) do
     list[#list + 1] = (not attempt.keep or wanted[fault.id]) and fault or nil
   end

@@ -44,7 +44,7 @@ end
 
 function M.begin_test()
   loop.on_error(collect)
-  handles.remember()
+  handles.forget_all_but(loop.handles()) -- those that are active now may stay
   cleanup.begin_test()
 end
 

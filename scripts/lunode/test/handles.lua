@@ -2,6 +2,7 @@
 --
 -- Each is told with the place of one of its callbacks, which is nearly always the place that made it.
 
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local patience = require "lunode.test.patience"
 
@@ -14,21 +15,10 @@ local QUIET_TURNS = 5
 
 local expected = setmetatable({}, { __mode = "k" })
 
----What is active now may stay so.
-function M.remember()
-  expected = setmetatable({}, { __mode = "k" })
-  for _, handle in ipairs(loop.handles()) do
-    expected[handle] = true
-  end
-end
-
 ---Nothing may stay but these.
 ---@param handles userdata[]
 function M.forget_all_but(handles)
-  expected = setmetatable({}, { __mode = "k" })
-  for _, handle in ipairs(handles) do
-    expected[handle] = true
-  end
+  expected = setmetatable(collections.set_of(handles), { __mode = "k" })
 end
 
 -- Returns what should not be there, and how long it may take to go.

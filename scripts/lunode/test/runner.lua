@@ -6,6 +6,7 @@
 
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local patience = require "lunode.test.patience"
@@ -330,12 +331,7 @@ local function run_file(self, file, slot, share)
   local run = new_run(self, file, slot, share)
   self.running[#self.running + 1] = run
   run:run()
-  for i, other in ipairs(self.running) do
-    if other == run then
-      table.remove(self.running, i)
-      break
-    end
-  end
+  table.remove(self.running, collections.index_of(self.running, run))
   return run
 end
 

@@ -11,6 +11,7 @@
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
+local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local explain = require "lunode.test.explain"
@@ -77,10 +78,7 @@ end
 ---@return lunode.test.attempt
 local function attempt(self, seed, keep, records, attach)
   body.extend()
-  local options = {}
-  for key, value in pairs(self.options.world or {}) do
-    options[key] = value
-  end
+  local options = collections.merge({}, self.options.world)
   options.seed, options.keep = seed, keep
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = require("lunode.sim").new(options), late = false }

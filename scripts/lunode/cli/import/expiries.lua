@@ -8,6 +8,7 @@
 -- no longer exist or no longer expire; PEXPIREAT … XX leaves those alone. The same holds for the fields of
 -- hashes, which the source expires by replicating HDEL.
 
+local collections = require "lunode.collections"
 local targets = require "lunode.cli.import.target"
 
 local M = {}
@@ -134,12 +135,9 @@ function methods:transfer(database, key, to_database, to_key, keep)
   local time = self:of(database)[key]
   self:of(database)[key] = keep and time or nil
   self:of(to_database)[to_key] = time
-  local fields, copy = self:hashes_of(database)[key], {}
-  for field, field_time in pairs(fields or {}) do
-    copy[field] = field_time
-  end
+  local fields = self:hashes_of(database)[key]
   self:hashes_of(database)[key] = keep and fields or nil
-  self:hashes_of(to_database)[to_key] = fields and copy
+  self:hashes_of(to_database)[to_key] = fields and collections.merge({}, fields)
 end
 
 ---Records SWAPDB.

@@ -1,6 +1,7 @@
 -- Turns the keys of a dump and the commands of a replication stream into commands for the node.
 
 local codes = require "lunode.codes"
+local collections = require "lunode.collections"
 local files = require "lunode.cli.files"
 local rdb = require "lunode.redis.rdb"
 local rebuild = require "lunode.redis.rebuild"
@@ -113,12 +114,8 @@ end
 ---@alias lunode.import.rule fun(writer: lunode.import.writer, database: integer, command: string[]): any
 
 ---@type table<string, lunode.import.rule>
-local RULES = {}
-for _, rules in ipairs { require "lunode.cli.import.hash_rules", (require "lunode.cli.import.stream_rules") } do
-  for name, rule in pairs(rules) do
-    RULES[name] = rule
-  end
-end
+local RULES = collections.merge({}, require "lunode.cli.import.hash_rules")
+collections.merge(RULES, require "lunode.cli.import.stream_rules")
 
 local function set_string(writer, database, ...)
   for _, command in ipairs(rebuild.string(...)) do

@@ -2,6 +2,7 @@
 -- and answers are those of the JSON gateway. A state machine: it has no clock, and knows nothing of members.
 
 local base64 = require "lunode.base64"
+local collections = require "lunode.collections"
 local json = require "lunode.json"
 
 local M = {}
@@ -41,20 +42,6 @@ end
 
 -- ---------------------------------------------------------------- keys
 
--- The place of a key, or where it would be.
-local function place_of(keys, key)
-  local low, high = 1, #keys + 1
-  while low < high do
-    local middle = (low + high) // 2
-    if keys[middle] < key then
-      low = middle + 1
-    else
-      high = middle
-    end
-  end
-  return low
-end
-
 -- The keys that a request is for: one, or from `key` up to `range_end`; "\0" is the end of all.
 local function keys_of(self, request)
   local key = base64.decode(request.key)
@@ -62,8 +49,8 @@ local function keys_of(self, request)
     return self.rows[key] and { key } or {}
   end
   local ends = base64.decode(request.range_end)
-  local first = place_of(self.keys, key)
-  local last = ends == "\0" and #self.keys or place_of(self.keys, ends) - 1
+  local first = collections.lower_bound(self.keys, key)
+  local last = ends == "\0" and #self.keys or collections.lower_bound(self.keys, ends) - 1
   return table.move(self.keys, first, last, 1, {})
 end
 
@@ -71,7 +58,7 @@ local function put(self, request, revision, events)
   local key = base64.decode(request.key)
   local old = self.rows[key]
   if not old then
-    table.insert(self.keys, place_of(self.keys, key), key)
+    table.insert(self.keys, collections.lower_bound(self.keys, key), key)
   end
   local row = {
     key = request.key, value = request.value or "", create_revision = old and old.create_revision or revision,
@@ -88,7 +75,7 @@ local function delete(self, keys, revision, events)
       key = key, type = "DELETE", kv = { key = self.rows[key].key, mod_revision = number(revision) },
     }
     self.rows[key] = nil
-    table.remove(self.keys, place_of(self.keys, key))
+    table.remove(self.keys, collections.lower_bound(self.keys, key))
   end
 end
 

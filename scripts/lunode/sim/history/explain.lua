@@ -1,6 +1,7 @@
 -- Says why the operations of a key have no order: the first completion that nothing explains, the few operations that
 -- contradict each other, and the last order that did exist. Does not search itself: `search` does.
 
+local collections = require "lunode.collections"
 local diagram = require "lunode.sim.history.diagram"
 local search = require "lunode.sim.history.search"
 local values = require "lunode.sim.history.values"
@@ -19,10 +20,7 @@ local ANY_TIME = 1 << 40 -- before everything
 
 -- An operation that may take effect at any time, or never. Whatever is linearizable stays so.
 local function relax(entry)
-  local copy = {}
-  for name, value in pairs(entry) do -- a copy: in any order
-    copy[name] = value
-  end
+  local copy = collections.merge({}, entry)
   copy.known, copy.ret, copy.call = false, math.huge, entry.call - ANY_TIME
   return copy
 end
@@ -92,10 +90,7 @@ end
 
 -- The operations that contradict each other whatever the others do: as few as some attempts can find.
 local function core_of(state, essential)
-  local strict, relaxed = {}, {}
-  for _, entry in ipairs(state.window) do
-    strict[#strict + 1] = entry
-  end
+  local strict, relaxed = table.move(state.window, 1, #state.window, 1, {}), {}
   local chunk = math.max(1, #strict // 2)
   repeat
     local from = 1
@@ -225,10 +220,8 @@ function M.core(failure, budget)
   if instance.conflict then
     return instance.conflict, 0, nil
   end
-  local problem, essential = search.problem(failure.entries), { [failure.blocked] = true }
-  for _, entry in ipairs(instance.essential or {}) do
-    essential[entry] = true
-  end
+  local problem, essential = search.problem(failure.entries), collections.set_of(instance.essential or {})
+  essential[failure.blocked] = true
   local level, roots = choose_window(problem, failure, budget)
   local window = windowed(problem, failure, level)
   return core_of({ window = window, roots = roots, instance = instance, steps = 0 }, essential), level, roots

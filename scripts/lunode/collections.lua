@@ -1,0 +1,66 @@
+-- Operations on lists and maps that Lua's table library lacks. Internal; for sorted keys see lunode.sorted.
+local M = {}
+
+---Copies the entries of `source` into `target`, replacing those with the same keys.
+---@generic T: table
+---@param target T
+---@param source table?
+---@return T target
+function M.merge(target, source)
+  for key, value in pairs(source or {}) do -- into another table: the order does not matter
+    target[key] = value
+  end
+  return target
+end
+
+---@param list any[]
+---@return table<any, true>
+function M.set_of(list)
+  local set = {}
+  for _, value in ipairs(list) do
+    set[value] = true
+  end
+  return set
+end
+
+---@param list any[]  a key, its value, the next key, and so on
+---@return table
+function M.map_of(list)
+  local map = {}
+  for i = 1, #list, 2 do
+    map[list[i]] = list[i + 1]
+  end
+  return map
+end
+
+---@param list any[]
+---@param value any
+---@return integer? position  the first one that has the value
+function M.index_of(list, value)
+  for i, other in ipairs(list) do
+    if other == value then
+      return i
+    end
+  end
+  return nil
+end
+
+---The position of the first element of a sorted list that is not less than the key.
+---@generic T
+---@param list T[]
+---@param key T
+---@return integer
+function M.lower_bound(list, key)
+  local low, high = 1, #list + 1
+  while low < high do
+    local middle = (low + high) // 2
+    if list[middle] < key then
+      low = middle + 1
+    else
+      high = middle
+    end
+  end
+  return low
+end
+
+return M
