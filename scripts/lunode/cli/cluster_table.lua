@@ -1,5 +1,7 @@
 -- What `lunode cluster status` shows, as text: a line about the cluster, and a table of its members. Asks nobody.
 
+local listing = require "lunode.repl.listing"
+
 local M = {}
 
 -- Title, field of a member, on the right?
@@ -21,32 +23,6 @@ function M.contact(ms)
     return ("%.1f s"):format(ms / 1000)
   end
   return ("%d min"):format(ms // 60000)
-end
-
-local function width_of(text)
-  return utf8.len(text) or #text
-end
-
----Lines of columns that line up, two blanks apart.
----@param rows string[][]  the first one has the titles
----@param right table<integer, boolean>  columns that are on the right
----@return string[]
-function M.align(rows, right)
-  local widths, lines = {}, {}
-  for _, row in ipairs(rows) do
-    for i, cell in ipairs(row) do
-      widths[i] = math.max(widths[i] or 0, width_of(cell))
-    end
-  end
-  for n, row in ipairs(rows) do
-    local cells = {}
-    for i, cell in ipairs(row) do
-      local gap = (" "):rep(widths[i] - width_of(cell))
-      cells[i] = right[i] and gap .. cell or cell .. gap
-    end
-    lines[n] = table.concat(cells, "  "):gsub(" +$", "")
-  end
-  return lines
 end
 
 local function cell_of(member, field)
@@ -85,7 +61,7 @@ function M.render(status)
       rows[n + 1][i] = cell_of(member, column[2])
     end
   end
-  local lines = rows[2] and M.align(rows, right) or {}
+  local lines = rows[2] and listing.align(rows, right) or {}
   table.insert(lines, 1, headline(status))
   for _, member in ipairs(status.members) do
     lines[#lines + 1] = (member.problem or "") ~= "" and ("problem of %s: %s"):format(member.id, member.problem) or nil

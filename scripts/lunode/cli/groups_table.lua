@@ -1,5 +1,5 @@
 -- What `lunode cluster groups` shows, and what a plan would move, as text. Asks nobody.
-local align = require("lunode.cli.cluster_table").align
+local align = require("lunode.repl.listing").align
 local claims = require "lunode.groups.claims"
 local files = require "lunode.cli.files"
 local maps = require "lunode.groups.map"

@@ -18,31 +18,48 @@ function M.new(value, format)
   })
 end
 
+local function width_of(text)
+  return utf8.len(text) or #text
+end
+
+---Lines of columns that line up, two blanks apart.
+---@param rows string[][]  the first one has the titles
+---@param right table<integer, boolean>  columns that are on the right
+---@return string[]
+function M.align(rows, right)
+  local widths, lines = {}, {}
+  for _, row in ipairs(rows) do
+    for i, cell in ipairs(row) do
+      widths[i] = math.max(widths[i] or 0, width_of(cell))
+    end
+  end
+  for n, row in ipairs(rows) do
+    local cells = {}
+    for i, cell in ipairs(row) do
+      local gap = (" "):rep(widths[i] - width_of(cell))
+      cells[i] = right[i] and gap .. cell or cell .. gap
+    end
+    lines[n] = table.concat(cells, "  "):gsub(" +$", "")
+  end
+  return lines
+end
+
 ---Formats records as aligned columns, at most 200 of them.
 ---@param records table[]
 ---@param header string[]
 ---@param cells_of fun(record: table): any[]
 ---@return string
 function M.columns(records, header, cells_of)
-  local rows, widths, lines = { header }, {}, {}
+  local rows = { header }
   for i = 1, math.min(#records, MAX_ROWS) do
     rows[i + 1] = cells_of(records[i])
-  end
-  local function width_of(cell)
-    return utf8.len(cell) or #cell
   end
   for _, row in ipairs(rows) do
     for column = 1, #header do
       row[column] = inspect.escape(tostring(row[column]))
-      widths[column] = math.max(widths[column] or 0, width_of(row[column]))
     end
   end
-  for i, row in ipairs(rows) do
-    for column = 1, #header - 1 do
-      row[column] = row[column] .. (" "):rep(widths[column] - width_of(row[column]))
-    end
-    lines[i] = table.concat(row, "  "):gsub(" +$", "")
-  end
+  local lines = M.align(rows, {})
   if #records > MAX_ROWS then
     lines[#lines + 1] = ("… and %d more in the returned table"):format(#records - MAX_ROWS)
   end

@@ -6,6 +6,7 @@
 
 local addresses = require "lunode.rpc.options"
 local inspect = require "lunode.repl.inspect"
+local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 
@@ -99,18 +100,13 @@ end
 -- ---------------------------------------------------------------- tables
 
 local function print_table(self, rows)
-  local widths = {}
   for _, row in ipairs(rows) do
     for i, cell in ipairs(row) do
       row[i] = inspect.escape(cell)
-      widths[i] = math.max(widths[i] or 0, utf8.len(row[i]) or #row[i])
     end
   end
-  for _, row in ipairs(rows) do
-    for i = 1, #row - 1 do
-      row[i] = row[i] .. (" "):rep(widths[i] - (utf8.len(row[i]) or #row[i]))
-    end
-    self.print((table.concat(row, "  "):gsub(" +$", "")) .. "\n")
+  for _, line in ipairs(listing.align(rows, {})) do
+    self.print(line .. "\n")
   end
 end
 
