@@ -21,9 +21,6 @@ function M.new()
   return setmetatable({
     screen = terminal.new(io.stdout),
     runner = nil,
-    total = { passed = 0, failed = 0, skipped = 0 },
-    ended = {}, -- results by file, until they are shown
-    next = 1, -- the file whose line is shown next: the lines keep the files' order
     drawn = 0, -- when progress was
   }, metatable)
 end
@@ -67,18 +64,6 @@ end
 function methods:show_file(result)
   local verdict = result.failed == 0 and "ok" or self.screen:red(("FAILED %d"):format(result.failed))
   self.screen:print(("%-52s %4d passed  %6.1f s  %s"):format(result.file, result.passed, result.seconds, verdict))
-end
-
-function methods:file_ended(result)
-  for field in pairs(self.total) do
-    self.total[field] = self.total[field] + result[field]
-  end
-  self.ended[result.file] = result
-  local files = self.runner.files
-  while self.next <= #files and self.ended[files[self.next]] do
-    self:show_file(self.ended[files[self.next]])
-    self.next = self.next + 1
-  end
 end
 
 -- ---------------------------------------------------------------- progress
@@ -125,11 +110,10 @@ function methods:progress(runner)
     return
   end
   self.drawn = loop.now()
-  local done = 0
-  for _ in pairs(runner.results) do
-    done = done + 1
+  local done, passed, failed = 0, 0, 0
+  for _, result in pairs(runner.results) do
+    done, passed, failed = done + 1, passed + result.passed, failed + result.failed
   end
-  local passed, failed = self.total.passed, self.total.failed
   local doing = {}
   for i, run in ipairs(runner.running) do
     passed, failed = passed + run.result.passed, failed + run.result.failed
@@ -166,12 +150,6 @@ local function slowest(total)
 end
 
 function methods:finish(total)
-  for i = self.next, #self.runner.files do -- those after one that was not run to its end
-    local result = self.ended[self.runner.files[i]]
-    if result then
-      self:show_file(result)
-    end
-  end
   for _, line in ipairs(self.runner.tally:lines(self.runner.deadline ~= nil)) do
     self.screen:print(terminal.printable(line))
   end

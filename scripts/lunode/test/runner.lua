@@ -345,7 +345,10 @@ local function work(self, queue, slot)
     local run = run_file(self, table.remove(queue, 1), slot)
     if not self.interrupted then
       self.results[run.file] = run.result
-      self.report:file_ended(run.result)
+    end
+    while self.results[self.files[self.shown + 1]] do -- reports keep the order of the files
+      self.shown = self.shown + 1
+      self.report:show_file(self.results[self.files[self.shown]])
     end
   end
 end
@@ -396,6 +399,7 @@ function M.run(files, options, report)
     expected = times.read(files),
     running = {},
     results = {},
+    shown = 0, -- files whose results the report has
     interrupted = false,
     tally = tallies.new(),
     deadline = options.search and loop.time() + options.search,
@@ -419,10 +423,10 @@ function M.run(files, options, report)
   if not ok then
     error(err, 0)
   end
-  for _, file in ipairs(self.deadline and files or {}) do
-    local result = self.results[file]
-    if result and #result.tests + result.failed > 0 then
-      report:file_ended(result)
+  for i = self.shown + 1, #files do -- those of a search, or those after one that was not run to its end
+    local result = self.results[files[i]]
+    if result and (not self.deadline or #result.tests + result.failed > 0) then
+      report:show_file(result)
     end
   end
   remember(self)

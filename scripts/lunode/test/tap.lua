@@ -11,7 +11,7 @@ local metatable = { __index = methods }
 
 ---@return lunode.test.tap
 function M.new()
-  return setmetatable({ runner = nil, ended = {}, next = 1, count = 0 }, metatable)
+  return setmetatable({ runner = nil, count = 0 }, metatable)
 end
 
 function methods:begin(runner)
@@ -54,15 +54,6 @@ function methods:show_file(result)
   io.stdout:flush()
 end
 
-function methods:file_ended(result)
-  self.ended[result.file] = result
-  local files = self.runner.files
-  while self.next <= #files and self.ended[files[self.next]] do
-    self:show_file(self.ended[files[self.next]])
-    self.next = self.next + 1
-  end
-end
-
 function methods:failure() end
 
 function methods:skipped() end
@@ -74,12 +65,6 @@ function methods:output(_, text)
 end
 
 function methods:finish(total)
-  for i = self.next, #self.runner.files do
-    local result = self.ended[self.runner.files[i]]
-    if result then
-      self:show_file(result)
-    end
-  end
   for _, line in ipairs(self.runner.tally:lines(self.runner.deadline ~= nil)) do
     io.write("# ", (terminal.printable(line):gsub("\n", " ")), "\n")
   end
