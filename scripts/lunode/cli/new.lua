@@ -2,6 +2,7 @@
 
 local arguments = require "lunode.cli.arguments"
 local files = require "lunode.cli.files"
+local tmp = require "lunode.test.tmp"
 
 local M = {}
 
@@ -188,7 +189,7 @@ local function tool_files()
     library[1], library[5] = prefix .. "/types", prefix .. "/../../bindings/lunode.meta.lua"
   end
   return {
-    [".busted"] = BUSTED:gsub("BIN", { BIN = ("%q"):format(require("lunode.test.tmp").quote(bin)) }),
+    [".busted"] = BUSTED:gsub("BIN", { BIN = ("%q"):format(tmp.quote(bin)) }),
     [".luarc.json"] = require("lunode.json").encode({
       ["runtime.version"] = "Lua 5.4", ["workspace.library"] = library,
     }, "  ") .. "\n",
@@ -196,16 +197,6 @@ local function tool_files()
 end
 
 local TEMPLATES = { node = NODE, service = { ["NAME.lua"] = SCRIPT, ["NAME_spec.lua"] = SPEC, ["README.md"] = README } }
-
-local function write(path, text)
-  local file, err = io.open(path, "w")
-  local ok = file ~= nil
-  if file then
-    ok, err = file:write(text)
-    file:close()
-  end
-  return ok and true or nil, err
-end
 
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
@@ -228,7 +219,7 @@ function M.main(words)
   end
   for file, text in pairs(contents) do
     if ok then
-      ok, err = write(name .. "/" .. file, text)
+      ok, err = pcall(tmp.write, name .. "/" .. file, text)
     end
   end
   if not ok then

@@ -183,7 +183,7 @@ local function finish(total, interrupted, settings, report)
   end
   report:finish(total)
   if settings.junit then
-    local ok, err = require("lunode.test.junit").write(total, settings.junit)
+    local ok, err = pcall(require("lunode.test.tmp").write, settings.junit, require("lunode.test.junit").text(total))
     if not ok then
       complain("--junit: " .. err)
       return 1

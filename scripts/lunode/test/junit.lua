@@ -90,21 +90,4 @@ function M.text(total)
   return table.concat(lines, "\n")
 end
 
----@param total table
----@param path string
----@return boolean ok
----@return string? message
-function M.write(total, path)
-  local out, err = io.open(path, "w")
-  if not out then
-    return false, err
-  end
-  local written, why = out:write(M.text(total))
-  local closed, at_close = out:close()
-  if written and closed then
-    return true
-  end
-  return false, ("%s: %s"):format(path, why or at_close)
-end
-
 return M

@@ -59,6 +59,18 @@ local function command(options, dir)
   return "exec setsid setpriv --pdeathsig KILL sh -c " .. tmp.quote(script)
 end
 
+---@return string path  of the lunode binary
+function M.executable()
+  if not package.preload["lunode.loop"] then -- a stock Lua runs the specs
+    local module = assert(package.searchpath("lunode.cli", package.path))
+    return (module:gsub("share/lua/5%.4/lunode/cli%.lua$", "bin/lunode"))
+  end
+  local pipe = assert(io.popen("readlink -f /proc/$PPID/exe", "r"))
+  local path = pipe:read "l"
+  pipe:close()
+  return path
+end
+
 ---@param options table  words; env, cwd, stdin as above
 ---@return lunode.test.process
 function M.start(options)

@@ -41,19 +41,8 @@ local function add(self, name, source, args)
   return node
 end
 
-local function executable()
-  if not package.preload["lunode.loop"] then -- a stock Lua runs the specs
-    local module = assert(package.searchpath("lunode.cli", package.path))
-    return (module:gsub("share/lua/5%.4/lunode/cli%.lua$", "bin/lunode"))
-  end
-  local pipe = assert(io.popen("readlink -f /proc/$PPID/exe", "r"))
-  local path = pipe:read "l"
-  pipe:close()
-  return path
-end
-
 local function start(node)
-  local words = { executable(), "run", node.source }
+  local words = { process.executable(), "run", node.source }
   for _, word in ipairs(node.args) do
     words[#words + 1] = tostring(word)
   end

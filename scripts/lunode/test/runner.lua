@@ -58,13 +58,6 @@ local KILL_AFTER = 3
 ---@field trace_html? string
 ---@field coverage? boolean
 
-local function executable()
-  local pipe = assert(io.popen("readlink -f /proc/$PPID/exe", "r"))
-  local path = pipe:read "l"
-  pipe:close()
-  return path
-end
-
 -- ---------------------------------------------------------------- one file
 
 ---A file's process, and what is known of it.
@@ -406,7 +399,7 @@ function M.run(files, options, report)
     visited = {},
     finder = nil,
     begun = loop.now(),
-    bin = executable(),
+    bin = process.executable(),
   }
   local signals = {}
   for i, name in ipairs { "INT", "TERM" } do

@@ -81,7 +81,10 @@ end
 ---@param text string
 ---@return string path
 function M.write(path, text)
-  local file = assert(io.open(path, "wb"))
+  local file, why = io.open(path, "wb")
+  if not file then
+    error(why, 2)
+  end
   local written, err = file:write(text)
   local closed, err_at_close = file:close()
   if not (written and closed) then
