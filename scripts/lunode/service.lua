@@ -172,18 +172,10 @@ local function deferrable_of(write, read, private)
   return collections.merge(all, write)
 end
 
-local function fault_of_frees(frees, write)
-  for _, name in ipairs(frees) do
-    if not write[name] then
-      return ("frees: there is no operation %s in `write`"):format(tostring(name))
-    end
-  end
-end
-
-local function fault_of_panels(panels, read)
-  for _, name in ipairs(panels) do
-    if not read[name] then
-      return ("panels: there is no operation %s in `read`"):format(tostring(name))
+local function fault_of_names(definition, field, kind)
+  for _, name in ipairs(definition[field] or {}) do
+    if not (definition[kind] or {})[name] then
+      return ("%s: there is no operation %s in `%s`"):format(field, tostring(name), kind)
     end
   end
 end
@@ -239,8 +231,8 @@ function M.define(definition)
   local write, read, private = definition.write or {}, definition.read or {}, definition.private or {}
   fault = fault or fault_of_operations(write, "write") or fault_of_operations(read, "read")
     or fault_of_operations(definition.effects or {}, "effects")
-    or fault_of_operations(private, "private") or fault_of_frees(definition.frees or {}, write)
-    or fault_of_panels(definition.panels or {}, read) or fault_of_watch(definition.watch or {}, write, read)
+    or fault_of_operations(private, "private") or fault_of_names(definition, "frees", "write")
+    or fault_of_names(definition, "panels", "read") or fault_of_watch(definition.watch or {}, write, read)
   local keys, deferrable, timers
   if not fault then
     deferrable, fault = deferrable_of(write, read, private)

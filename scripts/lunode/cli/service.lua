@@ -256,17 +256,11 @@ local function console(member)
       return operations_of(member, access.as(member, user))
     end,
     acl = function(...)
-      local outcome, err = member:invoke("service.acl", table.pack(...), { caller = access.CONSOLE })
-      err = err or outcome.err
-      if err then
-        return nil, err
-      end
-      return outcome.value
+      return call(member, access.CONSOLE, "service.acl", table.pack(...))
     end,
     store = contexts.viewer(member.machine), -- with which one can look only: what writes has to go through the log
     failures = function(...)
-      local operations = operations_of(member, access.CONSOLE)
-      return operations["service.failures"](operations, ...)
+      return call(member, access.CONSOLE, "service.failures", table.pack(...))
     end,
     figures = metrics, -- the older name
     require = function(module)

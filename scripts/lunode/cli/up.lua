@@ -287,9 +287,7 @@ local function supervise(request, layout)
   local commands, running = commands_of(request, layout), {}
   local finished, is_ready, pid = task.event(), false, children.own_pid()
   local function finish(err)
-    if not finished:is_resolved() then
-      finished:resolve(err or false)
-    end
+    finished:resolve(err or false) -- only the first call counts
   end
   local function nodes()
     local list = {}

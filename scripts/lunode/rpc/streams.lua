@@ -369,8 +369,6 @@ end
 local function check_options(opts, defaults, what)
   if opts == nil then
     return defaults.window, defaults.timeout
-  elseif type(opts) ~= "table" then
-    error(("%s: options must be a table, got a %s"):format(what, type(opts)), 3)
   end
   suggest.check(what, opts, { "timeout", "window" }, 3)
   local window, timeout = opts.window or defaults.window, opts.timeout or defaults.timeout
