@@ -164,8 +164,8 @@ describe("--http", function()
     }
     cleanup.add(function() service:kill "KILL" end)
     require("lunode.metrics.parts").raft({ put = function(_, name) known[name] = true end }, { -- with others to lead
-      status = function() return { role = "leader", applied = 1, peers = { { id = "n2" } } } end,
-      health = { is_diverged = function() return false end },
+      status = function() return { is_leader = true, applied = 1, peers = { { id = "n2" } } } end,
+      get_health = function() return { is_diverged = function() return false end } end,
     })
     require("lunode.groups.overview").collect({ -- of a sharded node
       groups = {}, moves = {}, problems = {}, etcd = "ok", version = 1, unavailable = 0,
