@@ -396,6 +396,11 @@ function server:traffic() end
 ---@param tls false|lunode.tls_options
 function server:set_tls(tls) end
 
+---Replaces a callback that `listen` was given, also for the open connections.
+---@param name string  such as "on_read"
+---@param callback function
+function server:set_callback(name, callback) end
+
 ---Replaces this server's listening socket by another server's, with its backlog. That one keeps its connections.
 ---@param from lunode.server
 ---@return boolean ok  false: one of them is closed, or `from` has no socket

@@ -170,6 +170,11 @@ static bool take_callback(lua_State *L, const char *key, int list) {
     return false;
 }
 
+void ln_conn_set_callback(lua_State *L, const char *name, int list) {
+    if (!take_callback(L, name, list))
+        luaL_error(L, "there is no callback '%s'", name);
+}
+
 static const char *check_key(lua_State *L) {
     if (lua_type(L, -2) != LUA_TSTRING)
         luaL_error(L, "options are named; found a %s as a key", luaL_typename(L, -2));

@@ -42,4 +42,8 @@ void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
  * as above. */
 void ln_conn_check_settings(lua_State *L, int index, struct ln_conn_options *options);
 
+/* Puts the function on top of the stack into the list of callbacks at index `list`. Raises if the
+ * name is not that of a callback. */
+void ln_conn_set_callback(lua_State *L, const char *name, int list);
+
 #endif

@@ -119,6 +119,16 @@ static int server_set_tls(lua_State *L) {
     return 0;
 }
 
+static int server_set_callback(lua_State *L) {
+    (void)check_server(L);
+    const char *name = luaL_checkstring(L, 2);
+    lua_settop(L, 3);
+    lua_getiuservalue(L, 1, CALLBACKS);
+    lua_insert(L, 3);
+    ln_conn_set_callback(L, name, 3);
+    return 0;
+}
+
 static int server_close(lua_State *L) {
     struct server_box *box = check_server(L);
     if (box->server)
@@ -197,6 +207,7 @@ static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"queued", server_queued},
                                           {"hold", server_hold},
                                           {"set_tls", server_set_tls},
+                                          {"set_callback", server_set_callback},
                                           {"release", server_release},
                                           {"traffic", server_traffic},
                                           {"take", server_take},

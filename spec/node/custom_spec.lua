@@ -70,6 +70,12 @@ describe("node.define", function()
     end)
   end
 
+  it("is refused by world:node, which would start nothing", function()
+    local world = sim.new()
+    world:node("n1", script "")
+    assert.error_matches(function() world:run(1) end, "start it with world:cluster")
+  end)
+
   it("gives a member its identity and settings", function()
     local world = sim.new()
     local cluster = world:cluster(script("", "settings = { a = 1, b = 2 },"), 2, { settings = { b = 3 } })

@@ -110,11 +110,15 @@ function M.start(world, path, count, options)
     error("world:cluster: " .. err, 3)
   end
   for i = 1, count do
-    local id, node = "n" .. i, nil
+    local id = "n" .. i
     local given = { file = path, read = read, id = id, dir = ".", cluster = { init = init } }
-    node = world:node(id, main, { given, options.settings or {}, function(member)
+    local function on_start(member)
+      local node = world:get(id)
       node.member, node.member_boot, node.self = member, node.boot, member.self
-    end }, { env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure })
+    end
+    local node = world:node(id, main, { given, options.settings or {}, on_start } --[[@as table]], {
+      env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure,
+    })
     given.listen, init[id] = node.address .. ":7000", node.address .. ":7001"
     given.cluster.listen, self.ids[i], self.addresses[i] = init[id], id, given.listen
   end

@@ -27,6 +27,10 @@ local ENDED = setmetatable({}, { __name = "lunode.sim.ended", __tostring = funct
 ---@field env table        the globals of this life
 ---@field exit_code integer?  set once the node has exited
 ---@field options lunode.sim.node_options
+---@field member lunode.node.custom.member?  of `world:cluster`, as started in the life `member_boot`
+---@field member_boot integer?
+---@field self lunode.node.self?  of that member, for the prompt
+---@field is_client boolean?  of a workload; `explore` does not target it by default
 ---@field waiting false|"run"|"step"|"end"  what its main chunk does: "end" when it has returned
 ---@field package monotonic {origin: number, rate: number}  the host's monotonic clock is origin + rate * world.now
 ---@field package lateness? fun(): number  seconds by which the next timer is late
@@ -157,6 +161,9 @@ local function resume(self, ...)
     else
       self:fail(errors.of_thread(main, err))
     end
+    return self:stop("exit", 1)
+  elseif type(err) == "table" and (getmetatable(err) or {}).__name == "lunode.node" then
+    self:fail "the script returns node.define; start it with world:cluster(path, members), not with world:node"
     return self:stop("exit", 1)
   elseif coroutine.status(main) == "dead" then
     self.waiting = "end"

@@ -150,7 +150,7 @@ function M.start(world, addresses, model, options)
     end
   end
   for i = 1, count do
-    world:node("client" .. i, client, { plan, i }).is_client = true
+    world:node("client" .. i, client, { plan, i } --[[@as table]]).is_client = true
   end
   return setmetatable({ world = world, model = model, plan = plan, history = plan.history }, metatable)
 end

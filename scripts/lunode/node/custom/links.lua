@@ -54,14 +54,14 @@ end
 ---@return string? err
 function methods:open(name, options, sync)
   local cluster = assert(options.cluster)
-  local links, err
+  local links ---@type lunode.raft.transport
   local function on_frame(id, frame, conn)
     if frame[1] == "data" then
       return self:emit("on_read", id, frame[2])
     end
     return (wire.by_conn[conn] or attach(self, conn, id)) and dispatch.on_message(conn, frame)
   end
-  links, err = transport.open {
+  local opened, err = transport.open {
     id = options.id, cluster = "node " .. name, label = "peers", disk = "", format = 1, patience = SILENCE,
     secret = cluster.secret, tls = cluster.tls, listen = cluster.listen, address = cluster.init[options.id],
     max_message = MAX_MESSAGE,
@@ -94,10 +94,12 @@ function methods:open(name, options, sync)
       end
     end,
     on_close = function(conn, why, code)
-      return wire.by_conn[conn] and wire.by_conn[conn]:lost(why, code)
+      if wire.by_conn[conn] then
+        wire.by_conn[conn]:lost(why, code)
+      end
     end,
   }
-  self.connector = links
+  self.connector, links = opened, opened --[[@as lunode.raft.transport]]
   return err and ("cannot listen for members on %s: %s"):format(cluster.listen, err)
 end
 

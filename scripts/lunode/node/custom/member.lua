@@ -27,7 +27,7 @@ local M = {}
 ---@field cluster? { listen: string, init: table<string, string>, secret: string?, tls: lunode.raft.tls_options? }
 ---@field on_failure fun(err: string)  must end the process, so that no queued reply is sent
 
----@class lunode.node.custom.member
+---@class lunode.node.custom.member: lunode.node.running
 ---@field self lunode.node.self
 ---@field options lunode.node.custom.options
 ---@field name string
@@ -203,7 +203,7 @@ local function run(self, code)
   end
   for _, what in ipairs { "listen", "bind", "replicate" } do
     if staged[what] then
-      self.ports[what].callbacks = staged[what]
+      ports.switch(self.ports[what], staged[what])
     end
   end
   refill(self.methods, staged.serve)

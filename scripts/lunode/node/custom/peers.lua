@@ -39,6 +39,7 @@ local TIMEOUT, MEMBERS = { "seconds", links.TIMEOUT }, { "table" }
 local CALL, ALL = { timeout = TIMEOUT }, { timeout = TIMEOUT, members = MEMBERS }
 local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
 
+---@return lunode.node.custom.member
 local function member_of(self, what)
   return getmetatable(self) == metatable and self.member
     or error(("call it with a colon, as in self.%s(…)"):format(what), 3)

@@ -46,6 +46,18 @@ local function bound(member, port, object, err)
   return port
 end
 
+---Switches a port to other callbacks of the same shape.
+---@param port lunode.node.custom.port
+---@param callbacks table
+function M.switch(port, callbacks)
+  port.callbacks = callbacks
+  for _, name in ipairs(port.conns and { "on_read", "on_message" } or {}) do
+    if callbacks[name] then
+      port.object:set_callback(name, callbacks[name]) -- without `forward`, which costs 500 instructions a call
+    end
+  end
+end
+
 ---@param member lunode.node.custom.member
 ---@param callbacks table
 ---@return lunode.node.custom.port
@@ -78,6 +90,7 @@ function M.serve(member)
   local server, callbacks = rpc_server.adopt(nil, member.methods)
   local port = M.listen(member, callbacks)
   port.server = server
+  M.switch(port, callbacks)
   return port
 end
 

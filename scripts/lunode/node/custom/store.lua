@@ -15,11 +15,12 @@ local IDENTITY, ROW, ROWS_END = "identity", "r", "s"
 ---@class lunode.node.store
 ---@field package handle lunode.store_handle
 ---@field package on_failure fun(err: string)
----@field package is_dirty boolean
+---@field package is_dirty boolean?
 ---@field package hook lunode.hook?  from the first write on, so that a node without writes does not pay for it
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.store" }
 
+---@return string
 local function row_of(key, what)
   return type(key) == "string" and ROW .. key
     or error(("store:%s: a key must be a string, got a %s"):format(what, type(key)), 3)
@@ -124,10 +125,10 @@ function M.open(options, name)
   end
   local handle, err = stores.open(options.dir .. "/store", { engine = options.engine })
   err = err or claim(handle, options.dir, name, options.id)
-  if err then
-    return handle and handle:close(), err
+  if handle and err then
+    handle:close()
   end
-  return setmetatable({ handle = handle, on_failure = options.on_failure, is_dirty = false }, metatable)
+  return not err and setmetatable({ handle = handle, on_failure = options.on_failure }, metatable) or nil, err
 end
 
 return M
