@@ -127,8 +127,8 @@ setmetatable(M.of, { __index = function()
 end })
 
 -- Causes that arrive as a message without a code of their own: from lunode's wire protocols, which must stay compatible
--- with older releases, from other programs, and from the RDB decoders. The senders must not reword these
--- phrases. Each is a Lua pattern; a capture is a field.
+-- with older releases, from other programs, and from assertions and the RDB decoders. The senders must not
+-- reword these phrases. Each is a Lua pattern; a capture is a field.
 local PHRASES = {
   wrong_secret = "it does not know the secret of this cluster",
   no_tls = "does not speak TLS",
@@ -138,6 +138,7 @@ local PHRASES = {
   unknown_export = "groups do not ask that of each other",
   unknown_subcommand = "unknown subcommand",
   unknown_service_subcommand = "^service.raft takes",
+  invariant = "^[^\n]-%f[%w]invariant: ",
   rdb_corrupt = "^it is corrupt: ",
   rdb_truncated = "^it ends in the middle",
   redis_nested_multi = "nested",

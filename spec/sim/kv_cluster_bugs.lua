@@ -31,7 +31,12 @@ return {
   {
     name = "entries are applied before they are committed",
     module = "lunode.raft.core", from = "math.min(self.commit, self.log.persisted)", to = "self.log.persisted",
-    scenario = random("alike", "NETWORK"), violation = DIVERGED, seed = 2,
+    scenario = random("alike", "NETWORK"), violation = DIVERGED, seed = 2, without_invariants = true,
+  },
+  {
+    name = "the same, by the assertion in the Raft core",
+    module = "lunode.raft.core", from = "math.min(self.commit, self.log.persisted)", to = "self.log.persisted",
+    scenario = random("alike", "NETWORK"), violation = "invariant: only committed entries are applied", seeds = 1,
   },
   {
     name = "a command draws lots on its own",

@@ -25,6 +25,7 @@ local DEFAULT_SEEDS = 40
 ---@field from string  occurs exactly once in the module's source
 ---@field to string
 ---@field violation? string  Lua pattern for the first line of the error, without its "file:line: " prefixes
+---@field without_invariants? boolean  ignore the module's own assertions, to see that the scenario finds the bug too
 ---@field seed? integer  a seed that is known to detect the bug; it is tried first (default 1)
 ---@field seeds? integer  how many seeds to try, from `seed` on (default 40)
 
@@ -40,6 +41,10 @@ function M.source(bug)
     error(("the patch is ambiguous: %s contains %q more than once"):format(bug.module, bug.from), 0)
   end
   source = source:sub(1, first - 1) .. bug.to .. source:sub(last + 1)
+  if bug.without_invariants then -- on the first line, so that line numbers stay
+    source = 'local assert = function(ok, ...) if ok or not tostring((...)):find "^invariant: " then '
+      .. "return assert(ok, ...) end end " .. source
+  end
   local chunk, err = load(source, "=" .. bug.module, "t")
   if not chunk then
     error("the patched module does not compile: " .. err, 0)

@@ -30,6 +30,7 @@
 
 local auth = require "lunode.raft.auth"
 local buggify = require "lunode.buggify"
+local codes = require "lunode.codes"
 local effects = require "lunode.raft.effects"
 local clocks = require "lunode.raft.clock"
 local configs = require "lunode.raft.config"
@@ -393,10 +394,13 @@ function methods:fail(err)
   self.failed = tostring(err)
   local is_corrupt = self.storage:is_corrupt()
   self:close()
-  if self.options.on_failure then
-    return self.options.on_failure(self.failed, is_corrupt and "ECORRUPT" or nil)
+  local on_failure = self.options.on_failure
+  if not on_failure or codes.cause(self.failed, "invariant") then -- a bug, which must fail a simulated run
+    loop.report(self.failed)
   end
-  loop.report(self.failed)
+  if on_failure then
+    on_failure(self.failed, is_corrupt and "ECORRUPT" or nil)
+  end
 end
 
 ---Stops the member. Pending proposals fail with an unknown outcome. Idempotent.
