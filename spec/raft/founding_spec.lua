@@ -106,6 +106,17 @@ describe("members that come back without their disks", function()
     end)
   end
 
+  sim_it("are told to start over if the cluster was never founded", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 3)
+    world:kill "n3"
+    world:run(2)
+    world:kill "n2"
+    cluster:wipe "n2"
+    world:restart "n2"
+    world:run(2)
+    assert.equal(1, kit.logged(cluster.state.n2, "start all members again with empty directories"))
+  end)
+
   sim_it("do found one where nobody has anything left to lose", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:write("k", "v")

@@ -228,8 +228,9 @@ local function accept(self, who, fn)
   elseif err then
     fn(err)
   elseif known and known ~= disk then
-    fn(("%s has a different disk than before, so it has lost its data; remove it, and add it under another id"):format(
-      id))
+    fn(("%s has a different disk than before, so it has lost its data; remove it, and add it under another id%s")
+      :format(id, self.founding and "; if the cluster has never had a leader, start all members again with empty "
+        .. "directories" or ""))
   elseif known then
     fn(nil)
   else

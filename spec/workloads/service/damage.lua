@@ -13,6 +13,16 @@ local function is_running(host)
   return host.member and not host.member.closed and host.member.driver.core
 end
 
+-- A cluster cannot replace an initial member before its first start, which needs all of them.
+local function is_bootstrapped(run, host)
+  for _, other in ipairs(run.deployment:members(host.group)) do
+    if is_running(other) and is_running(other).log.last > 0 then
+      return true
+    end
+  end
+  return false
+end
+
 -- Calls `fn` now and then during the load, from a random time on, until it returns true.
 local function attempt(run, interval, fn)
   local world = run.world
@@ -119,8 +129,11 @@ function M.draw(run)
   elseif run.damage then
     local fault = world.fault
     function world.fault(_, options)
-      if EXPLORED[options.kind] then
-        deployment.hosts[options.nodes[1].name].has_bad_disk = true
+      local host = EXPLORED[options.kind] and deployment.hosts[options.nodes[1].name]
+      if host and options.kind ~= "read_error" and not is_bootstrapped(run, host) then
+        return fault(world, { kind = "reset", id = options.id, nodes = options.nodes })
+      elseif host then
+        host.has_bad_disk = true
       end
       return fault(world, options)
     end
