@@ -20,6 +20,7 @@ local HEAD, HEAD_BYTES = M.HEAD, 17
 M.LATER = setmetatable({}, { __name = "lunode.raft.later" })
 
 local LOOK_AHEAD = buggify.value("raft look-ahead", 1 << 20, 1, 300) -- bytes of the log
+local traceback = debug.traceback
 local AGAIN = 0.1 -- seconds until a full disk is tried again
 
 -- ---------------------------------------------------------------- the state machine
@@ -243,7 +244,9 @@ local function await_sync(self, persisted, after)
   local batch = self.writing or { persisted = nil, after = {} }
   self.writing = batch
   batch.persisted = persisted
-  table.move(after, 1, #after, #batch.after + 1, batch.after)
+  if after then
+    table.move(after, 1, #after, #batch.after + 1, batch.after)
+  end
 end
 
 -- What a full disk did not take waits, and all that comes behind it: to core it is a disk that is slow.
@@ -273,7 +276,7 @@ local function persist(self, update)
   if not backlog[1] then
     local ok, err, code = self.storage:persist(update)
     if ok then
-      return await_sync(self, update.persisted, {})
+      return await_sync(self, update.persisted)
     elseif not storage.is_full(code) then
       return self:fail(err)
     end
@@ -437,6 +440,11 @@ local function carry_out(self, update)
   end
 end
 
+local function step_one(self, event)
+  event.now = loop.now()
+  carry_out(self, self.core:step(event))
+end
+
 ---Steps core, and carries out what it says. Events that come up meanwhile wait until that is done.
 ---@param event table
 function M:step(event)
@@ -453,17 +461,16 @@ function M:step_queued()
   self.stepping = true
   local at = 1
   while queue[at] and not self.closed do
-    queue[at].now = loop.now()
-    local ok, update = xpcall(self.core.step, debug.traceback, self.core, queue[at])
-    if ok then
-      ok, update = xpcall(carry_out, debug.traceback, self, update)
-    end
+    local ok, err = xpcall(step_one, traceback, self, queue[at])
     if not ok then
-      self:fail(update)
+      self:fail(err)
     end
     at = at + 1
   end
-  self.queue, self.stepping = {}, false
+  for i = #queue, 1, -1 do
+    queue[i] = nil
+  end
+  self.stepping = false
 end
 
 return M
