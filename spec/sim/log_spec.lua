@@ -121,6 +121,39 @@ describe("a simulated log", function()
     end
   end)
 
+  it("cuts off a write that a power cut has torn, also where it has many segments", function()
+    local torn = 0
+    for seed = 1, 10 do
+      local world = sim.new { seed = seed, trace = 0 }
+      local node = world:node "n"
+      local function open()
+        return assert(node:require("lunode.log").open("data", { segment_size = 16384 }))
+      end
+      local h, synced = open(), false
+      for i = 1, 40 do
+        assert(h:append(1, tostring(i):rep(1500)))
+        assert(h:flush())
+        if i == 30 then
+          assert(h:sync(function() synced = true end))
+          assert(world:run_until(function() return synced end))
+        end
+      end
+      assert.is_true(h:stats().segments > 4)
+      world:fault { kind = "disk_torn" }
+      world:crash "n"
+      world:restart "n"
+      local report = assert(node:require("lunode.log").check "data")
+      assert.is_true(report.ok)
+      torn = torn + (report.torn and 1 or 0)
+      h = open()
+      assert.is_true(h:last() >= 30)
+      for index, payload in h:entries() do
+        assert.equal(tostring(index):rep(1500), payload)
+      end
+    end
+    assert.is_true(torn > 0)
+  end)
+
   it("gives the same run for the same seed", function()
     local hashes = {}
     for run = 1, 2 do

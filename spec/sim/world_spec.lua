@@ -540,3 +540,36 @@ describe("a node that is paused before its main chunk has run", function()
     assert.equal("started\n", node:output())
   end)
 end)
+
+describe("a world that nobody holds", function()
+  it("is collected while its timers, connections and logs are active", function()
+    local worlds = setmetatable({}, { __mode = "k" })
+    local function run()
+      local world = sim.new()
+      worlds[world] = true
+      world:node("n", function()
+        local log = assert(require("lunode.log").open "data")
+        assert(require("lunode.tcp_server").listen("127.0.0.1", 7000, {
+          decoder = function(bytes, position) return bytes:sub(position), #bytes + 1 end,
+          on_message = function(_, message)
+            assert(log:append(1, message))
+            assert(log:sync(function() end))
+            return message
+          end,
+        }))
+        local conn = require("lunode.tcp_client").connect("n", 7000, {})
+        require("lunode.tcp_client").connect("127.0.0.1", 7000, {
+          on_connect = function(client) client:write "x" end, on_read = conn.write,
+        })
+        require("lunode.loop").timer(1, function() end, 1)
+      end)
+      world:run(0.01)
+      assert.matches("1 timer.*connections, 1 server", world:get("n"):active())
+    end
+    run()
+    for _ = 1, 3 do -- finalizers keep it for one more cycle
+      collectgarbage()
+    end
+    assert.is_nil(next(worlds))
+  end)
+end)
