@@ -340,6 +340,7 @@ set(BINDING_SOURCES
     bindings/codec/decoder_resp.c
     bindings/codec/gzip.c
     bindings/codec/hash.c
+    bindings/codec/index_key.c
     bindings/codec/http_parser.c
     bindings/codec/json.c
     bindings/codec/json_reader.c

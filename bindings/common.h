@@ -71,6 +71,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(hash, "hash")                                                                                \
     X(hll, "hll")                                                                                  \
     X(http_parser, "http_parser")                                                                  \
+    X(index_key, "index_key")                                                                      \
     X(json, "json")                                                                                \
     X(lcs, "lcs")                                                                                  \
     X(limit, "limit")                                                                              \

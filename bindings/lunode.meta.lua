@@ -2623,6 +2623,26 @@ local hash = {}
 ---@return integer  64 bits
 function hash.of(seed, ...) end
 
+-- ---------------------------------------------------------------- lunode.index_key
+
+---Internal: the rows of a table's indexes. The results are nil if a value is not a string, a number or a boolean.
+---@class lunode.index_key
+local index_key = {}
+
+---@param prefix string
+---@param tag string
+---@param fields string[]
+---@param record any
+---@param suffix string
+---@return string? row  the prefix, the tag, the encoded fields of the record, and the suffix
+function index_key.of(prefix, tag, fields, record, suffix) end
+
+---@param prefix string
+---@param tag string
+---@param value any
+---@return string? row  the prefix, the tag and the encoded value
+function index_key.with(prefix, tag, value) end
+
 -- ---------------------------------------------------------------- lunode.rdb_bytes
 
 ---The inner loops of the codec for Redis's RDB format. Internal: pure functions for lunode.redis.rdb.
@@ -3119,6 +3139,7 @@ return {
   gzip = gzip,
   hash = hash,
   hll = hll,
+  index_key = index_key,
   lcs = lcs,
   limit = limit,
   log = log,

@@ -79,6 +79,7 @@ describe("lunode.meta.lua", function()
     "gzip",
     "hll",
     "http_parser",
+    "index_key",
     "json",
     "lcs",
     "limit",

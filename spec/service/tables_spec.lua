@@ -1,6 +1,7 @@
 -- ctx.tables: validation, indexes, pages, the online filling of an index, and `lunode check`.
 
 local check_service = require "lunode.cli.check_service"
+local index_key = require "lunode.index_key"
 local indexes = require "lunode.service.tables.indexes"
 local kit = require "spec.service.kit"
 local null = require("lunode.msgpack").null
@@ -91,16 +92,34 @@ local function start(world, declared, more, members)
 end
 
 describe("the keys of an index", function()
+  local function encode(value)
+    return index_key.with("", "", value)
+  end
+
+  it("have the bytes of format 1", function()
+    for _, case in ipairs {
+      { false, "\1" }, { true, "\2" }, { "", "\5\0" }, { "\0a\0", "\5\0\xFFa\0\xFF\0" },
+      { ("x\0"):rep(5000), "\5" .. ("x\0\xFF"):rep(5000) .. "\0" },
+      { 1, "\4\x3F\xF0\0\0\0\0\0\0\x80\0" }, { -2.0, "\3\x3F\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x80\0" },
+      { (1 << 53) + 1, "\4\x43\x40\0\0\0\0\0\0\x80\1" }, { math.maxinteger, "\4\x43\xE0\0\0\0\0\0\0\x7F\xFF" },
+      { 0 / 0 }, { {} }, { null }, {},
+    } do
+      assert.equal(case[2], (encode(case[1])))
+      assert.equal(case[2] and "dt" .. case[2] .. case[2] .. "id",
+        (index_key.of("d", "t", { "a", "a" }, { a = case[1] }, "id")))
+    end
+  end)
+
   it("sort as their values do, and no key is a prefix of another", function()
     local values = { false, true, -math.huge, -2.0 ^ 64, math.mininteger, math.mininteger + 1, -(1 << 53) - 1,
       -(1 << 53), -10, -9.5, -1, -5e-324, 0, 5e-324, 0.5, 1, 9, 10, 1 << 53, (1 << 53) + 1, (1 << 53) + 2,
       math.maxinteger - 1, math.maxinteger, 2.0 ^ 63, math.huge, "", "\0", "\0\0", "\0\xFF", "\1", "a", "a\0", "a\0b",
       "ab", "\xFF" }
     for i = 2, #values do
-      assert(indexes.encode(values[i - 1]) .. "\xFE" < indexes.encode(values[i]), i)
+      assert(encode(values[i - 1]) .. "\xFE" < encode(values[i]), i)
     end
-    assert.equal(indexes.encode(3), indexes.encode(3.0))
-    assert.equal(indexes.encode(0), indexes.encode(-0.0))
+    assert.equal(encode(3), encode(3.0))
+    assert.equal(encode(0), encode(-0.0))
   end)
 end)
 

@@ -3,6 +3,7 @@
 
 local crypto = require "lunode.crypto"
 local indexes = require "lunode.service.tables.indexes"
+local key_with = require("lunode.index_key").with
 local keyed = require "lunode.service.keyed"
 local maintenance = require "lunode.service.tables.maintenance"
 local migration = require "lunode.service.migration"
@@ -12,6 +13,7 @@ local schemas = require "lunode.service.tables.schema"
 local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
+local current, value_of = rows.current, rows.value_of
 
 local M = {}
 
@@ -26,6 +28,7 @@ local NONE, REVERSE = {}, { reverse = true }
 ---@field name string
 ---@field prefix string
 ---@field fields table<string|integer, table>  by name and in order
+---@field names table<string, boolean>  of the fields, and "id"
 ---@field indexes table<string|integer, lunode.service.index>  by name and in order
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.table" }
@@ -53,13 +56,13 @@ function M.compile(definition)
     end
   end
   return schemas.compile(definition.tables, metatable), function(ctx)
-    local problems, own = maintenance.check(rows.current().machine, ctx), definition.check and definition.check(ctx)
+    local problems, own = maintenance.check(current().machine, ctx), definition.check and definition.check(ctx)
     return type(own) == "table" and table.move(own, 1, #own, #problems + 1, problems) or problems
   end
 end
 
 local function operation(self, what, writes)
-  local op = rows.current()
+  local op = current()
   if not (op.ctx and op.prefix and (op.is_writable or not writes) and type(self) == "table" and self.indexes) then
     rows.require_access("tables:" .. what, writes)
     error(("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
@@ -89,8 +92,8 @@ end
 local function load(self, op, id)
   local row = op.prefix .. self.prefix .. id
   local bytes = read(op, row)
-  local record = bytes and rows.value_of(op.machine.is_migrating and migration.read(op.machine, op.rows, row, bytes)
-    or bytes)
+  local record = bytes
+    and value_of(op.machine.is_migrating and migration.read(op.machine, op.rows, row, bytes) or bytes)
   if record == nil then
     return nil, 0
   elseif type(record) ~= "table" then
@@ -100,48 +103,52 @@ local function load(self, op, id)
   return record, #bytes
 end
 
+-- Writes the entries of the indexes from `at` on. Each is checked on the way down, and written on the way back, so a
+-- refusal changes nothing.
+local function write_entries(self, op, id, packed_id, old, new, at)
+  local index, prefix = self.indexes[at], op.prefix
+  if not index then
+    return
+  end
+  local before, after = old and entry_of(index, prefix, old, id), new and entry_of(index, prefix, new, id)
+  if before == after then -- the entry exists, or the migration will add it
+    before, after = nil, nil
+  elseif after and #after > indexes.MAX_KEY and indexes.is_too_long(index, new) then
+    refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
+      index.name, indexes.MAX_KEY))
+  elseif after and index.is_unique and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
+    refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
+  end
+  write_entries(self, op, id, packed_id, old, new, at + 1)
+  -- In an incomplete unique index, the entry may belong to a duplicate.
+  if before and (not filling_of(op)[index.tag] or read(op, before) == packed_id) then
+    op.rows:put(before, nil)
+  end
+  if after then
+    op.rows:put(after, packed_id)
+  end
+end
+
 -- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
-local function write(self, op, id, old, new)
+local function write(self, op, id, row, old, new)
   local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
     or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
-  local prefix, list, view, packed_id, changes = op.prefix, self.indexes, op.rows, encode(id), {}
-  for i = 1, #list do
-    local index = list[i]
-    local before, after = old and entry_of(index, old, id), new and entry_of(index, new, id)
-    if before ~= after then -- otherwise the entry exists, or the migration will add it
-      if after and #after > indexes.MAX_KEY and indexes.is_too_long(index, after, id) then
-        refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
-          index.name, indexes.MAX_KEY))
-      elseif after and index.is_unique and (maintenance.owner_of(view, prefix, index, after) or id) ~= id then
-        refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
-      end
-      -- In an incomplete unique index, the entry may belong to a duplicate.
-      changes[2 * i - 1] = before and (not filling_of(op)[index.tag] or read(op, prefix .. before) == packed_id)
-        and before
-      changes[2 * i] = after
-    end
-  end
-  for i = 2, 2 * #list, 2 do
-    if changes[i - 1] then
-      view:put(prefix .. changes[i - 1], nil)
-    end
-    if changes[i] then
-      view:put(prefix .. changes[i], packed_id)
-    end
-  end
+  write_entries(self, op, id, encode(id), old, new, 1)
   if new and op.machine.is_migrating then
-    migration.note_write(view, prefix .. self.prefix .. id)
+    migration.note_write(op.rows, row)
   end
-  view:put(prefix .. self.prefix .. id, bytes)
+  op.rows:put(row, bytes)
   if new then
     new.id = id
   end
   return new
 end
 
+-- Returns a record's row and its stored value.
 local function stored(self, op, id)
-  local bytes = read(op, op.prefix .. self.prefix .. check_id(self, id))
-  return bytes and rows.value_of(bytes)
+  local row = op.prefix .. self.prefix .. check_id(self, id)
+  local bytes = read(op, row)
+  return row, bytes and value_of(bytes)
 end
 
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
@@ -153,10 +160,11 @@ function methods:insert(record)
   if id == nil or id == msgpack.null then
     id = op.ctx:id()
   end
-  if stored(self, op, id) ~= nil then
+  local row, old = stored(self, op, id)
+  if old ~= nil then
     refuse(self, "id", "EEXIST", "is already taken")
   end
-  return write(self, op, id, nil, new)
+  return write(self, op, id, row, nil, new)
 end
 
 ---Adds a record, or replaces the one with the same id.
@@ -165,7 +173,8 @@ end
 function methods:put(record)
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record)
-  return write(self, op, record.id, stored(self, op, record.id), new)
+  local row, old = stored(self, op, record.id)
+  return write(self, op, record.id, row, old, new)
 end
 
 ---Changes some fields of a record. Stored fields that are no longer declared are dropped.
@@ -174,12 +183,13 @@ end
 ---@return table? record  as it is now; nil if there is none with this id
 function methods:update(id, changes)
   local op = operation(self, "update", true)
-  local current = load(self, op, check_id(self, id))
-  local new = current and schemas.validate(self, changes, current)
+  local old = load(self, op, check_id(self, id))
+  local new = old and schemas.validate(self, changes, old)
   if new and changes.id ~= nil and changes.id ~= id then
     refuse(self, "id", "EINVAL", "cannot be changed")
   end
-  return new and write(self, op, id, op.machine.is_migrating and stored(self, op, id) or current, new)
+  return new and write(self, op, id, op.prefix .. self.prefix .. id,
+    op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
 end
 
 ---Deletes a record.
@@ -187,8 +197,8 @@ end
 ---@return boolean existed
 function methods:delete(id)
   local op = operation(self, "delete", true)
-  local old = stored(self, op, id)
-  write(self, op, id, old, nil)
+  local row, old = stored(self, op, id)
+  write(self, op, id, row, old, nil)
   return old ~= nil
 end
 
@@ -199,11 +209,12 @@ function methods:get(id)
   return (load(self, operation(self, "get"), check_id(self, id)))
 end
 
-local function encode_part(self, index, at, value)
+-- Appends the value of the index's field number `at` to a key. The first one follows the tag.
+local function append(self, index, key, at, value)
   if not index.parts[at] then
     refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
   end
-  return indexes.encode(value) or refuse(self, index.parts[at], "EINVAL",
+  return key_with(key, at == 1 and index.tag or "", value) or refuse(self, index.parts[at], "EINVAL",
     "must be compared with a string, a number or a boolean, got " .. (value == value and type(value) or "NaN"))
 end
 
@@ -231,9 +242,9 @@ end
 function methods:find(name, ...)
   local op = operation(self, "find")
   local index, count = index_of(self, op, name), select("#", ...)
-  local key = op.prefix .. index.tag .. encode_part(self, index, 1, (...))
+  local key = append(self, index, op.prefix, 1, (...))
   for i = 2, count do
-    key = key .. encode_part(self, index, i, (select(i, ...)))
+    key = append(self, index, key, i, (select(i, ...)))
   end
   local packed_id
   if index.is_unique and count == #index.parts then
@@ -246,17 +257,18 @@ end
 
 -- The prefix that all rows of a page have, and their range. Nil stands for the order of the ids.
 local function range_of(self, op, index, options)
-  local prefix, where = op.prefix .. (index and index.tag or self.prefix), options.where or NONE
+  local key, where = op.prefix, options.where or NONE
   if type(where) ~= "table" or where ~= NONE and (not index or where[1] == nil) then
     refuse(self, nil, "EINVAL", "`where` must list the values of the first fields of an index")
   end
   local count = 0
   for _ in next, where do -- a nil among the values must not widen the range
     count = count + 1
-    prefix = prefix .. encode_part(self, index, count, where[count])
+    key = append(self, index, key, count, where[count])
   end
+  local prefix = count > 0 and key or key .. (index and index.tag or self.prefix)
   local function bound(value)
-    return value ~= nil and prefix .. (index and encode_part(self, index, count + 1, value) or check_id(self, value))
+    return value ~= nil and (index and append(self, index, key, count + 1, value) or prefix .. check_id(self, value))
   end
   return prefix, bound(options.from) or prefix, bound(options.to) or index and prefix .. "\xFF" or keyed.behind(prefix)
 end

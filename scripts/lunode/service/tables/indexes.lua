@@ -13,9 +13,8 @@
 -- `rest` is 0x8000 plus the difference between an integer and the nearest float.
 
 local hash = require "lunode.hash"
+local key_of = require("lunode.index_key").of
 local msgpack = require "lunode.msgpack"
-
-local find, pack, unpack, type = string.find, string.pack, string.unpack, type
 
 local M = {}
 
@@ -39,55 +38,26 @@ local NONE = {}
 ---@return lunode.service.index
 function M.new(table_, name, parts, is_unique)
   local signature = ("%s %s %s"):format(table_.name, is_unique and "unique" or "index", table.concat(parts, ","))
-  local tag = M.PREFIX .. pack(">i8", hash.of(0, signature))
+  local tag = M.PREFIX .. (">i8"):pack(hash.of(0, signature))
   return { table = table_, name = name, parts = parts, is_unique = is_unique, tag = tag }
 end
 
----@param value any
----@return string?  nil: the value is missing, or has no order
-function M.encode(value)
-  local kind = type(value)
-  if kind == "string" then
-    return "\5" .. (find(value, "\0", 1, true) and value:gsub("\0", "\0\xFF") or value) .. "\0"
-  elseif kind == "number" and value == value then
-    local float, rest = value + 0.0, 0x8000 -- the addition also turns -0.0 into 0.0
-    if float ~= value then -- the float may be 2^63, which wraps around
-      rest = rest + (value - (math.tointeger(float) or math.mininteger))
-    end
-    return float >= 0 and pack(">BdI2", 4, float, rest) or pack(">Bi8I2", 3, ~unpack(">i8", pack(">d", float)), rest)
-  elseif kind == "boolean" then
-    return value and "\2" or "\1"
-  end
-end
-local encode = M.encode
-
----The key of a record's entry in `ctx.store`. A record that lacks one of the fields has none.
+---The row of a record's entry. A record that lacks one of the fields has none.
 ---@param index lunode.service.index
+---@param prefix string  of the rows of `ctx.store`
 ---@param record any
 ---@param id string
 ---@return string?
-function M.entry(index, record, id)
-  if type(record) ~= "table" then
-    return nil
-  end
-  local key, parts = index.tag, index.parts
-  for i = 1, #parts do
-    local part = encode(record[parts[i]])
-    if not part then
-      return nil
-    end
-    key = key .. part
-  end
-  return index.is_unique and key or key .. id
+function M.entry(index, prefix, record, id)
+  return key_of(prefix, index.tag, index.parts, record, index.is_unique and "" or id)
 end
 
----Whether the key of an entry exceeds the limit.
+---Whether a record's key exceeds the limit.
 ---@param index lunode.service.index
----@param entry string
----@param id string
+---@param record table
 ---@return boolean
-function M.is_too_long(index, entry, id)
-  return #entry - M.TAG_END - (index.is_unique and 0 or #id) > M.MAX_KEY
+function M.is_too_long(index, record)
+  return #key_of("", "", index.parts, record, "") > M.MAX_KEY
 end
 
 ---@param key string  in `ctx.store`
@@ -101,7 +71,7 @@ end
 ---@return lunode.service.table?  that has this row as a record
 ---@return string id
 function M.table_of(schema, key)
-  local slash = schema and find(key, "/", 1, true)
+  local slash = schema and key:find("/", 1, true)
   local table_ = slash and schema and rawget(schema.tables, key:sub(1, slash - 1))
   return table_, table_ and key:sub(slash + 1) or ""
 end
@@ -138,7 +108,7 @@ end
 function M.complete_entries(machine, table_, record)
   local filling, list = M.filling(machine), {}
   for i, index in ipairs(table_.indexes) do
-    list[i] = not filling[index.tag] and M.entry(index, record, "") or ""
+    list[i] = not filling[index.tag] and M.entry(index, "", record, "") or ""
   end
   return table.concat(list)
 end

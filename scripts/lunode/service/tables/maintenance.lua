@@ -19,24 +19,24 @@ end
 ---@param prefix string  of the rows of `ctx.store`
 ---@param index lunode.service.index
 ---@param entry string
----@return string|false
+---@return string|false|nil
 function M.owner_of(view, prefix, index, entry)
-  local id = get(view, prefix .. entry)
-  return type(id) == "string" and entry == indexes.entry(index, get(view, prefix .. index.table.prefix .. id), id)
-    and id
+  local id = get(view, entry)
+  return id and type(id) == "string"
+    and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
 end
 local owner_of = M.owner_of
 
 local function fill(view, prefix, index, id, record)
-  local entry = indexes.entry(index, record, id)
+  local entry = indexes.entry(index, prefix, record, id)
   local owner = entry and index.is_unique and owner_of(view, prefix, index, entry)
   if owner and owner ~= id then
     error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
       index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
-  elseif entry and indexes.is_too_long(index, entry, id) then
+  elseif entry and indexes.is_too_long(index, record) then
     error(("its key in the index %s is longer than %d bytes"):format(index.name, indexes.MAX_KEY), 0)
   elseif entry then
-    view:put(prefix .. entry, msgpack.encode(id))
+    view:put(entry, msgpack.encode(id))
   end
 end
 
@@ -49,7 +49,7 @@ function M.migrate(machine, view, row, key)
   local schema, filling, prefix = machine.code.definition.tables, indexes.filling(machine), row:sub(1, #row - #key)
   if indexes.is_entry(key) then
     local index = schema and schema.indexes[key:sub(1, indexes.TAG_END)]
-    return (not index or filling[index.tag] and not owner_of(view, prefix, index, key)) and view:delete(row)
+    return (not index or filling[index.tag] and not owner_of(view, prefix, index, row)) and view:delete(row)
   end
   local table_, id = indexes.table_of(schema, key)
   for _, index in ipairs(table_ and table_.indexes or {}) do
@@ -72,15 +72,15 @@ local function check_rows(machine, prefix, report)
     for row, bytes in store:scan(first, complete[1] and first:sub(1, -2) .. "0" or first) do
       local id, record = row:sub(#first + 1), rows.value_of(bytes)
       for _, index in ipairs(complete) do
-        local entry = indexes.entry(index, record, id)
-        if entry and get(store, prefix .. entry) ~= id then
+        local entry = indexes.entry(index, prefix, record, id)
+        if entry and get(store, entry) ~= id then
           report(index, ("lacks the record %q"):format(id))
         end
       end
     end
     for _, index in ipairs(complete) do
       for row, bytes in store:scan(prefix .. index.tag, prefix .. index.tag .. "\xFF") do
-        if not owner_of(store, prefix, index, row:sub(#prefix + 1)) then
+        if not owner_of(store, prefix, index, row) then
           report(index, ("has an entry that does not match the record %q"):format(tostring(rows.value_of(bytes))))
         end
       end

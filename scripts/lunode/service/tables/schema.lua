@@ -69,6 +69,7 @@ local function compile_field(path, name, given)
   return {
     name = name, type = kind, is_optional = mark == "?", min = given.min, max = given.max, pattern = given.pattern,
     plain = not (given.min or given.max or given.pattern) and kind, -- a value of this type needs no further check
+    type_of = (kind == "integer" or kind == "number") and math_type or type,
   }
 end
 
@@ -100,11 +101,11 @@ function M.compile(given, metatable)
   local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, list = {}, indexes = {} }
   for i, name in ipairs(names) do
     local path, own = "tables." .. name, given[name]
-    local self = { name = name, prefix = name .. "/", fields = {}, indexes = {} }
+    local self = { name = name, prefix = name .. "/", fields = {}, indexes = {}, names = { id = true } }
     suggest.check(path, own, { "fields", "index", "unique" }, 0)
     for at, field in ipairs(sorted_names(path .. ".fields", own.fields, MAX_FIELDS)) do
       self.fields[at] = compile_field(path .. ".fields." .. field, field, own.fields[field])
-      self.fields[field] = self.fields[at]
+      self.fields[field], self.names[field] = self.fields[at], true
     end
     compile_indexes(self, path .. ".unique", own.unique or {}, true)
     compile_indexes(self, path .. ".index", own.index or {}, false)
@@ -144,9 +145,10 @@ function M.validate(self, record, base)
   if type(record) ~= "table" then
     M.refuse(self, nil, "EINVAL", "a record must be a map of fields, got " .. type(record))
   end
-  local fields, clean, unknown = self.fields, {}, nil
+  local clean = { _1 = nil, _2 = nil, _3 = nil, _4 = nil } -- only sizes the table, which saves three rehashes
+  local fields, names, unknown = self.fields, self.names, nil
   for name in next, record do
-    if name ~= "id" and (not fields[name] or type(name) ~= "string") then -- the least one: the order must not show
+    if not names[name] then -- the least one: the order must not show
       unknown = unknown and unknown < tostring(name) and unknown or tostring(name):sub(1, 64)
     end
   end
@@ -157,18 +159,16 @@ function M.validate(self, record, base)
     local field = fields[i]
     local name = field.name
     local value = record[name]
-    local fault
     if value == nil and base then
       value = base[name]
     end
-    if value == nil or value == null then
-      fault = not field.is_optional and "is required"
-    else
-      fault = field.plain ~= (type(value) == "number" and math_type(value) or type(value)) and fault_of(field, value)
-      clean[name] = not fault and field.type == "integer" and value | 0 or value
-    end
-    if fault then
-      M.refuse(self, name, "EINVAL", fault)
+    if field.plain == field.type_of(value) then
+      clean[name] = value
+    elseif value ~= nil and value ~= null then
+      local fault = fault_of(field, value)
+      clean[name] = fault and M.refuse(self, name, "EINVAL", fault) or field.type == "integer" and value | 0 or value
+    elseif not field.is_optional then
+      M.refuse(self, name, "EINVAL", "is required")
     end
   end
   return clean
