@@ -51,6 +51,20 @@ describe("a cluster", function()
     cluster:write("k", "w")
   end)
 
+  sim_it("is founded although the first messages to a founder are lost", { seeds = 1 }, function(world)
+    world:on_load(function(node, name, module)
+      if node.name == "n3" and name == "lunode.raft.founding" then
+        local hear = module.hear
+        function module.hear(driver, from, frame, reply)
+          return hear(driver, from, world.now > 1 and frame or {}, reply)
+        end
+      end
+    end)
+    local cluster = kit.cluster(world, 3)
+    cluster:write("k", "v")
+    cluster:agree(cluster.names)
+  end)
+
   sim_it("is founded although its founders lose power meanwhile", { seeds = 8, full = 500 }, function(world)
     local cluster = kit.cluster(world, 3)
     local rng = world:stream "cuts"

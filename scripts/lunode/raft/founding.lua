@@ -71,6 +71,11 @@ function M.start(driver)
   end
   self.timer = loop.timer(driver.patience, function()
     local text = table.concat(self:missing(), ", ")
+    for _, id in ipairs(self:missing()) do -- a frame is lost if the other side's connection is not ready
+      if id ~= driver.id then
+        M.say_to(driver, id)
+      end
+    end
     if text ~= self.told then
       self.told = text
       logger.warn("raft: the cluster is not bootstrapped yet: waiting for %s; "
