@@ -15,7 +15,7 @@ end
 ---Whether an error is one that a damaged disk raises in whatever reads from it.
 function M.is_disk_error(text)
   return (text:find "simulated disk" or text:find "reading the log in [^\n]* failed"
-    or text:find "entry %d+ fails its checksum") ~= nil
+    or text:find "the log in [^\n]* is damaged") ~= nil
 end
 
 local function add_commands()
