@@ -1182,6 +1182,11 @@ function handle:count(from, to, limit) end
 ---  taken while the flush was behind
 function handle:snapshot() end
 
+---Returns a snapshot as of the last log entry that was handed to a flush. It also works in the middle of an entry.
+---@return lunode.snapshot? snapshot
+---@return string? err, lunode.code? code
+function handle:sealed_snapshot() end
+
 ---Starts tracking which rows of a range are written or deleted, for copying a range while it changes.
 ---@param from string     first key, inclusive
 ---@param to string       end, exclusive

@@ -6,6 +6,7 @@
 #include "store_methods.h"
 #include "store_reply.h"
 #include "store_simulator.h"
+#include "store_snapshot.h"
 #include "store_thread.h"
 
 #include <errno.h>
@@ -413,7 +414,7 @@ static int store_scan(lua_State *L) {
 
 /* ---- snapshots */
 
-static int store_snapshot(lua_State *L) {
+static int push_snapshot(lua_State *L, bool is_sealed) {
     struct store_box *store = check_store(L);
     struct ln_detail detail;
     struct snapshot_box *box = lua_newuserdatauv(L, sizeof *box, 1);
@@ -421,8 +422,17 @@ static int store_snapshot(lua_State *L) {
     luaL_setmetatable(L, SNAPSHOT_TYPE);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1); /* a store lives as long as its snapshots */
-    int rc = ln_store_snapshot(store->store, &detail, &box->snapshot);
+    int rc = is_sealed ? ln_store_snapshot_sealed(store->store, &detail, &box->snapshot)
+                       : ln_store_snapshot(store->store, &detail, &box->snapshot);
     return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
+}
+
+static int store_snapshot(lua_State *L) {
+    return push_snapshot(L, false);
+}
+
+static int store_sealed_snapshot(lua_State *L) {
+    return push_snapshot(L, true);
 }
 
 static int snapshot_get(lua_State *L) {
@@ -862,6 +872,7 @@ static const luaL_Reg store_methods[] = {
     {"rollback", store_rollback},
     {"scan", store_scan},
     {"snapshot", store_snapshot},
+    {"sealed_snapshot", store_sealed_snapshot},
     {"rows", ln_store_rows_new},
     {"elements", ln_store_elements_new},
     {"chunks", ln_store_chunks_new},

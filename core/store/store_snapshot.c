@@ -1,24 +1,23 @@
 /* Snapshots: the frozen layers and the engine as they were at one moment. */
+#include "store_snapshot.h"
+
 #include "store_impl.h"
 
 #include <errno.h>
 #include <stdlib.h>
 
-int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_snapshot **out) {
+static int take(struct ln_store *s, bool with_active, struct ln_detail *detail,
+                struct ln_snapshot **out) {
     int rc = LN_OK;
-    if (s->logged && s->dirty)
-        return ln_detail_set(detail, -EINVAL,
-                             "a snapshot in the middle of an entry: advance first");
     if (!s->engine)
         return ln_detail_set(detail, s->full, "%s", s->failure.text);
-    ln_store_take_back(s);
     struct ln_snapshot *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
         return ln_detail_set(detail, -ENOMEM, "no memory for a snapshot");
     snapshot->engine = s->ops->snapshot(s->engine);
     if (!snapshot->engine)
         rc = ln_detail_set(detail, -ENOMEM, "no memory for a snapshot");
-    else if (!ln_layer_empty(s->active) && (rc = ln_store_seal(s)) != LN_OK)
+    else if (with_active && !ln_layer_empty(s->active) && (rc = ln_store_seal(s)) != LN_OK)
         ln_detail_set(detail, rc,
                       rc == -EAGAIN
                           ? "too many snapshots while the flush is behind: wait for a flush"
@@ -34,7 +33,8 @@ int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_sn
         s->frozen[i - 1]->owners++;
     }
     snapshot->number = snapshot->count ? snapshot->layers[0]->number : 0;
-    snapshot->index = s->index;
+    uint64_t sealed = snapshot->count ? snapshot->layers[0]->index : s->durable_index;
+    snapshot->index = with_active ? s->index : sealed;
     snapshot->store = s;
     snapshot->next = s->snapshots;
     snapshot->link = &s->snapshots;
@@ -44,6 +44,19 @@ int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_sn
     (void)ln_store_kick(s);
     *out = snapshot;
     return LN_OK;
+}
+
+int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_snapshot **out) {
+    if (s->logged && s->dirty)
+        return ln_detail_set(detail, -EINVAL,
+                             "a snapshot in the middle of an entry: advance first");
+    ln_store_take_back(s);
+    return take(s, true, detail, out);
+}
+
+int ln_store_snapshot_sealed(struct ln_store *s, struct ln_detail *detail,
+                             struct ln_snapshot **out) {
+    return take(s, false, detail, out);
 }
 
 static void release_layers(struct ln_snapshot *snapshot) {

@@ -291,6 +291,26 @@ describe("a custom command in a cluster", function()
     assert.same({ leader, 4 }, { ask(world, leader, { "WHO", "k" }, { "SLOW", "k" }) })
   end)
 
+  sim_it("gets its recording committed by a member that first needs a snapshot", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world, { log_keep = 1, segment = 4096 })
+    local lagging = ("n1n2n3"):gsub(leader, ""):gsub(follower, "")
+    world:kill(lagging)
+    for _ = 1, 30 do
+      ask(world, leader, { "SET", "filler", ("x"):rep(2000) })
+    end
+    local node = cluster:is_up(leader)
+    send(world, leader, { { "SET", "before", "1" }, { "STAMP", "k" } })
+    assert(world:run_until(function()
+      return node.writes.applier.waiting_since
+    end, 10))
+    world:kill(follower)
+    world:restart(lagging)
+    cluster:run(10)
+    assert.same({ "1", 1 }, { ask(world, lagging, { "GET", "before" }, { "LLEN", "k" }) })
+    world:restart(follower)
+    cluster:agree()
+  end)
+
   sim_it("has a recording that is larger than an entry, also across a change of leader and in a backup", { seeds = 1 },
     function(world)
       local cluster, leader, follower = start(world, { overlay = 64 << 20 })

@@ -290,6 +290,23 @@ end
 
 -- ---------------------------------------------------------------- the log
 
+---What a snapshot at an applied entry says of it. REQUIRES: the log has the entries that follow it.
+---@param index integer
+---@return lunode.raft.snapshot_meta
+function methods:describe_at(index)
+  local disk = self.driver.storage
+  local from, past = disk.snapshot, setmetatable({}, { __index = self.driver })
+  for _, mark in ipairs(self.marks) do
+    from = mark.index <= index and mark or from
+  end
+  past:stand_at(from)
+  for at, payload, kind, term in disk.log:entries(from.index + 1, index) do
+    past:note_applied { index = at, term = term, type = kind, payload = payload }
+  end
+  assert(past.applied == index, "the log does not reach a snapshot's entry")
+  return past:describe ""
+end
+
 -- The last place behind which all that the log is to keep lies. `keep`: bytes.
 local function place_to_cut(self, keep)
   local found

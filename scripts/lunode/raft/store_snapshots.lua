@@ -60,18 +60,18 @@ local function take_view(self)
     view = nil
   end
   if not view then
-    local rows, err = self.data.store:snapshot()
+    -- A half-applied entry may wait for a commit, and that commit for the very member that needs the snapshot.
+    local store, is_between = self.data.store, not driver.applies_on
+    local rows, err = (is_between and store.snapshot or store.sealed_snapshot)(store)
     if not rows then
       return nil, err
-    elseif rows:applied() ~= driver.applied then
+    elseif is_between and rows:applied() ~= driver.applied then
       rows:close()
       return nil, ("the store is as of entry %d, and not %d"):format(rows:applied(), driver.applied)
     end
-    view = {
-      rows = rows, meta = driver:describe(storage.new_name(driver)), users = 0, used = loop.now(),
-      bytes = self.data.bytes,
-    }
-    view.meta.data = self.data.name
+    local meta = is_between and driver:describe "" or self.data:describe_at(rows:applied())
+    meta.name, meta.data = storage.new_name(driver), self.data.name
+    view = { rows = rows, meta = meta, users = 0, used = loop.now(), bytes = self.data.bytes }
     self.view = view
   end
   view.users = view.users + 1
