@@ -460,8 +460,7 @@ function udp_socket:close() end
 
 -- ---------------------------------------------------------------- lunode.decoder
 
----The connection decoders without a socket, for scripts that get their input elsewhere. The simulator uses them, so its
----connections decode exactly as real ones do.
+---The connection decoders without a socket, for scripts that get their input elsewhere.
 ---@class lunode.decoder_module
 local decoder = {}
 

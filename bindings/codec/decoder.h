@@ -7,8 +7,7 @@
  * The reply is what on_message returns, not what it writes. That saves a call from Lua into C for
  * each reply, and the connection can stop taking messages while its replies are not read.
  *
- * lunode.decoder gives the same decoders to Lua without a socket. Simulated connections use them,
- * so both worlds agree on what a message is. */
+ * lunode.decoder gives the same decoders to Lua without a socket. */
 #ifndef LUNODE_BINDINGS_DECODER_H
 #define LUNODE_BINDINGS_DECODER_H
 

@@ -50,6 +50,7 @@ static void push_address(lua_State *L, const struct sockaddr *from, socklen_t le
  * a address and its size (which becomes host and port). Returns how many values were pushed. */
 static int push_arguments(lua_State *L, const char *format, va_list args) {
     int top = lua_gettop(L);
+    /* NOLINTBEGIN(clang-analyzer-valist.Uninitialized): it does not follow the call from ask */
     for (; *format; format++) {
         if (*format == 'i' || *format == 'l') {
             lua_pushinteger(L, *format == 'l' ? va_arg(args, int64_t) : va_arg(args, int));
@@ -65,6 +66,7 @@ static int push_arguments(lua_State *L, const char *format, va_list args) {
             push_address(L, addr, va_arg(args, socklen_t));
         }
     }
+    /* NOLINTEND(clang-analyzer-valist.Uninitialized) */
     return lua_gettop(L) - top;
 }
 

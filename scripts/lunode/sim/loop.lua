@@ -410,6 +410,10 @@ local function new_module(self)
     }
   end
 
+  function module.durations()
+    return { turns = { 0, 0, 0, 0, 0, 0, seconds = 0.0 }, late = { 0, 0, 0, 0, 0, 0, seconds = 0.0 } }
+  end
+
   function module.handles()
     return self:handles()
   end

@@ -176,8 +176,8 @@ end
 
 ---@return boolean readable, boolean writable, boolean trouble
 function methods:events()
-  if self.calm then
-    return may_read(self), self.outstanding * 3 <= SEND_BUFFER * 2, false
+  if self.calm then -- the hottest code of the network, so may_read is called only if there is input
+    return self.received.size > 0 and may_read(self), self.outstanding * 3 <= SEND_BUFFER * 2, false
   elseif not self.connected then
     local over = self.error ~= false
     return over, over, over

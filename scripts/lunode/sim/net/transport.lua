@@ -29,10 +29,11 @@ local function record(self, kind, segment, id)
     world.log:add_message(world.now, kind, node, id, self.id, from, to, 0, nil, segment.text)
   else
     world.log:add_message(world.now, kind, node, id, self.id, from, to, #segment, segment, nil)
-    if world.activity and kind == "send" then
-      world.activity(self.host.node, "send", world.now, segment)
-    elseif world.activity and kind == "deliver" then
-      world.activity(self.link.to.node, "receive", world.now, segment)
+    local activity = world.activity
+    if activity and kind == "send" then
+      activity(self.host.node, "send", world.now, segment)
+    elseif activity and kind == "deliver" then
+      activity(self.link.to.node, "receive", world.now, segment)
     end
   end
 end
