@@ -2629,23 +2629,17 @@ function hash.of(seed, ...) end
 
 -- ---------------------------------------------------------------- lunode.index_key
 
----Internal: the rows of a table's indexes. The results are nil if a value is not a string, a number or a boolean.
+---Internal: the rows of a table's indexes. The result is nil if a value is not a string, a number or a boolean.
 ---@class lunode.index_key
 local index_key = {}
 
 ---@param prefix string
 ---@param tag string
----@param fields string[]
+---@param fields string[]|integer  their names, or their number if the record is a list
 ---@param record any
 ---@param suffix string
 ---@return string? row  the prefix, the tag, the encoded fields of the record, and the suffix
 function index_key.of(prefix, tag, fields, record, suffix) end
-
----@param prefix string
----@param tag string
----@param value any
----@return string? row  the prefix, the tag and the encoded value
-function index_key.with(prefix, tag, value) end
 
 -- ---------------------------------------------------------------- lunode.rdb_bytes
 

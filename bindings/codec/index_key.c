@@ -42,47 +42,33 @@ static bool add_value(lua_State *L, luaL_Buffer *key, int index) {
     return true;
 }
 
-static void add_bytes(lua_State *L, luaL_Buffer *key, int index) {
-    size_t len;
-    const char *bytes = luaL_checklstring(L, index, &len);
-    luaL_addlstring(key, bytes, len);
-}
-
 static int key_of(lua_State *L) {
     enum { PREFIX = 1, TAG, FIELDS, RECORD, SUFFIX, VALUE };
     luaL_Buffer key;
-    luaL_checktype(L, FIELDS, LUA_TTABLE);
+    bool has_names = lua_istable(L, FIELDS);
+    lua_Integer count = has_names ? luaL_len(L, FIELDS) : luaL_checkinteger(L, FIELDS);
+    const char *prefix = luaL_checkstring(L, PREFIX), *tag = luaL_checkstring(L, TAG);
+    const char *suffix = luaL_checkstring(L, SUFFIX);
     lua_settop(L, VALUE);
     if (!lua_istable(L, RECORD))
         return 0;
     luaL_buffinit(L, &key);
-    add_bytes(L, &key, PREFIX);
-    add_bytes(L, &key, TAG);
-    for (lua_Integer i = 1, count = (lua_Integer)lua_rawlen(L, FIELDS); i <= count; i++) {
-        lua_rawgeti(L, FIELDS, i);
+    luaL_addlstring(&key, prefix, lua_rawlen(L, PREFIX));
+    luaL_addlstring(&key, tag, lua_rawlen(L, TAG));
+    for (lua_Integer i = 1; i <= count; i++) {
+        has_names ? (void)lua_rawgeti(L, FIELDS, i) : lua_pushinteger(L, i);
         lua_rawget(L, RECORD);
         lua_replace(L, VALUE); /* the buffer needs the top of the stack */
         if (!add_value(L, &key, VALUE))
             return 0;
     }
-    add_bytes(L, &key, SUFFIX);
+    luaL_addlstring(&key, suffix, lua_rawlen(L, SUFFIX));
     luaL_pushresult(&key);
     return 1;
 }
 
-static int key_with(lua_State *L) {
-    luaL_Buffer key;
-    lua_settop(L, 3);
-    luaL_buffinit(L, &key);
-    add_bytes(L, &key, 1);
-    add_bytes(L, &key, 2);
-    bool has_order = add_value(L, &key, 3);
-    luaL_pushresult(&key);
-    return has_order;
-}
-
 int luaopen_lunode_index_key(lua_State *L) {
-    static const luaL_Reg functions[] = {{"of", key_of}, {"with", key_with}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"of", key_of}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

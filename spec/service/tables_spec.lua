@@ -93,7 +93,7 @@ end
 
 describe("the keys of an index", function()
   local function encode(value)
-    return index_key.with("", "", value)
+    return index_key.of("", "", 1, { value }, "")
   end
 
   it("have the bytes of format 1", function()

@@ -100,6 +100,13 @@ local OWN = {
     parse = quantity(UNITS, 0.1, 86400),
   },
   {
+    name = "cache",
+    value = "BYTES",
+    help = "size of the store's row cache; its other caches grow in proportion (default 64mb)",
+    accepts = "a size from 1mb, such as 256mb or 1gb",
+    parse = quantity(SIZES, 1 << 20, 1 << 40),
+  },
+  {
     name = "idempotency-window",
     value = "DURATION",
     help = "retention time of idempotency keys (default 24h)",
@@ -378,7 +385,7 @@ function M.main(read_code, definition, file, words)
       local member, err, code, reason = members.start(read_code, {
         dir = settings.data, listen = text_of(settings.listen), redis_listen = text_of(settings.redis_listen),
         http_listen = text_of(settings.http_listen), id = settings.id, cluster = settings.cluster,
-        engine = settings.engine, requirepass = settings.requirepass, tls = settings.tls,
+        engine = settings.engine, cache = settings.cache, requirepass = settings.requirepass, tls = settings.tls,
         aclfile = node_options.aclfile(settings.aclfile), idempotency_window = settings.idempotency_window,
         http_origins = settings.http_origins, http_max_body = settings.http_max_body, source = source,
         limits = {

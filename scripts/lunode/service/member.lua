@@ -60,6 +60,7 @@ local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of o
 ---@field http_max_body? integer  maximum bytes of a request's body at `http_listen` (default 8 MiB)
 ---@field id? string  this member's id in the cluster
 ---@field cluster? lunode.node.cluster_options  cluster options; without them, the service runs standalone
+---@field cache? integer  bytes of the store's row cache (default 64 MiB)
 ---@field engine? string  storage engine: "leveldb" (default), "rocksdb" or "memory"
 ---@field requirepass? string  the password that clients must give
 ---@field aclfile? lunode.acl.file  ACL file whose users replace the stored ones at startup
@@ -314,8 +315,8 @@ local function open_driver(self, name, options, talk)
     return nil, err, code
   end
   return places.open(given, talk, {
-    id = id, cluster = name, dir = options.dir, store = { engine = options.engine }, format = write_set.NEWEST,
-    oldest_format = write_set.FORMAT,
+    id = id, cluster = name, dir = options.dir, store = { engine = options.engine, cache = options.cache },
+    format = write_set.NEWEST, oldest_format = write_set.FORMAT,
     machine = {
       attach = function(store)
         return attach(self, store)

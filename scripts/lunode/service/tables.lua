@@ -3,7 +3,7 @@
 
 local crypto = require "lunode.crypto"
 local indexes = require "lunode.service.tables.indexes"
-local key_with = require("lunode.index_key").with
+local key_of = require("lunode.index_key").of
 local keyed = require "lunode.service.keyed"
 local maintenance = require "lunode.service.tables.maintenance"
 local migration = require "lunode.service.migration"
@@ -13,7 +13,7 @@ local schemas = require "lunode.service.tables.schema"
 local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
-local current, value_of = rows.current, rows.value_of
+local current, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KEY
 
 local M = {}
 
@@ -78,10 +78,8 @@ local function check_id(self, id)
 end
 
 local function filling_of(op)
-  if op.definition then -- in `migrate`, before the catalog is written
-    return (indexes.changes(op.machine, op.rows, op.definition))
-  end
-  return op.machine.is_migrating and indexes.filling(op.machine) or NONE
+  -- `migrate` runs before the catalog is written.
+  return op.definition and indexes.changes(op.machine, op.rows, op.definition) or indexes.filling(op.machine)
 end
 
 local function read(op, row)
@@ -89,18 +87,18 @@ local function read(op, row)
   return bytes or err and rows.fail(err)
 end
 
-local function load(self, op, id)
+local function load(self, op, id, is_indexed)
   local row = op.prefix .. self.prefix .. id
-  local bytes = read(op, row)
-  local record = bytes
-    and value_of(op.machine.is_migrating and migration.read(op.machine, op.rows, row, bytes) or bytes)
-  if record == nil then
-    return nil, 0
-  elseif type(record) ~= "table" then
+  local bytes, machine = read(op, row), op.machine
+  local record = bytes and value_of(machine.is_migrating and migration.read(machine, op.rows, row, bytes) or bytes)
+  if type(record) == "table" then
+    record.id = id
+  elseif record ~= nil then
     refuse(self, nil, "EINVAL", ("the row %q is not a record; replace or delete it"):format(self.prefix .. id))
+  elseif is_indexed then
+    error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0)
   end
-  record.id = id
-  return record, #bytes
+  return record, record and #bytes or 0
 end
 
 -- Writes the entries of the indexes from `at` on. Each is checked on the way down, and written on the way back, so a
@@ -113,9 +111,9 @@ local function write_entries(self, op, id, packed_id, old, new, at)
   local before, after = old and entry_of(index, prefix, old, id), new and entry_of(index, prefix, new, id)
   if before == after then -- the entry exists, or the migration will add it
     before, after = nil, nil
-  elseif after and #after > indexes.MAX_KEY and indexes.is_too_long(index, new) then
+  elseif after and #after > MAX_KEY and #entry_of(index, "", new, "") - indexes.TAG_END > MAX_KEY then
     refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
-      index.name, indexes.MAX_KEY))
+      index.name, MAX_KEY))
   elseif after and index.is_unique and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
     refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
   end
@@ -209,29 +207,30 @@ function methods:get(id)
   return (load(self, operation(self, "get"), check_id(self, id)))
 end
 
--- Appends the value of the index's field number `at` to a key. The first one follows the tag.
-local function append(self, index, key, at, value)
-  if not index.parts[at] then
-    refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
+-- The prefix of the entries that have these values in the first `count` fields.
+local function prefix_of(self, op, index, values, count)
+  local prefix = count <= #index.parts and key_of(op.prefix, index.tag, count, values, "")
+  for at = 1, prefix and 0 or count do
+    local value = values[at]
+    if not index.parts[at] then
+      refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
+    elseif not key_of("", "", at, values, "") then
+      refuse(self, index.parts[at], "EINVAL",
+        "must be compared with a string, a number or a boolean, got " .. (value == value and type(value) or "NaN"))
+    end
   end
-  return key_with(key, at == 1 and index.tag or "", value) or refuse(self, index.parts[at], "EINVAL",
-    "must be compared with a string, a number or a boolean, got " .. (value == value and type(value) or "NaN"))
+  return prefix --[[@as string]]
 end
 
 local function index_of(self, op, name)
   local index = self.indexes[name]
   if not index or type(name) ~= "string" then
     refuse(self, nil, "EINVAL", "there is no index " .. tostring(name):sub(1, 64))
-  elseif filling_of(op)[index.tag] then
+  elseif (op.machine.is_migrating or op.definition) and filling_of(op)[index.tag] then
     op.is_early = true
     refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
   end
   return index
-end
-
-local function load_indexed(self, op, packed_id)
-  local record, size = load(self, op, (decode(packed_id)))
-  return record or error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0), size
 end
 
 ---Returns the first record that has these values in the first fields of an index, or nil. Raises EAGAIN while the
@@ -242,33 +241,28 @@ end
 function methods:find(name, ...)
   local op = operation(self, "find")
   local index, count = index_of(self, op, name), select("#", ...)
-  local key = append(self, index, op.prefix, 1, (...))
-  for i = 2, count do
-    key = append(self, index, key, i, (select(i, ...)))
-  end
-  local packed_id
-  if index.is_unique and count == #index.parts then
-    packed_id = read(op, key)
-  else
+  local key = prefix_of(self, op, index, { ... }, count > 0 and count or 1)
+  local packed_id = index.is_unique and count == #index.parts and read(op, key)
+  if packed_id == false then -- only a prefix of the key is known
     packed_id = select(2, rows.step(op.rows:scan(key, key .. "\xFF")))
   end
-  return packed_id and (load_indexed(self, op, packed_id))
+  return packed_id and (load(self, op, decode(packed_id), true))
 end
 
 -- The prefix that all rows of a page have, and their range. Nil stands for the order of the ids.
 local function range_of(self, op, index, options)
-  local key, where = op.prefix, options.where or NONE
+  local where, values, count = options.where or NONE, {}, 0
   if type(where) ~= "table" or where ~= NONE and (not index or where[1] == nil) then
     refuse(self, nil, "EINVAL", "`where` must list the values of the first fields of an index")
   end
-  local count = 0
   for _ in next, where do -- a nil among the values must not widen the range
     count = count + 1
-    key = append(self, index, key, count, where[count])
+    values[count] = where[count]
   end
-  local prefix = count > 0 and key or key .. (index and index.tag or self.prefix)
+  local prefix = index and prefix_of(self, op, index, values, count) or op.prefix .. self.prefix
   local function bound(value)
-    return value ~= nil and (index and append(self, index, key, count + 1, value) or prefix .. check_id(self, value))
+    values[count + 1] = value
+    return value ~= nil and (index and prefix_of(self, op, index, values, count + 1) or prefix .. check_id(self, value))
   end
   return prefix, bound(options.from) or prefix, bound(options.to) or index and prefix .. "\xFF" or keyed.behind(prefix)
 end
@@ -298,7 +292,7 @@ function methods:page(name, options)
     if #records == limit or room <= 0 then
       return { records = records, cursor = crypto.base64url(last:sub(#prefix + 1)) }
     end
-    local record, size = (index and load_indexed or load)(self, op, index and bytes or row:sub(#prefix + 1))
+    local record, size = load(self, op, index and decode(bytes) or row:sub(#prefix + 1), index)
     records[#records + 1], room, last = record, room - size, row
   end
   return { records = records }

@@ -12,7 +12,6 @@
 --
 -- `rest` is 0x8000 plus the difference between an integer and the nearest float.
 
-local hash = require "lunode.hash"
 local key_of = require("lunode.index_key").of
 local msgpack = require "lunode.msgpack"
 
@@ -20,9 +19,8 @@ local M = {}
 
 M.PREFIX, M.PAST, M.CATALOG = "\xFFindex1", "\xFFindex2", "i"
 M.TAG_END = #M.PREFIX + 8
-M.MAX_KEY = 1024 -- bytes
-local FORMAT = 1
-local NONE = {}
+M.MAX_KEY = 1024 -- bytes after the tag, without the id
+local FORMAT, NONE = 1, {}
 
 ---@class lunode.service.index
 ---@field table lunode.service.table
@@ -30,17 +28,6 @@ local NONE = {}
 ---@field parts string[]
 ---@field is_unique boolean
 ---@field tag string  the prefix of its entries
-
----@param table_ lunode.service.table
----@param name string
----@param parts string[]
----@param is_unique boolean
----@return lunode.service.index
-function M.new(table_, name, parts, is_unique)
-  local signature = ("%s %s %s"):format(table_.name, is_unique and "unique" or "index", table.concat(parts, ","))
-  local tag = M.PREFIX .. (">i8"):pack(hash.of(0, signature))
-  return { table = table_, name = name, parts = parts, is_unique = is_unique, tag = tag }
-end
 
 ---The row of a record's entry. A record that lacks one of the fields has none.
 ---@param index lunode.service.index
@@ -50,14 +37,6 @@ end
 ---@return string?
 function M.entry(index, prefix, record, id)
   return key_of(prefix, index.tag, index.parts, record, index.is_unique and "" or id)
-end
-
----Whether a record's key exceeds the limit.
----@param index lunode.service.index
----@param record table
----@return boolean
-function M.is_too_long(index, record)
-  return #key_of("", "", index.parts, record, "") > M.MAX_KEY
 end
 
 ---@param key string  in `ctx.store`

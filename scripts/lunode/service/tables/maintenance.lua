@@ -25,15 +25,14 @@ function M.owner_of(view, prefix, index, entry)
   return id and type(id) == "string"
     and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
 end
-local owner_of = M.owner_of
 
 local function fill(view, prefix, index, id, record)
   local entry = indexes.entry(index, prefix, record, id)
-  local owner = entry and index.is_unique and owner_of(view, prefix, index, entry)
+  local owner = entry and index.is_unique and M.owner_of(view, prefix, index, entry)
   if owner and owner ~= id then
     error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
       index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
-  elseif entry and indexes.is_too_long(index, record) then
+  elseif entry and #indexes.entry(index, "", record, "") - indexes.TAG_END > indexes.MAX_KEY then
     error(("its key in the index %s is longer than %d bytes"):format(index.name, indexes.MAX_KEY), 0)
   elseif entry then
     view:put(entry, msgpack.encode(id))
@@ -49,7 +48,7 @@ function M.migrate(machine, view, row, key)
   local schema, filling, prefix = machine.code.definition.tables, indexes.filling(machine), row:sub(1, #row - #key)
   if indexes.is_entry(key) then
     local index = schema and schema.indexes[key:sub(1, indexes.TAG_END)]
-    return (not index or filling[index.tag] and not owner_of(view, prefix, index, row)) and view:delete(row)
+    return (not index or filling[index.tag] and not M.owner_of(view, prefix, index, row)) and view:delete(row)
   end
   local table_, id = indexes.table_of(schema, key)
   for _, index in ipairs(table_ and table_.indexes or {}) do
@@ -62,28 +61,18 @@ function M.migrate(machine, view, row, key)
   end
 end
 
-local function check_rows(machine, prefix, report)
-  local store, filling = machine.store, indexes.filling(machine)
-  for _, table_ in ipairs(machine.code.definition.tables.list) do
-    local first, complete = prefix .. table_.prefix, {}
-    for _, index in ipairs(table_.indexes) do
-      complete[#complete + 1] = not filling[index.tag] and index or nil
+local function check_index(store, prefix, index, report)
+  local first = prefix .. index.table.prefix
+  for row, bytes in store:scan(first, first:sub(1, -2) .. "0") do
+    local id = row:sub(#first + 1)
+    local entry = indexes.entry(index, prefix, rows.value_of(bytes), id)
+    if entry and get(store, entry) ~= id then
+      report(("lacks the record %q"):format(id))
     end
-    for row, bytes in store:scan(first, complete[1] and first:sub(1, -2) .. "0" or first) do
-      local id, record = row:sub(#first + 1), rows.value_of(bytes)
-      for _, index in ipairs(complete) do
-        local entry = indexes.entry(index, prefix, record, id)
-        if entry and get(store, entry) ~= id then
-          report(index, ("lacks the record %q"):format(id))
-        end
-      end
-    end
-    for _, index in ipairs(complete) do
-      for row, bytes in store:scan(prefix .. index.tag, prefix .. index.tag .. "\xFF") do
-        if not owner_of(store, prefix, index, row) then
-          report(index, ("has an entry that does not match the record %q"):format(tostring(rows.value_of(bytes))))
-        end
-      end
+  end
+  for row, bytes in store:scan(prefix .. index.tag, prefix .. index.tag .. "\xFF") do
+    if not M.owner_of(store, prefix, index, row) then
+      report(("has an entry that does not match the record %q"):format(tostring(rows.value_of(bytes))))
     end
   end
 end
@@ -93,19 +82,17 @@ end
 ---@param ctx lunode.service.context
 ---@return string[] problems
 function M.check(machine, ctx)
-  local problems = {}
-  local function check(key)
-    check_rows(machine, machine:prefix(key), function(index, text)
-      problems[#problems + 1] = #problems < MAX_PROBLEMS and ("the index %s of %s%s %s"):format(index.name,
-        index.table.name, key and (" of the key %q"):format(key) or "", text) or nil
-    end)
-  end
-  if machine.is_spread then
-    for key in ctx:keys() do
-      check(key)
+  local problems, schema, filling = {}, machine.code.definition.tables, indexes.filling(machine)
+  for key in machine.is_spread and ctx:keys() or next, { [false] = true } do -- unsharded: once, without a key
+    for _, tag in ipairs(schema.tags) do
+      local index = schema.indexes[tag]
+      if not filling[tag] then
+        check_index(machine.store, machine:prefix(key or nil), index, function(text)
+          problems[#problems + 1] = #problems < MAX_PROBLEMS and ("the index %s of %s%s %s"):format(index.name,
+            index.table.name, key and (" of the key %q"):format(key) or "", text) or nil
+        end)
+      end
     end
-  else
-    check(nil)
   end
   return problems
 end

@@ -28,7 +28,6 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 
 ---@class lunode.service.schema
 ---@field tables table<string, lunode.service.table>  raises an error for an unknown name
----@field list lunode.service.table[]
 ---@field indexes table<string, lunode.service.index>  by tag
 ---@field tags string[]  sorted
 ---@field fingerprint integer  identifies the set of indexes; 0: there are none
@@ -88,7 +87,9 @@ local function compile_indexes(self, path, given, is_unique)
       require_that(self.fields[part] and type(part) == "string" and self.fields[part].type ~= "table",
         "%s.%s: %s must be a declared field, and not of the type table", path, name, tostring(part))
     end
-    self.indexes[name] = indexes.new(self, name, parts, is_unique)
+    local signature = ("%s %s %s"):format(self.name, is_unique and "unique" or "index", table.concat(parts, ","))
+    local tag = indexes.PREFIX .. (">i8"):pack(hash.of(0, signature))
+    self.indexes[name] = { table = self, name = name, parts = parts, is_unique = is_unique, tag = tag }
     self.indexes[#self.indexes + 1] = self.indexes[name]
   end
 end
@@ -98,8 +99,8 @@ end
 ---@param metatable table  of each table
 ---@return lunode.service.schema
 function M.compile(given, metatable)
-  local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, list = {}, indexes = {} }
-  for i, name in ipairs(names) do
+  local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, indexes = {} }
+  for _, name in ipairs(names) do
     local path, own = "tables." .. name, given[name]
     local self = { name = name, prefix = name .. "/", fields = {}, indexes = {}, names = { id = true } }
     suggest.check(path, own, { "fields", "index", "unique" }, 0)
@@ -113,7 +114,7 @@ function M.compile(given, metatable)
       require_that(not schema.indexes[index.tag], "%s: two indexes have the fields of %s", path, index.name)
       schema.indexes[index.tag] = index
     end
-    schema.tables[name], schema.list[i] = setmetatable(self, metatable), self
+    schema.tables[name] = setmetatable(self, metatable)
   end
   schema.tags = suggest.names(schema.indexes)
   schema.fingerprint = schema.tags[1] and hash.of(0, table.concat(schema.tags)) >> 24 | 1 or 0
