@@ -36,6 +36,30 @@ local function contract(world)
     return log.events
   end
 
+  describe("server:take", function()
+    it("moves a listening socket with its backlog, and back", function()
+      local accepted = {}
+      local function listen(name)
+        return kit.listen(world, { on_connect = function(conn)
+          accepted[#accepted + 1] = name
+          conn:close()
+        end })
+      end
+      local old, new = listen "old", listen "new"
+      local host, port = old:sock()
+      outcome(host, port)
+      assert.is_true(new:take(old))
+      assert.same({ port, false }, { select(2, new:sock()), new:take(old) })
+      kit.till(world, function() return accepted[1] end, "the first connection")
+      assert.is_true(old:take(new))
+      new:close()
+      outcome(host, port)
+      kit.till(world, function() return accepted[2] end, "the second connection")
+      assert.same({ "new", "old" }, accepted)
+      assert.is_false(new:take(old))
+    end)
+  end)
+
   describe("connect", function()
     it("that succeeds tells on_connect once, without an error, and never within the call", function()
       local server = kit.listen(world, {})

@@ -2,6 +2,7 @@
 local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -151,6 +152,27 @@ describe("lunode reload", function()
     assert.equal("200 four", get(site))
     node:kill "TERM"
     assert.equal(0, node:wait(30))
+  end)
+
+  it("hands over TLS listeners and Unix sockets", function()
+    local site, certificate = "127.0.0.1:" .. ports.free(), require("spec.support.certificate").make "site"
+    local function edition(name)
+      save(fields(name, ("assert(http.listen(%q, { ['GET /'] = function() return %q end }))"):format(
+        "unix:" .. dir .. "/site.sock", name), ("tls = { cert = %q, key = %q }"):format(certificate,
+        certificate)), (" local ADDRESS = %q"):format(site))
+    end
+    local function curl(...)
+      return (select(2, process.run { "curl", "-s", "--noproxy", "*", "--cacert", certificate, ... }))
+    end
+    edition "one"
+    local node = start()
+    wait.till(function() return curl("https://" .. site) == "one" end)
+    edition "two"
+    assert.equal("0 ", reload())
+    assert.same({ "two", "two" }, { curl("https://" .. site), curl("--unix-socket", dir .. "/site.sock", "http://a/") })
+    node:kill "TERM"
+    assert.equal(0, node:wait(30))
+    assert.is_nil(os.remove(dir .. "/site.sock"))
   end)
 
   it("warns if it removes what pending work needs", function()
