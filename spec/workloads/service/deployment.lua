@@ -7,6 +7,8 @@ local tmp = require "lunode.test.tmp"
 
 local M = {}
 
+M.SECRET = "token-of-the-ledger"
+
 local SOURCE = tmp.read "spec/workloads/service/ledger.lua"
 
 -- Members of each group. `spare` more hosts may join one.
@@ -67,7 +69,7 @@ local function sample_clock(self, node)
 end
 
 local function add_host(self, name)
-  local host = { name = name, script = self.script, visits = {}, env = {} }
+  local host = { name = name, script = self.script, visits = {}, env = {}, settings = { token = M.SECRET } }
   local function block(seconds)
     host.node.loop.lag = host.node.loop.lag + seconds
   end
@@ -103,6 +105,7 @@ function methods:configure(host, group, cluster)
   host.group = group
   host.options = {
     dir = "data", listen = "0.0.0.0:7000", redis_listen = "0.0.0.0:6379", http_listen = "0.0.0.0:80",
+    settings = host.settings,
     id = cluster and host.name, cluster = cluster and {
       listen = "0.0.0.0:7001", address = host.name .. ":7001", init = cluster.init, join = cluster.join,
       groups = self.groups and self.groups:options_of(group),

@@ -2,6 +2,7 @@
 
 local check_service = require "lunode.cli.check_service"
 local damage = require "spec.workloads.service.damage"
+local deployments = require "spec.workloads.service.deployment"
 local journals = require "spec.workloads.service.journal"
 local operator = require "spec.workloads.service.operator"
 local readable = require "lunode.cli.readable_service"
@@ -106,6 +107,9 @@ local function complete_deployment(run)
       operator.reload(run, host.group)
       return ("%s has version %s instead of %d, or is migrating"):format(host.name, machine and machine.version,
         deployment.version)
+    elseif host.member.serving.failure then
+      operator.reload(run, host.group)
+      return host.name .. " still has a serve that fails"
     end
   end
 end
@@ -210,6 +214,9 @@ end
 local function check_store(what, store)
   local report = check_service.check(store, tostring, function() end)
   expect(not report.damages[1], "lunode check fails for %s: %s", what, report.damages[1])
+  for row, value in store:scan "" do
+    expect(not value:find(deployments.SECRET, 1, true), "the row %q of %s contains a secret", row, what)
+  end
   for row, value in store:scan("", report.unknown > 0 and "\xFF" or "") do
     expect(readable.row(row, value), "lunode check does not know the row %q of %s", row, what)
   end

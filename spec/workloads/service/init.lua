@@ -81,6 +81,17 @@ local function observe_member(world, member)
     world:sometimes("calls run while an index is filled", writer.flight[1] and next(indexes.filling(machine)))
     world:sometimes("a member applies entries without the code", machine.code_failure)
   end)
+  local serving, has_served = member.serving, false
+  precede(serving, "look", function()
+    local is_open = false
+    for _, set in pairs { serving.set, serving.previous } do
+      local listener = set.listeners["0.0.0.0:81"]
+      is_open = is_open or listener and listener.object.listener:sock() ~= nil
+    end
+    has_served = serving.code and (has_served or serving.set and not serving.start)
+    assert(is_open or not has_served or serving.is_stopped, "a reload has closed the port of serve")
+    world:sometimes("the old listeners outlive a new serve", serving.previous and serving.failure)
+  end)
   precede(writer, "role_changed", function(_, role)
     world:sometimes("a leader is deposed between the parts of a write set", role ~= "leader" and writer.sending)
   end)
@@ -91,6 +102,7 @@ local function observe(world)
   for _, name in ipairs {
     "a backup is restored", "a corrupt member is found", "a deleted user is refused", "a watcher's cursor is refused",
     "a member returns with an older disk", "failed work is retried", "the operator's remove succeeds",
+    "a rehearsal rejects new code",
   } do
     world:sometimes(name, false)
   end
@@ -138,6 +150,7 @@ function M.run(world, topology)
   local run = {
     world = world, rng = rng, deployment = deployment, journal = journals.new(deployment), ends = world.now + SECONDS,
     keys = table.move(journals.KEYS, 1, rng:integer(1, 3), 1, {}), inbox = {}, tasks = 0, watchers = {}, users = 0,
+    shadows = {},
     pause = rng:spread(0.05, 0.5), slowness = rng:pick { 0, 0.1, 0.4 },
     brief_rows = rng:pick { 0, 20, deployment.groups and 20 or 0 },
   }

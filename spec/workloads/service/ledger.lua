@@ -8,11 +8,13 @@
 -- If the release has tables, each write also changes the table `marks`, whose records follow from the journal's length.
 -- Even versions have two more indexes, so each reload adds or removes them.
 
+local http = require "lunode.http"
 local loop = require "lunode.loop"
 local service = require "lunode.service"
 local task = require "lunode.task"
 
 local RELEASE = { version = 1, sharded = false } -- deployment.lua replaces this line
+local FAILS = false -- operator.lua replaces this with "early" or "late"
 local KEYS, NEXT_KEY = { "a", "b", "c" }, { a = "b", b = "c", c = "a" }
 local VERSION = RELEASE.version
 
@@ -126,7 +128,14 @@ end
 
 local function each_key(ctx)
   if RELEASE.sharded then
-    return ctx:keys()
+    local step = ctx:keys()
+    return function()
+      local key
+      repeat
+        key = step()
+      until not key or #key == 1 -- the others are those of `shadow`
+      return key
+    end
   end
   local i = 0
   return function()
@@ -146,7 +155,14 @@ function write.refuse(ctx, key, token, slices)
   ctx:after(0, "fire", { key, token })
   ctx:send("credit", { NEXT_KEY[key], token, key, "ok" }, { queue = "out" })
   append(ctx, key, token, "refuse", "", slices)
-  return nil, "it always fails", "EDECLINED"
+  return nil, { code = "EDECLINED", message = "it always fails, also with " .. service.settings.token, token = token }
+end
+
+-- The key is like "of {a}". If it shared the rows of "a", this would break that journal.
+function write.shadow(ctx, key)
+  local row = key:match "{(.)}" .. "/head"
+  local count = RELEASE.sharded and (ctx.store:get(row) or 0) + 1 or nil
+  return count and ctx.store:put(row, count) or count
 end
 
 -- The brief rows expire one after the other, so that expiries meet whatever else happens. Only watchers check them.
@@ -371,8 +387,14 @@ return service.define {
   watch = { "a/", "b/", "c/" }, private = private,
   timers = { tick = 1.3, chime = { cron = "* * * * *" } }, tables = RELEASE.has_tables and TABLES or nil,
   migrate = not RELEASE.is_online and migrate or nil, migrate_row = RELEASE.is_online and convert or nil,
+  tags = false, settings = { token = service.secret, generation = 0 },
   serve = function(own)
     node = own
+    if FAILS == "late" then
+      task.sleep(0)
+    end
+    assert(http.listen("0.0.0.0:81", { ["GET /"] = function() return tostring(service.settings.generation) end }))
+    assert(not FAILS, "this serve fails")
   end,
   effects = {
     post = post,

@@ -136,6 +136,52 @@ function actions.deploy(run)
   end
 end
 
+-- A member's settings change, so it runs its script and `serve` again without an entry in the log.
+function actions.configure(run)
+  local host = any_member(run)
+  host.settings.generation = (host.settings.generation or 0) + 1
+  M.reload(run, host.group)
+end
+
+-- The current script with a `serve` that fails is deployed, and withdrawn. init.lua checks that the port stays open.
+function actions.botch(run)
+  local deployment, group, when = run.deployment, any_group(run), run.rng:pick { "early", "late" }
+  local good = deployment.script
+  local bad = good:gsub("local FAILS = false", ("local FAILS = %q"):format(when))
+  local function replace(old, new)
+    for _, host in ipairs(deployment:members(group)) do
+      host.script = host.script == old and new or host.script
+    end
+  end
+  replace(good, bad)
+  local host = any_member(run, group)
+  visit(host, function(member)
+    local is_rehearsed = host.script == bad and when == "early" and member.serving.set and not member.serving.failure
+      and not member.serving.is_stopped and not member.upgrades.own.packed:find('FAILS = "early"', 1, true)
+    local _, err = member.upgrades:read()
+    assert(err or not is_rehearsed, "a member has accepted a serve that fails at once")
+    run.world:sometimes("a rehearsal rejects new code", is_rehearsed)
+    member.upgrades:reload(1)
+  end)
+  run.world:at(run.world.now + run.rng:between(0.2, 2), function()
+    replace(bad, good)
+    M.reload(run, group)
+  end)
+end
+
+function actions.shadow(run)
+  local key, seen = ("of {%s}"):format(run.rng:pick(run.keys)), run.shadows
+  local before, host = seen[key] or 0, any_member(run)
+  visit(host, function(member)
+    local caller = host.node:require("lunode.service.access").CONSOLE
+    local outcome = member:invoke("shadow", { key, n = 1 }, { caller = caller })
+    if outcome and outcome.value then
+      assert(outcome.value > before or run.damage, "a key with braces has lost its rows")
+      seen[key] = math.max(seen[key] or 0, outcome.value)
+    end
+  end)
+end
+
 local function are_all_voters(deployment, group)
   local leader = deployment:leader(group)
   for _, host in ipairs(deployment:members(group)) do
