@@ -9,14 +9,17 @@
 
 int luaopen_lunode_mac(lua_State *L);
 
+static const unsigned char *check_bytes(lua_State *L, int index, size_t *len) {
+    return (const unsigned char *)luaL_checklstring(L, index, len);
+}
+
 static int mac_of(lua_State *L) {
     size_t key_len, text_len;
-    const char *key = luaL_checklstring(L, 1, &key_len);
-    const char *text = luaL_checklstring(L, 2, &text_len);
+    const unsigned char *key = check_bytes(L, 1, &key_len), *text = check_bytes(L, 2, &text_len);
     unsigned char mac[crypto_auth_hmacsha256_BYTES];
     crypto_auth_hmacsha256_state state; /* unlike the short form, it takes keys of any length */
-    crypto_auth_hmacsha256_init(&state, (const unsigned char *)key, key_len);
-    crypto_auth_hmacsha256_update(&state, (const unsigned char *)text, text_len);
+    crypto_auth_hmacsha256_init(&state, key, key_len);
+    crypto_auth_hmacsha256_update(&state, text, text_len);
     crypto_auth_hmacsha256_final(&state, mac);
     sodium_memzero(&state, sizeof state);
     lua_pushlstring(L, (const char *)mac, sizeof mac);
@@ -25,8 +28,7 @@ static int mac_of(lua_State *L) {
 
 static int mac_equal(lua_State *L) {
     size_t a_len, b_len;
-    const char *a = luaL_checklstring(L, 1, &a_len);
-    const char *b = luaL_checklstring(L, 2, &b_len);
+    const unsigned char *a = check_bytes(L, 1, &a_len), *b = check_bytes(L, 2, &b_len);
     lua_pushboolean(L, a_len == b_len && sodium_memcmp(a, b, a_len) == 0);
     return 1;
 }
@@ -39,10 +41,6 @@ static int mac_sha256(lua_State *L) {
     crypto_hash_sha256(sum, (const unsigned char *)text, len);
     lua_pushstring(L, sodium_bin2hex(digits, sizeof digits, sum, sizeof sum));
     return 1;
-}
-
-static const unsigned char *check_bytes(lua_State *L, int index, size_t *len) {
-    return (const unsigned char *)luaL_checklstring(L, index, len);
 }
 
 static const unsigned char *check_sized(lua_State *L, int index, size_t size) {
@@ -100,21 +98,19 @@ static int mac_verify(lua_State *L) {
 
 _Static_assert(LN_PASSWORD_HASH_SIZE == crypto_pwhash_STRBYTES, "a hash fits");
 
-static int hash_password(char hash[LN_PASSWORD_HASH_SIZE], const char *password, size_t len) {
+static int run_password(bool verifies, char *hash, const char *password, size_t len) {
+    errno = 0;
+    if (verifies)
+        return crypto_pwhash_str_verify(hash, password, len) == 0 ? 1 : errno == ENOMEM ? -1 : 0;
     int rc = crypto_pwhash_str_alg(hash, password, len, 2, 64 << 20, crypto_pwhash_ALG_ARGON2ID13);
     return rc == 0 ? 1 : -1;
-}
-
-static int verify_password(const char *hash, const char *password, size_t len) {
-    errno = 0;
-    return crypto_pwhash_str_verify(hash, password, len) == 0 ? 1 : errno == ENOMEM ? -1 : 0;
 }
 
 static int mac_verify_password(lua_State *L) {
     size_t len;
     const char *hash = luaL_checkstring(L, 1);
     const char *password = luaL_checklstring(L, 2, &len);
-    lua_pushboolean(L, verify_password(hash, password, len) == 1);
+    lua_pushboolean(L, crypto_pwhash_str_verify(hash, password, len) == 0);
     return 1;
 }
 
@@ -146,8 +142,8 @@ static const luaL_Reg mac_functions[] = {
 int luaopen_lunode_mac(lua_State *L) {
     if (sodium_init() < 0)
         return luaL_error(L, "libsodium cannot be used on this machine");
-    static struct ln_password_functions functions = {hash_password, verify_password};
-    lua_pushlightuserdata(L, &functions);
+    static ln_password_fn *fn = run_password;
+    lua_pushlightuserdata(L, (void *)&fn);
     lua_setfield(L, LUA_REGISTRYINDEX, LN_PASSWORD_FUNCTIONS);
     luaL_newlib(L, mac_functions);
     return 1;

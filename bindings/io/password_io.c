@@ -7,7 +7,7 @@
 
 struct job {
     struct ln_blocking base;
-    const struct ln_password_functions *functions;
+    ln_password_fn *const *fn;
     bool verifies;
     int result;
     char hash[LN_PASSWORD_HASH_SIZE];
@@ -17,8 +17,7 @@ struct job {
 
 static void run_job(struct ln_work *work) {
     struct job *job = (struct job *)work;
-    job->result = job->verifies ? job->functions->verify(job->hash, job->password, job->len)
-                                : job->functions->hash(job->hash, job->password, job->len);
+    job->result = (*job->fn)(job->verifies, job->hash, job->password, job->len);
 }
 
 static void free_job(struct ln_work *work) {
@@ -45,8 +44,8 @@ static int password_run(lua_State *L) {
     luaL_argcheck(L, hash_len < LN_PASSWORD_HASH_SIZE, 2, "the hash is too long");
     luaL_checktype(L, 3, LUA_TFUNCTION);
     lua_getfield(L, LUA_REGISTRYINDEX, LN_PASSWORD_FUNCTIONS);
-    const struct ln_password_functions *functions = lua_touserdata(L, -1);
-    if (!functions)
+    ln_password_fn *const *fn = lua_touserdata(L, -1);
+    if (!fn)
         return luaL_error(L, "lunode.mac must be loaded first");
     lua_settop(L, 3);
     int callback = ln_blocking_prepare(L);
@@ -54,7 +53,7 @@ static int password_run(lua_State *L) {
     if (job) {
         *job = (struct job){
             .base = {.work = {.run = run_job, .drop = free_job}, .push = push_result},
-            .functions = functions,
+            .fn = fn,
             .verifies = hash != NULL,
             .len = len,
         };

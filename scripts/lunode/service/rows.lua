@@ -54,11 +54,6 @@ function M.enter(operation)
   has_tables = machine and machine.code and machine.code.definition.tables ~= nil or false
 end
 
----@return lunode.service.operation
-function M.current()
-  return op
-end
-
 ---@class lunode.service.store
 local methods = {}
 M.metatable = { __index = methods, __name = "lunode.service.store", __metatable = false }
@@ -81,12 +76,19 @@ local function refuse_write(what)
   error(what .. ": a `read` operation or the prompt cannot write; use a `write` operation", 3)
 end
 
----Raises if the running handler has no rows, or must not write them.
----@param what string
----@param writes boolean?
-function M.require_access(what, writes)
-  prefix_of(op.store or {}, "", what)
-  return writes and not op.is_writable and refuse_write(what)
+---Returns the running handler's state. For a method of a table, it raises if that has no rows, or must not write them.
+---@param self? lunode.service.table
+---@param what? string
+---@param writes? boolean
+---@return lunode.service.operation
+function M.current(self, what, writes)
+  if not (op.ctx and op.prefix and (op.is_writable or not writes) and type(self) == "table" and self.names)
+    and what then
+    prefix_of(op.store or {}, "", "tables:" .. what)
+    error(writes and not op.is_writable and refuse_write("tables:" .. what)
+      or ("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
+  end
+  return op
 end
 
 -- A direct write to a table's rows would bypass its validation and its indexes.

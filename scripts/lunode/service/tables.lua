@@ -13,7 +13,7 @@ local schemas = require "lunode.service.tables.schema"
 local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
-local current, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KEY
+local operation, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KEY
 
 local M = {}
 
@@ -56,18 +56,9 @@ function M.compile(definition)
     end
   end
   return schemas.compile(definition.tables, metatable), function(ctx)
-    local problems, own = maintenance.check(current().machine, ctx), definition.check and definition.check(ctx)
+    local problems, own = maintenance.check(operation().machine, ctx), definition.check and definition.check(ctx)
     return type(own) == "table" and table.move(own, 1, #own, #problems + 1, problems) or problems
   end
-end
-
-local function operation(self, what, writes)
-  local op = current()
-  if not (op.ctx and op.prefix and (op.is_writable or not writes) and type(self) == "table" and self.indexes) then
-    rows.require_access("tables:" .. what, writes)
-    error(("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
-  end
-  return op
 end
 
 local function check_id(self, id)
@@ -159,10 +150,7 @@ function methods:insert(record)
     id = op.ctx:id()
   end
   local row, old = stored(self, op, id)
-  if old ~= nil then
-    refuse(self, "id", "EEXIST", "is already taken")
-  end
-  return write(self, op, id, row, nil, new)
+  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
 end
 
 ---Adds a record, or replaces the one with the same id.

@@ -26,19 +26,6 @@ function M.owner_of(view, prefix, index, entry)
     and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
 end
 
-local function fill(view, prefix, index, id, record)
-  local entry = indexes.entry(index, prefix, record, id)
-  local owner = entry and index.is_unique and M.owner_of(view, prefix, index, entry)
-  if owner and owner ~= id then
-    error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
-      index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
-  elseif entry and #indexes.entry(index, "", record, "") - indexes.TAG_END > indexes.MAX_KEY then
-    error(("its key in the index %s is longer than %d bytes"):format(index.name, indexes.MAX_KEY), 0)
-  elseif entry then
-    view:put(entry, msgpack.encode(id))
-  end
-end
-
 ---Adds a record to the new indexes, or deletes an entry that a removed index has left behind.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.pending  in which the row is already converted
@@ -55,8 +42,16 @@ function M.migrate(machine, view, row, key)
     local bytes = filling[index.tag] and view:get(row)
     if bytes and rows.expiry_of(bytes) then
       error("it expires, which a record with an index cannot", 0)
-    elseif bytes then
-      fill(view, prefix, index, id, rows.value_of(bytes))
+    end
+    local entry = bytes and indexes.entry(index, prefix, rows.value_of(bytes), id)
+    local owner = entry and index.is_unique and M.owner_of(view, prefix, index, entry)
+    if owner and owner ~= id then
+      error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
+        index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
+    elseif entry and #entry - #prefix - #index.tag - (index.is_unique and 0 or #id) > indexes.MAX_KEY then
+      error(("its key in the index %s is longer than %d bytes"):format(index.name, indexes.MAX_KEY), 0)
+    elseif entry then
+      view:put(entry, msgpack.encode(id))
     end
   end
 end
