@@ -2,6 +2,7 @@
 -- slots. It is elected by a key in etcd that has its lease. Every change is a transaction that compares the map's
 -- revision and that key: so one that stood still, and was replaced meanwhile, changes nothing any more.
 local claims = require "lunode.groups.claims"
+local collections = require "lunode.collections"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -52,11 +53,7 @@ end
 -- Who is a member of a group, as that says; nil: it says nothing, and whoever registers is one.
 local function members_of(reports, group)
   local members = reports[group] and reports[group].members
-  local is_member = {}
-  for _, id in ipairs(members or {}) do
-    is_member[id] = true
-  end
-  return members and is_member
+  return members and collections.set_of(members)
 end
 
 -- Returns the map, and which groups have nodes.

@@ -11,6 +11,7 @@
 -- The slots of a move are `from`'s in `slots` until it is finished. Without `from` it gives slots to their first owner.
 -- A group has "weight" (1) for its share, and "removing" while its slots go to the others. "waiting",
 -- "replacement", "retired", "restoring" and a move's "replaced" are optional: see lunode.groups.replacement.
+local collections = require "lunode.collections"
 local json = require "lunode.json"
 local planning = require "lunode.groups.planning"
 local read = require "lunode.groups.read"
@@ -123,14 +124,7 @@ M.ranges = read.ranges     -- slots as people write them
 ---@param fields table
 ---@return T
 function M.with(table_, fields)
-  local copy = {}
-  for key, value in pairs(table_) do
-    copy[key] = value
-  end
-  for key, value in pairs(fields) do
-    copy[key] = value
-  end
-  return copy
+  return collections.merge(collections.merge({}, table_), fields)
 end
 
 local function next_version(map, fields)

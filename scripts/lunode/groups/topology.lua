@@ -17,6 +17,7 @@
 -- their log, and hear who leads from their own leader (groups/leaders.lua). So etcd sends a change to a node of each
 -- group, not to all. Where etcd has an older map than a group, say from a backup, or none, it gets
 -- the newer one back.
+local collections = require "lunode.collections"
 local controllers = require "lunode.groups.controller"
 local etcd = require "lunode.etcd"
 local facts = require "lunode.groups.facts"
@@ -342,12 +343,7 @@ end
 ---@return boolean
 function methods:is_down(name, id)
   local health = self:status_of(name).health
-  for _, down in ipairs(health and health.down or {}) do
-    if down == id then
-      return true
-    end
-  end
-  return false
+  return collections.index_of(health and health.down or {}, id) ~= nil
 end
 
 ---Looks whether what it says of this node is still so. To be called several times in an election timeout.

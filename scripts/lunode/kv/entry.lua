@@ -1,5 +1,6 @@
 -- A command in the one form in which everybody finds it: who runs one need not know how its handler was written. Made
 -- when the command is registered (kv.command), or for a command that the node gives itself. Runs nothing.
+local collections = require "lunode.collections"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -121,19 +122,12 @@ end
 ---@param list string[]?
 ---@return table<string, true>
 function M.to_set(list)
-  local set = {}
-  for _, word in ipairs(list or {}) do
-    set[word] = true
-  end
-  return set
+  return collections.set_of(list or {})
 end
 
 -- The same command, which writes nothing.
 local function reading_form(name, options, container)
-  local own = {}
-  for field, value in pairs(options) do
-    own[field] = value
-  end
+  local own = collections.merge({}, options)
   own.effect = nil
   return M.new(name, own, container)
 end

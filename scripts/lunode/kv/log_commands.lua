@@ -1,6 +1,7 @@
 -- The commands that the log may hold: those that clients send, by the names that they always had, and the node's own.
 -- Runs none.
 local batch = require "lunode.batch"
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local sorted = require "lunode.sorted"
@@ -20,10 +21,7 @@ local own = {}
 ---@return lunode.kv.entry
 function M.add(name, run, options)
   local all = { run = run, flags = { "write" }, log_name = "\0" .. name, counted_as = false }
-  for option, value in pairs(options or {}) do
-    all[option] = value
-  end
-  local entry = entries.new(name, all)
+  local entry = entries.new(name, collections.merge(all, options))
   own[entry.log_name] = entry
   return entry
 end

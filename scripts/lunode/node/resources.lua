@@ -4,6 +4,7 @@
 -- An object belongs to the set of the task that opens it, and to the set of the code if no task does. What other tasks
 -- open, such as effects, is not tracked.
 
+local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
 local scheduler = require "lunode.task.scheduler"
@@ -375,14 +376,6 @@ local function in_set(self, handler, stop)
   end or handler
 end
 
-local function copy(given)
-  local new = {}
-  for name, value in pairs(given) do -- into another table: the order does not show
-    new[name] = value
-  end
-  return new
-end
-
 -- A rehearsal ends before anything has an effect outside of the process.
 local function outside(self, fn, ...)
   if self.is_rehearsal then
@@ -431,7 +424,7 @@ local WRAPPERS = {
     end,
     listen = function(self, fn, address, routes, options)
       if type(routes) == "table" then
-        routes = copy(routes)
+        routes = collections.merge({}, routes)
         for route, handler in pairs(routes) do -- replaces each
           routes[route] = in_set(self, handler)
         end
@@ -458,7 +451,7 @@ local WRAPPERS = {
     listen = function(self, fn, host, port, options)
       if type(options) == "table" then
         local on_connect = options.on_connect
-        options = copy(options)
+        options = collections.merge({}, options)
         function options.on_connect(conn)
           add(self, close, conn)
           return on_connect and on_connect(conn)

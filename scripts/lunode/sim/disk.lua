@@ -8,6 +8,7 @@
 -- After a sync that has failed the system takes the records for written: they can still be read, and the next sync is a
 -- success, but the disk never gets them. Only `renew` writes them again.
 
+local collections = require "lunode.collections"
 local directories = require "lunode.sim.directory"
 
 local M = {}
@@ -292,23 +293,15 @@ end
 
 -- ---------------------------------------------------------------- copies
 
-local function shallow(original)
-  local copy = {}
-  for key, value in pairs(original) do
-    copy[key] = value
-  end
-  return copy
-end
-
 ---Copies what is safe on the disk now, as a snapshot of a virtual machine's volume does.
 ---@return table copy
 function methods:copy()
-  local copy = { files = self.files and shallow(self.files) }
+  local copy = { files = self.files and collections.merge({}, self.files) }
   for i, name in ipairs(self.names) do
     local journal = self.journals[name]
     copy[i] = {
       name = name, journal = journal, records = table.move(journal.records, 1, self:safe_count(journal), 1, {}),
-      corrupt = shallow(journal.corrupt), base = journal.base and directories.copy(journal.base),
+      corrupt = collections.merge({}, journal.corrupt), base = journal.base and directories.copy(journal.base),
     }
   end
   return copy

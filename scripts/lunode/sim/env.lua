@@ -3,6 +3,7 @@
 -- a node.
 
 local code = require "lunode.sim.code"
+local collections = require "lunode.collections"
 local errors = require "lunode.sim.errors"
 local order = require "lunode.sim.order"
 local output = require "lunode.sim.output"
@@ -45,14 +46,6 @@ local function guard(node, library, present)
   })
 end
 
-local function copy(library)
-  local new = {}
-  for name, value in next, library do
-    new[name] = value
-  end
-  return new
-end
-
 -- ---------------------------------------------------------------- libraries
 
 local function os_library(node)
@@ -75,7 +68,7 @@ local function os_library(node)
 end
 
 local function math_library(node)
-  local library = copy(math)
+  local library = collections.merge({}, math)
   for _, name in ipairs { "random", "randomseed" } do
     library[name] = forbid(node, "math", name)
   end
@@ -83,7 +76,7 @@ local function math_library(node)
 end
 
 local function coroutine_library(orders)
-  local library = copy(coroutine)
+  local library = collections.merge({}, coroutine)
   library.create = function(fn)
     return orders:take(coroutine.create(fn))
   end
@@ -136,16 +129,6 @@ local function run_chunk(chunk, name, path)
   return value
 end
 
--- Whether who has made the node vouches for a module.
-local function is_allowed(node, name)
-  for _, allowed in ipairs(node.options.pure or {}) do
-    if allowed == name then
-      return true
-    end
-  end
-  return false
-end
-
 local function add_require(node, environment, doors)
   local loaded, preload = { _G = environment }, {}
   for _, name in ipairs { "string", "table", "math", "os", "io", "coroutine", "utf8", "debug" } do
@@ -176,7 +159,7 @@ local function add_require(node, environment, doors)
       return keep(name, preload[name](name, ":preload:"), ":preload:")
     elseif doors[name] then
       return keep(name, doors[name]())
-    elseif code.PURE[name] or is_allowed(node, name) then
+    elseif code.PURE[name] or collections.index_of(node.options.pure or {}, name) then -- its creator vouches for it
       return keep(name, real_require(name))
     elseif code.is_for_tests(name) or name:find("^lunode%.cli") then
       error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
@@ -200,7 +183,7 @@ function M.new(node, doors, globals)
   local environment = {
     _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs,
     rawequal = rawequal, rawget = rawget, rawlen = rawlen, rawset = rawset, select = select, tonumber = tonumber,
-    type = type, utf8 = copy(utf8),
+    type = type, utf8 = collections.merge({}, utf8),
     pcall = errors.pcall, xpcall = errors.xpcall, collectgarbage = collectgarbage_function,
     pairs = orders.pairs, next = orders.next, setmetatable = orders.setmetatable, tostring = orders.tostring,
     string = orders.string, table = orders.table,

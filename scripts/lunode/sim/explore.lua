@@ -5,6 +5,7 @@
 --
 -- Each fault has its id and its own random numbers from the start, so leaving one out does not redraw the others.
 
+local collections = require "lunode.collections"
 local conditions = require "lunode.sim.explore.conditions"
 local fields = require "lunode.sim.fields"
 local random = require "lunode.sim.random"
@@ -52,12 +53,7 @@ local function is_subject(options, node)
     local a, b = table.unpack(options.groups)
     hit = #a <= #b and a or b
   end
-  for _, other in ipairs(hit) do
-    if other == node then
-      return true
-    end
-  end
-  return false
+  return collections.index_of(hit, node) ~= nil
 end
 
 -- Returns the options and the description of a fault that hits `subject`.

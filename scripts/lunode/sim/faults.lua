@@ -3,6 +3,7 @@
 --   local fault = world:fault { kind = "pause", nodes = { "n1" }, duration = 2 }
 --   fault:stop()                                            -- sooner, or where no duration was given
 
+local collections = require "lunode.collections"
 local conditions = require "lunode.sim.explore.conditions"
 local disks = require "lunode.sim.disk"
 local explore = require "lunode.sim.explore"
@@ -301,9 +302,7 @@ function methods:fault(options)
     error("world:fault: " .. mistake, 2)
   end
   local fault = { ended = {}, parts = {}, nodes = {}, names = {} }
-  for name, value in pairs(DEFAULTS[options.kind] or {}) do
-    fault[name] = value
-  end
+  collections.merge(fault, DEFAULTS[options.kind])
   for _, name in ipairs { "kind", "duration", "id", "seconds", "drift" } do
     if options[name] ~= nil then
       fault[name] = options[name]

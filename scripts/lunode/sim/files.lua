@@ -1,6 +1,8 @@
 -- lunode.file_io in a simulated world: the files that a node was given, and those that it has written. They survive its
 -- processes, and power cuts, as a real write is done only when it is on the disk. There are no directories.
 
+local collections = require "lunode.collections"
+
 local M = {}
 
 local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thread pool
@@ -12,12 +14,7 @@ local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is
 ---@return table
 function M.module(node)
   local disk = node.disk
-  if not disk.files then
-    disk.files = {}
-    for path, text in pairs(node.options.files or {}) do -- into another table: the order does not show
-      disk.files[path] = text
-    end
-  end
+  disk.files = disk.files or collections.merge({}, node.options.files)
   local files = disk.files
 
   local queue = {} -- operations run one at a time, in the order of the calls

@@ -2,6 +2,7 @@
 -- lunode.tcp_client, lunode.tcp_server and lunode.udp stand on it. What a link, a host and a socket do is in
 -- lunode.sim.net.*.
 
+local collections = require "lunode.collections"
 local faults = require "lunode.sim.net.faults"
 local hosts = require "lunode.sim.net.host"
 local links = require "lunode.sim.net.link"
@@ -190,8 +191,6 @@ end
 
 -- ---------------------------------------------------------------- faults
 
-for name, fn in pairs(faults.methods) do -- each a method of its own: in any order
-  methods[name] = fn
-end
+collections.merge(methods, faults.methods)
 
 return M

@@ -4,6 +4,7 @@
 -- Objects get an ordinal when they get a metatable, when they are coroutines, or when somebody prints them: all of
 -- that happens in the same order in each run. Two keys that have none cannot be put in order: that raises.
 
+local collections = require "lunode.collections"
 local hash = require "lunode.hash"
 ---bindings/sim/sim_keys.c
 ---@class lunode.sim.keys
@@ -161,10 +162,7 @@ local function make_tostring(self)
 end
 
 local function string_library(self, to_text)
-  local library = {}
-  for name, value in next, string do
-    library[name] = value
-  end
+  local library = collections.merge({}, string)
   local format, rep = string.format, string.rep
 
   local function with_text(template, ...)
@@ -246,10 +244,7 @@ local function merge_sort(list, less)
 end
 
 local function table_library()
-  local library = {}
-  for name, value in next, table do
-    library[name] = value
-  end
+  local library = collections.merge({}, table)
   function library.sort(list, less)
     if less == nil or type(list) ~= "table" or type(less) ~= "function" or #list <= OWN_SORT then
       return table.sort(list, less)

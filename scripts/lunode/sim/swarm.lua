@@ -3,6 +3,7 @@
 --
 --   world:swarm { duration = 60, intensity = 2, kinds = { "partition", "crash" } }
 
+local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 
 local M = {}
@@ -239,21 +240,14 @@ end
 
 local function start(world, entry)
   local options = { kind = entry.kind, duration = entry.duration, text = entry.text, id = entry.id }
-  for name, value in pairs(entry.options) do -- into another table: the order does not show
-    options[name] = value
-  end
-  world:fault(options)
+  world:fault(collections.merge(options, entry.options))
 end
 
 ---Returns the set of ids in the world's option `keep`, or nil if all faults apply.
 ---@param world lunode.sim.world
 ---@return table<integer, true>?
 function M.kept(world)
-  local set = {}
-  for _, id in ipairs(world.options.keep or {}) do
-    set[id] = true
-  end
-  return world.options.keep and set
+  return world.options.keep and collections.set_of(world.options.keep)
 end
 
 local function draw_all(rng, count, list, nodes, from, to)

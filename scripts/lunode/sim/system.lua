@@ -5,6 +5,7 @@
 -- Each method receives a descriptor, which is 0 for the process itself. It fails with nil and the name of an errno or
 -- of a status.
 
+local collections = require "lunode.collections"
 local datagrams = require "lunode.sim.net.datagram"
 local file_calls = require "lunode.sim.system_files"
 local keepalive = require "lunode.sim.net.keepalive"
@@ -24,10 +25,7 @@ local FIRST_SOCKET, LAST_SOCKET = 5, 0xBFFF
 ---@field free integer[]  socket descriptors that were closed
 ---@field next_socket integer
 ---@field step? lunode.sim.open_directory  whose thread is running
-local methods = {}
-for name, call in pairs(file_calls) do
-  methods[name] = call
-end
+local methods = collections.merge({}, file_calls)
 local metatable = { __index = methods, __name = "lunode.sim.system" }
 
 ---@param node lunode.sim.node

@@ -3,6 +3,7 @@
 --
 -- A record is a table: t (virtual seconds), kind, node (a name; nil: the world), and what the kind has beside.
 
+local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
 local hash = require "lunode.hash"
 local suggest = require "lunode.options.suggest"
@@ -192,14 +193,6 @@ function M.describe(record)
   return text
 end
 
-local function set_of(list)
-  local set = {}
-  for _, name in ipairs(list) do
-    set[name] = true
-  end
-  return set
-end
-
 local function is_wanted(record, nodes, kinds)
   return (not nodes or not record.node or nodes[record.node] or nodes[record.from] or nodes[record.to] or false)
     and (not kinds or kinds[record.kind] or false)
@@ -232,8 +225,8 @@ end
 function methods:format(options)
   options = options or {}
   suggest.check("world:trace", options, { "kinds", "last", "nodes" }, 2)
-  local nodes = options.nodes and set_of(options.nodes)
-  local kinds = options.kinds and set_of(options.kinds)
+  local nodes = options.nodes and collections.set_of(options.nodes)
+  local kinds = options.kinds and collections.set_of(options.kinds)
   local wanted = {}
   for _, record in ipairs(self:records()) do
     if is_wanted(record, nodes, kinds) then

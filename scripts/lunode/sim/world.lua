@@ -9,6 +9,7 @@
 
 local agendas = require "lunode.sim.agenda" --[[@as {new: fun(): lunode.sim.agenda}]]
 local code = require "lunode.sim.code"
+local collections = require "lunode.collections"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
 local nodes = require "lunode.sim.node"
@@ -198,12 +199,7 @@ function methods:doors(node)
     end,
   }
   faults.add_doors(self, node, doors)
-  if self.net then
-    for name, open in pairs(self.net:doors(node)) do
-      doors[name] = open
-    end
-  end
-  return doors
+  return collections.merge(doors, self.net and self.net:doors(node))
 end
 
 -- ---------------------------------------------------------------- nodes
@@ -406,10 +402,7 @@ end
 
 -- ---------------------------------------------------------------- faults
 
-for _, part in ipairs { faults, properties } do
-  for name, fn in pairs(part.methods) do
-    methods[name] = fn
-  end
-end
+collections.merge(methods, faults.methods)
+collections.merge(methods, properties.methods)
 
 return M

@@ -1,5 +1,6 @@
 -- What lies around a place: GEOSEARCH GEOSEARCHSTORE, and the older GEORADIUS and its kin. What they refuse comes in
 -- Redis's order: that of the arguments.
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local geo = require "lunode.geo"
@@ -92,13 +93,7 @@ for name in pairs(SHOWN) do
 end
 
 local function with(options, more)
-  local all = {}
-  for _, list in ipairs { options, more } do
-    for name, option in pairs(list) do
-      all[name] = option
-    end
-  end
-  return all
+  return collections.merge(collections.merge({}, options), more)
 end
 
 local SEARCH = with(COMMON, {

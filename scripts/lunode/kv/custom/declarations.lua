@@ -1,8 +1,10 @@
 -- The declarations of custom commands as data: name, arity, flags and keys, without the handler. They are logged with a
 -- command, so that each member and each replay admits the same calls, whichever files it has loaded.
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local msgpack = require "lunode.msgpack"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -48,12 +50,8 @@ function M.of(entry)
   if entry.custom and entry.name == entry.log_name then
     return alone[entry.name]
   elseif not all then
-    local names, list = {}, {}
-    for name in pairs(declared) do
-      names[#names + 1] = name
-    end
-    table.sort(names) -- a container comes before its subcommands
-    for i, name in ipairs(names) do
+    local list = {}
+    for i, name in ipairs(sorted.keys(declared)) do -- a container comes before its subcommands
       list[i] = declared[name]
     end
     all = msgpack.encode(list)
@@ -66,10 +64,7 @@ end
 ---@return table
 local function copy_container(name)
   local original = command.built_in(command.find_registered(name)) or entries.new(name, { arity = -2 })
-  local copy, subcommands = {}, {}
-  for field, value in pairs(original) do
-    copy[field] = value
-  end
+  local copy, subcommands = collections.merge({}, original), {}
   for spelling, entry in pairs(original.subcommands) do
     subcommands[spelling] = command.built_in(entry)
   end

@@ -4,6 +4,7 @@
 --
 -- A standalone node logs the recording with the command. In a cluster the command is committed first, and the leader
 -- then logs the recording (kv.cluster.recordings).
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local declarations = require "lunode.kv.custom.declarations"
 local entries = require "lunode.kv.entry"
@@ -217,10 +218,7 @@ end
 ---@param options lunode.kv.command_options
 function M.command(name, options)
   return command.add(name, options, function(container, replaced)
-    local own = {}
-    for field, value in pairs(options) do
-      own[field] = value
-    end
+    local own = collections.merge({}, options)
     -- These forms would bypass the recording.
     own.views, own.short, own.list, own.long, own.listed = nil, nil, nil, nil, nil
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)

@@ -1,6 +1,7 @@
 -- What SIGHUP does to a running node: reads its settings and files again, applies what can change, and names the rest
 -- in the log. No error in a file ends the node, and no file is opened that could block it.
 local certificates = require "lunode.node.process.certificates"
+local collections = require "lunode.collections"
 local log = require "lunode.node.process.log"
 local logger = require "lunode.logger"
 local node_options = require "lunode.node.process.options"
@@ -119,10 +120,7 @@ end
 
 -- A setting that is unchanged in the files keeps the value that it was given meanwhile, as by CONFIG SET.
 local function apply_options(self, read)
-  local settings, of_certificates = self.settings, {}
-  for _, key in ipairs(self.certificates and certificates.KEYS or {}) do
-    of_certificates[key] = true
-  end
+  local settings, of_certificates = self.settings, collections.set_of(self.certificates and certificates.KEYS or {})
   for _, option in ipairs(self.kind.options) do
     local key = option.setting or options.config_key(option.name)
     if not (option.type or INDIRECT[key] or of_certificates[key] or is_same(settings[key], read[key]))

@@ -1,6 +1,7 @@
 -- What each kind of fault does to the simulated network: to links, connections and hosts. Each takes back only what
 -- it did, so that several may overlap. How faults begin, end and are told is lunode.sim.net.faults'.
 
+local collections = require "lunode.collections"
 local links = require "lunode.sim.net.link"
 local transport = require "lunode.sim.net.transport"
 
@@ -11,10 +12,7 @@ local kinds = {}
 -- ---------------------------------------------------------------- whom it hits
 
 local function others(net, hosts)
-  local set, list = {}, {}
-  for _, host in ipairs(hosts) do
-    set[host] = true
-  end
+  local set, list = collections.set_of(hosts), {}
   for _, host in ipairs(net.hosts) do
     if not set[host] then
       list[#list + 1] = host
@@ -211,22 +209,14 @@ end)
 
 -- ---------------------------------------------------------------- connections
 
-local function has(list, host)
-  for _, other in ipairs(list) do
-    if other == host then
-      return true
-    end
-  end
-  return false
-end
-
 -- Connections between the hosts, each by one of its ends; of one host: all that it has with others.
 local function each_connection(hosts, fn)
   local seen = {}
   for _, host in ipairs(hosts) do
     for _, socket in ipairs(host:list_sockets()) do
       local peer = socket.peer
-      if peer and peer.host ~= host and not seen[socket.id] and (#hosts == 1 or has(hosts, peer.host)) then
+      if peer and peer.host ~= host and not seen[socket.id]
+        and (#hosts == 1 or collections.index_of(hosts, peer.host)) then
         seen[socket.id] = true
         fn(socket)
       end
