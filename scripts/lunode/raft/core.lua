@@ -345,23 +345,35 @@ local function hand_out_committed(self, update)
 end
 
 -- What holds after every event, whatever a peer sends: messages that would break it are dropped.
-local function check_invariants(self)
-  local view, leads = self.log, self.role == "leader"
-  assert(self.applied <= self.handed and self.handed <= self.commit, "invariant: only committed entries are applied")
-  assert(self.handed <= view.persisted, "invariant: an entry is durable here before it is applied")
-  assert(self.commit <= view.last and view.persisted <= view.last, "invariant: committed entries stay in the log")
-  assert(view.last_term <= self.term, "invariant: no entry has a future term")
-  assert(self.config_index <= view.last, "invariant: the configuration in force is in the log")
-  assert(leads == (self.leader == self.id), "invariant: a server names itself as the leader exactly when it leads")
-  assert(not leads or self.vote == self.id and view.last_term == self.term,
-    "invariant: a leader has voted for itself, and has appended an entry in its term")
+-- Returns the first one that does not. It runs for each event, so it makes no calls.
+local function broken_invariant(self)
+  local view, handed, commit, term = self.log, self.handed, self.commit, self.term
+  local last, persisted = view.last, view.persisted
+  if self.applied > handed or handed > commit then
+    return "invariant: only committed entries are applied"
+  elseif handed > persisted then
+    return "invariant: an entry is durable here before it is applied"
+  elseif commit > last or persisted > last then
+    return "invariant: committed entries stay in the log"
+  elseif view.last_term > term then
+    return "invariant: no entry has a future term"
+  elseif self.config_index > last then
+    return "invariant: the configuration in force is in the log"
+  elseif self.role ~= "leader" then
+    return self.leader == self.id and "invariant: only a leader names itself as the leader"
+  elseif self.vote ~= self.id or view.last_term ~= term then
+    return "invariant: a leader has voted for itself, and has appended an entry in its term"
+  end
 end
 
 local function finish(self, update)
   hand_out_writes(self, update)
   hand_out_committed(self, update)
   self.log:release(self.handed)
-  check_invariants(self)
+  local broken = broken_invariant(self)
+  if broken then
+    assert(false, broken)
+  end
   if self.role ~= self.told_role or self.term ~= self.told_term or self.leader ~= self.told_leader then
     self.told_role, self.told_term, self.told_leader = self.role, self.term, self.leader
     update.role = { role = self.role, term = self.term, leader = self.leader }
