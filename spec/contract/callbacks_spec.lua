@@ -69,3 +69,24 @@ describe_both("a spy", function(world)
     db:close()
   end)
 end)
+
+describe_both("server:set_callback", function(world)
+  it("replaces the callback of a connection that is open", function()
+    local got, accepted = {}, nil
+    local server = assert(world.tcp_server.listen(kit.HOST, 0, { on_read = function(conn, data)
+      accepted, got[#got + 1] = conn, "old " .. data
+    end }))
+    local conn = world.tcp_client.connect(kit.HOST, select(2, server:sock()), {})
+    conn:write "a"
+    world:till(function() return got[1] end)
+    assert.error_matches(function() server:set_callback("on_raed", print) end, "no callback 'on_raed'")
+    assert.error_matches(function() server:set_callback "on_read" end, "must be a function")
+    server:set_callback("on_read", function(_, data) got[#got + 1] = "new " .. data end)
+    conn:write "b"
+    world:till(function() return got[2] end)
+    assert.same({ "old a", "new b" }, got)
+    accepted:close()
+    conn:close()
+    server:close()
+  end)
+end)

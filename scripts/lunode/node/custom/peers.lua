@@ -41,8 +41,10 @@ local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
 
 ---@return lunode.node.custom.member
 local function member_of(self, what)
-  return getmetatable(self) == metatable and self.member
-    or error(("call it with a colon, as in self.%s(…)"):format(what), 3)
+  if getmetatable(self) ~= metatable then
+    error(("call it with a colon, as in self.%s(…)"):format(what), 3)
+  end
+  return self.member
 end
 
 local function check_id(member, id, what, level)

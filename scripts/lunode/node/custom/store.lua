@@ -22,8 +22,10 @@ local metatable = { __index = methods, __name = "lunode.node.store" }
 
 ---@return string
 local function row_of(key, what)
-  return type(key) == "string" and ROW .. key
-    or error(("store:%s: a key must be a string, got a %s"):format(what, type(key)), 3)
+  if type(key) ~= "string" then
+    error(("store:%s: a key must be a string, got a %s"):format(what, type(key)), 3)
+  end
+  return ROW .. key
 end
 
 local function touch(self)
