@@ -64,6 +64,29 @@ describe("groups whose map is in etcd", function()
     assert.same({ "1" }, kv_kit.ask_at(world, groups.g2.places[1], { "GET", "a" }))
   end)
 
+  sim_it("get a controller although the reply to its election is lost", { seeds = 1 }, function(world)
+    local is_lost = false
+    world:on_load(function(_, name, module)
+      local new = name == "lunode.groups.controller" and module.new
+      if new then
+        function module.new(topology)
+          local txn = topology.client.txn
+          function topology.client.txn(client, request)
+            local err, result = txn(client, request)
+            if not is_lost and request.success[1].put:find "controller$" then
+              is_lost = true
+              return { code = "ECONNRESET", message = "Connection reset by peer" }
+            end
+            return err, result
+          end
+          return new(topology)
+        end
+      end
+    end)
+    placed.start(world, { g1 = 1 })
+    assert.is_true(is_lost)
+  end)
+
   sim_it("end a move that was ordered while etcd's reply to the controller was late", { seeds = 1 }, function(world)
     local is_held = false
     world:on_load(function(node, name, module)

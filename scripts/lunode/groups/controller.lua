@@ -236,12 +236,16 @@ end
 
 -- ---------------------------------------------------------------- the election
 
+local function own_name(self)
+  return self.topology.host.group .. "/" .. self.topology.host.id
+end
+
 local function stand(self)
   local topology = self.topology
   local key, lease = topology.prefix .. "map/controller", topology.office.lease
   local err, result = topology.client:txn {
     compare = { { key = key, absent = true } },
-    success = { { put = key, value = topology.host.group .. "/" .. topology.host.id, lease = lease } },
+    success = { { put = key, value = own_name(self), lease = lease } },
     failure = { { get = key } },
   }
   local winner = not err and not result.succeeded and result.responses[1]
@@ -260,7 +264,9 @@ end
 
 ---To be called several times in an election timeout, where this node leads its group.
 function methods:tick()
-  if self.worker or self.elected or not self.seen or not self.topology.office.lease then
+  -- This node may have been elected by a transaction whose reply was lost; standing again finds that out.
+  local is_taken = self.elected and self.elected ~= own_name(self)
+  if self.worker or is_taken or not self.seen or not self.topology.office.lease then
     self.try_at = nil
   elseif not self.try_at then
     self.try_at = loop.now() + loop.random(0, 500) / 1000 -- not all at the same time
