@@ -87,6 +87,18 @@ function methods:violate(format, ...)
   self.violation = self.violation or format:format(...)
 end
 
+---Whether each group has been seen to write the current format of keys.
+function methods:has_current_format()
+  for _, group in ipairs(self.groups) do
+    local leader = not group.is_current and self:leader(group)
+    group.is_current = group.is_current or leader and leader.db.format_5
+    if not group.is_current then
+      return false
+    end
+  end
+  return true
+end
+
 ---Whether the seed has a fault of this kind.
 function methods:has_fault(kind)
   for _, entry in ipairs(self.world.schedule) do
