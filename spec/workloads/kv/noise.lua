@@ -115,7 +115,7 @@ local function wrap(self, words)
     return { "EVAL", CALL, "1", key, table.unpack(words) }
   elseif way == 5 then
     return { "EVAL", CALL, "1", key, "FAIL", table.unpack(words) }
-  elseif way == 6 then
+  elseif way == 6 and not (self.is_standalone and words[1]:find "^ZPOP") then -- a replay stores RESP2's flat list
     return { "ONCE", "noise" .. rng:integer(1, 1000), table.unpack(words) }
   end
   return words
@@ -185,6 +185,7 @@ end
 function M.run(run, name)
   local task, rng, deployment = require "lunode.task", run.world:stream(name), run.deployment
   local self = { rng = rng, types = run.types, steps = {}, at = 1, database = 0 }
+  self.is_standalone = deployment.topology == "standalone"
   local draw = rng:chance(0.2) and from_generators or from_templates
   while not run.ends do
     local connection = connections.connect(rng:pick(deployment.places))
