@@ -148,7 +148,7 @@ end
 local function perform(run, name, ...)
   local bytes
   if run.calls then
-    local call, count = { name, ... }, select("#", ...) + 1
+    local call, count = { name, ... }, select("#", ...) + 1 ---@type any[], integer
     for i = 2, count do
       if call[i] == nil then
         call[i] = msgpack.null
