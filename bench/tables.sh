@@ -1,14 +1,14 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # What bench/run tables does: inserts into a table with two indexes, and looks records up by the unique one, beside a
 # Tarantool space with the same indexes. Both sync each write before its reply. Sourced after service.sh.
-# The contender `uncached` is lunode with its default cache, which holds about a third of a million records.
+# The contender `uncached` is lunode with its default cache.
 
 start_tables() { # NAME
   give_ports "$1"
   case $1 in
     tarantool) launch "$1" tarantool bench/tables_tarantool.lua "$(address_of "$1")" "$work/$1/data" ;;
     *)
-      cache=384mb # the rows fit, as they do in Tarantool's memory
+      cache=384mb # room for a million records, which Tarantool keeps in memory
       [ "$1" != uncached ] || cache=64mb
       launch "$1" "$lunode" run bench/tables_lunode.lua --data "$work/$1/data" --log-level warn --cache $cache \
         --listen "$(address_of "$1")"

@@ -77,7 +77,7 @@ end
 ---@param ctx lunode.service.context
 ---@return string[] problems
 function M.check(machine, ctx)
-  local problems, schema, filling = {}, machine.code.definition.tables, indexes.filling(machine)
+  local problems, schema, filling = {}, assert(machine.code.definition.tables), indexes.filling(machine)
   for key in machine.is_spread and ctx:keys() or next, { [false] = true } do -- unsharded: once, without a key
     for _, tag in ipairs(schema.tags) do
       local index = schema.indexes[tag]
