@@ -930,7 +930,7 @@ describe("the end of the process", function()
   it("lets finalizers use the loop, whenever they were made", function()
     local code, out, err = run [[
       setmetatable({}, { __gc = function()
-        loop.timer(1, print)
+        loop.timer(3600, print)
         loop.defer(function() end)
         print(loop.random(1, 1), pcall(loop.step))
       end })
