@@ -82,6 +82,22 @@ local function members(status)
   return rows
 end
 
+describe("a leader that stops", function()
+  sim_it("does not hand over to a member that has just failed", { seeds = 2 }, function(world)
+    local cluster = kit.cluster(world, 5)
+    local leader = cluster:leader()
+    world:run(1) -- all followers have the whole log
+    local node = cluster:is_up(leader)
+    local timeout = node.cluster:election_timeout()
+    world:crash(leader == "n1" and "n2" or "n1")
+    world:run(timeout)
+    node:stop()
+    world:run(timeout / 2)
+    assert.is_false(node.cluster:is_leader())
+    assert.is_true(cluster:is_up(cluster:leader()).cluster:was_transferred_to())
+  end)
+end)
+
 describe("RAFT, asked of any member", function()
   sim_it("shows all members, and those that cannot be reached as such", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3)

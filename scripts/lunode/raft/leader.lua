@@ -224,6 +224,11 @@ local function transfer_if_ready(self, p)
   end
 end
 
+-- In an idle cluster, a member that has just failed differs from the others only in its missed heartbeats.
+local function is_ahead(self, p, other)
+  return p.match > other.match or p.match == other.match and p.heard > other.heard + self.options.heartbeat
+end
+
 ---The best voter to hand over to: the soundest of those that answer, and then the most up to date.
 ---@param max_handicap integer
 ---@return string? id
@@ -233,7 +238,7 @@ function M:successor(max_handicap)
     local can_catch_up = not self.health.is_wrong or p.match + 1 >= self.log.first -- wrong data make no snapshot
     if p.voter and p.handicap and p.handicap <= max_handicap and self.now - p.heard < 2 * self.options.election_timeout
       and can_catch_up
-      and (not best or p.handicap < best.handicap or p.handicap == best.handicap and p.match > best.match) then
+      and (not best or p.handicap < best.handicap or p.handicap == best.handicap and is_ahead(self, p, best)) then
       best = p
     end
   end
