@@ -2055,9 +2055,9 @@ function log_handle:state() end
 ---@return string? err, lunode.code? code
 function log_handle:set_state(term, vote) end
 
----Writes the buffered changes. Otherwise they are written at the end of the loop iteration, in no defined order with
----the output of connections, so flush in a `before_sleep` hook if a reply depends on an entry. Written data survives a
----process crash, but not a power loss.
+---Writes the buffered changes. Otherwise they are written at the end of the loop iteration, or after the sync in
+---progress, in no defined order with the output of connections. So flush in a `before_sleep` hook if a reply depends on
+---an entry. Written data survives a process crash, but not a power loss.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function log_handle:flush() end
