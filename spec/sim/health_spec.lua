@@ -431,7 +431,7 @@ describe("a leader of a service whose store cannot be read for a while", functio
     local mark = cluster:member("g1-1").machine.store:scan(deferred.CALLS)()
     corrupt(world, "g1-1", mark)
     local member, reads = cluster:member "g1-1", 0
-    assert.equal(0, member.scheduler.pending.calls:take())
+    assert.same({}, member.scheduler.census:take())
     local common = member.groups.moves.common
     function common.is_due()
       return reads < 2
