@@ -84,7 +84,20 @@ for archive in data.sh("ls spec/formats/service/*/unfinished.tar.gz"):gmatch "[^
   end)
 end
 
-for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v unfinished"):gmatch "[^\n]+" do
+for archive in data.sh("ls spec/formats/service/*/refused.tar.gz"):gmatch "[^\n]+" do
+  it(archive .. " answers a retry with the recorded error and its fields", function()
+    local dir = tmp.dir()
+    data.sh("tar -xzf %s -C %s", archive, dir)
+    assert_runs("check", dir .. "/data")
+    assert_runs("dump", dir .. "/data")
+    local client <close> = service.connect({ start(dir, "data").address }, { timeout = 60 })
+    local _, err = client:call("pay", {}, { key = "k" })
+    assert.same({ "EFUNDS", "too little", (msgpack.decode(tmp.read(dir .. "/expected.msgpack"))) },
+      { err.code, err.message, err.data })
+  end)
+end
+
+for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v -e unfinished -e refused"):gmatch "[^\n]+" do
   local format, kind = archive:match "([^/]+)/([^/]+)%.tar%.gz$"
   local names = kind == "sharded" and { "g1", "g2" } or { "data" }
 

@@ -167,6 +167,22 @@ describe("the samples of a service", function()
     keep(dir, "unfinished", {}, { node })
   end)
 
+  it("are made with a recorded error that has further fields", function()
+    if tonumber(ENTRIES) < 4 then
+      return pending "earlier formats record only the code and the message"
+    end
+    local dir = tmp.dir()
+    tmp.write(dir .. "/shop.lua", [[return require("lunode.service").define { name = "refused", write = {
+      pay = function(ctx) error { code = "EFUNDS", message = "too little", missing = 7, attempt = ctx:id() } end,
+    } }]])
+    local member = assert(service.start(dir .. "/shop.lua", { dir = dir .. "/data", listen = "127.0.0.1:0" }))
+    member.key_window = CENTURY -- longer than the option allows, so that the sample does not expire
+    local client <close> = service.connect { member:address() }
+    local _, err = client:call("pay", {}, { key = "k" })
+    member:close()
+    keep(dir, "refused", assert(err.data), {})
+  end)
+
   -- These calls end the members of format 1, and again at each start.
   for name, body in pairs(ENTRIES == "1" and {
     add = "[" .. ("1,"):rep(1000000) .. "1]", scan_for_ever = "[]", raise_unprintable = "[]",
