@@ -197,23 +197,27 @@ end
 
 -- The prefix of the entries that have these values in the first `count` fields.
 local function prefix_of(self, op, index, values, count)
-  local prefix = count <= #index.parts and key_of(op.prefix, index.tag, count, values, "")
-  for at = 1, prefix and 0 or count do
-    local value = values[at]
-    if not index.parts[at] then
+  for at = 1, count do
+    local field, value = self.fields[index.parts[at]], values[at]
+    local wanted = field and (field.type == "integer" and "number" or field.type)
+    if not field then
       refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
-    elseif not key_of("", "", at, values, "") then
-      refuse(self, index.parts[at], "EINVAL",
-        "must be compared with a string, a number or a boolean, got " .. (value == value and type(value) or "NaN"))
+    elseif type(value) ~= wanted or value ~= value then -- "30" from a URL would sort after all numbers
+      refuse(self, field.name, "EINVAL",
+        ("must be compared with a %s, got %s"):format(wanted, value == value and type(value) or "NaN"))
     end
   end
-  return prefix --[[@as string]]
+  return key_of(op.prefix, index.tag, count, values, "") --[[@as string]]
 end
 
 local function index_of(self, op, name)
   local index = self.indexes[name]
   if not index or type(name) ~= "string" then
-    refuse(self, nil, "EINVAL", "there is no index " .. tostring(name):sub(1, 64))
+    local shown, names = tostring(name):sub(1, 64), {}
+    for at, other in ipairs(self.indexes) do
+      names[at] = other.name
+    end
+    refuse(self, nil, "EINVAL", "there is no index " .. shown .. suggest.hint(shown, names))
   elseif (op.machine.is_migrating or op.definition) and filling_of(op)[index.tag] then
     op.is_early = true
     refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
