@@ -82,7 +82,11 @@ describe("an operation's error", function()
       pay = function() return false, "not enough" end,
       leak = function() error("bad key " .. service.settings.key) end,
       field = function() error { message = "no", key = service.settings.key } end,
-    }]]), { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
+      code = function() return nil, "EKEY", "bad key " .. service.settings.key end,
+      pay_later = function(ctx) ctx:effect("pay", {}, { attempts = 1, failed = "note" }) end,
+      note = function(ctx, err) ctx.store:put("noted", err.code) end,
+      noted = function(ctx) return ctx.store:get "noted" end,
+    }, effects = { pay = function() return nil, { code = service.settings.key, message = "no" } end }]]), { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
     client = service.connect { member:address() }
   end)
 
@@ -106,6 +110,10 @@ describe("an operation's error", function()
   it("has no secret in it", function()
     assert.equal("script.lua:9: bad key (redacted)", error_of("leak").message)
     assert.is_nil(error_of("field").data.key)
+    assert.equal("bad key (redacted)", error_of("code").code)
+    client:pay_later()
+    wait.till(function() return client:noted() end)
+    assert.equal("(redacted)", client:noted())
   end)
 
   it("is not `false, message`, and the log says so once", function()

@@ -67,7 +67,7 @@ local function describe(job, err, code)
     err, code = err.message or "it asked to be retried later", err.code
   end
   local message = secrets.redact(tostring(err)):sub(1, MAX_TEXT)
-  job.cause = { code = type(code) == "string" and code:sub(1, 64) or nil, message = message }
+  job.cause = { code = type(code) == "string" and secrets.redact(code):sub(1, 64) or nil, message = message }
   job.error = job.cause.code and ("%s: %s"):format(job.cause.code, message):sub(1, MAX_TEXT) or message
 end
 

@@ -148,8 +148,8 @@ local function describe(err, message, code)
   elseif type(message) == "table" and message.message then -- `return nil, err`, with an error as `error` takes it
     err, code, message = message, code or message.code, message.message
   end
-  return type(code) == "string" and code:sub(1, 64) or "EHANDLER", secrets.redact(tostring(message)):sub(1, MAX_TEXT),
-    type(err) == "table" and other_fields(err) or nil
+  return type(code) == "string" and secrets.redact(code):sub(1, 64) or "EHANDLER",
+    secrets.redact(tostring(message)):sub(1, MAX_TEXT), type(err) == "table" and other_fields(err) or nil
 end
 
 local function error_of(self, ...)
