@@ -291,8 +291,8 @@ end
 local function key_of(op, name, args)
   local key, fault = key_in(op, name, args)
   if key and key ~= current_key(op) then
-    return nil, ("%s has the key %s, which is not this operation's; give both the same {tag}, or use ctx:send")
-      :format(name, key)
+    return nil, ("%s has the key %s, which is not this operation's; check its entry in `keys`. Only the "
+      .. "operation that ctx:send calls can have another key"):format(name, key)
   end
   return key, fault
 end
