@@ -91,7 +91,35 @@ describe("lunode run, with settings,", function()
     wait.till(function() return get "price" == "208" end)
     assert.equal('"eu"', get "setting/region")
     assert.matches("^0 200", run("attach", dir .. "/data", "-e", 'require("lib.prices").net'))
+    assert.matches('^0 8, "%(redacted%)"', run("attach", dir .. "/data", "-e",
+      'require("lunode.service").settings.vat, require("lunode.service").settings.api_key'))
     assert.not_matches("requires a restart", node:stderr())
+
+    os.remove(dir .. "/two/lib/prices.lua")
+    assert.matches("^1 .*shop.lua:1: module 'lib.prices' not found beside the script[^\\]*$", deploy "two")
+  end)
+
+  it("does not quote a config file that has a secret and an error", function()
+    local script, conf = release(dir, 100), dir .. "/conf"
+    tmp.write(conf, "api_key = 'abcd'")
+    local node = start(script, "--config", conf)
+    for _, value in ipairs { SECRET, '"' .. SECRET } do
+      tmp.write(conf, "vat = 7\napi_key = " .. value .. "\n")
+      for _, words in ipairs {
+        { "run", script, "--config", conf }, { "up", script, "--data", dir .. "/up", "--", "--config", conf },
+        { "reload", dir .. "/data" },
+      } do
+        local output = run(table.unpack(words))
+        assert.matches("^1 .*conf:2: .*api_key", output)
+        assert.not_matches(SECRET, output)
+      end
+    end
+    local before = #node:stderr()
+    node:kill "HUP"
+    wait.till(function() return node:stderr():find("conf:2", before) end)
+    node:kill "TERM"
+    node:wait(30)
+    assert.not_matches(SECRET, node:stderr())
   end)
 
   it("is checked with its settings, and not called damaged without them", function()

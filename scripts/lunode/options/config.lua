@@ -54,6 +54,7 @@ local _, _, INSTRUCTIONS_OF_NOTHING = run_bounded(load "")
 ---@param other_format? lunode.options.other_format
 ---@return lunode.options.config_entry[]? entries  the last one of a key counts
 ---@return string? err  one line, with the path in it
+---@return string? text  of the file, if the error may quote it
 function M.load(path, other_format)
   local text, err = text_file.read(path, MAX_BYTES)
   if not text then
@@ -84,12 +85,12 @@ function M.load(path, other_format)
   end
   if not chunk then
     local has_place = syntax:find("^[^:]+:%d+: ")
-    return nil, has_place and syntax .. EXAMPLE or path .. ": " .. syntax
+    return nil, has_place and syntax .. EXAMPLE or path .. ": " .. syntax, text
   end
 
   local ok, result, instructions = run_bounded(chunk)
   if not ok then
-    return nil, type(result) == "string" and result or path .. ": error in the file"
+    return nil, type(result) == "string" and result or path .. ": error in the file", text
   end
   if result ~= nil and type(result) ~= "table" then
     return nil, ("%s: returns a %s; a config file must return a table or nothing"):format(path, type(result))

@@ -203,7 +203,14 @@ end
 
 -- Returns a map of option names to {value, where}.
 local function read_config(list, path)
-  local entries, err = config.load(path, list.other_format)
+  local entries, err, source = config.load(path, list.other_format)
+  for _, option in ipairs(source and list or {}) do
+    local key = M.config_key(option.name)
+    if option.type == "secret" and source:find(key .. "[^%w_]") then
+      err = ("%s: invalid Lua, not shown because the file has the secret %s; put strings in quotes"):format(
+        err:match "^.-:%d+" or path, key)
+    end
+  end
   if not entries then
     refuse(M.EXIT_FAILURE, "config file: %s", err)
   end

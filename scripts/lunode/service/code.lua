@@ -14,6 +14,8 @@ local M = {}
 
 local MOST = 8 << 20 -- bytes: it has to fit into an entry
 local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the script returns
+-- Lua's own list of the places that it has tried lacks the script's directory.
+local NOT_FOUND = "%1 beside the script, in the working directory, or in package.path and package.cpath"
 
 ---@class lunode.service.code
 ---@field file string    the script's name, without its folder
@@ -56,7 +58,8 @@ local function run(code, text, scripts, find)
     end
     if not texts[name] or is_replaced(name) then -- its text stays among the scripts, so all members agree on the id
       local module = code.resources:require(name)
-      return name == "lunode.service" and rawset(module, "settings", view) or module
+      loaded[name] = name == "lunode.service" and rawset(module, "settings", view) or nil -- for the prompt, too
+      return module
     end
     local chunk, err = compile(texts[name], name:gsub("%.", "/") .. ".lua")
     local value = (chunk or error(err, 0))(name)
@@ -84,7 +87,7 @@ local function evaluate(file, text, scripts, find, opened)
   elseif not ok then
     local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
     result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
-    return nil, blame.line(result, traceback, file)
+    return nil, blame.line(result:gsub("(module '[^']*' not found):\n.*", NOT_FOUND), traceback, file)
   elseif not require("lunode.service").is_service(result) then
     return nil, ("%s returns %s: end it with `return service.define { … }`"):format(file,
       type(result) == "table" and "a plain table, and no service" or "no service")
