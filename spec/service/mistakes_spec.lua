@@ -86,7 +86,8 @@ describe("an operation's error", function()
       pay_later = function(ctx) ctx:effect("pay", {}, { attempts = 1, failed = "note" }) end,
       note = function(ctx, err) ctx.store:put("noted", err.code) end,
       noted = function(ctx) return ctx.store:get "noted" end,
-    }, effects = { pay = function() return nil, { code = service.settings.key, message = "no" } end }]]), { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
+    }, effects = { pay = function() return nil, { code = service.settings.key, message = "no" } end }]]),
+      { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
     client = service.connect { member:address() }
   end)
 

@@ -99,6 +99,16 @@ describe("lunode run, with settings,", function()
     assert.matches("^1 .*shop.lua:1: module 'lib.prices' not found beside the script[^\\]*$", deploy "two")
   end)
 
+  it("refuses one with the name of a built-in option, at the start and at a reload", function()
+    start(release(dir, 100), "--api-key", SECRET, "--cache", "16mb")
+    for _, name in ipairs { "cache", "data", "id" } do
+      local script = release(dir, 100, name .. " = 1")
+      local message = ("the setting %s conflicts with lunode's option --%s; rename it"):format(name, name)
+      assert.matches("2 lunode: " .. message, run("run", script, "--api-key", SECRET), 1, true)
+      assert.matches("1 lunode: the old code stays: " .. message, run("reload", dir .. "/data"), 1, true)
+    end
+  end)
+
   it("does not quote a config file that has a secret and an error", function()
     local script, conf = release(dir, 100), dir .. "/conf"
     tmp.write(conf, "api_key = 'abcd'")

@@ -220,8 +220,8 @@ describe("a table", function()
     for _, case in ipairs {
       { "by_age", { limit = 1001 }, "the limit must be" }, { "by_age", { after = "?" }, "is not a cursor" },
       { "by_age", { where = {} }, "`where` must list" }, { "by_age", { where = { "t1", null } }, "people.age must be" },
-      { "email", { where = { "a", "b" } }, "no field number 2" }, { "by_ag", {}, "no index by_ag; did you mean by_age" },
-      { "age", {}, "there is no index age" },
+      { "email", { where = { "a", "b" } }, "no field number 2" }, { "age", {}, "there is no index age" },
+      { "by_ag", {}, "no index by_ag; did you mean by_age" },
       { "by_age", { where = { "t1" }, to = "30" }, "people.age must be compared with a number, got string" },
     } do
       assert.matches("^EINVAL .*" .. case[3], people.fails("page", case[1], case[2]))
