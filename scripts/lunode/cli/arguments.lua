@@ -82,6 +82,7 @@ local function read_option(words, i, known, given)
     i = i + 1
     text = words[i] or option.if_missing or M.refuse(words, "%s: a value is required; give %s", word, option.accepts)
   end
+  ---@cast text string
   if option.take then
     option.take(text)
   else

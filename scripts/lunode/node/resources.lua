@@ -134,7 +134,7 @@ local function close_all(self)
       cancel(object)
     elseif object and getmetatable(object) ~= scheduler.metatable then
       -- A connection is aborted, because a peer that does not read would keep it open.
-      local finish = type(object) == "userdata" and object.abort or object.close
+      local finish = type(object) == "userdata" and (object --[[@as any]]).abort or object.close
       finish(object)
     end
   end

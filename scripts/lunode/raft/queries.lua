@@ -267,7 +267,7 @@ end
 function M:trace_steps(fn)
   local core = assert(self.core) --[[@as table]]
   core.step = nil
-  local step = core.step
+  local step = core.step --[[@as function]]
   core.step = fn and function(_, event)
     local update = step(core, event)
     fn(event, update)

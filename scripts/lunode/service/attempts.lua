@@ -64,7 +64,8 @@ local function describe(job, err, code)
     job.retry_after = math.ceil(math.max(math.min(seconds, MAX_RETRY_AFTER), 0) * 1000)
   end
   if type(err) == "table" and (err.message or err.retry_after) then
-    err, code = err.message or "it asked to be retried later", err.code
+    code = err.code
+    err = err.message or "it asked to be retried later"
   end
   local message = secrets.redact(tostring(err)):sub(1, MAX_TEXT)
   job.cause = { code = type(code) == "string" and secrets.redact(code):sub(1, 64) or nil, message = message }

@@ -120,7 +120,7 @@ end
 function M.orphans(machine, new)
   local old, removed = machine.code and machine.has_write_sets and machine.code.definition, {}
   for _, kind in ipairs(old and { "deferrable", "effects" } or {}) do
-    for name in pairs(old[kind]) do -- into another table: the order does not show
+    for name in pairs(assert(old)[kind]) do -- into another table: the order does not show
       removed[kind .. " " .. name] = not new[kind][name] and 0 or nil
     end
   end

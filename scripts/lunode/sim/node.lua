@@ -76,7 +76,6 @@ function M.new(world, name, source, args, options, number)
     in_main = false,
     waiting = false,
     exit_code = nil,
-    ends = {}, -- what at_crash was given in this life
     lines = { print = {}, stderr = {} },
     partial = { print = "", stderr = "" },
     monotonic = { origin = 0, rate = 1 },
@@ -130,7 +129,7 @@ function methods:start()
   if not chunk and self.source ~= nil then
     return nil, ("%s: %s"):format(self:where(), err)
   end
-  self.state, self.waiting, self.exit_code, self.ends = "up", false, nil, {}
+  self.state, self.waiting, self.exit_code = "up", false, nil
   self:note("boot", self.boot > 1 and ("again, life %d"):format(self.boot) or nil)
   if world.activity then
     world.activity(self, "boot", world.now)
@@ -248,12 +247,6 @@ end
 
 -- ---------------------------------------------------------------- death
 
----What has happened to the process reaches the host: fn(how), "exit", "kill" or "crash"; once, when this life ends.
----@param fn fun(how: string)
-function methods:at_crash(fn)
-  self.ends[#self.ends + 1] = fn
-end
-
 ---Ends this life.
 ---@param how "exit"|"kill"|"crash"  by itself; the process alone; the host with all that was not on disk
 ---@param exit_code? integer
@@ -268,9 +261,6 @@ function methods:stop(how, exit_code, text)
   loop:die()
   output.finish(self)
   self:note(how, text or exit_code and exit_code ~= 0 and ("code %d"):format(exit_code) or nil)
-  for _, fn in ipairs(self.ends) do
-    fn(how)
-  end
   world:tell_crash(self, how)
   self.main = nil
   if world.current == self then -- it did this itself, and must not go on
