@@ -364,6 +364,9 @@ local function add_effect(op, id, name, args, options, send)
       fault = "`done` and `failed` must both have a key, or neither"
     end
   end
+  if not fault and send and record.key ~= current_key(op) then
+    fault = ("%s needs an entry in `keys` that names the sender's key"):format(effect.done or effect.failed)
+  end
   return fault or M.add(op.machine, op.rows, record)
 end
 
