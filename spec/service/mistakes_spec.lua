@@ -6,11 +6,14 @@ local service = require "lunode.service"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
-local ACCOUNTS = [[sharded = true, tags = TAGS, keys = { add = 1, get = 1, pay = 1, typo = 1 }, watch = { "" },
+local ACCOUNTS = [[sharded = true, tags = TAGS, keys = { add = 1, get = 1, pay = 1, typo = 1, give = 1 },
+  watch = { "" },
   write = {
     add = function(ctx, _, n) ctx.store:put("sum", (ctx.store:get "sum" or 0) + n) end,
     pay = function() return nil, { code = "EFUNDS", message = "too little", missing = 7, at = { "a" } } end,
     typo = function(ctx) ctx.stoer:put("a", 1) end,
+    give = function(ctx, _, to) return select(2, pcall(ctx.send, ctx, "add", { to, 1 }, { failed = "refund" })) end,
+    refund = function() end,
   },
   read = { get = function(ctx) return ctx.store:get "sum" or 0 end }]]
 
@@ -54,6 +57,11 @@ describe("a sharded service", function()
     end
   end)
 
+  sim_it("refuses a send whose `failed` would have no rows to refund to", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, accounts(false), { members = 1 })
+    assert.matches("refund needs an entry in `keys`", cluster:run(function(client) return client:give("ann", "bo") end))
+  end)
+
   it("has its rows at the prompt", function()
     local dir, address = tmp.dir() .. "/data", "127.0.0.1:" .. ports.free()
     local node = lunode.start { "run", accounts(false), "--data", dir, "--listen", address }
@@ -83,11 +91,14 @@ describe("an operation's error", function()
       leak = function() error("bad key " .. service.settings.key) end,
       field = function() error { message = "no", key = service.settings.key } end,
       code = function() return nil, "EKEY", "bad key " .. service.settings.key end,
-      pay_later = function(ctx) ctx:effect("pay", {}, { attempts = 1, failed = "note" }) end,
-      note = function(ctx, err) ctx.store:put("noted", err.code) end,
+      start = function(ctx, name, done) ctx:effect(name, {}, { attempts = 1, done = done, failed = "note" }) end,
+      note = function(ctx, err) ctx.store:put("noted", err and err.code or "done") end,
       noted = function(ctx) return ctx.store:get "noted" end,
-    }, effects = { pay = function() return nil, { code = service.settings.key, message = "no" } end }]]),
-      { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
+    }, effects = {
+      leak = function() return nil, { code = service.settings.key, message = "no" } end,
+      decline = function() return false, "declined" end,
+      result = function() return print end,
+    }]]), { dir = tmp.dir() .. "/data", listen = "127.0.0.1:0", settings = { key = "hush-hush" } }))
     client = service.connect { member:address() }
   end)
 
@@ -112,7 +123,7 @@ describe("an operation's error", function()
     assert.equal("script.lua:9: bad key (redacted)", error_of("leak").message)
     assert.is_nil(error_of("field").data.key)
     assert.equal("bad key (redacted)", error_of("code").code)
-    client:pay_later()
+    client:start "leak"
     wait.till(function() return client:noted() end)
     assert.equal("(redacted)", client:noted())
   end)
@@ -123,5 +134,18 @@ describe("an operation's error", function()
     assert.is_false(client:pay())
     assert.equal("between", logger.recent()[1].text)
     assert.matches("script.lua:8 returned false and a message (not enough)", logger.recent()[2].text, 1, true)
+  end)
+
+  it("is not `false, message` in an effect either", function()
+    client:start("decline", "note")
+    wait.till(function() return client:noted() == "done" end)
+    assert.matches("returned false and a message (declined)", logger.recent()[1].text, 1, true)
+  end)
+
+  it("names no file of lunode if an effect's result cannot be stored", function()
+    client:start("result", "note")
+    wait.till(function() return client:call("service.failures", { "LIST" })[1] end)
+    assert.equal("it has run, but its result cannot be stored: cannot encode a function",
+      client:call("service.failures", { "LIST" })[1].error)
   end)
 end)

@@ -95,7 +95,7 @@ local function succeed(job, record, result)
     job.args = args
   else
     job.verdict = "keep"
-    describe(job, "it has run, but its result cannot be stored: " .. tostring(args))
+    describe(job, "it has run, but its result cannot be stored: " .. tostring(args):gsub("^.-%.lua:%d+: ", ""))
   end
 end
 
@@ -107,6 +107,9 @@ local function perform(job, record, fn)
   end
   local args = deferred.arguments(record)
   local ok, result, err, code = call_in_time(record, fn, record.id, table.unpack(args, 1, args.n))
+  if ok and result == false and err ~= nil then
+    executors.warn_of_false(fn, err)
+  end
   if ok == nil then
     describe(job, result, err)
   elseif not ok or result == nil and err ~= nil then

@@ -167,11 +167,16 @@ end
 
 local warned = setmetatable({}, { __mode = "k" }) -- handlers
 
-local function warn_of_false(handler, message)
-  warned[handler] = true
-  logger.warn("the operation at %s returned false and a message (%s). That is a success: its writes are committed, and "
-    .. "the caller gets only false. To fail, return nil and the message", blame.definition(handler),
-    type(message) == "string" and secrets.redact(message):sub(1, MAX_TEXT) or type(message))
+---Logs once for each function that `return false, message` is no failure.
+---@param handler function  an operation or an effect
+---@param message any
+function M.warn_of_false(handler, message)
+  if not warned[handler] then
+    warned[handler] = true
+    logger.warn("the function at %s returned false and a message (%s). That is a success with the result false: it is "
+      .. "neither rolled back nor retried. To fail, return nil and the message", blame.definition(handler),
+      type(message) == "string" and secrets.redact(message):sub(1, MAX_TEXT) or type(message))
+  end
 end
 
 -- A result is encoded at once: a later call might change the same table.
@@ -221,8 +226,8 @@ function methods:run(handler, args, is_quiet)
   elseif message ~= nil and result == nil then
     self.rejection = error_of(self, nil, message, code)
     return nil, nil, self.rejection
-  elseif message ~= nil and result == false and not warned[handler] then
-    warn_of_false(handler, message)
+  elseif message ~= nil and result == false then
+    M.warn_of_false(handler, message)
   end
   local kind = type(result)
   if kind == "number" or kind == "nil" or kind == "boolean" or kind == "string" and #result <= MAX_TEXT then
