@@ -1,6 +1,7 @@
 -- `lunode test --for`, ranges of seeds, and what the report says about the seeds.
 
 local kit = require "spec.test.kit"
+local tmp = require "lunode.test.tmp"
 
 kit.prepare()
 
@@ -89,6 +90,14 @@ describe("seeds", function()
       assert.matches("a: 4 seeds, [%d.]+ CPU s\n  no seed reached: fifth seed\n  no seed reached: late\n"
         .. "  1 of 4 histories were undecided\n", (out:gsub("\n# ", "\n")))
     end
+  end)
+
+  it("fail if the test has left out the step that could fail", function()
+    local CLUSTER = 'sim_it("a", { seeds = 1 }, function(world) local cluster = world:cluster(%q, 1) %s end)'
+    local path = tmp.write(tmp.dir() .. "/a.lua", 'return require("lunode.node").define { name = "a", start = type }')
+    kit.fails(CLUSTER:format(path, 'cluster:workload "set" world:run(1)'), "call workload:check()", "0 passed")
+    kit.fails(CLUSTER:format(path, "world:explore { duration = 1 }"), "call world:run(seconds)", "0 passed")
+    kit.passes(CLUSTER:format(path, 'cluster:workload("set", { check = false }) world:run(1)'), "1 passed")
   end)
 
   it("each get before_each and after_each", function()

@@ -6,7 +6,7 @@ local histories = require "lunode.sim.history"
 
 local M = {}
 
-local OPTIONS = fields.set "clients protocol"
+local OPTIONS = fields.set "check clients protocol"
 -- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
 local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
 local RECOVERY = 60 -- virtual seconds
@@ -20,6 +20,7 @@ local MODELS = {
 }
 
 ---@class lunode.sim.workload_options
+---@field check? boolean  false if the test has checks of its own; otherwise `sim_it` fails without `workload:check`
 ---@field clients? integer  number of concurrent clients (default 3)
 ---@field protocol? "rpc"|"redis"|fun(address: string, name: string, key: string, value: any): any, any  how a client
 ---  calls a member (default "rpc"). A function runs in a task of the client's node, and returns as for
@@ -98,6 +99,7 @@ function methods:check()
   if plan.unread then
     error("workload:check was called before", 2)
   end
+  world.is_unchecked = false
   world:eventually("the faults end", function() return true end)
   local written, least = plan.written, world.now + 1
   local writes = world:run_until(function() return plan.written > written and world.now >= least end, RECOVERY)
@@ -152,6 +154,7 @@ function M.start(world, addresses, model, options)
   for i = 1, count do
     world:node("client" .. i, client, { plan, i } --[[@as table]]).is_client = true
   end
+  world.is_unchecked = options.check ~= false
   return setmetatable({ world = world, model = model, plan = plan, history = plan.history }, metatable)
 end
 

@@ -43,6 +43,7 @@ local M = {}
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
+---@field is_unchecked? boolean  whether a workload still waits for its `check`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.world" }
 

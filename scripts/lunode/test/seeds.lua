@@ -75,6 +75,15 @@ local function prepare()
   harness.run_hooks "before_each"
 end
 
+-- A test that leaves out one of these steps would pass whatever its nodes do.
+local function check_finished(world)
+  if world.is_unchecked then
+    error("the test has not checked its workload; call workload:check(), or give the option check = false", 0)
+  elseif world.calm_at and world.steps == 0 then
+    error("world:explore only plans faults, and the world has not run; call world:run(seconds) after it", 0)
+  end
+end
+
 ---@return lunode.test.attempt
 local function attempt(self, seed, keep, records, attach)
   body.extend()
@@ -102,7 +111,7 @@ local function attempt(self, seed, keep, records, attach)
   local ok = not self.is_used or try(prepare)
   self.is_used = true
   ok = ok and try(self.fn, result.world)
-  if try(harness.run_hooks, "after_each") and ok then
+  if try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world) then
     return result
   elseif is_pending(result.err) then
     error(result.err, 0)
