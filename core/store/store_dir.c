@@ -174,6 +174,12 @@ static int check_engine(struct dir *d, const char *wanted) {
 
 /* LN_OK: nothing is there but what an unfinished open leaves. */
 static int check_unfinished(struct dir *d) {
+    if (faccessat(d->fd, "store/FORMAT", F_OK, 0) == 0)
+        return ln_detail_set(d->detail, LN_EFOREIGN,
+                             "directory %s belongs to a custom node (it holds store/FORMAT), which "
+                             "this command does not support; to back it up, stop the node and copy "
+                             "the directory",
+                             d->path);
     int copy = openat(d->fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *list = copy < 0 ? NULL : fdopendir(copy);
     if (!list) {

@@ -1,6 +1,7 @@
 -- Custom nodes as real processes: lunode new, run, up, reload and attach.
 local body = require "lunode.test.body"
 local certificate = require "spec.support.certificate"
+local data = require "spec.support.data"
 local http = require "lunode.http"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
@@ -111,7 +112,7 @@ describe("lunode run, of a custom node,", function()
       assert.matches(message, err)
     end
     refuses(1, "belongs to member n1 of test, not to n1 of other", "run", "other.lua")
-    refuses(1, "data", "kv", "--listen", "127.0.0.1:0")
+    refuses(1, "data belongs to a custom node", "kv", "--listen", "127.0.0.1:0")
     refuses(2, "%-%-size: \"x\" is not acceptable", "run", "test.lua", "--size", "x")
     refuses(2, "unknown option %-%-requirepass", "run", "test.lua", "--requirepass", "x")
     refuses(2, "needs %-%-cluster%-init", "run", "test.lua", "--id", "a", "--cluster-listen", "127.0.0.1:1")
@@ -146,6 +147,43 @@ describe("lunode run, of a custom node,", function()
     members[2].process:kill "HUP"
     wait.till(function() return peer:call "count" == 2 end, 60)
     assert.not_matches("not applied", members[2].process:stderr())
+  end)
+end)
+
+for archive in data.sh("ls spec/formats/custom/*/*.tar.gz"):gmatch "[^\n]+" do
+  it(archive .. " opens with all its rows", function()
+    local dir = tmp.dir()
+    data.sh("tar -xzf %s -C %s", archive, dir)
+    local member = lunode.start { "run", "cell.lua", "--listen", "127.0.0.1:0", cwd = dir }
+    local peer <close> = rpc.peer("127.0.0.1:" .. lunode.port_of(member), { timeout = 60 })
+    assert.same({
+      { "", false }, { "\0\xff", "\xff\0" }, { "identity", math.mininteger },
+      { "row", { list = { 1.5, "x" }, [7] = true } },
+    }, (peer:call "rows"))
+  end)
+end
+
+describe("the commands for kv and services", function()
+  it("say that they do not support a custom node, running or stopped", function()
+    local dir = tmp.dir()
+    local member, address = run(dir)
+    local function refuse(commands)
+      for _, words in ipairs(commands) do
+        local code, out, err = lunode.run { cwd = dir, table.unpack(words) }
+        assert.same({ 1, "" }, { code, out })
+        assert.matches("custom node", err)
+      end
+    end
+    local ON_DATA = {
+      { "backup", "data", "out" }, { "check", "data" }, { "dump", "data" }, { "export", "data", "out.rdb" },
+      { "cluster", "recover", "data", "--yes" },
+    }
+    refuse(ON_DATA)
+    refuse { { "cluster", "status", "--node", address }, { "backup", "unix:data/console.sock", "out" } }
+    member:kill "TERM"
+    assert.equal(0, member:wait(60))
+    refuse(ON_DATA)
+    refuse { { "check", "data/store" }, { "backup", "data/store", "out" } }
   end)
 end)
 

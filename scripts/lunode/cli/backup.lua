@@ -67,7 +67,7 @@ local function watch(stream, chunk, out)
   local result, err = stream:result()
   if err then
     return nil, err.code == "ENOMETHOD"
-      and "the process behind this console does not support backups; upgrade it if it is an older node"
+      and "the process behind this console does not support backups: it is a script, a custom node or an older release"
       or err.message, err.code
   elseif type(result) ~= "table" or not (math.tointeger(result.rows) and math.tointeger(result.bytes)
     and math.tointeger(result.index)) then

@@ -126,11 +126,11 @@ local function open_data(report)
   if not opened then
     return nil, err, code
   end
-  local ok, found, why = pcall(member.of, opened.store, report.dir)
+  local ok, found, why, cause = pcall(member.of, opened.store, report.dir)
   if not ok or why then
     err = why or opened:explain(found)
     opened:close()
-    return nil, err
+    return nil, err, cause
   end
   report.member = found
   if found and found.dir then
@@ -142,7 +142,7 @@ end
 
 local function check_store(report, on_interrupt, config)
   local opened, err, code = open_data(report)
-  if code == "ENOSYS" then -- this build lacks the engine, which says nothing about the data
+  if code == "ENOSYS" then -- such as an engine that this build lacks, which says nothing about the data
     report.unreadable = err
     return
   elseif not opened then

@@ -111,6 +111,9 @@ local function ask_service(node, given, limit, ...)
   node.is_service = true
   local method = (...) == "GROUPS" and "service.groups" or "service.raft"
   local reply, err = require("lunode.service.client").ask(peer, given.as, method, { select(2, ...) })
+  if err and err.message == "unknown method 'service.raft'" then
+    return nil, node.address .. " is not a kv node or a service; this command does not support a custom node"
+  end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
 

@@ -18,13 +18,16 @@ local FIRST = "data-0" -- as long as no other one took its place
 ---@param dir string
 ---@return lunode.cli.member? member  nil: it is no member's
 ---@return string? err  it is one, and cannot be read
+---@return string? code  "ENOSYS" if that says nothing about the data
 function M.of(store, dir)
   local bytes = store:get "identity"
   if not bytes then
     return nil
   end
   local identity, snapshot = msgpack.decode(bytes), msgpack.decode(store:get "snapshot" or "")
-  if type(identity) ~= "table" or type(identity.id) ~= "string" or type(identity.cluster) ~= "string"
+  if type(identity) == "table" and math.type(identity[1]) then
+    return nil, "it is the store of a custom node, which this command does not support", "ENOSYS"
+  elseif type(identity) ~= "table" or type(identity.id) ~= "string" or type(identity.cluster) ~= "string"
     or type(snapshot) ~= "table" or math.type(snapshot.index) ~= "integer"
     or type(snapshot.data or FIRST) ~= "string" then
     return nil, "the rows that identify the member are malformed"

@@ -110,11 +110,13 @@ end
 ---@param job lunode.export.job
 function M.open(job)
   local source = job.source
-  local info = store.inspect(source)
+  local info, err = store.inspect(source)
   if source:find "^unix:" or info and info.locked then
     open_running(job)
   elseif info then
     open_directory(job, source)
+  elseif files.exists(source .. "/store/FORMAT") then -- a custom node's
+    error(err, 0)
   elseif files.exists(source) then
     open_shards(job, source)
   else
