@@ -54,14 +54,21 @@ describe("node.define", function()
     ["self.peers:listen { on_raed = print }"] = "node.lua:3: .*on_raed.*on_read",
     ["self:listen {} self:listen {}"] = "node.lua:3: listen was called twice",
     ["self:listen {} self:serve {}"] = "serve cannot be used together with listen",
+    ["self:listen { decoder = 'line', on_read = print }"] = "node.lua:3: listen: .*use on_message",
     ["self:serve { get = 1 }"] = "expects functions by name, but get is a number",
     ["loop.defer(function() self:serve {} end)"] = "only while start runs",
     ["task.spawn(function() self.peers:all 'x' end)"] = "node.lua:3: .*call self.peers:serve",
-    ["self.peers:serve {} self.peers:all 'x'"] = "peers:all.* task",
+    ["self.peers:serve {} self.peers:all 'x'"] = "node.lua:3: peers:all.* task",
+    ["self.peers:serve {} self.peers:call('n1', 'x')"] = "node.lua:3: peers:call.* task",
+    ["self.peers:serve {} self.peers:quorum 'x'"] = "node.lua:3: peers:quorum.* task",
     ["self.peers:serve {} self.peers:write('n9', 1)"] = "node.lua:3: .*no member n9; the ids are n1, n2, n3",
-    ["self.peers:serve {} self.peers:quorum('x', {}, { count = 4 })"] = "node.lua:3: .*at least 4 members",
-    ["self.peers:serve {} self.peers:quorum('x', {}, { members = { 'n1', 'n1' } })"] = "n1 is listed twice",
+    ["self.peers:serve {} task.spawn(function() self.peers:quorum('x', {}, { count = 4 }) end)"] =
+      "node.lua:3: .*at least 4 members",
+    ["self.peers:serve {} task.spawn(function() self.peers:all('x', {}, { members = { 'n1', 'n1' } }) end)"] =
+      "n1 is listed twice",
     ["self.store:put(1, 1)"] = "node.lua:3: store:put: a key must be a string",
+    ["self.store.get 'a'"] = "node.lua:3: call it with a colon",
+    ["self.store.scan()"] = "node.lua:3: call it with a colon",
     ["self.store:put('a')"] = "use store:delete",
     ["print(self.settings.size)"] = "node.lua:3: there is no setting size",
   } do
@@ -107,6 +114,7 @@ describe("self.peers", function()
         return run("n1", function(self) return self.peers:call(id, table.unpack(words, 1, words.n)) end)
       end
       assert.same({ from = "n1", at = id, count = 3 }, (call("who", table.pack(1, nil, nil))))
+      assert.same({ from = "n1", at = id, count = 3 }, (call("who", { 1, nil, 3, nil })))
       assert.is_false((call "no"))
       local list = { "kept" }
       assert.same({ "kept" }, call("change", { list }) or list)

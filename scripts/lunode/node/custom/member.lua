@@ -2,6 +2,7 @@
 -- runs in a process (cli/custom) and in a simulation (sim/cluster).
 
 local codes = require "lunode.node.custom.code"
+local collections = require "lunode.collections"
 local links = require "lunode.node.custom.links"
 local loop = require "lunode.loop"
 local peers = require "lunode.node.custom.peers"
@@ -180,9 +181,7 @@ local function refill(target, source)
   for name in pairs(target) do -- only removes
     target[name] = nil
   end
-  for name, value in pairs(source or {}) do -- into another table: the order does not show
-    target[name] = value
-  end
+  collections.merge(target, source)
 end
 
 -- Runs `start`, and switches to what it has registered unless it fails.

@@ -17,7 +17,7 @@ local M = {}
 ---@class lunode.node.peers
 ---@field package member lunode.node.custom.member
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.node.peers" }
+local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
 
 ---@class lunode.node.peer_callbacks
 ---@field on_connect? fun(id: string)  `write` can reach that member from now on
@@ -35,6 +35,7 @@ local metatable = { __index = methods, __name = "lunode.node.peers" }
 ---@field value any  the handler's result
 ---@field err lunode.rpc.error?
 
+local MAX_ARGS = 255
 local TIMEOUT, MEMBERS = { "seconds", links.TIMEOUT }, { "table" }
 local CALL, ALL = { timeout = TIMEOUT }, { timeout = TIMEOUT, members = MEMBERS }
 local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
@@ -58,6 +59,18 @@ end
 
 local function copy(value)
   return (msgpack.decode(msgpack.encode(value)))
+end
+
+-- A list with nils, such as { key, nil, ballot }, needs its length in `n`, or it would be encoded as a map.
+local function packed(args)
+  local list = { n = 0 }
+  for i, value in next, args or list do
+    if math.type(i) ~= "integer" or i < 1 or i > MAX_ARGS then
+      return args
+    end
+    list[i], list.n = value, math.max(list.n, i)
+  end
+  return list
 end
 
 -- As over a connection, values are copied, and the handler's errors become those of lunode.rpc.
@@ -113,7 +126,7 @@ local function gather(member, what, name, args, options, count)
   if #ids < (count or 1) then
     error(("%s: needs at least %d members to call, got %d"):format(what, count or 1, #ids), 3)
   end
-  scheduler.waiter(what)
+  args = packed(args)
   local replies, failures, done = {}, {}, task.event()
   for _, id in ipairs(ids) do
     send(member, id, name, args, options.timeout, function(value, err)
@@ -155,6 +168,7 @@ function methods:call(id, name, args, options)
   calls.check_method(name, args, "peers:call")
   options = rpc_options.check(options, CALL, "peers:call")
   options.members = { id }
+  scheduler.waiter "peers:call"
   local replies, failures = gather(self.member, "peers:call", name, args, options)
   local reply = replies[1] or failures[1]
   return reply.value, reply.err
@@ -169,6 +183,7 @@ end
 function methods:all(name, args, options)
   local member = member_of(self, "peers:all")
   calls.check_method(name, args, "peers:all")
+  scheduler.waiter "peers:all"
   local replies, failures = gather(member, "peers:all", name, args, rpc_options.check(options, ALL, "peers:all"))
   return replies, failures
 end
@@ -184,6 +199,7 @@ function methods:quorum(name, args, options)
   local member = member_of(self, "peers:quorum")
   calls.check_method(name, args, "peers:quorum")
   options = rpc_options.check(options, QUORUM, "peers:quorum")
+  scheduler.waiter "peers:quorum"
   local count = options.count or #(options.members or member.ids) // 2 + 1
   local replies, failures = gather(member, "peers:quorum", name, args, options, count)
   if #replies == count then

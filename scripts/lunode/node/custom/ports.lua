@@ -62,6 +62,9 @@ end
 ---@param callbacks table
 ---@return lunode.node.custom.port
 function M.listen(member, callbacks)
+  if callbacks.decoder and callbacks.on_read and not callbacks.on_message then
+    error("on_read is not called with a decoder; use on_message", 0)
+  end
   local port = { callbacks = callbacks, conns = {} }
   local options = forward(port)
   local function emit(name, ...)

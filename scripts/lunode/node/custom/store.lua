@@ -18,11 +18,13 @@ local IDENTITY, ROW, ROWS_END = "identity", "r", "s"
 ---@field package is_dirty boolean?
 ---@field package hook lunode.hook?  from the first write on, so that a node without writes does not pay for it
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.node.store" }
+local metatable = { __index = methods, __name = "lunode.node.store", __inspect = function() return {} end }
 
 ---@return string
-local function row_of(key, what)
-  if type(key) ~= "string" then
+local function row_of(self, key, what)
+  if getmetatable(self) ~= metatable then
+    error(("call it with a colon, as in self.store:%s(…)"):format(what), 3)
+  elseif type(key) ~= "string" then
     error(("store:%s: a key must be a string, got a %s"):format(what, type(key)), 3)
   end
   return ROW .. key
@@ -39,7 +41,8 @@ end
 ---@param key string
 ---@return any
 function methods:get(key)
-  local bytes, err = self.handle:get(row_of(key, "get"))
+  local row = row_of(self, key, "get")
+  local bytes, err = self.handle:get(row)
   if bytes then
     return (msgpack.decode(bytes))
   end
@@ -49,7 +52,7 @@ end
 ---@param key string
 ---@param value any  a string, number, boolean or a table of such values
 function methods:put(key, value)
-  local row = row_of(key, "put")
+  local row = row_of(self, key, "put")
   if value == nil then
     error("store:put: the value is nil; use store:delete to remove a key", 2)
   end
@@ -59,7 +62,8 @@ end
 
 ---@param key string
 function methods:delete(key)
-  self.handle:delete(row_of(key, "delete"))
+  local row = row_of(self, key, "delete")
+  self.handle:delete(row)
   touch(self)
 end
 
@@ -68,7 +72,8 @@ end
 ---@param to? string  last key, exclusive (default: no bound)
 ---@return fun(): string?, any
 function methods:scan(from, to)
-  local step = self.handle:scan(row_of(from or "", "scan"), to and row_of(to, "scan") or ROWS_END)
+  local first = row_of(self, from or "", "scan")
+  local step = self.handle:scan(first, to and row_of(self, to, "scan") or ROWS_END)
   return function()
     local row, bytes = step()
     return row and row:sub(#ROW + 1), bytes and (msgpack.decode(bytes))
