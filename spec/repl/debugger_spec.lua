@@ -301,6 +301,26 @@ save "saved_spec.lua"
     assert.matches('\n1, "n2", 1, 0\nKEY +VALUE\n"k" +{ 1, 2 }\n.*\n0, { 1, 2 }\n$', out)
   end)
 
+  it("takes settings from the environment, shows no internals, and saves errors that have a position", function()
+    tmp.write(dir .. "/node.lua", [[
+      local node = require "lunode.node"
+      return node.define { name = "mine", settings = { key = node.secret }, start = function(self)
+        self:serve { refuse = function() return nil, tostring "host:1: not now" end }
+      end }]])
+    local env = { LUNODE_KEY = "k", LUNODE_TEST_TIMES = dir .. "/times" }
+    local _, out, err = lunode.run { "repl", "--sim", "node.lua", cwd = dir, env = env, stdin = [[
+      n1.self
+      peer("n1"):refuse()
+      save "saved_spec.lua"
+    ]] }
+    assert.matches("^host:1: not now", err)
+    assert.matches('peers = lunode.node.peers {},\n  settings = lunode.settings { key = "k" },', out)
+    assert.matches("\n1 passed", (select(2, lunode.run { "test", "saved_spec.lua", cwd = dir, env = env })))
+    tmp.write(dir .. "/saved_spec.lua", 'sim_it("a", function(world) world:cluster("node.lua", 1, '
+      .. '{ settings = { key = "k" } }) world:run(1) end)')
+    assert.matches("\nnode n1: self\n$", (run({ "test", "--seed", "1", "saved_spec.lua", "--repl" }, "step(5)\nn1\n")))
+  end)
+
   it("refuses what it cannot simulate, and saves over no other file", function()
     assert.matches("^lunode: %-%-sim: [^\n]*nothing.lua", (select(2, run { "repl", "--sim", "nothing.lua" })))
     assert.matches("does not return node.define", (select(2, run { "repl", "--sim", "server.lua" })))

@@ -267,7 +267,7 @@ function M.view(get)
     return get() or error("settings have no values while the script is loading; read them inside a function", 3)
   end
   return setmetatable({}, {
-    __name = "lunode.settings",
+    __name = "lunode.settings", __inspect = get,
     __index = function(_, name)
       local value = values()[name]
       if value == nil then

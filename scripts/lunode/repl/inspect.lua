@@ -290,6 +290,9 @@ local function render_object(r, value, level)
   local inspect = field(meta, "__inspect")
   if inspect then
     local ok, text = pcall(inspect, value)
+    if ok and type(text) == "table" then -- the fields to show
+      return render_table(r, text, level, field(meta, "__name") and M.escape(tostring(meta.__name)))
+    end
     return ok and tostring(text) or "<its __inspect raises>", math.huge
   elseif field(meta, "__tostring") then
     return own_text(r, value)

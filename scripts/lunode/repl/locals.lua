@@ -54,9 +54,11 @@ local function visit_function(found, fn, add)
 end
 
 ---@param roots any[]
+---@param seen? table<any, true>  objects to leave out
 ---@return lunode.repl.locals
-function M.find(roots)
-  local found, queue, seen = { cells = {}, stores = {} }, {}, {}
+function M.find(roots, seen)
+  local found, queue = { cells = {}, stores = {} }, {}
+  seen = seen or {}
   local function add(value)
     if IS_OBJECT[type(value)] and not seen[value] and #queue < MAX_OBJECTS then
       seen[value], queue[#queue + 1] = true, value

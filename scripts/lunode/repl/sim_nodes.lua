@@ -26,7 +26,8 @@ end
 
 local function find_locals(node)
   local known, handles = lives[node.env], node:require("lunode.loop").handles()
-  local found = locals.find { node.main, member_of(node), handles, node.env }
+  local outside = { [_G] = true, [package.loaded.luassert or _G] = true } -- they lead to all of busted
+  local found = locals.find({ node.main, member_of(node), handles, node.env }, outside)
   lives[node.env] = { cells = found.cells, misses = known and known.misses or 0 }
   return found
 end

@@ -39,15 +39,20 @@ end
 
 local SERVICE_PORTS = { redis = 7002 }
 
+-- The script's settings come from the environment, as in a process.
+local OPTIONS = { env = setmetatable({}, { __index = function(_, name)
+  return name:find "^LUNODE_" and os.getenv(name) or nil
+end }) }
+
 local function start_service(world, file, members)
-  require("lunode.service").simulate(world, file, members)
+  require("lunode.service").simulate(world, file, members, OPTIONS)
   for _, node in ipairs(world.nodes) do
     node.args[4].redis_listen = "0.0.0.0:" .. SERVICE_PORTS.redis
   end
 end
 
 local function start_custom(world, file, members)
-  world:cluster(file, members)
+  world:cluster(file, members, OPTIONS)
 end
 
 local function start_of(file)
@@ -107,7 +112,7 @@ local function statement(code, outcome, values)
   local finish = code:find "%-%-" and "\n" or " " -- a comment must not swallow what follows
   local block = ("function() %s%s%send"):format(is_expression and "return " or "", code, finish)
   if outcome.status ~= "ok" then
-    local message = outcome.text:match "^[^\n]*":gsub("^prompt:%d+: ", "")
+    local message = outcome.text:match "^[^\n]*":gsub("^.-:%d+: ", "") -- as luassert removes a position
     return (is_expression or load(code)) and ("assert.error_matches(%s, %q, 1, true)"):format(block, message) or nil
   end
   local expected = values.n > 0 and literal(values)
