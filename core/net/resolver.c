@@ -271,8 +271,9 @@ void ln_resolver_close(struct ln_resolver *resolver) {
     if (resolver->closed)
         return;
     resolver->closed = true;
-    struct query *q = NULL, *orphans = &resolver->queries;
-    while ((q = resolver->queries.next) != &resolver->queries) {
+    struct query *next, *orphans = &resolver->queries;
+    for (struct query *q = resolver->queries.next; q != &resolver->queries; q = next) {
+        next = q->next;
         query_unlink(q);
         while (q->lookups.next != &q->lookups) {
             struct ln_lookup *lookup = q->lookups.next;

@@ -410,7 +410,7 @@ local bugs = {
   {
     name = "commits the deduplication record with the writes", scenario = scenarios.retry,
     violation = "^a retry was executed again", module = "lunode.service.operations",
-    from = "  if record then\n", to = [[  if record then -- in the next write set
+    from = "  elseif record then\n", to = [[  elseif record then -- in the next write set
     require("lunode.loop").timer(0.5, function() writer:add { done = function() end, run = function()
       requests.remember(writer.pending, record, call, writer.time, member.key_window)
     end } end)

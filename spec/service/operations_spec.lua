@@ -213,7 +213,7 @@ describe("service.define", function()
       ["timers.tik: there is no such operation in `write`; did you mean tick?"] = {
         name = "x", write = { tick = noop }, timers = { tik = 1 },
       },
-      ["timers.tick must be at least 0.01 seconds, got 0"] = {
+      ['timers.tick must be at least 0.01 seconds, or a schedule such as { at = "03:00" }, got 0'] = {
         name = "x", write = { tick = noop }, timers = { tick = 0 },
       },
       ["frees: there is no operation b in `write`"] = { name = "x", write = { a = noop }, frees = { "b" } },

@@ -86,11 +86,12 @@ end
 ---@return lunode.node.setting[]? declared  sorted by name
 ---@return string? err
 function M.declare(given)
-  if type(given or {}) ~= "table" then
+  given = given or {}
+  if type(given) ~= "table" then
     return nil, ("settings must be a table, got a %s"):format(type(given))
   end
   local declared = {}
-  for i, name in ipairs(suggest.names(given or {})) do
+  for i, name in ipairs(suggest.names(given)) do
     local setting, err = declare_one(name, given[name])
     if not setting then
       return nil, ("settings.%s: %s"):format(tostring(name), err)
@@ -176,7 +177,7 @@ end
 
 ---Where a node finds the values of its script's settings.
 ---@class lunode.node.settings_source
----@field private base lunode.options.option[]  the node's own options
+---@field private base { [integer]: lunode.options.option, other_format: any }  the node's own options
 ---@field private find fun(list: lunode.options.option[]): table|string|nil, string?, integer?
 ---@field private earlier table<string, lunode.options.option>  of each version of the script that this process has read
 local methods = {}

@@ -117,7 +117,6 @@ function M.new(options)
     replicas = options.compare ~= false and replicas.new() or nil,
     running = false,
   }, metatable)
-  self.log_add = self.log.add
   faults.prepare(self)
   local found, net = pcall(require, "lunode.sim.net")
   if found then
