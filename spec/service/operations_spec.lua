@@ -210,7 +210,7 @@ describe("service.define", function()
       ["a is defined in both `write` and `read`"] = { name = "x", write = { a = noop }, read = { a = noop } },
       ["read.close: this name is reserved for a client method; choose another one"] = { name = "x",
         read = { close = noop } },
-      ["timers.tik: there is no such operation in `write`; did you mean tick?"] = {
+      ["timers.tik: there is no such operation in `write` or `private`; did you mean tick?"] = {
         name = "x", write = { tick = noop }, timers = { tik = 1 },
       },
       ['timers.tick must be at least 0.01 seconds, or a schedule such as { at = "03:00" }, got 0'] = {
