@@ -198,6 +198,21 @@ describe("a member that lags behind a store's log", function()
     cluster:agree(cluster.names)
   end)
 
+  sim_it("is not offered a copy over and over once a transfer has replaced another", slow, function(world)
+    local cluster, away = lagging(world, SMALL, 1)
+    local leader = cluster.state[cluster:leader()].node
+    world:restart(away)
+    local first = assert(world:run_until(function()
+      local transfer = leader.snapshots.transfers[away]
+      return transfer and transfer.acknowledged > 1 and transfer
+    end))
+    world:get(cluster:leader()):require("lunode.loop").defer(function()
+      leader.snapshots:send(first.message)
+    end)
+    cluster:agree(cluster.names)
+    assert.equal(first.number + 1, leader.snapshots.last_number)
+  end)
+
   sim_it("has the old state or the new one whenever the power fails, and nothing else", FEW, function(world)
     local cluster, away = lagging(world, SMALL, 1)
     local before

@@ -50,7 +50,10 @@ end
 ---@param message table  core's, of type "snapshot"
 function methods:send(message)
   local driver, to = self.driver, message.to
-  self:abort(to)
+  if self.transfers[to] then -- the core is not told: it would take that for the end of the new transfer, and start again
+    self.transfers[to].source:close()
+    self.transfers[to] = nil
+  end
   local source, err
   if driver.transport:is_ready(to) then
     source, err = driver.state:source()
