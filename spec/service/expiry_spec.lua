@@ -24,6 +24,6 @@ describe("the sweeper of a service", function()
     for row in cluster.members[name].machine.store:scan("", "\xff") do
       left[#left + 1] = row
     end
-    assert.same({ "c", "g", "n" }, left)
+    assert.same({ "c", "g", "n", "v" }, left)
   end)
 end)
