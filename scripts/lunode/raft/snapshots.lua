@@ -50,7 +50,7 @@ end
 ---@param message table  core's, of type "snapshot"
 function methods:send(message)
   local driver, to = self.driver, message.to
-  if self.transfers[to] then -- the core is not told: it would take that for the end of the new transfer, and start again
+  if self.transfers[to] then -- if the core were told, it would take that for the end of the new transfer
     self.transfers[to].source:close()
     self.transfers[to] = nil
   end
