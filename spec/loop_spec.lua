@@ -929,7 +929,7 @@ describe("the end of the process", function()
 
   it("lets finalizers use the loop, whenever they were made", function()
     local code, out, err = run [[
-      setmetatable({}, { __gc = function()
+      KEPT_UNTIL_THE_END = setmetatable({}, { __gc = function()
         loop.timer(3600, print)
         loop.defer(function() end)
         print(loop.random(1, 1), pcall(loop.step))
