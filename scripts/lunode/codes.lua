@@ -138,6 +138,7 @@ local PHRASES = {
   unknown_export = "groups do not ask that of each other",
   unknown_subcommand = "unknown subcommand",
   unknown_service_subcommand = "^service.raft takes",
+  not_a_service = "^unknown method 'service.raft'$",
   invariant = "^[^\n]-%f[%w]invariant: ",
   rdb_corrupt = "^it is corrupt: ",
   rdb_truncated = "^it ends in the middle",

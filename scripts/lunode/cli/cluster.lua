@@ -2,6 +2,7 @@
 -- says. What the cluster does about it is raft/admin.lua's; a member that lost the others is cluster_recover's.
 
 local arguments = require "lunode.cli.arguments"
+local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local groups = require "lunode.cli.groups"
@@ -111,7 +112,7 @@ local function ask_service(node, given, limit, ...)
   node.is_service = true
   local method = (...) == "GROUPS" and "service.groups" or "service.raft"
   local reply, err = require("lunode.service.client").ask(peer, given.as, method, { select(2, ...) })
-  if err and err.message == "unknown method 'service.raft'" then
+  if err and codes.cause(err.message, "not_a_service") then
     return nil, node.address .. " is not a kv node or a service; this command does not support a custom node"
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
