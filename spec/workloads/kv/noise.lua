@@ -166,19 +166,6 @@ local function check_reply(reply)
   end
 end
 
--- Before keys format 5, members may differ in a hint that a stream stores. A group stays there if a member is corrupted
--- before it has reported its version.
-local function without_streams(pipeline)
-  for _, words in ipairs(pipeline) do
-    for _, word in ipairs(words) do
-      if tostring(word):upper() == "XADD" then
-        return { { "PING" } }
-      end
-    end
-  end
-  return pipeline
-end
-
 ---Runs a client until `run.ends`, in a task.
 ---@param run table  of spec.workloads.kv
 ---@param name string
@@ -187,14 +174,17 @@ function M.run(run, name)
   local self = { rng = rng, types = run.types, steps = {}, at = 1, database = 0 }
   self.is_standalone = deployment.topology == "standalone"
   local draw = rng:chance(0.2) and from_generators or from_templates
+  -- Before keys format 5, members can differ in a stream's hint and a list's chunk size (docs/data-format.md).
+  while not (run.ends or deployment:has_current_format()) do
+    task.sleep(0.05)
+  end
   while not run.ends do
     local connection = connections.connect(rng:pick(deployment.places))
     connection.ask({ "READMODE", rng:pick { "LINEARIZABLE", "STALE" } }, { "HELLO", rng:pick { "2", "3" } })
     local selected = run.has_databases and connection.ask { "SELECT", "1" }
     self.database = type(selected) == "table" and selected.ok and 1 or 0
     for _ = 1, rng:integer(1, 12) do
-      local pipeline = draw(self)
-      connection.ask(table.unpack(deployment:has_current_format() and pipeline or without_streams(pipeline)))
+      connection.ask(table.unpack(draw(self)))
       check_reply(connection.replies)
       task.sleep(rng:between(0, run.pause / 2))
       if connection.lost or run.ends then
