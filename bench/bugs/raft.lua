@@ -80,7 +80,7 @@ end
 
 -- ---------------------------------------------------------------- messages
 
-local links = {}
+local links, received = {}, {}
 
 local function send(to, message)
   local link = links[to]
@@ -98,7 +98,7 @@ local function send(to, message)
     links[to] = link
   end
   link.asked = link.asked or loop.now()
-  message.from, message.term = me, term
+  message.from, message.term, message.hears = me, term, loop.now() < (received[to] or -math.huge) + 0.5
   msgpack.write(link.conn, message)
 end
 
@@ -272,7 +272,8 @@ loop.timer(HEARTBEAT, broadcast, HEARTBEAT)
 assert(tcp_server.listen("0.0.0.0", 7001, {
   decoder = "msgpack",
   on_message = function(_, m)
-    if links[m.from] and (m.type == "voted" or m.type == "appended" or m.type == "append") then
+    received[m.from] = loop.now()
+    if links[m.from] and m.hears then -- a message alone does not show that the opposite direction works
       links[m.from].asked = nil
     end
     if m.type == "vote" and loop.now() < heard + ELECTION then -- the leader may hold a lease
