@@ -70,8 +70,9 @@ function M.start(driver)
     self.disks[id] = id == driver.id and driver.storage.disk or driver.storage:disk_of(id)
   end
   self.timer = loop.timer(driver.patience, function()
-    local text = table.concat(self:missing(), ", ")
-    for _, id in ipairs(self:missing()) do -- a frame is lost if the other side's connection is not ready
+    local missing = self:missing()
+    local text = table.concat(missing, ", ")
+    for _, id in ipairs(missing) do -- a frame is lost if the other side's connection is not ready
       if id ~= driver.id then
         M.say_to(driver, id)
       end

@@ -298,9 +298,7 @@ function M.plan(world, options)
     error("world:explore: there are no nodes; create them first", 3)
   end
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
-  for _, kind in ipairs(kinds) do
-    plan.may_isolate = plan.may_isolate or kind == "isolate"
-  end
+  plan.may_isolate = collections.index_of(kinds, "isolate") ~= nil
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }
