@@ -120,7 +120,7 @@ describe("members that come back without their disks", function()
     end)
   end
 
-  sim_it("are told to start over if the cluster was never founded", { seeds = 1 }, function(world)
+  sim_it("get the advice to start over if the cluster was never bootstrapped", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     world:kill "n3"
     world:run(2)

@@ -138,7 +138,7 @@ local function on_alarm(self)
   if self.due <= now or self.ready_count > 0 or self.phase > 0 or self.stopping
     or self.step_limit and self.step_limit <= now or not self:alive() then
     turn(self)
-  else -- the timer was closed or started anew
+  else -- the timer was closed or restarted
     self:schedule()
   end
 end

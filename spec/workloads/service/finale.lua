@@ -56,7 +56,7 @@ end
 
 -- ---------------------------------------------------------------- the operator's unfinished work
 
--- A host cannot join through a member that is gone for good, so the operator gives it another address.
+-- A host cannot join through a member that is permanently down, so the operator gives it another address.
 local function redirect_join(run, host, leader)
   local contact = not leader.member.driver.core.config.members[host.name] and host.options.cluster.join
   for _, other in ipairs(run.deployment.hosts) do

@@ -26,7 +26,7 @@ local function refusal(node, conn)
 end
 
 ---@param node lunode.kv.node
----@param redirects? boolean  its clients are told who serves a key, in place of being served by any node
+---@param redirects? boolean  redirect clients to the node that serves a key, instead of forwarding
 ---@return table callbacks  for tcp_server.listen
 local function callbacks_of(node, redirects)
   local all, stats = node.sessions, node.stats
