@@ -33,6 +33,14 @@ local benchmarks = {
     title = "groups of one node, 10 cluster-aware clients for each, pipeline 16; CPU is the sum of all nodes",
     names = { lunode = "nine groups", three = "three groups", one = "one group", alone = "no groups" },
   },
+  multi = {
+    title = "MULTI ... EXEC, 10 clients, 10,000 users; an operation is a transaction",
+    names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
+  },
+  brpop = {
+    title = "a producer, and 10 workers in BRPOP on five queues; every write synced; CPU is the sum of all nodes",
+    names = { lunode = "three shards", one = "one shard", alone = "unsharded", ["redis-always"] = "Redis, AOF" },
+  },
   vocabulary = {
     title = "redis-benchmark's default tests, 50 clients, 3 B values; random: 100,000 keys or members",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
