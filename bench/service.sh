@@ -1,13 +1,14 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # What bench/run service does: 10,000 counters as a service beside the same procedures in Tarantool, both with every
-# write synced before its reply. Each server has been written to and restarted before it is measured. Sourced.
+# write synced before its reply. Each server has been written to and restarted before it is measured. A payment
+# is closer to a real operation: three rows that are tables, a restricted user and an idempotency key. Sourced.
 
 launch_service() { # NAME
   name=$1 address=$(address_of "$1")
   case $1 in
     tarantool) launch "$1" tarantool bench/service_tarantool.lua "$address" "$work/$1/data" ;;
     *)
-      set -- --data "$work/$1/data" --log-level warn
+      set -- --data "$work/$1/data" --log-level warn --aclfile "$work/users.acl"
       case $name in
         resp) set -- "$@" --listen 127.0.0.1:0 --redis-listen "$address" ;;
         leader*) set -- "$@" --listen "$address" --id "$name" --cluster-listen "$(cat "$work/$name/peer")" \
@@ -56,6 +57,7 @@ start_service() {
 
 bench_service() {
   contenders="lunode tarantool resp leader"
+  printf '%s\n' 'user default on nopass ~* +@all' 'user teller on >secret ~page* +pay' >"$work/users.acl"
   start_all start_service
   for rep in $(seq "$reps"); do
     for shape in "16 1 $((requests / 4 + 1))" "4 64 $((requests * 2))"; do
@@ -66,6 +68,17 @@ bench_service() {
           fields=$(measure_service "$name" "$operation" "$@") || lost "$name"
           record "$([ $operation = add ] && echo write || echo read), $1 x $2" "$name" "$3" "$fields"
         done
+      done
+    done
+  done
+  for rep in $(seq "$reps"); do # last, because the records of their keys cause background work
+    for shape in "16 1 $((requests / 10 + 1))" "4 64 $((requests / 2 + 1))"; do
+      for name in $running; do
+        [ "$name" != resp ] || continue
+        # shellcheck disable=SC2086 # three numbers
+        set -- $shape
+        fields=$(measure_service "$name" pay "$@") || lost "$name"
+        record "payment, $1 x $2" "$name" "$3" "$fields"
       done
     done
   done

@@ -2,7 +2,8 @@
  * loads a service, and checks that every response is a success.
  *
  * The operations add and get work on counters. For a table that has ROWS records, ins names new
- * ones in sequence, and fnd existing ones at random.
+ * ones in sequence, and fnd existing ones at random. The user `teller` calls pay with two accounts
+ * and a new idempotency key; RESP is not supported for it.
  *
  * A closed loop: each connection has DEPTH calls in flight, and sends as many in one write as one
  * read has answered. Each call names one of KEYS counters. The run begins and ends in silence, so
@@ -22,7 +23,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { KEYS = 10000, MAX_CONNECTIONS = 64, MAX_DEPTH = 256, MAX_MESSAGE = 64, FIRST_ID = 1 << 16 };
+enum { KEYS = 10000, MAX_CONNECTIONS = 64, MAX_DEPTH = 256, MAX_MESSAGE = 96, FIRST_ID = 1 << 16 };
 
 enum protocol { MSGPACK, RESP, IPROTO };
 
@@ -37,7 +38,8 @@ static struct connection connections[MAX_CONNECTIONS];
 static struct pollfd fds[MAX_CONNECTIONS];
 static enum protocol protocol;
 static const char *operation;
-static uint32_t state = 1;
+static uint32_t state = 1, run_id;
+static bool is_payment;
 static long rows = -1; /* for a table */
 
 #define fail(...)                                                                                  \
@@ -62,6 +64,21 @@ static size_t put_request(char *to, uint32_t id, const char *key) {
     /* A length, {0: IPROTO_CALL, 1: id}, {0x22: operation, 0x21: [key]} */
     return (size_t)sprintf(to, "\x1b\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3%s\x21\x91\xa9%s", 0, a,
                            b, c, d, operation, key);
+}
+
+static size_t put_payment(char *to, uint32_t id, const char *from) {
+    int a = (int)(id >> 24), b = (int)(id >> 16 & 0xff), c = (int)(id >> 8 & 0xff),
+        d = (int)(id & 0xff);
+    char key[24], payee[24];
+    (void)sprintf(key, "%08x%08x", id * 2654435761U, run_id); /* scattered, as a UUID is */
+    (void)sprintf(payee, "page%05u", id * 7919 % KEYS);
+    if (protocol == MSGPACK) /* [0, id, "service.once", [key, "pay", from, payee, 5]] */
+        return (size_t)sprintf(
+            to, "\x94%c\xce%c%c%c%c\xacservice.once\x95\xb0%s\xa3pay\xa9%s\xa9%s\x05", 0, a, b, c,
+            d, key, from, payee);
+    return (size_t)sprintf(
+        to, "\x37\x82%c\x0a\x01\xce%c%c%c%c\x82\x22\xa3pay\x21\x94\xb0%s\xa9%s\xa9%s\x05", 0, a, b,
+        c, d, key, from, payee);
 }
 
 /* The size of the response at `at`, or 0 if it is incomplete. */
@@ -99,7 +116,7 @@ static void send_calls(size_t i, size_t count) {
             (void)sprintf(key, "page%05u", (state >> 8) % KEYS);
         else
             (void)sprintf(key, "%09ld", operation[0] == 'i' ? rows++ : (state >> 8) % rows);
-        size += put_request(out + size, id++, key);
+        size += (is_payment ? put_payment : put_request)(out + size, id++, key);
         c->sent_at[c->sent++ % MAX_DEPTH] = t;
     }
     if (count > 0 && write(fds[i].fd, out, size) != (ssize_t)size)
@@ -146,6 +163,18 @@ static void run(size_t count, size_t depth, size_t calls, uint32_t *latencies) {
     }
 }
 
+static void log_in(int fd) {
+    static const char ours[] = "\x94\x00\x01\xacservice.auth\x92\xa6secret\xa6teller",
+                      theirs[] = "\x0f\x82\x00\x0a\x01\x01\x82\x22\xa5login\x21\x90";
+    unsigned char reply[MAX_MESSAGE];
+    size_t size = (protocol == IPROTO ? sizeof theirs : sizeof ours) - 1;
+    if (write(fd, protocol == IPROTO ? theirs : ours, size) != (ssize_t)size)
+        fail("write: %s", strerror(errno));
+    ssize_t n = read(fd, reply, sizeof reply);
+    if (n < 5 || (protocol == IPROTO ? take_response(reply, (size_t)n) == 0 : reply[3] != 0xc0))
+        fail("cannot log in");
+}
+
 static int open_connection(const struct sockaddr_in *addr) {
     char greeting[128];
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -155,6 +184,8 @@ static int open_connection(const struct sockaddr_in *addr) {
     if (protocol == IPROTO &&
         recv(fd, greeting, sizeof greeting, MSG_WAITALL) != (ssize_t)sizeof greeting)
         fail("no greeting");
+    if (is_payment)
+        log_in(fd);
     return fd;
 }
 
@@ -180,6 +211,8 @@ int main(int argc, char **argv) {
                : strcmp(argv[3], "iproto") == 0 ? IPROTO
                                                 : MSGPACK;
     operation = argv[4];
+    is_payment = strcmp(operation, "pay") == 0;
+    run_id = (uint32_t)(now() / 1000);
     if (argc == 9) {
         rows = atol(argv[8]);
         state =
