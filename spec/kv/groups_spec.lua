@@ -7,6 +7,7 @@ local lunode_redis = require "lunode.redis"
 local process = require "lunode.test.process"
 local redis = require "spec.support.redis"
 local resp = require "lunode.resp"
+local script_runner = require "lunode.kv.commands.script_runner"
 local wait = require "lunode.test.wait"
 
 local three -- of them, for all examples
@@ -22,31 +23,61 @@ setup(function()
 end)
 
 describe("a client that knows no cluster", function()
-  it("ends a script in any group with SCRIPT KILL", function()
-    local runner = redis.connect(three.nodes[2].host, three.nodes[2].port)
-    local killer = redis.connect(three.nodes[1].host, three.nodes[1].port)
-    assert.matches("^NOTBUSY", killer:call("SCRIPT", "KILL").err)
-    for _, key in ipairs { "a", "b", "c" } do
-      runner:send(resp.command("EVAL", "while true do end", "1", key))
+  local steps, first_steps = script_runner.STEPS, script_runner.FIRST_STEPS
+  local runner, killer
+
+  before_each(function()
+    script_runner.STEPS, script_runner.FIRST_STEPS = 1 << 50, 100000 -- the script outlasts the slowest kill
+    runner = redis.connect(three.nodes[2].host, three.nodes[2].port)
+    killer = redis.connect(three.nodes[1].host, three.nodes[1].port)
+  end)
+
+  after_each(function()
+    script_runner.STEPS, script_runner.FIRST_STEPS = steps, first_steps
+  end)
+
+  local function kills_in_each_group(kind, ...)
+    assert.matches("^NOTBUSY", killer:call(kind, "KILL").err)
+    for i, key in ipairs { "b", "c", "a" } do
+      local words = { ... }
+      words[#words + 1] = key
+      runner:send(resp.command(table.unpack(words)))
       wait.till(function()
-        return killer:call("SCRIPT", "KILL").ok
+        return three.nodes[i].lasting
       end)
+      assert.same({ ok = "OK" }, killer:call(kind, "KILL"))
       assert.matches("Script killed by user", runner:reply().err)
     end
+  end
+
+  it("ends a script in any group with SCRIPT KILL", function()
+    kills_in_each_group("SCRIPT", "EVAL", "while true do end", "1")
   end)
 
   it("ends a function in any group with FUNCTION KILL", function()
-    local runner = redis.connect(three.nodes[2].host, three.nodes[2].port)
-    local killer = redis.connect(three.nodes[1].host, three.nodes[1].port)
     runner:call("FUNCTION", "LOAD", "#!lua name=spin\nredis.register_function('spin', function() while 1 do end end)")
-    for _, key in ipairs { "a", "b", "c" } do
-      runner:send(resp.command("FCALL", "spin", "1", key))
-      wait.till(function()
-        return killer:call("FUNCTION", "KILL").ok
-      end)
-      assert.matches("Script killed by user", runner:reply().err)
-    end
+    kills_in_each_group("FUNCTION", "FCALL", "spin", "1")
     runner:call("FUNCTION", "DELETE", "spin")
+  end)
+
+  it("ends a script that began while its previous command was waiting", function()
+    local node = three.nodes[1]
+    killer:send(resp.command("BLPOP", "{b}empty", "0") .. resp.command("SCRIPT", "KILL"))
+    local session = wait.till(function()
+      for _, one in ipairs(node:list_sessions()) do
+        if one.blocked then
+          return one
+        end
+      end
+    end)
+    runner:send(resp.command("EVAL", "while true do end", "1", "b"))
+    wait.till(function()
+      return node.lasting
+    end)
+    node.blocking:unblock(session, "TIMEOUT")
+    killer:reply()
+    assert.same({ ok = "OK" }, killer:reply())
+    assert.matches("Script killed by user", runner:reply().err)
   end)
 end)
 

@@ -34,6 +34,17 @@ describe("a node of one of many groups", function()
         kv_kit.ask_at(world, kit.redirecting(groups.g2.places[1]), { "SET", second, "v" }, { "DBSIZE" }))
     end)
 
+  sim_it("does not say that no script runs if a node has not answered SCRIPT KILL", { seeds = 1 }, function(world)
+    local groups = kit.groups(world, { g1 = 1, g2 = 1 })
+    kit.wait(world, groups)
+    local place = groups.g1.places[1]
+    assert.matches("^NOTBUSY", kv_kit.ask_at(world, place, { "SCRIPT", "KILL" })[1].err)
+    world:partition { { "g1-1" }, { "g2-1" } }
+    for _ = 1, 2 do -- the second time, nobody waits for the silent node
+      assert.matches("^UNKNOWN", kv_kit.ask_at(world, place, { "SCRIPT", "KILL" })[1].err)
+    end
+  end)
+
   sim_it("gives its collections versions that no other group's have, and knows its slots after a crash", { seeds = 1 },
     function(world)
       local groups = kit.groups(world, { g1 = 1, g2 = 3 })

@@ -5,6 +5,7 @@
 --   groups.nodes[1], groups:ports()
 local cleanup = require "lunode.test.cleanup"
 local kv = require "lunode.kv"
+local patience = require "lunode.test.patience"
 local ports = require "lunode.test.ports"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -25,9 +26,10 @@ function M.start(count, options, cross_slot)
     self.map.groups["g" .. i] = { number = i - 1, nodes = { ["n" .. i] = "127.0.0.1:" .. reach(self.redirecting[i]) } }
     self.map.slots[i] = { (i - 1) * SLOTS // count, i * SLOTS // count - 1, "g" .. i }
   end
+  local timeout = patience.stretch(0.3) -- ten of them bound every request
   for i = 1, count do
     local listen = "127.0.0.1:" .. ports.free()
-    local cluster = { listen = listen, init = { ["n" .. i] = listen }, election_timeout = 0.1,
+    local cluster = { listen = listen, init = { ["n" .. i] = listen }, election_timeout = timeout,
       redirect_port = self.redirecting[i], groups = { name = "g" .. i, map = self.map, cross_slot = cross_slot } }
     for name, value in pairs(options or {}) do
       cluster[name] = name ~= "reach" and value or nil

@@ -317,6 +317,8 @@ function methods:commit()
       self.eviction:end_turn()
     end
     self.writes:end_turn()
+  elseif self.lasting and self.blocking.released[1] and not (self.failed or self.closed) then
+    self.blocking:resume_during_script()
   end
   if self.blocking.released[1] and not self.lasting then
     loop.defer(function() end) -- closing the entry has answered commands that others wait for

@@ -75,7 +75,7 @@ end
 
 ---Asks the other nodes.
 ---@param words string[]
----@param fn fun(replies: any[])  called once, never within this call, with the decoded replies
+---@param fn fun(replies: any[], is_complete: boolean)  called once, never within this call, with the decoded replies
 function methods:ask(words, fn)
   self.number = self.number + 1
   local number, targets, awaited, replies = self.number, others(self), {}, {}
@@ -86,7 +86,7 @@ function methods:ask(words, fn)
     for to in pairs(awaited) do -- in any order
       self.silent[to] = true
     end
-    fn(replies)
+    fn(replies, #replies == #targets)
   end
   for _, to in ipairs(targets) do
     awaited[to] = not self.silent[to] or nil
@@ -110,12 +110,12 @@ end
 ---Asks the other nodes, and answers the running command of a session with what `combine` makes of their replies.
 ---@param session lunode.kv.session
 ---@param words string[]
----@param combine fun(replies: any[]): any
+---@param combine fun(replies: any[], is_complete: boolean): any
 ---@return any reply  of the handler
 function methods:answer(session, words, combine)
   local reply, finish = blocking.wait_for_end(session)
-  self:ask(words, function(replies)
-    finish(resp.encode(combine(replies), session.protocol))
+  self:ask(words, function(replies, is_complete)
+    finish(resp.encode(combine(replies, is_complete), session.protocol))
   end)
   return reply
 end

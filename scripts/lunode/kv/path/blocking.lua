@@ -453,6 +453,19 @@ function methods:end_turn()
   end
 end
 
+---At the end of a turn during a long script. A client whose wait has ended must still be able to kill it.
+function methods:resume_during_script()
+  local released = self.released
+  self.released = {}
+  for _, session in ipairs(released) do
+    if session.order:is_next_authorized() then -- it would not be checked against the script
+      self:release(session)
+    else
+      session.order:resume()
+    end
+  end
+end
+
 ---The node ends: nothing is tried again.
 function methods:close()
   if self.retry then

@@ -19,6 +19,7 @@ local M = {}
 local RETRY = 0.002 -- seconds, where the log is not ready for an entry
 
 local NOT_BUSY = resp.error("NOTBUSY No scripts in execution right now.")
+local UNANSWERED = resp.error("UNKNOWN Not all nodes have answered; a script on one of them may yet be killed.")
 local WAITING = resp.error("BUSY A transaction is waiting for the leader of the cluster.")
 local BUSY = "BUSY Redis is busy running a script. You can only call %s KILL or SHUTDOWN NOSAVE."
 
@@ -281,13 +282,13 @@ function M.kill(ctx, kind)
     node.survey:ask(words, function() end)
     return own
   end
-  return node.survey:answer(ctx.session, words, function(replies)
-    local best = own
+  return node.survey:answer(ctx.session, words, function(replies, is_complete)
+    local best = is_complete and own or UNANSWERED
     for _, reply in ipairs(replies) do
       if reply.ok then
         return resp.OK
       end
-      best = reply.err:find "^BUSY" and resp.error(reply.err) or best
+      best = reply.err:find "^BUSY" and resp.error(reply.err) or reply.err:find "^UNKNOWN" and UNANSWERED or best
     end
     return best
   end)

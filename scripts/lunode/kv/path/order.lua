@@ -227,6 +227,13 @@ function methods:postpone(name, args, entry)
   end
 end
 
+---Whether the first command of the backlog has passed the authorize stage.
+---@return boolean
+function methods:is_next_authorized()
+  local first = self.backlog[self.backlog.first]
+  return first ~= nil and first.entry ~= nil
+end
+
 ---Calls `resume` at the end of this event loop iteration.
 function methods:release()
   if self.state ~= "ready" then
