@@ -130,6 +130,23 @@ describe("a batch", function()
     end
   end)
 
+  it("nests commands in a list, and runs the short ones with their positions", function()
+    local resp = require "lunode.resp"
+    local names, list = resp.names(), {}
+    names:bind("echo", "echo", 0, 9, "list")
+    assert.same({ 6, 1, 3 }, { batch.nest(list, "echo", "a", "b", nil) })
+    assert.same({ 5, 5, 2 }, { batch.nest(list, "ECHO", { "c" }) })
+    batch.nest(list, "echo", ("x"):rep(1 << 16))
+    list[1], list[5], list[8] = "3", "2", "2"
+    local options = { names = names, on_error = tostring, handler = function(position, _, args)
+      return position .. table.concat { resp.words(args) }
+    end }
+    assert.same({ 8, 2, "$3\r\n1ab\r\n$2\r\n5c\r\n", false }, { batch.run(list, 1, 9, 2, options) })
+    for _, count in ipairs { "0", "-1", "3", "x", "9223372036854775807" } do
+      assert.equal(0, (select(2, batch.run({ count, "echo", "a" }, 1, 9, 2, options))))
+    end
+  end)
+
   it("refuses malformed bytes", function()
     local b = batch.new()
     b:add("SET", "key", "value")

@@ -8,6 +8,7 @@
 #include "view.h"
 
 #include <errno.h>
+#include <string.h>
 
 #define BATCH_TYPE "lunode.batch"
 
@@ -193,13 +194,42 @@ static int batch_next(lua_State *L) {
     return lua_gettop(L) - 1;
 }
 
+/* ---- nested commands: a list of strings, (count name argument…)… */
+
+static int batch_nest(lua_State *L) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    lua_Integer head = (lua_Integer)lua_rawlen(L, 1) + 1, at = head;
+    size_t bytes = 0, len = 0;
+    int top = lua_gettop(L);
+    lua_pushboolean(L, 0); /* the count's place, so that the list has no hole */
+    lua_rawseti(L, 1, head);
+    for (int i = 2; i <= top && !lua_isnil(L, i); i++) {
+        bool is_list = lua_istable(L, i);
+        for (size_t k = 0, count = ln_count_words(L, i); k < count; k++, bytes += len) {
+            const char *word = ln_word_at(L, i, k, &len);
+            if (is_list)
+                lua_rawgeti(L, i, (lua_Integer)k + 1);
+            else if (lua_isstring(L, i))
+                lua_pushvalue(L, i);
+            else
+                lua_pushlstring(L, word, len);
+            lua_rawseti(L, 1, ++at);
+        }
+    }
+    lua_pushinteger(L, (lua_Integer)bytes);
+    lua_pushinteger(L, head);
+    lua_pushinteger(L, at - head);
+    return 3;
+}
+
 /* ---- batch.run */
 
 enum { BYTES = 1, POSITION, LIMIT, PROTOCOL, OPTIONS, NAMES, HANDLER, ON_ERROR, AHEAD, VALUE };
-enum { RUN_OUTPUT = 64 << 10 }; /* bytes of replies after which it returns */
+enum { RUN_OUTPUT = 64 << 10 };   /* bytes of replies after which it returns */
+enum { NESTED_BYTES = 32 << 10 }; /* of a nested command that is a short message, at most */
 
 struct run {
-    const uint8_t *data;
+    const uint8_t *data; /* NULL: the commands are nested in a list */
     size_t len, at;
     lua_Integer count, limit;
     const struct ln_resp_names *names;
@@ -209,6 +239,7 @@ struct run {
     int protocol;
     struct ln_buffer out;
     struct ln_resp_span spans[LN_RESP_LISTED]; /* of the current command's arguments */
+    char copy[NESTED_BYTES];                   /* their bytes, if it is nested */
 };
 
 /* Prefetches the keys of the next commands, as the decoder does. A first argument that is no key
@@ -259,15 +290,43 @@ static int push_command(lua_State *L, struct run *r, int values) {
                                             &(struct ln_view_list){base, r->spans, count});
 }
 
-/* Arguments: the run, the handler, and the value or the values of the names. */
+/* As push_command, for the list at index `list`, and with the position in front. */
+static int push_nested(lua_State *L, struct run *r, int values, int list) {
+    size_t len = 0, used = 0;
+    int64_t words = 0;
+    const char *word = r->at < r->len ? ln_word_at(L, list, r->at, &len) : NULL;
+    if (!word || !ln_resp_parse_integer(word, word + len, &words) || words < 1 ||
+        words > 1 + LN_RESP_LISTED || r->at + (size_t)words >= r->len)
+        return 0;
+    size_t count = (size_t)words - 1;
+    word = ln_word_at(L, list, r->at + 1, &len);
+    int place = ln_resp_names_find(r->names, word, len, count);
+    if (place < 0)
+        return 0;
+    for (size_t i = 0; i < count; i++, used += len) {
+        word = ln_word_at(L, list, r->at + 2 + i, &len);
+        if (len > NESTED_BYTES - used)
+            return 0;
+        memcpy(r->copy + used, word, len);
+        r->spans[i] = (struct ln_resp_span){(uint32_t)used, (uint32_t)len};
+    }
+    lua_pushinteger(L, (lua_Integer)r->at + 1);
+    r->at += count + 2;
+    ln_views_end();
+    lua_rawgeti(L, values, place + 1);
+    return 2 + ln_resp_names_push_arguments(L, ln_resp_names_at(r->names, place),
+                                            &(struct ln_view_list){r->copy, r->spans, count});
+}
+
+/* Arguments: the run, the handler, the value or the values of the names, and the commands. */
 static int run_commands(lua_State *L) {
     struct run *r = lua_touserdata(L, 1);
     while (r->count < r->limit && ln_buffer_len(&r->out) < RUN_OUTPUT) {
         if (r->rows && r->count % LN_STORE_AHEAD == 1) /* the first may be no short message */
             look_ahead(r);
-        lua_settop(L, 3);
+        lua_settop(L, 4);
         lua_pushvalue(L, 2);
-        int count = push_command(L, r, 3);
+        int count = r->data ? push_command(L, r, 3) : push_nested(L, r, 3, 4);
         if (count == 0)
             break;
         r->count++;
@@ -285,7 +344,8 @@ static int push_output(lua_State *L) {
 }
 
 static void check_run(lua_State *L, struct run *r) {
-    r->data = (const uint8_t *)luaL_checklstring(L, BYTES, &r->len);
+    r->len = lua_rawlen(L, BYTES);
+    r->data = lua_istable(L, BYTES) ? NULL : (const uint8_t *)luaL_checklstring(L, BYTES, &r->len);
     lua_Integer position = luaL_checkinteger(L, POSITION);
     luaL_argcheck(L, position >= 1 && (lua_Unsigned)position <= r->len + 1, POSITION,
                   "outside of the batch");
@@ -305,8 +365,8 @@ static void check_run(lua_State *L, struct run *r) {
                       lua_getfield(L, OPTIONS, "on_error") == LUA_TFUNCTION,
                   OPTIONS, "names, handler and on_error are required");
     lua_getfield(L, OPTIONS, "ahead");
-    r->rows = ln_store_rows_test(L, AHEAD);
-    r->has_value = lua_getfield(L, OPTIONS, "value") != LUA_TNIL;
+    r->rows = r->data ? ln_store_rows_test(L, AHEAD) : NULL;
+    r->has_value = lua_getfield(L, OPTIONS, "value") != LUA_TNIL && r->data;
 }
 
 static int batch_run(lua_State *L) {
@@ -320,7 +380,8 @@ static int batch_run(lua_State *L) {
         lua_pushvalue(L, VALUE);
     else
         lua_getiuservalue(L, NAMES, 1);
-    bool failed = lua_pcall(L, 3, 1, ON_ERROR) != LUA_OK;
+    lua_pushvalue(L, BYTES);
+    bool failed = lua_pcall(L, 4, 1, ON_ERROR) != LUA_OK;
     ln_views_end(); /* they refer to this frame */
     lua_pushinteger(L, (lua_Integer)r.at + 1);
     lua_pushinteger(L, r.count);
@@ -343,10 +404,8 @@ static const luaL_Reg batch_methods[] = {
 };
 
 static const luaL_Reg batch_functions[] = {
-    {"new", batch_new},
-    {"next", batch_next},
-    {"run", batch_run},
-    {NULL, NULL},
+    {"new", batch_new},   {"next", batch_next}, {"run", batch_run},
+    {"nest", batch_nest}, {NULL, NULL},
 };
 
 int luaopen_lunode_batch(lua_State *L) {

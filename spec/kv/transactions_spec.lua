@@ -54,6 +54,30 @@ describe("a transaction", function()
     assert.equal("1", client("GET", "a"))
   end)
 
+  it("has the same outcome on the fast path as on the general one, which keyspace events require", function()
+    local function outcome(events)
+      local own = fake_node.new()
+      local call = own:client()
+      call("CONFIG", "SET", "notify-keyspace-events", events)
+      call "MULTI"
+      for i = 1, 20 do -- more commands than run at once, and some that fail or are too large to be short
+        call("SADD", "set", "a" .. i, "b" .. i, "c" .. i)
+        call("SPOP", "set")
+        call("INCR", "set")
+        call("SET", "k" .. i, ("v"):rep(i % 7 == 0 and 40000 or 1))
+        call("LLEN", "k" .. i)
+        call("STRLEN", "k" .. i)
+      end
+      local replies = call "EXEC"
+      own:finish_turn()
+      own:close()
+      return replies, own.replica.entries[1].payload
+    end
+    local replies, payload = outcome ""
+    assert.equal(120, #replies)
+    assert.same({ replies, payload }, { outcome "KEA" })
+  end)
+
   it("keeps what the others wrote where one command fails", function()
     client("SET", "text", "abc")
     client "MULTI"

@@ -5,13 +5,10 @@ local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
-local log_commands = require "lunode.kv.log_commands"
-local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
+local transactions = require "lunode.kv.path.transactions"
 
 local M = {}
-
-local NO_ARGS = {}
 
 ---@class (partial) lunode.kv.request
 ---@field payload string?  the batch of a sequence
@@ -75,17 +72,12 @@ function M.new(node, log)
   }, metatable)
 end
 
--- Finds the commands that need nothing but their handler.
 ---@private
 function methods:index()
-  self.registered, self.kinds, self.reads, self.writes = command.registered, {}, resp.names(), resp.names()
-  for _, name in ipairs(command.logged_names()) do
-    local entry = command.find_logged(name)
-    if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
-      and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry)) then
-      self.kinds[entry] = entry.reads and "read" or log_commands.frees(entry, NO_ARGS) and "free" or "write"
-      command.bind(entry.reads and self.reads or self.writes, name, entry)
-    end
+  self.registered, self.reads, self.writes = command.registered, resp.names(), resp.names()
+  self.kinds = transactions.short_commands()
+  for _, entry in ipairs(self.kinds) do
+    command.bind(entry.reads and self.reads or self.writes, entry.log_name, entry)
   end
 end
 

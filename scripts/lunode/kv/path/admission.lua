@@ -108,8 +108,9 @@ end })
 ---@param entry lunode.kv.entry
 ---@return boolean
 local function is_paused(session, entry)
+  local multi = entry.name == "exec" and session.multi
   local waits = session.node.paused.mode == "ALL" or entry.write or entry.may_replicate
-    or entry.name == "exec" and session.multi ~= nil and session.multi.replicates
+    or multi and (multi.write or multi.free or multi.publish)
   session:set_held(waits)
   return waits
 end

@@ -10,6 +10,7 @@ local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
 local lasting = require "lunode.kv.path.lasting"
 local resp = require "lunode.resp"
+local transactions = require "lunode.kv.path.transactions"
 
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
 local getmetatable, list = getmetatable, executors.list
@@ -86,6 +87,21 @@ local function receive(node, session, name, args)
   return answer(node, session, reply)
 end
 
+-- A short message that cannot run at once. The decoder has checked its name and its arity.
+local function receive_short(node, session, entry, a, b, c)
+  if session.only_queues and (not session.is_busy or session.order.state == "ready") then
+    local reply = transactions.queue_short(session, entry, a, b, c)
+    if reply and session.is_busy then
+      return answer(node, session, reply)
+    elseif reply then
+      return reply
+    elseif entry.arrive == transactions.exec then
+      return start(node, session, select(2, transactions.exec(session)))
+    end
+  end
+  return receive(node, session, entry.called, list(a, b, c))
+end
+
 ---The callbacks of all connections (see lunode.conn_callbacks), and the node's calls into the request path.
 ---@class lunode.kv.dispatcher
 ---@field receive fun(session: lunode.kv.session, name: string, args: string[], entry: table?)  a postponed command
@@ -140,7 +156,7 @@ function M.new(node)
     end
     local write = entry.write
     if session.special or write and not (writes.is_open or writes:open()) then
-      return receive(node, session, entry.called, list(a, b, c))
+      return receive_short(node, session, entry, a, b, c)
     end
     session.command = entry
     local left, reply = entry.left
@@ -184,7 +200,7 @@ function M.new(node)
     if writes:runs_now(session, entry) and not entry.replicated then
       return on_short_message(conn, entry, a, b, c)
     end
-    return receive(node, session, entry.called, list(a, b, c))
+    return receive_short(node, session, entry, a, b, c)
   end
 
   local function on_error(conn, err)

@@ -47,6 +47,7 @@ local M = {}
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
+---@field run_transaction function?  made by kv.path.transactions
 ---@field transaction_bytes integer  what that transaction needs in the log, without its recording
 local methods = {}
 local executor_mt = { __name = "lunode.kv.executor", __index = methods }
@@ -153,8 +154,13 @@ function methods:set(options)
   for name, value in pairs(options) do
     self[name] = value
   end
-  self.does_more = self.watched or not self.records or self.db.number > 0 or self.recording ~= false
-    or self.ctx.as ~= nil
+  self:set_records(self.records)
+end
+
+---@param records boolean
+function methods:set_records(records)
+  self.records = records
+  self.does_more = not records or self.watched or self.db.number > 0 or self.recording ~= false or self.ctx.as ~= nil
 end
 
 ---The recording of the command that writes and runs. A standalone node starts one, and logs it with the command.

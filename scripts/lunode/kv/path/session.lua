@@ -32,6 +32,8 @@ M.UNBLOCK = "\0unblock"
 ---@field order lunode.kv.order  of its commands and replies
 ---@field quiet boolean     the current command gets no reply
 ---@field is_plain boolean  it is in no mode that its commands have to be checked against, such as a transaction
+---@field has_mode any  true in a condition if it is in such a mode other than a transaction
+---@field only_queues boolean  a transaction is its only mode, and the keys of its commands need no check
 ---@field special boolean   it is not plain, or its order is busy: its commands cannot take the fast path
 ---@field multi table?       what it has queued since MULTI
 ---@field subscriptions table?  the names and the counts of its subscriptions (kv.channels)
@@ -125,13 +127,20 @@ end
 function methods:update()
   local node = self.node
   local gets_names = node.monitors.count > 0 or node.router.is_sharded -- they need all arguments as strings
-  self.is_plain = not (gets_names or self.multi or self:is_listener() or self.silence or node.paused or node.lasting
-    or self.no_touch or self.tracking or not self.authenticated or self.user or self.ticket)
-  self.special = self.is_busy or not self.is_plain
+  self.has_mode = gets_names or self:is_listener() or self.silence or node.paused or node.lasting or self.no_touch
+    or self.tracking or not self.authenticated or self.user or self.ticket or false
+  self:set_multi(self.multi)
   if gets_names ~= self.gets_names then
     self.gets_names = gets_names
     self.conn:set { short_messages = not gets_names }
   end
+end
+
+---@param multi table?
+function methods:set_multi(multi)
+  local is_plain = not (multi or self.has_mode)
+  self.multi, self.is_plain, self.special = multi, is_plain, self.is_busy or not is_plain
+  self.only_queues = multi and not (self.has_mode or self.node.router.is_sharded) or false
 end
 
 ---For its order.

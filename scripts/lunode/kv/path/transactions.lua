@@ -10,8 +10,10 @@
 --   args of exec = (count name argument…)…      count: of the words that follow
 local SUBSCRIBERS_PING = require("lunode.kv.path.admission").SUBSCRIBERS_PING
 local acl = require "lunode.kv.acl"
+local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
+local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local recordings = require "lunode.kv.custom.recording"
@@ -26,8 +28,38 @@ local QUEUED = resp.status("QUEUED")
 
 local MOST_BYTES = 512 << 20 -- that one transaction may queue: half of what an entry of the log may have
 local WORD_BYTES = 16 -- beside a word's own, in the log
+local MAX_UNPAUSED = 16 -- short commands that run before a member checks the time
 
 local M = {}
+
+-- Formatting a number costs as much as a short command.
+local COUNTS, HEADS = {}, {}
+for count = 0, 64 do
+  COUNTS[count], HEADS[count] = tostring(count), ("*%d\r\n"):format(count)
+end
+
+---@alias lunode.kv.command_kind "read"|"write"|"free"  "free" is a write that only frees space
+
+local kinds, names, registered = {}, nil, -1
+
+---Returns the data commands that need nothing but their short handler.
+---@return table<lunode.kv.entry|integer, any> kinds  their list, and each one's lunode.kv.command_kind
+---@return lunode.resp.names names  the same commands, by their names in the log
+function M.short_commands()
+  if registered ~= command.registered then
+    kinds, names, registered = {}, resp.names(), command.registered
+    for _, name in ipairs(command.logged_names()) do
+      local entry = command.find_registered(name)
+      if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
+        and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry)) then
+        kinds[entry] = entry.reads and "read" or log_commands.frees(entry, {}) and "free" or "write"
+        kinds[#kinds + 1] = entry
+        command.bind(names, name, entry)
+      end
+    end
+  end
+  return kinds, names
+end
 
 -- ---- running
 
@@ -54,39 +86,96 @@ function M.each(args, fn)
   end
 end
 
--- The commands one after the other: (the replies, whether any has changed something, whether one failed by a fault).
--- In a replay there is no session: then those that only read are left out, as nobody wants their replies.
-local function run_each(ctx, args, seed)
-  local node, db, session = ctx.node, ctx.db, ctx.session
-  local replies, at, changed, faulty = {}, 1, false, false
-  while at <= #args do
-    if seed and node.writes.applier and not db.writing then
-      node.writes.applier:pause_if_late()
-    end
-    local count, name = math.tointeger(args[at]), args[at + 1]
-    local logged_args = table.move(args, at + 2, at + count, 1, {})
-    local logged = entry_of(name, logged_args)
-    local entry, own = acl.decode(logged, logged_args)
-    if entry.custom and seed then
-      node.executor:require_recording() -- a replay must know whether the command wrote
-    end
-    entry = session and entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
-    if session and session.conn and node.monitors.count > 0 then
-      node.monitors:show(session, entry, own == logged_args and name or entry.name, own)
-    end
-    if seed and logged.write and not entry.write then
-      -- Released logs rely on this: a restricted user's EVAL_RO counts as a write here, and so stores its script.
-      entry, own = logged, logged_args
-    end
-    if session or entry.write or entry.may_replicate or entry.name == "select" then
-      db.writing, ctx.seed, node.executor.part = false, seed and seed + at, at
-      local bytes, _, at_fault = node.executor:execute_for(session, entry, own, session and session.protocol)
-      replies[#replies + 1] = bytes
-      changed, faulty = changed or db.changed, faulty or at_fault
-    end
-    at = at + count + 1
+-- Runs the command at a position on the general path. Returns its reply, and whether its handler has a bug.
+local function run_one(node, session, args, at, seed)
+  local count, name = math.tointeger(args[at]), args[at + 1]
+  local logged_args = table.move(args, at + 2, at + count, 1, {})
+  local logged = entry_of(name, logged_args)
+  local entry, own = acl.decode(logged, logged_args)
+  if entry.custom and seed then
+    node.executor:require_recording() -- a replay must know whether the command wrote
   end
-  return replies, changed, faulty
+  entry = session and entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
+  if session and session.conn and node.monitors.count > 0 then
+    node.monitors:show(session, entry, own == logged_args and name or entry.name, own)
+  end
+  if seed and logged.write and not entry.write then
+    -- Released logs rely on this: a restricted user's EVAL_RO counts as a write here, and so stores its script.
+    entry, own = logged, logged_args
+  end
+  if session or entry.write or entry.may_replicate or entry.name == "select" then
+    node.db.writing, node.ctx.seed, node.executor.part = false, seed and seed + at, at
+    local bytes, _, faulty = node.executor:execute_for(session, entry, own, session and session.protocol)
+    return bytes, faulty
+  end
+end
+
+-- Returns the function that runs a node's transactions: (their reply, whether they have changed something). In a replay
+-- there is no session, and nobody wants replies, so reads are skipped.
+local function new_runner(node)
+  local ctx, db, executor = node.ctx, node.db, node.executor
+  local change, first_seed, running, changed = executor.change, nil, nil, false
+  local options = { on_error = function(err)
+    executor:keep_arguments() -- the views end before `fail` runs
+    return errors.with_traceback(err)
+  end }
+
+  function options.handler(at, entry, a, b, c)
+    if db.changed then -- by the previous command, which a failure of this one must not undo
+      changed, db.changed = true, false
+    end
+    running, ctx.seed = entry, first_seed and first_seed + at
+    local left, reply = entry.left
+    if not (entry.write or ctx.session) then
+      return nil
+    elseif left <= 0 or executor.groups then -- the call is timed, or its keys are checked
+      reply = executor:run(entry, entry.short, a, b, c)
+    elseif entry.write then
+      entry.left = left - 1
+      return change(entry, entry.short, a, b, c)
+    else
+      entry.left = left - 1
+      reply = entry.short(ctx, a, b, c)
+    end
+    if not (entry.write or entry.simple) then
+      executor:look_for_error(entry, reply)
+    end
+    return reply
+  end
+
+  return function(args, seed)
+    local session, applier = ctx.session, seed and node.writes.applier
+    local replies, total, at, last, has_changed, is_faulty = { "" }, 0, 1, #args, false, false
+    M.short_commands()
+    db.changed = false
+    while at <= last do
+      if applier and not db.writing then
+        applier:pause_if_late()
+      end
+      local count, protocol, bytes, faulty, err = 0, session and session.protocol or 2
+      if not (ctx.notifies or executor.is_legacy or node.monitors.count > 0 or command.is_built_in_hidden()
+          or session and (session.tracking or session.no_touch)) then
+        options.names, first_seed, changed, db.writing, db.changed = names, seed, false, false, false
+        at, count, bytes, faulty, err = batch.run(args, at, MAX_UNPAUSED, protocol, options)
+        if faulty then
+          err, faulty = executor:fail(running, err)
+          bytes = bytes .. resp.encode(err, protocol)
+        end
+        has_changed = has_changed or changed
+      end
+      if count == 0 then
+        bytes, faulty = run_one(node, session, args, at, seed)
+        at, count = at + math.tointeger(args[at]) + 1, bytes and 1 or 0
+      end
+      replies[#replies + 1], total = bytes, total + count
+      has_changed, is_faulty = has_changed or db.changed, is_faulty or faulty
+    end
+    if session and is_faulty then
+      session:quit()
+    end
+    replies[1] = HEADS[total] or ("*%d\r\n"):format(total)
+    return resp.raw(#replies == 2 and replies[1] .. replies[2] or table.concat(replies)), has_changed
+  end
 end
 
 local function ignore() end
@@ -97,32 +186,30 @@ local function run(ctx, args)
   local executor, on_expired, records, writing = node.executor, db.on_expired, node.executor.records, db.writing
   local database = db.number
   db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
-  executor:set { records = false }
+  executor:set_records(false)
   ctx.in_transaction, executor.transaction_bytes = true, args.bytes or 0
-  local ok, replies, changed, faulty = pcall(run_each, ctx, args, writing and executor:command_seed())
+  executor.run_transaction = executor.run_transaction or new_runner(node)
+  local ok, reply, changed = pcall(executor.run_transaction, args, writing and executor:command_seed() or nil)
   executor:select(database) -- the log has the transaction under the one in which it began
-  executor:set { records = records }
+  executor:set_records(records)
   ctx.in_transaction, executor.part = false, 0
   db.on_expired = on_expired
   db.writing, db.changed = writing, changed
   if not ok then
-    error(replies, 0)
+    error(reply, 0)
+  elseif session and session.database ~= database then
+    node.dispatcher.interrupt()
   end
-  if session then
-    node.dispatcher.interrupt() -- it may have selected another database
-    if faulty then
-      session:quit()
-    end
-  end
-  return resp.raw(("*%d\r\n"):format(#replies) .. table.concat(replies))
+  return reply
 end
 
 -- Raises where the log holds a transaction with a command that this node does not know.
 local function verify(args)
+  local _, short = M.short_commands()
   local at = 1
   while at <= #args do
     local count = math.tointeger(args[at])
-    entry_of(args[at + 1], { args[at + 2] })
+    local _ = short:find(args[at + 1], count - 1) or entry_of(args[at + 1], { args[at + 2] })
     at = at + count + 1
   end
 end
@@ -135,8 +222,8 @@ end
 -- The entries of a transaction that writes, one that reads, and one that does neither. Its commands tell of what they
 -- change.
 local function exec_entry(flag, guarded)
-  return entries.new("exec", {
-    variadic = true, flags = { "skip_slowlog", flag }, log_name = "\0exec", touches = false,
+  return entries.new("exec", { -- "fast": only some calls are timed
+    variadic = true, flags = { "skip_slowlog", "fast", flag }, log_name = "\0exec", touches = false,
     guard = guarded and flag == "write" and guard or nil,
     run = guarded and flag ~= "write" and function(ctx, args)
       return guard(ctx.session) or run(ctx, args)
@@ -150,17 +237,23 @@ for kind, flag in pairs { writes = "write", reads = "readonly", neither = "fast"
 end
 
 log_commands.add("exec", run, {
-  variadic = true, touches = false, verify = verify, counted_as = "exec", flags = { "write", "skip_slowlog" },
+  variadic = true, touches = false, verify = verify, counted_as = "exec", flags = { "write", "skip_slowlog", "fast" },
 })
 
 -- ---- queueing
 
-local function bytes_of(args)
-  local bytes = #args * WORD_BYTES
-  for _, word in ipairs(args) do
-    bytes = bytes + #word
+local function append(session, name, a, b, c)
+  local multi = session.multi
+  local words = multi.words
+  local bytes, position, count = batch.nest(words, name, a, b, c)
+  words[position] = COUNTS[count] or tostring(count)
+  bytes = multi.bytes + bytes + (count + 1) * WORD_BYTES
+  multi.count, multi.bytes = multi.count + 1, bytes
+  if bytes > MOST_BYTES then
+    logger.warn("closed a connection whose transaction had grown to %d bytes", bytes)
+    session.conn:abort()
   end
-  return bytes
+  return QUEUED
 end
 
 ---Takes a command into a session's transaction.
@@ -171,7 +264,6 @@ end
 ---@return any reply
 function M.queue(session, entry, name, args)
   local multi = session.multi
-  local words = multi.words
   local node = session.node
   acl.restrict(session.user, entry, args)
   if entry.inner then
@@ -191,22 +283,29 @@ function M.queue(session, entry, name, args)
     multi.broken = true
     return refusal
   end
-  words[#words + 1] = tostring(#args + 1)
-  words[#words + 1] = command.is_renamed(entry) and entry.log_name or name -- as it was typed: MONITOR shows it
-  table.move(args, 1, #args, #words + 1, words)
-  multi.count = multi.count + 1
-  multi.writes = multi.writes or entry.write or node.writes.is_replicated and entry.may_replicate or false
-  multi.reads = multi.reads or entry.reads
-  multi.frees = multi.frees and (log_commands.frees(entry, args) or not (entry.write or entry.may_replicate))
-  multi.replicates = multi.replicates or entry.write or entry.may_replicate
-  words.nests = words.nests or recordings.may_be_needed(entry)
-  words.is_barrier = words.is_barrier or not (entry.write or entry.reads or entry.may_replicate) -- as SELECT or AUTH
-  multi.bytes = multi.bytes + bytes_of(args) + #name + 2 * WORD_BYTES
-  if multi.bytes > MOST_BYTES then
-    logger.warn("closed a connection whose transaction had grown to %d bytes", multi.bytes)
-    session.conn:abort()
+  if entry.write or entry.may_replicate then
+    multi[not entry.write and "publish" or log_commands.frees(entry, args) and "free" or "write"] = true
+  elseif not entry.reads then
+    multi.words.is_barrier = true -- as SELECT or AUTH
   end
-  return QUEUED
+  multi.read = multi.read or entry.reads
+  multi.words.nests = multi.words.nests or recordings.may_be_needed(entry) or nil
+  return append(session, command.is_renamed(entry) and entry.log_name or name, args) -- as typed: MONITOR shows it
+end
+
+---Queues a short message, unless it needs `queue`. REQUIRES: `session.only_queues`.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry
+---@param a any
+---@param b any
+---@param c any
+---@return any reply  nil: it was not queued
+function M.queue_short(session, entry, a, b, c)
+  local kind, writes = kinds[entry], session.node.writes -- empty until the first transaction has run
+  if kind and not (writes.is_replicated and entry.write and writes:log_refusal(entry)) then
+    session.multi[kind] = true
+    return append(session, entry.log_name, a, b, c)
+  end
 end
 
 local EXEC_BROKEN = entries.new("exec", { variadic = true, run = function(ctx)
@@ -216,8 +315,8 @@ end })
 
 -- What it has queued is done with.
 local function ends(session)
-  session.multi, session.watched = nil, false
-  session:update()
+  session.watched = false
+  session:set_multi(nil)
 end
 M.reset = ends
 
@@ -232,11 +331,12 @@ local function exec(session)
     return nil, EXEC_BROKEN, {}
   end
   -- In a cluster it is where the entry is applied that keys are known to have changed.
-  local in_log = multi.writes or watched and session.node.writes.is_replicated
-  local kind = in_log and "writes" or multi.reads and "reads" or "neither"
-  multi.words.bytes, multi.words.frees = in_log and multi.bytes or nil, multi.frees
+  local in_log = multi.write or multi.free or (watched or multi.publish) and session.node.writes.is_replicated
+  local kind = in_log and "writes" or multi.read and "reads" or "neither"
+  multi.words.bytes, multi.words.frees = in_log and multi.bytes or nil, not (multi.write or multi.publish)
   return nil, (watched and EXEC_WATCHED or EXEC)[kind], multi.words
 end
+M.exec = exec
 
 -- EXEC where it cannot be: what was queued is discarded all the same.
 local function refused(refusal)
@@ -273,11 +373,10 @@ local function multi(session)
   if session.multi then
     return NESTED
   end
-  session.multi = {
-    words = {}, count = 0, bytes = 0, writes = false, reads = false, replicates = false, broken = false,
-    frees = true,
+  session:set_multi { -- the kinds of its commands are set, and "publish" for one that may replicate without a write
+    count = 0, bytes = 0, broken = false, read = false, write = false, free = false, publish = false,
+    words = { nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, bytes = 0, frees = true },
   }
-  session:update()
   return resp.OK
 end
 
