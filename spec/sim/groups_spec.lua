@@ -45,6 +45,26 @@ describe("a node of one of many groups", function()
     end
   end)
 
+  sim_it("shows a retried stale read nothing of a script that still runs", { seeds = 1 }, function(world)
+    local groups, reply = kit.groups(world, { g1 = 1 }), nil
+    kit.wait(world, groups)
+    local node, host = groups.g1:is_up "g1-1", world:get "g1-1"
+    local script = "redis.call('set', KEYS[1], 'half') for _ = 1, 2e6 do local _ = {} end redis.call('del', KEYS[1])"
+    world:node("writer", function()
+      kv_kit.connect(function(send)
+        send({ "EVAL", script, "1", "k" }, function() end)
+      end, function() end, groups.g1.places[1])
+    end)
+    assert(world:run_until(function() return node.lasting and node.db.changed end, 5))
+    host:require("lunode.loop").defer(function() -- a retry is not admitted again
+      local stale = { read_mode = "stale", max_age = 60 }
+      local session = host:require("lunode.kv.path.session").without_connection(node, stale)
+      node.router:route { session = session, entry = host:require("lunode.kv.command").find "GET", args = { "k" },
+        on_done = function(bytes) reply = bytes end }
+    end)
+    assert.equal("$-1\r\n", world:run_until(function() return reply end, 5) and reply)
+  end)
+
   sim_it("gives its collections versions that no other group's have, and knows its slots after a crash", { seeds = 1 },
     function(world)
       local groups = kit.groups(world, { g1 = 1, g2 = 3 })

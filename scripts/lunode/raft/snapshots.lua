@@ -83,7 +83,10 @@ local function pump(self, transfer)
   while count < AT_ONCE and not transfer.ended and transfer.sent < transfer.acknowledged + WINDOW do
     local bytes, last, err = transfer.source:next()
     if not bytes then
-      logger.warn("raft: the snapshot that is being sent to %s is lost: %s", transfer.to, err)
+      if err ~= self.read_error then -- the core begins another transfer with each heartbeat
+        self.read_error = err
+        logger.warn("raft: the snapshot that is being sent to %s is lost: %s", transfer.to, err)
+      end
       return end_transfer(self, transfer, false)
     end
     count, transfer.sent, transfer.ended = count + 1, transfer.sent + 1, last

@@ -123,7 +123,7 @@ function methods:source()
       local ok, bytes, last = pcall(next_piece)
       if not ok then
         self.view = self.view ~= view and self.view or nil -- a full disk may have taken it
-        return nil, nil, tostring(bytes)
+        return nil, nil, (tostring(bytes):gsub("^.-%.lua:%d+: ", ""))
       end
       return bytes, last
     end,

@@ -127,9 +127,12 @@ local function probe(run, except)
 end
 
 local function recover(run)
-  local deployment = run.deployment
+  local deployment, has_two_unsound = run.deployment, false
+  for _, host in ipairs(run.outdated and deployment:members(run.outdated.group) or {}) do
+    has_two_unsound = has_two_unsound or host ~= run.outdated and host.has_bad_disk
+  end
   repeat_until(run, "the cluster does not serve", function()
-    return complete_memberships(run) or probe(run, run.outdated)
+    return not has_two_unsound and (complete_memberships(run) or probe(run, run.outdated)) or nil
   end)
   if run.outdated then
     run.outdated.script, run.outdated.env.LACKS_SETTING_OF = deployment.script, nil

@@ -93,6 +93,8 @@ end
 function methods:may_answer(session, entry)
   if not entry.reads then
     return true
+  elseif self.node.lasting then -- the store has its uncommitted writes, and a retry is not admitted again
+    return false
   end
   return session and session.read_mode and not self.node.health.refusal and is_fresh(self, session) or false
 end
