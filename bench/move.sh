@@ -28,6 +28,7 @@ run_phase() { # PHASE MEMBER
 }
 
 bench_move() {
+  megabytes=${megabytes:-1000}
   command -v etcd >/dev/null || die "etcd is missing (apt-get install etcd-server)"
   give_ports etcd
   launch etcd etcd --data-dir "$work/etcd/data" --listen-peer-urls "http://$(cat "$work/etcd/peer")" \

@@ -41,6 +41,14 @@ local benchmarks = {
     title = "a producer, and 10 workers in BRPOP on five queues; every write synced; CPU is the sum of all nodes",
     names = { lunode = "three shards", one = "one shard", alone = "unsharded", ["redis-always"] = "Redis, AOF" },
   },
+  keys = {
+    title = "a pattern that matches one key in a hundred, COUNT 1000; an operation is a visited key",
+    names = { lunode = "lunode", redis = "Redis, memory" },
+  },
+  cold = {
+    title = "redis-benchmark, 50 clients, pipeline 16, random keys with 200 B, ten times the cache; both use Snappy",
+    names = { lunode = "lunode", kvrocks = "Kvrocks" },
+  },
   vocabulary = {
     title = "redis-benchmark's default tests, 50 clients, 3 B values; random: 100,000 keys or members",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },

@@ -60,3 +60,79 @@ bench_brpop() {
     done
   done
 }
+
+restart() { # NAME: lunode writes everything to its engine first
+  stop "$(pid_of "$1")"
+  port=$(address_of "$1") && port=${port##*:}
+  launch_server "$1"
+}
+
+settle() { # NAME: waits until its flushes and compactions have ended
+  now=$(cpu_of "$1")
+  for _ in $(seq 120); do
+    earlier=$now
+    sleep 1
+    now=$(cpu_of "$1")
+    [ $((now - earlier)) -gt 20000000 ] || break
+  done
+}
+
+# ---- keys: an operation is a key that is visited. The first pass after a restart reads the values from the engine;
+# later passes find the keys in the cache.
+
+bench_keys() {
+  contenders="lunode redis"
+  start_all start_empty
+  for shape in "1 50000" "20 5000"; do
+    size=${shape% *} keys=${shape#* } rep=1
+    for name in $running; do
+      address=$(address_of "$name")
+      redis-cli -p "${address##*:}" flushall >"$work/$name/csv"
+      load_workload "$name" strings "$keys" $((size * 1024)) >"$work/$name/csv" || lost "$name"
+    done
+    for workload in keys scan; do
+      title="$(echo "$workload" | sed 's/keys/KEYS/; s/scan/SCAN MATCH/'), $size KB"
+      case " $running " in *" lunode "*) restart lunode && settle lunode ;; esac
+      compare_workload "$title, first pass" "$workload" "$keys" "$keys"
+      for rep in $(seq "$reps"); do
+        compare_workload "$title" "$workload" $((requests / keys * keys + keys)) "$keys"
+      done
+    done
+  done
+}
+
+# ---- cold: strings and hashes of 200 bytes, ten times as many as fit in the cache. The files stay in the kernel's page
+# cache. SET is measured once, together with the flushes and compactions that it causes.
+
+start_cold() { # NAME
+  start_empty "$1"
+  load_workload "$1" strings "$lived_keys" 200 >"$work/$1/csv" || lost "$1"
+  load_workload "$1" hashes "$lived_keys" 200 >"$work/$1/csv" || lost "$1"
+  settle "$1"
+  restart "$1"
+  settle "$1"
+  echo "$(du -sm "$work/$1/data" | cut -f 1) MB on disk: $1" >>"$work/notes"
+}
+
+bench_cold() {
+  contenders="lunode kvrocks" cache_mb=$((${megabytes:-160} / 10 + 1))
+  lived_keys=$((cache_mb * 10 * 1048576 / 400)) count=$((requests / 4 + 1))
+  start_all start_cold
+  for rep in $(seq "$reps"); do
+    for command in "GET string:__rand_int__" "HGET hash:__rand_int__ f3"; do
+      for name in $running; do
+        # shellcheck disable=SC2086 # words
+        fields=$(measure_lived "$name" "$count" $command) || lost "$name"
+        record "${command%% *}" "$name" "$count" "$fields"
+      done
+    done
+  done
+  value=$(for i in $(seq 8); do printf 'attribute_%d=__rand_int__;' "$i"; done)
+  for name in $running; do
+    start=$(cpu_of "$name")
+    fields=$(measure_lived "$name" $((requests * 2)) SET string:__rand_int__ "$value") || lost "$name"
+    settle "$name"
+    record SET "$name" $((requests * 2)) "$(($(cpu_of "$name") - start))$(printf '\t')$(echo "$fields" | cut -f 2-)"
+    echo "$(awk '/^RssAnon/ { print int($2 / 1024) }' "/proc/$(pid_of "$name")/status") MB of memory: $name" >>"$work/notes"
+  done
+}
