@@ -975,8 +975,8 @@ local store = {}
 ---@class lunode.store_options
 ---@field create? boolean  create the directory if it does not exist (default true)
 ---@field cache? integer  cache size in bytes: an eighth for the engine's blocks and the rest for rows (default 64 MiB).
----  Further caches hold scanned ranges (up to half this size), flushed overlays (up to this size), and collections with
----  their replies (three eighths), so all together take up to three times this size
+---  Further caches hold scanned ranges (up to half this size), scanned keys (a quarter), flushed overlays (up to this
+---  size), and collections with their replies (three eighths), so all together take up to about three times this size
 ---@field engine? string  "leveldb", "rocksdb" or "memory" (default: the directory's engine; "leveldb" for a new
 ---  directory)
 ---@field overlay? integer  bytes of writes in memory that trigger a flush (default 32 MiB)
@@ -1104,6 +1104,16 @@ function handle:rollback() end
 ---@param options? {reverse?: boolean}  reverse: from the last row to the first
 ---@return fun(): string?, string?
 function handle:scan(from, to, options) end
+
+---Scans the rows of a key-value node without their values. The iterator passes over up to `limit` keys that are live
+---at `now` and do not match `pattern`. It returns their number and the total size of their values, and then the next
+---row, if any, with the first 36 bytes and the size of its value.
+---@param from string
+---@param to string
+---@return fun(now: integer, pattern: string?, limit: integer): integer, integer, string?, string, integer
+---@return nil, nil
+---@return userdata scan  to be closed
+function handle:scan_keys(from, to) end
 
 ---Returns the rows of a range as one ordered list, which is much faster than a scan.
 ---@param from string    first key, inclusive
@@ -2601,6 +2611,20 @@ function hll_registers:estimate() end
 ---@return string? changed  the updated string; nil if it is corrupt
 function hll_registers:write(text, at, dense) end
 
+-- ---------------------------------------------------------------- lunode.glob
+
+---Redis's glob patterns, as used by KEYS, SCAN and CONFIG GET: `?`, `*`, `[a-c]`, `[^x]` and `\x`. Matching backtracks
+---only to the last star, so its cost is at most the pattern's length times the string's.
+---@class lunode.glob
+local glob = {}
+
+---Returns whether the whole text matches. As in Redis, only the empty pattern matches the empty string.
+---@param pattern string
+---@param text string
+---@param nocase? boolean  ignore the case of ASCII letters
+---@return boolean
+function glob.match(pattern, text, nocase) end
+
 -- ---------------------------------------------------------------- lunode.lcs
 
 ---The longest common subsequence of two strings: a pure function.
@@ -3143,6 +3167,7 @@ return {
   decoder = decoder,
   edit = edit,
   geo = geo,
+  glob = glob,
   gzip = gzip,
   hash = hash,
   hll = hll,

@@ -2,6 +2,7 @@
 #include "store.h"
 #include "lua_loop.h"
 #include "store_dir.h"
+#include "store_heads.h"
 #include "store_health.h"
 #include "store_methods.h"
 #include "store_reply.h"
@@ -351,24 +352,30 @@ static int scan_close(lua_State *L) {
     return 0;
 }
 
-/* The iterator. A failure raises: a loop that ended early would look like one that met all rows. */
-static int scan_next(lua_State *L) {
+/* A failure raises: a loop that ended early would look like one that met all rows. */
+bool ln_next_scanned(lua_State *L, struct ln_overlay_row *row) {
     struct scan_box *box = lua_touserdata(L, lua_upvalueindex(1));
-    struct ln_overlay_row row;
     struct ln_detail detail;
-    int rc = box->scan ? ln_scan_next(box->scan, &detail, &row) : LN_EOF;
-    if (rc == LN_OK) {
-        lua_pushlstring(L, row.key, row.klen);
-        lua_pushlstring(L, row.value, row.vlen);
-        return 2;
-    }
+    int rc = box->scan ? ln_scan_next(box->scan, &detail, row) : LN_EOF;
+    if (rc == LN_OK)
+        return true;
     if (rc != LN_EOF)
-        return luaL_error(L, "%s", detail.text);
+        luaL_error(L, "%s", detail.text);
     if (box->scan)
         ln_scan_close(box->scan);
     box->scan = NULL;
-    lua_pushnil(L);
-    return 1;
+    return false;
+}
+
+static int scan_next(lua_State *L) {
+    struct ln_overlay_row row;
+    if (!ln_next_scanned(L, &row)) {
+        lua_pushnil(L);
+        return 1;
+    }
+    lua_pushlstring(L, row.key, row.klen);
+    lua_pushlstring(L, row.value, row.vlen);
+    return 2;
 }
 
 static bool check_reverse(lua_State *L, int index) {
@@ -384,7 +391,8 @@ static bool check_reverse(lua_State *L, int index) {
 }
 
 /* Returns what a generic for takes: the iterator, two nils, and the box, which it closes. */
-static int push_scan(lua_State *L, struct ln_store *store, struct ln_snapshot *snapshot) {
+static int push_scan(lua_State *L, struct ln_store *store, struct ln_snapshot *snapshot,
+                     bool keys) {
     size_t from_len, to_len = 0;
     const char *from = luaL_checklstring(L, 2, &from_len);
     const char *to = luaL_optlstring(L, 3, NULL, &to_len);
@@ -394,10 +402,12 @@ static int push_scan(lua_State *L, struct ln_store *store, struct ln_snapshot *s
     luaL_setmetatable(L, SCAN_TYPE);
     lua_pushvalue(L, -1);
     lua_pushvalue(L, 1); /* what is walked lives as long as its iterator */
-    lua_pushcclosure(L, scan_next, 2);
+    lua_pushcclosure(L, keys ? ln_store_next_key : scan_next, 2);
     lua_insert(L, -2);
-    int rc = snapshot ? ln_snapshot_scan(snapshot, from, from_len, to, to_len, reverse, &box->scan)
-                      : ln_store_scan(store, from, from_len, to, to_len, reverse, &box->scan);
+    int rc = keys ? ln_store_scan_heads(store, from, from_len, to, to_len, &box->scan)
+             : snapshot
+                 ? ln_snapshot_scan(snapshot, from, from_len, to, to_len, reverse, &box->scan)
+                 : ln_store_scan(store, from, from_len, to, to_len, reverse, &box->scan);
     if (rc != LN_OK)
         return luaL_error(L, "cannot scan: %s",
                           rc == -EBADF ? "the store is closed" : ln_status_text(rc));
@@ -409,7 +419,11 @@ static int push_scan(lua_State *L, struct ln_store *store, struct ln_snapshot *s
 }
 
 static int store_scan(lua_State *L) {
-    return push_scan(L, check_store(L)->store, NULL);
+    return push_scan(L, check_store(L)->store, NULL, false);
+}
+
+static int store_scan_keys(lua_State *L) {
+    return push_scan(L, check_store(L)->store, NULL, true);
 }
 
 /* ---- snapshots */
@@ -447,7 +461,7 @@ static int snapshot_get(lua_State *L) {
 }
 
 static int snapshot_scan(lua_State *L) {
-    return push_scan(L, NULL, check_snapshot(L)->snapshot);
+    return push_scan(L, NULL, check_snapshot(L)->snapshot, false);
 }
 
 static int snapshot_applied(lua_State *L) {
@@ -871,6 +885,7 @@ static const luaL_Reg store_methods[] = {
     {"begin", store_begin},
     {"rollback", store_rollback},
     {"scan", store_scan},
+    {"scan_keys", store_scan_keys},
     {"snapshot", store_snapshot},
     {"sealed_snapshot", store_sealed_snapshot},
     {"rows", ln_store_rows_new},

@@ -58,6 +58,9 @@ static inline struct ln_pieces ln_check_pieces(lua_State *L, int index) {
     return (struct ln_pieces){text + first - 1, len - (size_t)(first - 1), true};
 }
 
+/* For a scan's iterator: the next row of the scan in its first upvalue. False at the end. */
+bool ln_next_scanned(lua_State *L, struct ln_overlay_row *row);
+
 /* ---- accessors: objects that read and write one kind of row, such as store:rows() returns */
 
 /* The prefix of the member that was asked for last: a guess at the next ones. */
@@ -115,5 +118,6 @@ int ln_store_put_all(lua_State *L);
 int ln_store_read_span(lua_State *L);
 int ln_store_write_span(lua_State *L);
 int ln_store_put_part(lua_State *L);
+int ln_store_next_key(lua_State *L);
 
 #endif

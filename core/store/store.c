@@ -3,6 +3,7 @@
 
 #include "store_dir.h"
 #include "store_files.h"
+#include "store_heads.h"
 #include "store_impl.h"
 
 #define XXH_INLINE_ALL
@@ -17,6 +18,7 @@
 enum {
     PACKS_PART = 8,  /* of the cache: what ranges that are read again have in one piece */
     RANGES_PART = 2, /* of the cache: what scans have read */
+    HEADS_PART = 4,  /* of the cache: what scans of heads have read */
     PROBE_INTERVAL =
         127, /* deletions; a prime, so that each of several alternating rows has its turn */
 };
@@ -171,6 +173,7 @@ static struct ln_store *store_new(struct ln_loop *loop, struct ln_store_sim *sim
         memcpy(s->dir, dir, len);
     s->packs.limit = options->cache / PACKS_PART;
     s->ranges.limit = options->cache / RANGES_PART;
+    s->heads.limit = options->cache / HEADS_PART;
     s->active = ln_layer_new(s);
     s->cache = ln_row_cache_new(options->cache - options->cache / LN_STORE_BLOCKS, sim != NULL);
     if (s->active && s->cache && (!dir || s->dir) && ln_store_flusher_init(s) == LN_OK) {
@@ -357,6 +360,7 @@ void ln_store_to_files(struct ln_store *s, struct ln_store_files *files) {
     ln_timer_stop(&s->retry);
     ln_row_cache_free(s->cache);
     ln_range_cache_free(&s->ranges);
+    ln_range_cache_free(&s->heads);
     free(s->key.data);
     free(s->uses);
     free(s->scrub_from);
@@ -576,6 +580,21 @@ static void write_through(struct ln_store *s, struct ln_overlay_row row) {
     row.key = row.klen > 0 ? row.key : "";
     if (s->ranges.bytes > 0)
         ln_range_cache_write(&s->ranges, &row);
+    if (s->heads.bytes > 0) {
+        char head[LN_HEAD_SIZE + LN_HEAD_BYTES];
+        ln_cut_to_head(&row, head);
+        ln_range_cache_write(&s->heads, &row);
+    }
+}
+
+static void forget_key(struct ln_store *s, const char *key, size_t klen) {
+    ln_range_cache_forget_key(&s->ranges, key, klen);
+    ln_range_cache_forget_key(&s->heads, key, klen);
+}
+
+static void forget_range(struct ln_store *s, const struct ln_range *range) {
+    ln_range_cache_forget(&s->ranges, range);
+    ln_range_cache_forget(&s->heads, range);
 }
 
 typedef int put_fn(struct ln_overlay *o, uint64_t hash, const void *key, size_t klen,
@@ -598,7 +617,7 @@ static int put(struct ln_store *s, put_fn *fn, const void *key, size_t klen, con
     write_through(s, (struct ln_overlay_row){key, klen, value, vlen, false});
     rc = fn(&s->active->rows, hash, key, klen, value, vlen);
     if (rc != LN_OK)
-        ln_range_cache_forget_key(&s->ranges, key, klen);
+        forget_key(s, key, klen);
     if (s->active->rows.count > rows) /* last: key and value may be borrowed from there */
         ln_row_cache_drop(s->cache, hash, key, klen);
     return written(s, rc, digest);
@@ -634,7 +653,7 @@ int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
     if (rc == LN_OK)
         ln_row_cache_drop(s->cache, hash, key, klen);
     else
-        ln_range_cache_forget_key(&s->ranges, key, klen);
+        forget_key(s, key, klen);
     return written(s, rc, digest);
 }
 
@@ -647,9 +666,8 @@ int ln_store_delete_range(struct ln_store *s, const void *from, size_t from_len,
         return rc;
     uint64_t digest = to ? next_digest(s, DELETE_RANGE, from, from_len, to, to_len)
                          : next_digest(s, DELETE_TO_END, from, from_len, "", 0);
-    ln_range_cache_forget(
-        &s->ranges,
-        &(struct ln_range){.from = from, .from_len = from_len, .to = to, .to_len = to_len});
+    forget_range(
+        s, &(struct ln_range){.from = from, .from_len = from_len, .to = to, .to_len = to_len});
     rc = ln_overlay_delete_range(&s->active->rows, from, from_len, to, to_len);
     if (rc == LN_OK)
         ln_row_cache_drop_range(s->cache, from, from_len, to, to_len);
@@ -666,19 +684,19 @@ void ln_store_begin(struct ln_store *s) {
 static void undo_range(void *arg, const struct ln_range *range) {
     struct ln_store *s = arg;
     ln_gaps_remove(&s->gaps, range);
-    ln_range_cache_forget(&s->ranges, range);
+    forget_range(s, range);
 }
 
 static void undo_key(void *arg, const char *key, size_t klen) {
     struct ln_store *s = arg;
     ln_gaps_remove_key(&s->gaps, key, klen);
-    ln_range_cache_forget_key(&s->ranges, key, klen);
+    forget_key(s, key, klen);
 }
 
 /* Deleted rows come back, possibly into a gap that a scan has found since; pages have the writes.
  */
 static void undo_writes(struct ln_store *s) {
-    if (s->gaps.count > 0 || s->ranges.bytes > 0)
+    if (s->gaps.count > 0 || s->ranges.bytes > 0 || s->heads.bytes > 0)
         ln_overlay_changed(&s->active->rows, &(struct ln_overlay_changes){undo_range, undo_key, s});
     ln_overlay_rollback(&s->active->rows);
 }
@@ -825,7 +843,8 @@ size_t ln_store_pending(const struct ln_store *s) {
 void ln_store_stats(struct ln_store *s, struct ln_store_stats *out) {
     struct ln_row_cache_stats cache;
     ln_row_cache_stats(s->cache, &cache);
-    size_t ranges = s->ranges.bytes + s->packs.bytes + (s->warm ? s->warm->rows.memory : 0);
+    size_t ranges =
+        s->ranges.bytes + s->heads.bytes + s->packs.bytes + (s->warm ? s->warm->rows.memory : 0);
     *out = (struct ln_store_stats){.pending = ln_store_pending(s),
                                    .pending_bytes = s->active->rows.bytes,
                                    .overlay_bytes = ln_store_memory(s),

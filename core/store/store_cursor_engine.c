@@ -6,7 +6,7 @@
 #include <errno.h>
 #include <time.h>
 
-enum { TOMBSTONE_NS = 100 /* an engine takes about so long to pass one */ };
+enum { TOMBSTONE_NS = 100, BYTE_NS = 4 }; /* an engine takes about so long to pass one */
 
 int64_t ln_scan_slow_move = 20000;
 
@@ -133,5 +133,11 @@ int ln_cursor_move_iter(struct ln_cursor *c, const char *key, size_t klen, bool 
     if (rc != LN_OK || !gaps)
         return rc;
     c->moved_at = clock_now();
-    return c->moved_at - start >= ln_scan_slow_move ? probe_gap(c, gaps, key, klen, detail) : LN_OK;
+    struct ln_overlay_row row = {0};
+    int64_t time = c->moved_at - start;
+    if (time < ln_scan_slow_move)
+        return LN_OK;
+    /* a long value explains a slow move, and would be decompressed twice */
+    (void)ln_cursor_iter_row(c, NULL, &row);
+    return time >= (int64_t)row.vlen * BYTE_NS ? probe_gap(c, gaps, key, klen, detail) : LN_OK;
 }

@@ -102,6 +102,7 @@ struct ln_store {
     struct ln_engine *engine; /* NULL: could not be opened anew after the disk was full */
     struct ln_row_cache *cache;
     struct ln_range_cache ranges; /* of the store as it is now, as `gaps` below */
+    struct ln_range_cache heads;  /* the same with values cut short: see store_heads.h */
     struct ln_fill fill;
     struct ln_settle settle;
     struct ln_key key; /* scratch */

@@ -1,6 +1,7 @@
 /* The store under a log, on each engine, against a sorted array: any mix of writes, deleted ranges,
  * rollbacks, scans and walks both ways, snapshots, flushes and reopens. A reopened store has to be
  * exactly what it was at the index it says. */
+#include "store_heads.h"
 #include "store_test.h"
 
 #include <limits.h>
@@ -29,6 +30,7 @@ static struct cursor {
     int next, end;        /* indices: the first key it may meet, and where it ends (exclusive) */
     int step, most;
     bool all; /* its rows are in memory */
+    bool heads;
 } scans[SCANS];
 
 static struct shot {
@@ -140,10 +142,12 @@ static void open_scan(struct cursor *c) {
     c->step = reverse ? -1 : 1;
     c->next = reverse ? to - 1 : from;
     c->end = reverse ? from - 1 : to;
+    c->heads = !shot && !reverse && below(2) == 0;
     assert_int_equal(
-        shot ? ln_snapshot_scan(shot->snapshot, keys[from], klens[from], end, end_len, reverse,
-                                &c->scan)
-             : ln_store_scan(s, keys[from], klens[from], end, end_len, reverse, &c->scan),
+        c->heads ? ln_store_scan_heads(s, keys[from], klens[from], end, end_len, &c->scan)
+        : shot   ? ln_snapshot_scan(shot->snapshot, keys[from], klens[from], end, end_len, reverse,
+                                    &c->scan)
+                 : ln_store_scan(s, keys[from], klens[from], end, end_len, reverse, &c->scan),
         LN_OK);
 }
 
@@ -179,7 +183,11 @@ static void scan_some(void) {
         }
         assert_int_equal(row.klen, klens[c->next]);
         assert_memory_equal(row.key, keys[c->next], row.klen);
-        assert_row(&c->rows[c->next], row.value, row.vlen);
+        struct value expected = c->rows[c->next];
+        size_t start = c->heads ? LN_HEAD_SIZE : 0;
+        assert_true(memcmp(row.value, &(uint32_t){expected.len}, start) == 0);
+        expected.len = c->heads && expected.len > LN_HEAD_BYTES ? LN_HEAD_BYTES : expected.len;
+        assert_row(&expected, row.value + start, row.vlen - start);
         c->next += c->step;
     }
 }

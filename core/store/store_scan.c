@@ -1,17 +1,21 @@
 /* Scans. Rows come from the range cache; where that has no page, a cursor reads one ahead. */
 #include "store_cursor.h"
+#include "store_heads.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
 enum {
-    FIRST_ROWS = 32,    /* of a scan's first page: many scans want only one row */
-    UNCACHED_ROWS = 64, /* come from the cursor after the cache has declined a page */
+    FIRST_ROWS = 32,        /* of a scan's first page: many scans want only one row */
+    UNCACHED_ROWS = 64,     /* come from the cursor after the cache has declined a page */
+    AHEAD_BYTES = 64 << 10, /* of whole values, that are read for one page of heads */
 };
 
 struct ln_scan {
-    struct ln_cursor cursor; /* its store is NULL: that was closed before the scan */
+    struct ln_cursor cursor;      /* its store is NULL: that was closed before the scan */
+    struct ln_range_cache *cache; /* the store's ranges, or its heads */
+    char head[LN_HEAD_SIZE + LN_HEAD_BYTES];
     struct ln_scan *next;
     struct ln_scan **link; /* what points to it in its owner's list */
     /* The position, as a cursor's. After a row from a page: its key, a zero byte and its value, so
@@ -53,6 +57,7 @@ int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *f
         return -ENOMEM;
     struct ln_scan **list = snapshot ? &snapshot->scans : &s->scans;
     *scan = (struct ln_scan){.cursor = {.store = s, .snapshot = snapshot, .reverse = reverse},
+                             .cache = &s->ranges,
                              .next = *list,
                              .link = list,
                              .end_len = end_len,
@@ -73,6 +78,14 @@ int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *f
 int ln_store_scan(struct ln_store *s, const void *from, size_t from_len, const void *to,
                   size_t to_len, bool reverse, struct ln_scan **out) {
     return ln_scan_open(s, NULL, from, from_len, to, to_len, reverse, out);
+}
+
+int ln_store_scan_heads(struct ln_store *s, const void *from, size_t from_len, const void *to,
+                        size_t to_len, struct ln_scan **out) {
+    int rc = ln_scan_open(s, NULL, from, from_len, to, to_len, false, out);
+    if (rc == LN_OK)
+        (*out)->cache = &s->heads;
+    return rc;
 }
 
 void ln_scan_drop_iters(struct ln_scan *scans) {
@@ -142,7 +155,7 @@ static unsigned rows_before(const struct ln_range_page *page, struct bound b) {
 
 /* Enters the page at the position. Without one, *limit is where the range without pages ends. */
 static struct ln_range_page *enter(struct ln_scan *scan, struct bound *limit) {
-    struct ln_range_cache *cache = &scan->cursor.store->ranges;
+    struct ln_range_cache *cache = scan->cache;
     bool reverse = scan->cursor.reverse;
     struct bound at = position(scan);
     const struct ln_range_page *nearest = NULL;
@@ -195,6 +208,11 @@ static int place(struct ln_scan *scan, struct bound limit) {
     return ln_cursor_place(&scan->cursor, at.key, at.len, limit.key, limit.len);
 }
 
+static void cut(struct ln_scan *scan, struct ln_overlay_row *row) {
+    if (scan->cache == &scan->cursor.store->heads)
+        ln_cut_to_head(row, scan->head);
+}
+
 /* Rows that are lent are gone before another scan could use a page of them. */
 static bool is_lent(const struct ln_scan *scan) {
     const struct ln_fresh *lent = &scan->cursor.store->lent;
@@ -207,17 +225,19 @@ static bool is_lent(const struct ln_scan *scan) {
  * that far. */
 static int read_ahead(struct ln_scan *scan, struct bound limit, struct ln_detail *detail) {
     struct ln_cursor *c = &scan->cursor;
-    struct ln_range_cache *cache = &c->store->ranges;
+    struct ln_range_cache *cache = scan->cache;
     struct ln_overlay_row row;
-    size_t count = 0;
+    size_t count = 0, bytes = 0;
     int rc = place(scan, limit);
     while (rc == LN_OK && (rc = ln_cursor_next(c, count ? NULL : detail, &row)) == LN_OK) {
+        bytes += row.vlen;
+        cut(scan, &row);
         if (row.klen + row.vlen > LN_RANGE_MAX_ROW) {
             ln_cursor_unread(c);
             break;
         }
         count++;
-        if (!ln_range_cache_add(cache, &row, c->reverse) ||
+        if (!ln_range_cache_add(cache, &row, c->reverse) || bytes >= AHEAD_BYTES ||
             (count == FIRST_ROWS && !scan->has_read_ahead))
             break;
     }
@@ -238,7 +258,10 @@ static int next_uncached(struct ln_scan *scan, struct ln_detail *detail,
     int rc = place(scan, end_of(scan));
     if (rc == LN_OK)
         rc = ln_cursor_next(&scan->cursor, detail, row);
-    return rc == LN_OK ? move_to(scan, row->key, row->klen, !scan->cursor.reverse) : rc;
+    if (rc != LN_OK)
+        return rc;
+    cut(scan, row);
+    return move_to(scan, row->key, row->klen, !scan->cursor.reverse);
 }
 
 /* ---- rows */
@@ -254,7 +277,7 @@ static int find_page(struct ln_scan *scan, struct ln_detail *detail) {
         ln_range_cache_hit(page);
         return LN_OK;
     }
-    if (!is_lent(scan) && ln_range_cache_begin(&scan->cursor.store->ranges))
+    if (!is_lent(scan) && ln_range_cache_begin(scan->cache))
         rc = read_ahead(scan, limit, detail);
     if (rc == LN_OK && !enter(scan, &limit))
         scan->uncached = UNCACHED_ROWS;
@@ -281,7 +304,7 @@ static int advance(struct ln_scan *scan, uint64_t most, struct ln_detail *detail
                    struct ln_overlay_row *row, unsigned *count) {
     struct ln_range_slice *rest = &scan->rest;
     int rc = LN_OK;
-    if (scan->version != scan->cursor.store->ranges.version)
+    if (scan->version != scan->cache->version)
         rest->page = NULL;
     while (rc == LN_OK && !scan->cursor.snapshot && scan->uncached == 0) {
         if (rest->page && rest->first < rest->end) {

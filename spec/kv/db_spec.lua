@@ -271,6 +271,28 @@ describe("the keys of a node", function()
     assert.same({ expected[100], expected[101], expected[102] }, met)
   end)
 
+  it("are passed over by a filter at the same cost to a script, and with the same expirations", function()
+    db:begin()
+    for i = 1, 60 do
+      set("key" .. i, ("x"):rep(i * 500), i % 3 == 0 and 1001 or nil)
+    end
+    db.now = 1002
+    local function walk(filter)
+      local before, sizes = db.walked, {}
+      db:walk(0, 0, function(row, _, size)
+        sizes[keys.key(row)] = size
+      end, filter)
+      return sizes, db.walked - before
+    end
+    local filter = { pattern = "key5?", left = 1000 }
+    assert.same({
+      key50 = 25001, key52 = 26001, key53 = 26501, key55 = 27501, key56 = 28001, key58 = 29001, key59 = 29501,
+    }, (walk(filter)))
+    assert.equal(1000 - 33, filter.left)
+    assert.equal(40, (db:counts(0)))
+    assert.equal(select(2, walk()), select(2, walk(filter)))
+  end)
+
   it("are all deleted by a flush", function()
     db:begin()
     for i = 1, 10000 do

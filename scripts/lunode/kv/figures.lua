@@ -63,13 +63,13 @@ end
 
 -- ---------------------------------------------------------------- keys
 
-local function describe(row, value, now)
+local function describe(row, value, size, now)
   local key, kind, expiry = keys.key(row), keys.type(value), keys.expiry(value)
   local is_string = kind == keys.STRING
   return {
     key = logger.escape(#key > MOST_TEXT and key:sub(1, MOST_TEXT) .. "…" or key), type = keys.TYPE_NAMES[kind],
-    bytes = is_string and keys.string_length(value) or nil, elements = not is_string and keys.count(value)
-      or nil, ttl = expiry and math.max(0, expiry - now) / 1000 or nil,
+    bytes = is_string and keys.string_length(value) + size - #value or nil,
+    elements = not is_string and keys.count(value) or nil, ttl = expiry and math.max(0, expiry - now) / 1000 or nil,
   }
 end
 
@@ -84,7 +84,7 @@ local function step(node, database, cursor, pattern, found)
     return nil, 0
   end
   local met = 0
-  db:walk(cursor >> 32, cursor & 0xFFFFFFFF, function(row, value)
+  db:walk(cursor >> 32, cursor & 0xFFFFFFFF, function(row, head, size)
     local slot, hash = db:position(row)
     local at = slot << 32 | hash
     if at ~= last and met > 0 and (#found >= MOST_KEYS or loop.time() > ends) then
@@ -93,7 +93,7 @@ local function step(node, database, cursor, pattern, found)
     end
     met, last = met + 1, at
     if not pattern or glob.match(pattern, keys.key(row)) then
-      found[#found + 1] = describe(row, value, now)
+      found[#found + 1] = describe(row, head, size, now)
     end
   end)
   node.executor:select(0)

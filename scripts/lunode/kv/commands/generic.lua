@@ -180,13 +180,12 @@ command.command("KEYS", {
   summary = "Find all keys matching the given pattern",
   run = function(ctx, pattern)
     local list, all = {}, pattern == "*"
-    local literal, find = pattern:match "^[^*?[\\]*":sub(1, 64), string.find -- a quick test that rules out most keys
     ctx.db:walk(0, 0, function(row)
-      local key = find(row, literal, 1, true) and keys.key(row)
-      if key and (all or glob.match(pattern, key)) then
+      local key = keys.key(row)
+      if all or glob.match(pattern, key) then
         list[#list + 1] = key
       end
-    end)
+    end, { pattern = not all and pattern or nil, left = math.maxinteger })
     return list
   end,
 })
@@ -206,23 +205,26 @@ command.command("SCAN", {
   run = function(ctx, args)
     local cursor = cursors.parse(args[1])
     local count, pattern, type_name = cursors.options(args, 2, true)
-    local list, met, last, next_cursor = {}, 0, nil, 0
+    local list, filter, last, next_cursor = {}, { pattern = pattern, left = count }, nil, 0
     if cursor >= cursor_of(ctx.db:slots(), 0) then -- past the end
       return { "0", list }
     end
     ctx.db:walk(cursor >> 32, cursor & 0xFFFFFFFF, function(row, value)
-      local at = cursor_of(ctx.db:position(row))
-      if met >= count and at ~= last then
-        next_cursor = at
-        return true
+      if filter.left <= 1 then
+        local at = cursor_of(ctx.db:position(row))
+        if filter.left < 1 and at ~= last then
+          next_cursor = at
+          return true
+        end
+        last = at
       end
-      met, last = met + 1, at
+      filter.left = filter.left - 1
       local key = keys.key(row)
       if (not pattern or glob.match(pattern, key))
           and (not type_name or keys.TYPE_NAMES[keys.type(value)] == type_name) then
         list[#list + 1] = key
       end
-    end)
+    end, filter)
     return { tostring(next_cursor), list }
   end,
 })

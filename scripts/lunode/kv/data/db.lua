@@ -822,38 +822,55 @@ function methods:position(row)
 end
 
 local KEY_BYTES = 256 -- that are copied in the time that a key takes beside its value
+local NO_FILTER = { left = 1 }
 
----Visits the keys from (slot, hash) on, in order, until `visit(row, value)` returns true.
+---Lets a walk pass over keys without a visit, as far as that saves time: `visit` must still test the pattern.
+---@class lunode.kv.key_filter
+---@field pattern string?
+---@field left integer  counts down for each key that is passed over, but not below 1
+
+---@alias lunode.kv.key_visitor fun(row: string, head: string, size: integer): boolean?
+
+-- Walks adjacent meta rows. Returns the row at which the next ones can begin, or true if `visit` has ended the walk.
+local function walk_rows(self, from, to, visit, filter)
+  local next_key, _, _, scan = self.store:scan_keys(from, to)
+  local _ <close> = scan
+  while true do
+    local skipped, bytes, row, head, size = next_key(self.now, filter.pattern, filter.left - 1)
+    filter.left, self.walked = filter.left - skipped, self.walked + bytes + skipped * KEY_BYTES
+    if not row then
+      return to
+    elseif byte(row, 3) ~= keys.META then
+      return keys.seek(keys.position(row) + (byte(row, 3) < keys.META and 0 or 1), 0)
+    end
+    self.walked = self.walked + size + KEY_BYTES
+    if byte(head) >= 0x10 and is_due(self, row, head) then
+      self:meet_expired(row, self.writing and assert(self.store:get(row)) or head)
+    elseif visit(row, head, size) then
+      return true
+    end
+  end
+end
+
+---Visits the keys from (slot, hash) on, in order, until `visit` returns true. It gets the size of the row's value and
+---its head: the type, the expiry, the count of a small collection, and the whole value of a large one.
 ---@param first integer  a slot
 ---@param hash integer
----@param visit fun(row: string, value: string): boolean?
-function methods:walk(first, hash, visit)
-  local from = keys.seek((self.home or 0) + first, hash)
+---@param visit lunode.kv.key_visitor
+---@param filter? lunode.kv.key_filter
+function methods:walk(first, hash, visit, filter)
+  local from = keys.seek((self.home or 0) + first, hash) ---@type string|true
   local _, to = keys.ranges(self.place)
   local hidden, past_hidden
   if self.groups then
     hidden, past_hidden = self.groups:arriving()
   end
-  while from do
-    local jump
-    for row, value in self.store:scan(from, to) do
-      local kind = byte(row, 3)
-      if hidden and row >= hidden and row < past_hidden then
-        jump = past_hidden
-        break
-      elseif kind ~= keys.META then -- over the elements, to the next meta rows
-        local at = keys.position(row)
-        jump = keys.seek(kind < keys.META and at or at + 1, 0)
-        break
-      end
-      self.walked = self.walked + #value + KEY_BYTES
-      if byte(value) >= 0x10 and is_due(self, row, value) then
-        self:meet_expired(row, value)
-      elseif visit(row, value) then
-        return
-      end
+  while from ~= true and from < to do
+    if hidden and from >= hidden and from < past_hidden then
+      from = past_hidden
+    else
+      from = walk_rows(self, from, hidden and from < hidden and hidden or to, visit, filter or NO_FILTER)
     end
-    from = jump
   end
 end
 

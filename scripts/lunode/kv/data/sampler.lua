@@ -122,17 +122,17 @@ end
 ---@param db lunode.kv.db
 ---@param slot integer
 ---@param hash integer
----@param visit fun(row: string, value: string): boolean?
+---@param visit lunode.kv.key_visitor
 ---@return boolean has_stopped  false: it has visited all keys
 function M.walk_around(db, slot, hash, visit)
   local first, has_stopped = nil, false
-  db:walk(slot, hash, function(row, value)
-    first, has_stopped = first or row, visit(row, value) or false
+  db:walk(slot, hash, function(row, head, size)
+    first, has_stopped = first or row, visit(row, head, size) or false
     return has_stopped
   end)
   if not has_stopped then
-    db:walk(0, 0, function(row, value)
-      has_stopped = row ~= first and visit(row, value) or false
+    db:walk(0, 0, function(row, head, size)
+      has_stopped = row ~= first and visit(row, head, size) or false
       return has_stopped or row == first
     end)
   end

@@ -113,10 +113,11 @@ end
 
 ---The size of a key of the selected database.
 ---@param row string
----@param value string
+---@param value string  at least its head (db:walk)
+---@param size integer  of the whole value
 ---@return integer bytes
-function methods:measure(row, value)
-  local db, bytes = self.db, #row + #value
+function methods:measure(row, value, size)
+  local db, bytes = self.db, #row + size
   if keys.is_collection(value) then
     bytes = M.size(db, row, db.collections:current(keys.key(row), value), ELEMENTS, extrapolate)
   end
@@ -139,7 +140,7 @@ function methods:update()
   for row in pairs(resized) do -- in any order
     self.node.executor:select(db.places:find(string.char(keys.place(row)), 1, true) - 1)
     local value = db.store:get(row)
-    self:note(row, value and self:measure(row, value) or 0)
+    self:note(row, value and self:measure(row, value, #value) or 0)
   end
   self.node.executor:select(0)
 end
@@ -157,21 +158,21 @@ end
 ---Visits the keys of all databases in runs from random positions, until `visit` returns true or none is left. The
 ---key's database is selected meanwhile. The first keys of each run count as a sample.
 ---@param run integer  the most keys in a run
----@param visit fun(row: string, value: string, bytes: integer): boolean
+---@param visit fun(row: string, head: string, bytes: integer): boolean
 function methods:sample(run, visit)
   local db, total = self.db, self:count_keys()
   local seen, sum, squares, visited, taken, is_done = 0, 0, 0, {}, 0, false
-  local function take(row, value)
+  local function take(row, head, size)
     if visited[row] then
       return false
     end
-    local bytes = self:measure(row, value)
+    local bytes = self:measure(row, head, size)
     visited[row], taken = true, taken + 1
     if taken <= RUN then
       local small = bytes <= self.threshold and bytes or 0
       seen, sum, squares = seen + 1, sum + small, squares + small ^ 2
     end
-    is_done = visit(row, value, bytes)
+    is_done = visit(row, head, bytes)
     return is_done or taken == run
   end
   local left, counts, updated = total, {}, {}
@@ -219,13 +220,13 @@ function methods:sweep()
   while number < (#db.list > 1 and keys.DATABASES or 1) do
     if db:counts(number) > 0 then
       self.node.executor:select(number)
-      db:walk(at, hash, function(row, value)
+      db:walk(at, hash, function(row, head, size)
         left = left - 1
         if left < 0 then
           self.cursor = { number, db:position(row) }
           return true
         end
-        self:measure(row, value)
+        self:measure(row, head, size)
       end)
       self.node.executor:select(0)
     end
