@@ -272,11 +272,11 @@ describe("the keys of a node", function()
   end)
 
   it("are passed over by a filter at the same cost to a script, and with the same expirations", function()
-    db:begin()
     for i = 1, 60 do
       set("key" .. i, ("x"):rep(i * 500), i % 3 == 0 and 1001 or nil)
     end
     db.now = 1002
+    db:begin()
     local function walk(filter)
       local before, sizes = db.walked, {}
       db:walk(0, 0, function(row, _, size)
