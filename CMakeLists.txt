@@ -1,6 +1,7 @@
 cmake_minimum_required(VERSION 3.25)
 project(lunode VERSION 0.3.0 LANGUAGES C DESCRIPTION "The Lua-scriptable network node")
 
+option(LUNODE_TUNE "Build the binary with a tuned interpreter: see share/tuning/tuning.cmake" OFF)
 option(LUNODE_WERROR "Treat warnings as errors" OFF)
 option(LUNODE_SANITIZE "Build with ASan and UBSan" OFF)
 option(LUNODE_TSAN "Build with ThreadSanitizer" OFF)
@@ -327,7 +328,8 @@ set_source_files_properties(core/net/tls.c PROPERTIES
                             INCLUDE_DIRECTORIES "${OPENSSL_INCLUDE_DIRS}")
 # Members of a cluster, on whatever machines, have to come to the same numbers.
 set_source_files_properties(core/types/exact_sine.c core/types/geo.c core/types/hll.c PROPERTIES COMPILE_OPTIONS -ffp-contract=off)
-target_link_libraries(lunode_core PRIVATE lunode_options ${LEVELDB_LIBRARY} PkgConfig::MPACK PkgConfig::XXHASH Threads::Threads m)
+set(CORE_LIBRARIES ${LEVELDB_LIBRARY} PkgConfig::MPACK PkgConfig::XXHASH Threads::Threads m)
+target_link_libraries(lunode_core PRIVATE lunode_options ${CORE_LIBRARIES})
 
 # ---- bindings: the binary, and the same modules for a stock lua5.4
 
@@ -351,6 +353,7 @@ set(BINDING_SOURCES
     bindings/codec/resp_value.c
     bindings/codec/view.c
     bindings/common.c
+    bindings/heap.c
     bindings/io/blocking.c
     bindings/io/conn.c
     bindings/io/conn_messages.c
@@ -395,7 +398,6 @@ set(BINDING_SOURCES
     bindings/script/pattern.c
     bindings/script/script.c
     bindings/sim/sim_agenda.c
-    bindings/sim/sim_heap.c
     bindings/sim/sim_keys.c
     bindings/sim/sim_process.c
     bindings/sim/sim_system.c
@@ -460,12 +462,17 @@ endif()
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
-target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options PkgConfig::XXHASH PkgConfig::JSON
-                      PkgConfig::ZLIB llhttp)
+set(BINDING_LIBRARIES PkgConfig::XXHASH PkgConfig::JSON PkgConfig::ZLIB llhttp)
+target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options ${BINDING_LIBRARIES})
 
-add_executable(lunode bindings/lunode.c)
-target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
+add_executable(lunode)
 set_target_properties(lunode PROPERTIES ENABLE_EXPORTS ON)
+if(LUNODE_TUNE)
+  include(share/tuning/tuning.cmake)
+else()
+  target_sources(lunode PRIVATE bindings/lunode.c)
+  target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
+endif()
 
 # The prompt's editor, which the binary loads when there is a prompt. It finds the core in the binary.
 add_library(lunode_edit MODULE bindings/terminal/edit.c bindings/terminal/line_editor.c)
@@ -488,11 +495,9 @@ target_link_options(lunode_mac PRIVATE -Wl,-z,nodelete)
 add_dependencies(lunode lunode_mac)
 
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.
-add_library(lunode_module MODULE ${BINDING_SOURCES} ${SCRIPT_OBJECT})
-add_dependencies(lunode_module script_object)
-target_link_libraries(lunode_module PRIVATE lunode_core lunode_options PkgConfig::XXHASH PkgConfig::JSON
-                      PkgConfig::ZLIB llhttp)
-target_include_directories(lunode_module PRIVATE ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
+add_library(lunode_module MODULE $<TARGET_OBJECTS:lunode_bindings> ${SCRIPT_OBJECT})
+add_dependencies(lunode_module lunode_bindings)
+target_link_libraries(lunode_module PRIVATE lunode_core lunode_options ${BINDING_LIBRARIES})
 set_target_properties(lunode_module PROPERTIES PREFIX "" OUTPUT_NAME lunode
                                                LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4)
 # A state that closes unloads its modules, but a thread may still be inside of ours: in a lookup that lasts.

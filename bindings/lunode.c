@@ -1,8 +1,8 @@
 /* The binary: a Lua state with the C modules preloaded and the scripts beside it on the path; what
  * it does with its arguments is lunode.cli, in Lua. */
 #include "common.h"
+#include "heap.h"
 #include "pages.h"
-#include "sim/sim_heap.h"
 
 #include <limits.h>
 #include <lualib.h>
@@ -13,6 +13,10 @@
 #include <string.h>
 #include <sys/resource.h>
 #include <unistd.h>
+
+#ifndef LUNODE_INTERPRETER /* see share/tuning/tuning.cmake */
+#define LUNODE_INTERPRETER "system"
+#endif
 
 #define PRELOAD(symbol, name) {"lunode." name, luaopen_lunode_##symbol},
 static const luaL_Reg modules[] = {LN_MODULES(PRELOAD){NULL, NULL}};
@@ -61,6 +65,8 @@ static int protected_main(lua_State *L) {
         lua_pushstring(L, argv[i]);
         lua_rawseti(L, -2, i);
     }
+    lua_pushliteral(L, LUNODE_INTERPRETER);
+    lua_setfield(L, -2, "interpreter");
     lua_call(L, 1, 1);
     return 1;
 }
@@ -114,14 +120,39 @@ static void handle_signals(void) {
             (void)sigaction(ends[i], &action, NULL);
 }
 
-/* As Lua's own, but for long strings and for simulations. */
+/* Lua starts a collection when the heap has doubled. A small heap may grow by MIN_GROWTH MiB
+ * instead, up to MAX_PAUSE percent. A quarter of Lua's work per step spreads the collection of a
+ * large heap over more iterations of the loop. */
+enum { MIN_GROWTH = 8, DEFAULT_PAUSE = 200, MAX_PAUSE = 400, STEP_MULTIPLIER = 24 };
+
+static struct collector {
+    lua_State *L; /* NULL: the state is closing, or a script has set the pause */
+    size_t bytes, mebibytes;
+    int pause;
+} collector = {.pause = DEFAULT_PAUSE};
+
+/* Lua reads the pause at the end of a cycle, when the heap is as large as its live data. Setting
+ * it only stores a number, so the allocator may do that. */
+static void adapt_pause(struct collector *c) {
+    c->mebibytes = c->bytes >> 20;
+    int pause = 100 + (int)((size_t)100 * MIN_GROWTH / (c->mebibytes + 1)) / 4 * 4; /* Lua's unit */
+    pause = pause < DEFAULT_PAUSE ? DEFAULT_PAUSE : pause > MAX_PAUSE ? MAX_PAUSE : pause;
+    int before = c->L ? lua_gc(c->L, LUA_GCSETPAUSE, pause) : -1; /* also -1 in a finalizer */
+    if (before == c->pause) {
+        c->pause = pause;
+    } else if (before >= 0) {
+        (void)lua_gc(c->L, LUA_GCSETPAUSE, before);
+        c->L = NULL;
+    }
+}
+
 static void *allocate(void *arg, void *block, size_t old, size_t size) {
     (void)arg;
-    if (size == 0 && !ln_sim_heap_wanted) {
-        free(block);
-        return NULL;
-    }
-    void *now = ln_sim_heap_wanted ? ln_sim_heap_realloc(block, old, size) : realloc(block, size);
+    void *now = ln_heap_realloc(block, old, size);
+    if (now || size == 0)
+        collector.bytes += size - (block ? old : 0);
+    if (collector.bytes >> 20 != collector.mebibytes)
+        adapt_pause(&collector);
     ln_pages(now, size);
     return now;
 }
@@ -134,6 +165,10 @@ int main(int argc, char **argv) {
         (void)fprintf(stderr, "lunode: out of memory\n");
         return EXIT_FAILURE;
     }
+    ln_heap_open();
+    collector.L = L;
+    collector.bytes = (size_t)(lua_gc(L, LUA_GCCOUNT) + 1) << 10;
+    (void)lua_gc(L, LUA_GCSETSTEPMUL, STEP_MULTIPLIER);
     lua_setallocf(L, allocate, NULL);
     handle_signals();
     lua_pushcfunction(L, add_traceback);
@@ -145,6 +180,7 @@ int main(int argc, char **argv) {
         code = (int)lua_tointeger(L, -1);
     else
         (void)fprintf(stderr, "lunode: %s\n", lua_tostring(L, -1));
+    collector.L = NULL;
     lua_close(L);
     return code;
 }

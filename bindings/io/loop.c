@@ -1,4 +1,5 @@
 /* lunode.loop: the event loop as Lua sees it. Types in lunode.meta.lua. */
+#include "heap.h"
 #include "lua_process.h"
 
 #include <errno.h>
@@ -340,6 +341,7 @@ static int loop_durations(lua_State *L) {
 
 static int loop_trim(lua_State *L) {
     (void)L;
+    ln_heap_trim();
     (void)malloc_trim(0);
     return 0;
 }

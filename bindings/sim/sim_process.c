@@ -2,7 +2,7 @@
  * scripts/lunode/sim/loop.lua has its types, and decides when a loop runs. */
 #include "sim_process.h"
 
-#include "sim_heap.h"
+#include "heap.h"
 
 #include <assert.h>
 #include <math.h>
@@ -160,7 +160,7 @@ static int free_slot(void) {
 /* new(loop, system, traceback, try_traceback, world), as in enum ln_sim_value. */
 static int process_new(lua_State *L) {
     enum { ARGUMENTS = 5, SELF };
-    ln_sim_heap_wanted = true;
+    ln_heap_favor_speed();
     lua_settop(L, ARGUMENTS);
     struct ln_sim_process *s = ln_new_state(L, sizeof *s, VALUES, LN_SIM_PROCESS_TYPE, process_gc);
     s->base.simulated = true;

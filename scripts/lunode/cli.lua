@@ -40,7 +40,7 @@ M.VERBS, M.SUMMARY = VERBS, SUMMARY -- for man pages
 
 local HELP = {
   version = "usage: lunode version\n\nPrints the lunode version, the Lua version, "
-    .. "and the commit or package of this build.",
+    .. "the kind of interpreter\n(tuned, untrained or system), and the commit or package of this build.",
   help = "usage: lunode help [SUBCOMMAND]\n\nShows the help for a subcommand, or lists all subcommands.",
 }
 
@@ -83,7 +83,8 @@ function verbs.version(words)
     return usage_error("version takes no arguments")
   end
   local known, build = pcall(require, "lunode_build") -- CMake writes it
-  print(("lunode %s (%s), %s"):format(version, _VERSION, known and build or "commit unknown"))
+  print(("lunode %s (%s), %s interpreter, %s"):format(version, _VERSION, words.interpreter or "system",
+    known and build or "commit unknown"))
   return 0
 end
 
@@ -107,7 +108,7 @@ function M.help(verb)
   return HELP[verb] or verb_module(verb).help
 end
 
----@param words string[]  the command line; words[0] is the program
+---@param words { [integer]: string, interpreter?: string }  the command line; words[0] is the program
 ---@return integer code  for the process to exit with
 function M.main(words)
   local verb = words[1]
@@ -115,7 +116,7 @@ function M.main(words)
     print(short_help())
     return 0
   elseif verb == "--version" then
-    return verbs.version {}
+    return verbs.version { interpreter = words.interpreter }
   elseif not verbs[verb] then
     return unknown_verb(verb)
   end

@@ -1,0 +1,65 @@
+# Builds the binary as one link-time optimized program of the core, the bindings and Lua, guided by the profile of a
+# training run. The libraries and lunode.so keep their ordinary objects, so any linker can use them.
+
+set(LUNODE_LUA_SOURCE ${CMAKE_SOURCE_DIR}/build/lua-source CACHE PATH "Lua's src directory: see share/tuning/fetch-lua")
+option(LUNODE_TRAIN "With LUNODE_TUNE, optimize with the profile of a training run" ON)
+set(TUNING ${CMAKE_BINARY_DIR}/tuning)
+set(PROGRAM_SOURCES bindings/lunode.c ${CORE_SOURCES} ${BINDING_SOURCES})
+
+# whole_program(TARGET OPTION…). Warnings are off: the libraries report ours, and Lua's are not ours to fix.
+function(whole_program target)
+  target_sources(${target} PRIVATE ${PROGRAM_SOURCES} ${SCRIPT_OBJECT})
+  add_dependencies(${target} script_object)
+  target_include_directories(${target} PRIVATE ${CORE_FOLDERS} ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS} ${LEVELDB_INCLUDE_DIR})
+  target_compile_options(${target} PRIVATE -w ${ARGN})
+  target_link_options(${target} PRIVATE -w ${ARGN})
+  target_link_libraries(${target} PRIVATE lunode_options ${CORE_LIBRARIES} ${BINDING_LIBRARIES} ${CMAKE_DL_LIBS})
+  set_target_properties(${target} PROPERTIES ENABLE_EXPORTS ON)
+endfunction()
+
+if(NOT CMAKE_C_COMPILER_ID STREQUAL GNU OR NOT EXISTS ${LUNODE_LUA_SOURCE}/lvm.c)
+  set(notice "using the system's Lua, which is slower: the tuned interpreter needs gcc and ${LUNODE_LUA_SOURCE}")
+  message(STATUS ${notice})
+  file(WRITE ${CMAKE_BINARY_DIR}/notice "${notice}\n")
+  whole_program(lunode $<$<C_COMPILER_ID:GNU>:-flto=auto>)
+  target_link_libraries(lunode PRIVATE ${LUA_STATIC_LIBRARY} m)
+  return()
+endif()
+file(REMOVE ${CMAKE_BINARY_DIR}/notice)
+
+file(GLOB LUA_SOURCES ${LUNODE_LUA_SOURCE}/l*.c)
+list(FILTER LUA_SOURCES EXCLUDE REGEX "/luac?\\.c$")
+set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "LUA_USE_LINUX;LUA_COMPAT_5_3")
+list(APPEND PROGRAM_SOURCES ${LUA_SOURCES})
+# Without these, gcc merges the interpreter's computed gotos into one indirect jump, which predicts badly.
+set(GOTOS -fno-crossjumping -fno-gcse --param=max-goto-duplication-insns=64)
+
+if(NOT LUNODE_TRAIN OR CMAKE_CROSSCOMPILING)
+  whole_program(lunode ${GOTOS} -flto=auto)
+  target_compile_definitions(lunode PRIVATE LUNODE_INTERPRETER="untrained")
+  return()
+endif()
+
+# gcc names a profile after the object file unless told otherwise, and each target has its own object files.
+foreach(source IN LISTS PROGRAM_SOURCES)
+  string(REPLACE ${LUNODE_LUA_SOURCE} lua name ${source})
+  set_property(SOURCE ${source} APPEND PROPERTY COMPILE_OPTIONS -dumpbase ${TUNING}/profile/${name})
+endforeach()
+
+# Code that the training did not run, or that has changed since, is optimized as if there were no profile.
+whole_program(lunode ${GOTOS} -flto=auto -fprofile-use -fprofile-partial-training -fprofile-correction
+              -Wno-coverage-mismatch)
+target_compile_options(lunode PRIVATE -include ${TUNING}/outcome.h)
+
+if(EXISTS ${TUNING}/outcome.h)
+  set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${TUNING}/outcome.h) # to notice its deletion
+  return()
+endif()
+add_executable(lunode_training EXCLUDE_FROM_ALL)
+whole_program(lunode_training ${GOTOS} -g0 -fprofile-generate -fprofile-update=single)
+set_target_properties(lunode_training PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${TUNING})
+add_custom_command(OUTPUT ${TUNING}/outcome.h COMMENT "Training the interpreter" VERBATIM
+                   COMMAND ${CMAKE_CURRENT_LIST_DIR}/train $<TARGET_FILE:lunode_training> ${TUNING})
+add_custom_target(training DEPENDS ${TUNING}/outcome.h)
+add_dependencies(training lunode_training lunode_mac)
+add_dependencies(lunode training)

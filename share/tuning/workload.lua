@@ -1,0 +1,113 @@
+-- workload.lua DIR [PART]: the training run for profile-guided optimization. It does a fixed amount of typical work,
+-- with servers and clients in one process, on loopback ports that the system chooses and with its data in DIR.
+
+local http = require "lunode.http"
+local kv = require "lunode.kv"
+local redis = require "lunode.redis"
+local service = require "lunode.service"
+local sim = require "lunode.sim"
+local task = require "lunode.task"
+
+local DIR, PART = assert(arg[1], "usage: workload.lua DIR [service|kv|http|sim]"), arg[2]
+local SERVICE = arg[0]:gsub("workload%.lua$", "service.lua")
+local TIMEOUT = 120 -- seconds; the machine is busy with the rest of the build
+
+---@param tasks integer
+---@param rounds integer  of each task
+---@param fn fun(key: string, round: integer)
+local function concurrently(tasks, rounds, fn)
+  local all = {}
+  for t = 1, tasks do
+    all[t] = task.spawn(function()
+      for round = 1, rounds do
+        fn("key:" .. (t * rounds + round) * 7919 % 2000, round)
+      end
+      return true
+    end)
+  end
+  for _, one in ipairs(all) do
+    assert(one:join())
+  end
+end
+
+local parts = {}
+
+function parts.service()
+  local member = assert(service.start(SERVICE, { dir = DIR .. "/service", listen = "127.0.0.1:0" }))
+  local client = service.connect({ member:address() }, { timeout = TIMEOUT })
+  concurrently(64, 60, function(key, round)
+    assert(client:call("add", { key }))
+    assert(client:call("count", { key }))
+    assert(client:call("save", { key, { name = key, score = round / 4, tags = { "a", "b" } } }))
+    assert(client:call("profile", { key }))
+    if round % 4 == 0 then
+      assert(client:call("order", { key, round }, { key = key .. "/" .. round }))
+      assert(client:call("orders", { key }))
+    end
+  end)
+  client:close()
+  member:close()
+end
+
+function parts.kv()
+  local node = assert(kv.start { host = "127.0.0.1", port = 0, dir = DIR .. "/kv" })
+  local client = redis.connect("127.0.0.1:" .. node.port, { timeout = TIMEOUT })
+  local value = ("v"):rep(100)
+  concurrently(4, 1000, function(key, round)
+    local h, l, s, z, item = "h" .. key, "l" .. key, "s" .. key, "z" .. key, "item" .. round % 20
+    assert(client:pipeline {
+      { "SET", key, value }, { "GET", key }, { "GET", "none" }, { "INCR", "n" .. key }, { "MGET", key, "n" .. key },
+      { "SET", "e" .. key, value, "EX", 100, "NX" }, { "EXPIRE", key, 100 }, { "TTL", key }, { "DEL", "e" .. key },
+      { "HSET", h, item, value, "round", round }, { "HGET", h, item }, { "HMGET", h, item, "round" }, { "HGETALL", h },
+      { "RPUSH", l, value, item }, { "LRANGE", l, 0, 9 }, { "LPOP", l }, { "SADD", s, item }, { "SISMEMBER", s, item },
+      { "ZADD", z, round, item }, { "ZSCORE", z, item }, { "ZRANGEBYSCORE", z, 0, "+inf", "LIMIT", 0, 10 },
+      { "ZADD", "board", round, key }, { "XADD", "events", "MAXLEN", "~", 1000, "*", "key", key },
+      { "MULTI" }, { "INCR", "m" .. key }, { "EXPIRE", "m" .. key, 100 }, { "EXEC" },
+      round % 20 == 0 and { "SCAN", 0, "MATCH", "h*1", "COUNT", 100 } or { "EXISTS", key },
+    })
+  end)
+  client:close()
+  node:close()
+end
+
+function parts.http()
+  local server = assert(http.listen("127.0.0.1:0", {
+    ["GET /hello/:name"] = function(request) return "hello, " .. request.params.name end,
+    ["POST /echo"] = function(request) return request:json() end,
+  }))
+  local client = http.client("http://" .. server:address(), { timeout = TIMEOUT })
+  concurrently(8, 400, function(key, round)
+    assert(client:get("/hello/" .. round))
+    assert(client:post("/echo", { key = key, rounds = { round, round / 2 } }))
+  end)
+  client:close()
+  server:close()
+end
+
+function parts.sim()
+  for seed = 1, 2 do
+    local world = sim.new { seed = seed }
+    local addresses = service.simulate(world, SERVICE)
+    world:node("client", function()
+      local client = require("lunode.service").connect(addresses, { timeout = 60 })
+      require("lunode.task").spawn(function()
+        for round = 1, 500 do
+          client:call(round % 2 == 0 and "add" or "count", { "key:" .. round % 50 })
+        end
+      end)
+    end)
+    world:explore { duration = 5, nodes = { "n1", "n2", "n3" } }
+    world:run(5)
+  end
+end
+
+-- The simulation is last because it changes the allocator's policy.
+for _, name in ipairs(PART and { PART } or { "service", "kv", "http", "sim" }) do
+  local start = os.clock()
+  if name == "sim" then
+    parts.sim()
+  else
+    task.run(parts[name])
+  end
+  print(("%s: %.2f s of CPU"):format(name, os.clock() - start))
+end

@@ -1,0 +1,152 @@
+-- The binary's interpreter, allocator and collector, whether the build is tuned or not.
+
+local lunode = require "spec.support.lunode"
+local process = require "lunode.test.process"
+local tmp = require "lunode.test.tmp"
+
+local function output(command)
+  local code, out, err = process.run(command)
+  assert.equal(0, code, out .. err)
+  return out
+end
+
+local function run(script, ...)
+  local command = { ... }
+  table.move({ lunode.bin, "run", tmp.write(tmp.dir() .. "/script.lua", script) }, 1, 3, #command + 1, command)
+  return output(command)
+end
+
+describe("the interpreter", function()
+  it("searches the same paths as the stock lua5.4, and has its compatibility functions", function()
+    local script = [[
+      print(package.path:match "/usr/local/share/lua/5.4/%?.*/usr/share/lua/5.4/%?/init.lua;")
+      print(package.cpath:match "/usr/local/lib/lua/5.4/%?.*", math.pow ~= nil)
+    ]]
+    assert.equal(output { "lua5.4", "-e", script }, run(script))
+  end)
+
+  it("exports the whole C API, and loads the system's C modules", function()
+    local symbols, count = output { "nm", "--dynamic", "--defined-only", lunode.bin }, 0
+    local headers = output { "pkg-config", "--cflags-only-I", "lua5.4" }:match "-I(%S+)"
+    for _, header in ipairs { "lua.h", "lauxlib.h", "lualib.h" } do
+      for name in tmp.read(headers .. "/" .. header):gmatch "\nLUA%u*_API[^(]*%(?(lua[%w_]+)%) ?%(" do
+        assert.is_truthy(symbols:find(" " .. name .. "\n", 1, true), name)
+        count = count + 1
+      end
+    end
+    assert.is_true(count > 140, count)
+    assert.equal("directory\n", run 'print(require("lfs").attributes("/", "mode"))')
+  end)
+end)
+
+describe("the Lua heap", function()
+  local is_sanitized = output { "ldd", lunode.bin }:find "libasan"
+
+  it("returns memory to the system after a spike", function()
+    if is_sanitized then
+      return pending "the sanitizer has its own allocator"
+    end
+    local before, peak, after, trimmed = run [[
+      local function mebibytes()
+        local file <close> = io.open "/proc/self/status"
+        return tonumber(file:read "a":match "RssAnon:%s*(%d+)") // 1024
+      end
+      local before, list = mebibytes(), nil
+      for i = 1, 1000000 do list = { list, "row " .. i } end
+      local peak, survivor = mebibytes(), { "allocated last" }
+      list = nil
+      for _ = 1, 6 do collectgarbage() end -- each halves the table of strings
+      local after = mebibytes()
+      require("lunode.loop").trim()
+      print(before, peak, after, mebibytes(), survivor)
+    ]]:match "(%d+)\t(%d+)\t(%d+)\t(%d+)"
+    assert.is_true(peak - before > 100, peak)
+    assert.is_true(after - before < 40, after)
+    assert.is_true(trimmed - before < 10, trimmed)
+  end)
+
+  it("keeps the contents of blocks of every size, also under a limit on the address space", function()
+    local script = [[
+      local kept = {}
+      for i = 1, 100000 do
+        local slot, size = i * 7919 % 5000 + 1, i * 31 % 600
+        local old, list = kept[slot], {}
+        assert(not old or old.text == old.byte:rep(old.size) and #old.list == old.size // 16)
+        for j = 1, size // 16 do list[j] = j end
+        local byte = string.char(i % 256)
+        kept[slot] = { byte = byte, size = size, text = byte:rep(size), list = list }
+      end
+      print "intact"
+    ]]
+    assert.equal("intact\n", run(script))
+    if not is_sanitized then
+      assert.equal("intact\n", run(script, "prlimit", "--as=" .. (1 << 30)))
+    end
+  end)
+
+  it("grows to little more than twice the size of large live data", function()
+    local ratio = run [[
+      local list, peak = nil, 0
+      for _ = 1, 200000 do list = { list } end
+      collectgarbage()
+      local live = collectgarbage "count"
+      for i = 1, 1000000 do
+        local _ = { i }
+        peak = math.max(peak, collectgarbage "count")
+      end
+      print(peak / live, list)
+    ]]:match "%S+"
+    assert.is_true(tonumber(ratio) < 2.3, ratio)
+  end)
+
+  it("keeps the collector's pause that a script has set", function()
+    assert.equal("120\n", run [[
+      collectgarbage("incremental", 120)
+      local _ = ("x"):rep(20 << 20)
+      print(collectgarbage("setpause", 200))
+    ]])
+  end)
+end)
+
+describe("the training", function()
+  local function train(binary)
+    local dir = tmp.dir()
+    local out = output { "share/tuning/train", binary, dir, seconds = 110 }
+    return tmp.read(dir .. "/outcome.h"):match '"(%l+)"', out, dir
+  end
+
+  it("runs its workload to the end", function()
+    local kind, out, dir = train(lunode.bin)
+    assert.same({ "tuned", "" }, { kind, out }, tmp.read(dir .. "/log"))
+    assert.matches("service: .*kv: .*http: .*sim: ", tmp.read(dir .. "/log"))
+  end)
+
+  it("does not fail the build when it fails, and says so", function()
+    local kind, out, dir = train "false"
+    assert.equal("untrained", kind)
+    assert.matches("its training failed", out)
+    assert.equal(out, tmp.read(dir .. "/notice"))
+  end)
+end)
+
+describe("a build without Lua's source", function()
+  it("uses the system's library, and says so", function()
+    local dir = tmp.dir()
+    local out = output {
+      "cmake", "--preset", "release", "-B", dir, "-G", "Ninja", "-DLUNODE_LUA_SOURCE=" .. dir .. "/none", seconds = 110,
+    }
+    assert.matches("using the system's Lua", out)
+    assert.matches("using the system's Lua", tmp.read(dir .. "/notice"))
+    assert.matches("%-o bin/lunode [^\n]*liblua5%.4%.a", output { "ninja", "-C", dir, "-t", "commands", "lunode" })
+  end)
+
+  it("is what a failed download leaves, not an outdated or partial source", function()
+    local bin, dir = tmp.dir(), tmp.dir()
+    output { "chmod", "755", tmp.write(bin .. "/apt-get", "#!/bin/sh\nexit 100\n") }
+    output { "mkdir", dir .. "/source" }
+    tmp.write(dir .. "/source/version", "5.4.0-1\n")
+    local path = bin .. ":" .. os.getenv "PATH"
+    assert.equal(100, (process.run { "share/tuning/fetch-lua", dir .. "/source", env = { PATH = path } }))
+    assert.equal("", output { "ls", "-A", dir })
+  end)
+end)
