@@ -5,6 +5,7 @@ local log_commands = require "lunode.kv.log_commands"
 local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
+local slot_of = require("lunode.slot").of
 
 local M = {}
 
@@ -38,29 +39,30 @@ end
 ---As `send`, for a command that only reads. That can be repeated, so the first try goes straight to the log or the
 ---link, which costs much less than the router.
 ---@param router lunode.kv.shard_router
----@param group string
+---@param group string?  nil: the one that has the first argument as a key
 ---@param name string
----@param argument string
+---@param args string[]
 ---@param fn fun(bytes: string)
 ---@param protocol 2|3
-function M.read(router, group, name, argument, fn, protocol)
-  local node, entry = router.node, log_commands.find_own(name)
-  local deadline, address = loop.now() + node.writes.patience, router.groups:address_of(group)
+function M.read(router, group, name, args, fn, protocol)
+  local node, groups, entry = router.node, router.groups, log_commands.find_own(name)
+  local target = group or groups:route(slot_of(args[1]))
+  local deadline, address = loop.now() + node.writes.patience, groups:address_of(target)
   local function on_done(bytes)
     if bytes:byte() ~= MINUS or router.closed then
       return fn(bytes)
     end
-    send(router, group, entry, { argument }, fn, protocol, deadline - loop.now())
+    send(router, group, entry, args, fn, protocol, deadline - loop.now())
   end
-  if group == router.groups.name then
+  if target == groups.name then
     local session = sessions.without_connection(node, { protocol = protocol })
-    node.writes:submit { session = session, entry = entry, args = { argument }, protocol = protocol, on_done = on_done }
-  elseif address and not router.groups:is_new() then
+    node.writes:submit { session = session, entry = entry, args = args, protocol = protocol, on_done = on_done }
+  elseif address and not groups:is_new() then
     router.pool:shared(address, protocol):send {
-      entry = entry, request = resp.command(entry.log_name, argument), on_done = on_done,
+      entry = entry, request = resp.command(entry.log_name, table.unpack(args)), on_done = on_done,
     }
   else
-    M.send(router, group, name, { argument }, fn, protocol)
+    M.send(router, group, name, args, fn, protocol)
   end
 end
 

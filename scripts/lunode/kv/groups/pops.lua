@@ -1,12 +1,14 @@
 -- Blocking pops whose keys are in several slots, on a node with --cross-slot. The client waits on this node, and each
 -- pop is the same command with one key, inside a transaction so that it does not block in that key's group.
 --
---   pop     the first key, which also checks the arguments
---   look    probe all keys (wakeups.lua). If a later key has elements, probe again up to that one, so that an element
---           that was pushed earlier to a key before it goes first
+--   look    probe the keys about which the node knows nothing (wakeups.lua). If a key has elements, probe all keys
+--           before it, so that an element that was pushed to one of those earlier goes first
 --   pop     the first key with elements; if another client was faster, look again
 --   sleep   until one of the keys changes. Clients are woken one at a time, in the order of their arrival
+--
+-- The clients of a key share what the node knows about it, so a client that joins sleeping ones sends nothing.
 local blocking = require "lunode.kv.path.blocking"
+local collections = require "lunode.collections"
 local errands = require "lunode.kv.groups.errands"
 local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
@@ -27,24 +29,33 @@ M.TYPES = {
 
 local POLL = 1 -- seconds between two looks without a notification
 local MINUS, STAR = ("-*"):byte(1, 2)
-local FOUND, WRONG_TYPE = resp.encode(wakeups.FOUND), resp.encode(wakeups.WRONG_TYPE)
+local FOUND, MISSING = resp.encode(wakeups.FOUND), resp.encode(0)
+
+---The clients that wait for a key as one type, oldest first.
+---@class lunode.kv.pop_queue
+---@field [integer] lunode.kv.pop
+---@field name string  the type and the key
+---@field key string
+---@field state "unknown"|"found"|"empty"|"unusable"  "empty": its group will report a change; "unusable": it has
+---  another type, its probe has failed, or a pop is in flight, so only a new client probes it
+---@field version integer  counts the events that make the replies to earlier probes obsolete
 
 ---@class lunode.kv.pop
 ---@field call lunode.kv.group_call
----@field keys string[]
+---@field queues lunode.kv.pop_queue[]  of its keys
 ---@field before string[]  the arguments in front of the keys, for a single key
 ---@field after string[]
 ---@field waiter lunode.kv.blocking_waiter
 ---@field reply fun(bytes: string)
 ---@field state "popping"|"looking"|"sleeping"|"done"
 ---@field has_slept boolean
----@field is_woken boolean  a key has changed since it began to look
+---@field has_probed_all boolean
 ---@field is_due boolean  its timeout has passed
 ---@field timer lunode.timer?
 
 ---@class lunode.kv.pops
 ---@field private router lunode.kv.shard_router
----@field private queues table<string, lunode.kv.pop[]>  by key
+---@field private queues table<string, lunode.kv.pop_queue>  by name
 ---@field private poll_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.pops" }
@@ -60,6 +71,23 @@ local function is_gone(pop)
   return pop.call.session.blocked ~= pop.waiter
 end
 
+local NEEDS_LOOK = { unknown = true, found = true }
+
+local look
+
+-- If a key may have elements, the client that has waited longest for it looks, unless that one is awake already.
+local function wake_first(self, queue)
+  for _, pop in ipairs(NEEDS_LOOK[queue.state] and queue or {}) do
+    if pop.state ~= "popping" and pop.state ~= "done" then
+      return pop.state == "sleeping" and look(self, pop, {})
+    end
+  end
+end
+
+local function set_state(queue, state)
+  queue.state, queue.version = state, queue.version + 1
+end
+
 local function finish(self, pop, bytes)
   assert(pop.state ~= "done", "a pop ends twice")
   pop.state = "done"
@@ -67,15 +95,12 @@ local function finish(self, pop, bytes)
     pop.timer:close()
   end
   pop.reply(bytes or resp.encode(resp.null_array, pop.call.protocol))
-  for _, key in ipairs(pop.keys) do
-    local rest = {}
-    for _, other in ipairs(self.queues[key] or {}) do
-      rest[#rest + 1] = other ~= pop and other or nil
-    end
-    self.queues[key] = rest[1] and rest or nil
+  for _, queue in ipairs(pop.queues) do
+    table.remove(queue, collections.index_of(queue, pop))
+    self.queues[queue.name] = queue[1] and queue or nil
   end
-  for _, key in ipairs(pop.keys) do -- it may have used up a notification, or left elements
-    self:wake(key)
+  for _, queue in ipairs(pop.queues) do
+    wake_first(self, queue)
   end
 end
 
@@ -112,79 +137,95 @@ local function put_back(self, pop, bytes)
   end)
 end
 
-local look
-
-local function take(self, pop, key)
+local function take(self, pop, queue)
   local protocol = pop.call.protocol
   pop.state = "popping"
-  run(self, blocking.join({ pop.call.entry.log_name }, pop.before, { key }, pop.after), protocol, function(bytes)
-    if bytes == resp.encode(resp.null_array, protocol) then
-      return look(self, pop)
+  set_state(queue, "unusable")
+  run(self, blocking.join({ pop.call.entry.log_name }, pop.before, { queue.key }, pop.after), protocol, function(bytes)
+    if queue.state == "unusable" then
+      set_state(queue, "unknown")
+    end
+    if bytes == resp.encode(resp.null_array, protocol) or pop.has_slept and bytes:find "^%-WRONGTYPE" then
+      return look(self, pop, {})
     elseif is_gone(pop) and bytes:byte() == STAR then
       put_back(self, pop, bytes)
     end
     finish(self, pop, bytes)
   end)
+  for _, other in ipairs(pop.queues) do
+    wake_first(self, other)
+  end
 end
 
-local function conclude(self, pop, replies, confirms)
-  for i, bytes in ipairs(replies) do
-    if bytes:byte() == MINUS and not pop.has_slept then -- a client that waits already outlasts a failover
-      return finish(self, pop, wire.explain(bytes))
-    elseif bytes == FOUND or bytes == WRONG_TYPE and not pop.has_slept then -- as in Redis, only at first an error
-      if i == 1 or i == confirms then
-        return take(self, pop, pop.keys[i])
+local function probe(self, pop, replies, places, address)
+  local left, wanted = #places, tostring(M.TYPES[pop.call.entry.name])
+  for _, i in ipairs(places) do
+    local queue = pop.queues[i]
+    local version = queue.version
+    errands.read(self.router, nil, "probe", { queue.key, wanted, address }, function(bytes)
+      replies[i], left = bytes, left - 1
+      if queue.version == version then
+        queue.state = bytes == FOUND and "found" or bytes == MISSING and "empty" or "unusable"
       end
-      return look(self, pop, i)
+      if left == 0 and pop.state ~= "done" then
+        look(self, pop, replies)
+      end
+    end, 2)
+  end
+end
+
+-- The place of the first key that has elements, or an error. As in Redis, a key of another type is an error only at
+-- first; a client that waits already also outlasts a failover.
+local function first_usable(pop, replies)
+  for i, queue in ipairs(pop.queues) do
+    local bytes = replies[i]
+    if bytes == FOUND or not bytes and queue.state == "found" or bytes and bytes ~= MISSING and not pop.has_slept then
+      return i
     end
   end
-  if pop.is_due or is_gone(pop) then
-    finish(self, pop)
-  elseif confirms or pop.is_woken then
-    look(self, pop)
-  else
-    pop.state, pop.has_slept = "sleeping", true
-  end
 end
 
--- Probes all keys, or those up to the one that is to be confirmed.
-function look(self, pop, confirms)
-  local address, replies, left = self.router.groups:own_address(), {}, confirms or #pop.keys
+-- Takes the next step. `replies` has those of the probes since the client was woken, by the places of their keys.
+function look(self, pop, replies)
+  local address = self.router.groups:own_address()
   if is_gone(pop) or not address then
     return finish(self, pop)
   end
-  pop.state, pop.is_woken = "looking", false
-  for i = 1, left do
-    errands.send(self.router, nil, "probe", { pop.keys[i], tostring(M.TYPES[pop.call.entry.name]), address },
-      function(bytes)
-        replies[i], left = bytes, left - 1
-        if left == 0 and pop.state ~= "done" then
-          conclude(self, pop, is_gone(pop) and {} or replies, confirms)
-        end
-      end)
-  end
-end
-
--- For lists and for sorted sets, the client that has waited longest for a key.
-local function heads_of(self, key)
-  local heads, has_head = {}, {}
-  for _, pop in ipairs(self.queues[key] or {}) do
-    local wanted = M.TYPES[pop.call.entry.name]
-    if not has_head[wanted] then
-      heads[#heads + 1], has_head[wanted] = pop, true
+  pop.state = "looking"
+  local found, places, skipped, has_changed = first_usable(pop, replies), {}, false, false
+  for i = 1, found and found - 1 or #pop.queues do
+    local state = pop.queues[i].state
+    if replies[i] then
+      has_changed = has_changed or NEEDS_LOOK[state]
+    elseif found or pop.is_due or state == "unknown" or state == "unusable" and not pop.has_slept then
+      places[#places + 1] = i
+    else
+      skipped = true
     end
   end
-  return heads
+  if places[1] then
+    probe(self, pop, replies, places, address)
+  elseif found and replies[found] and replies[found]:byte() == MINUS then
+    finish(self, pop, wire.explain(replies[found]))
+  elseif found then
+    take(self, pop, pop.queues[found])
+  elseif pop.is_due then
+    finish(self, pop)
+  elseif has_changed then
+    look(self, pop, {})
+  else
+    pop.state, pop.has_slept, pop.has_probed_all = "sleeping", true, pop.has_probed_all or not skipped
+  end
 end
 
----A key may have elements: the clients that have waited longest look.
+---A key has changed, and may have elements.
 ---@param key string
 function methods:wake(key)
-  for _, pop in ipairs(heads_of(self, key)) do
-    if pop.state == "sleeping" then
-      look(self, pop)
-    else
-      pop.is_woken = true
+  for _, wanted in ipairs { keys.LIST, keys.ZSET } do
+    local queue = self.queues[wanted .. " " .. key]
+    if queue then
+      set_state(queue, "found")
+      wake_first(self, queue)
     end
   end
 end
@@ -201,23 +242,30 @@ function methods:begin(call)
   local _, reply = blocking.wait_for_end(call.session)
   ---@type lunode.kv.pop
   local pop = {
-    call = call, keys = table.move(args, found[1].at, found[#found].at, 1, {}), reply = reply,
+    call = call, queues = {}, reply = reply,
     before = is_counted and { args[1], "1" } or {}, after = table.move(args, found[#found].at + 1, #args, 1, {}),
-    waiter = call.session.blocked, state = "popping", has_slept = false, is_woken = false, is_due = false,
+    waiter = call.session.blocked, state = "popping", has_slept = false, has_probed_all = false, is_due = false,
   }
   pop.waiter.call = call
   self.router:finish(call, "") -- the reply comes later, as for any client that blocks
-  for _, key in ipairs(pop.keys) do
-    self.queues[key] = self.queues[key] or {}
-    table.insert(self.queues[key], pop)
+  for i, key in ipairs(found) do
+    local name = M.TYPES[call.entry.name] .. " " .. args[key.at]
+    local queue = self.queues[name] or { name = name, key = args[key.at], state = "unknown", version = 0 }
+    self.queues[name], pop.queues[i], queue[#queue + 1] = queue, queue, pop
   end
   pop.timer = timeout > 0 and loop.timer(timeout / 1000, function()
     pop.is_due = true
-    if pop.has_slept and pop.state ~= "popping" then -- however short the timeout is, it looks at all keys once
+    if pop.has_probed_all and pop.state ~= "popping" then
       finish(self, pop)
+    elseif pop.state == "sleeping" then -- however short the timeout is, it probes all keys once
+      look(self, pop, {})
     end
   end) or nil
-  take(self, pop, pop.keys[1])
+  if is_counted then -- this checks its other arguments
+    take(self, pop, pop.queues[1])
+  else
+    look(self, pop, {})
+  end
 end
 
 ---To be called several times in an election timeout.
@@ -226,13 +274,18 @@ function methods:tick()
     return
   end
   self.poll_at = loop.now() + POLL
-  for _, key in ipairs(sorted.keys(self.queues)) do
-    local heads = heads_of(self, key)
-    for _, pop in ipairs(self.queues[key] or {}) do
-      if pop.state == "sleeping" and (pop == heads[1] or pop == heads[2] or is_gone(pop)) then
-        look(self, pop)
+  local queues = {}
+  for i, name in ipairs(sorted.keys(self.queues)) do
+    queues[i] = self.queues[name]
+    set_state(queues[i], "unknown") -- a notification may be lost, and the groups' interests expire
+  end
+  for _, queue in ipairs(queues) do
+    for _, pop in ipairs(table.move(queue, 1, #queue, 1, {})) do
+      if pop.state == "sleeping" and is_gone(pop) then
+        finish(self, pop)
       end
     end
+    wake_first(self, queue)
   end
 end
 

@@ -46,7 +46,7 @@ local function flush(self, outbox)
   for i, step in ipairs(steps) do
     list[i] = step.sent
   end
-  errands.read(self.router, outbox.group, "read_parts", msgpack.encode(list), function(bytes)
+  errands.read(self.router, outbox.group, "read_parts", { msgpack.encode(list) }, function(bytes)
     local replies = bytes:byte() == STAR and across.elements(bytes)
     for i, step in ipairs(steps) do
       if replies and not replies[i] then
