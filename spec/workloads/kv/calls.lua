@@ -42,6 +42,8 @@ local function outcome_of(reply)
   return "done"
 end
 
+M.outcome_of = outcome_of
+
 -- Returns a function that sends commands to some server, and connects to another one after a timeout.
 local function new_asker(run, rng)
   local connection

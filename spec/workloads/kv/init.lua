@@ -7,6 +7,7 @@ local kv_kit = require "spec.sim.kv_kit"
 local list_append = require "spec.support.list_append"
 local noise = require "spec.workloads.kv.noise"
 local operator = require "spec.workloads.kv.operator"
+local pipelines = require "spec.workloads.kv.pipelines"
 local server = require "spec.workloads.kv.server"
 
 local SECONDS, QUIET = 7, 2 -- heavy faults let few commands through, so some come afterwards
@@ -53,6 +54,7 @@ local function start_clients(run)
   for i = 1, 3 do
     start_client(run, "noise" .. i, noise.run)
   end
+  start_client(run, "pipelines", pipelines.run)
   start_client(run, "producer", calls.produce)
   start_client(run, "consumer", calls.consume)
   start_client(run, "subscriber", calls.subscribe)

@@ -90,6 +90,16 @@ local function check_backups(member, node)
   end
 end
 
+local function watch_sequences(member, router)
+  local settle, world = router.settle, member.deployment.world
+  function router:settle(call, bytes, count, refusal)
+    if call.payload then
+      world:sometimes("a slot is locked or moved under a sequence", refusal and refusal.code ~= "CLUSTERDOWN")
+    end
+    return settle(self, call, bytes, count, refusal)
+  end
+end
+
 local function watch_log(member, print)
   local world = member.deployment.world
   require("lunode.logger").sink = function(level, text)
@@ -125,6 +135,9 @@ function M.main(member)
   end
   node.settings["busy-reply-threshold"] = 0 -- clients wait for a long script, and never get BUSY
   check_backups(member, node)
+  if node.groups then
+    watch_sequences(member, node.router)
+  end
   member.node = node
   loop.signal("TERM", function()
     node:stop()
