@@ -2269,6 +2269,11 @@ local slot = {}
 ---@return integer slot  0 … 16383
 function slot.of(key) end
 
+---Returns the slot of a command's first argument.
+---@param words any  a string, a view, a list of strings or a view of such a list
+---@return integer slot
+function slot.of_first(words) end
+
 ---Returns a key's row in the store: `slot:u16be kind:u8 hash:u32be key`, with hash = XXH32(key, 0).
 ---@param kind string  one byte; or three bytes, of which the first two (at least 0x4000) replace the slot
 ---@param key string

@@ -1,10 +1,22 @@
 /* lunode.slot: where a user's key lives. Types in lunode.meta.lua. */
 #include "common.h"
 #include "kv_row.h"
+#include "view.h"
 
 static int slot_of(lua_State *L) {
     size_t len;
     const char *key = luaL_checklstring(L, 1, &len);
+    lua_pushinteger(L, ln_slot_of(key, len));
+    return 1;
+}
+
+static int slot_of_first(lua_State *L) {
+    size_t len = 0;
+    const char *key = NULL;
+    if (!ln_view_test(L, 1, &key, &len)) {
+        luaL_argcheck(L, ln_count_words(L, 1) > 0, 1, "the list is empty");
+        key = ln_word_at(L, 1, 0, &len);
+    }
     lua_pushinteger(L, ln_slot_of(key, len));
     return 1;
 }
@@ -23,6 +35,7 @@ static int slot_row(lua_State *L) {
 
 static const luaL_Reg slot_functions[] = {
     {"of", slot_of},
+    {"of_first", slot_of_first},
     {"row", slot_row},
     {NULL, NULL},
 };

@@ -1,6 +1,9 @@
 -- The fast path of a member. Consecutive short commands of one connection that all read, or all write, form a sequence:
 -- they are copied from the received bytes into a batch, and travel as one request. After the commit or the read index,
 -- batch.run gives their handlers views, as the decoder does on a standalone node. No command costs a table or a string.
+--
+-- On a shard, a command's slot is checked on arrival and again before it runs. The router detaches a command that is
+-- refused then, and retries it like any other request.
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
@@ -14,6 +17,8 @@ local M = {}
 ---@field payload string?  the batch of a sequence
 ---@field names lunode.resp.names?  the commands in it if they read, as they were defined when they arrived
 ---@field is_mixed boolean?  not all of them are its `entry`
+---@field changes integer?  on a shard: `ownership.changes` when the first one arrived
+---@field detached {name: string, args: string[]}[]?  all of them, once one has been detached
 
 ---@class lunode.kv.sequences
 ---@field buffer lunode.batch_builder  the open sequence
@@ -26,6 +31,7 @@ local M = {}
 ---@field private writes lunode.resp.names
 ---@field private registered integer  command.registered when these were made
 ---@field private is_mixed boolean
+---@field private changes integer?
 ---@field private reader function
 ---@field private writer function
 ---@field private options lunode.batch_run_options
@@ -45,11 +51,15 @@ end
 
 -- The ordinal is that of the command before: see `run`.
 local function new_writer(executor)
-  local change = executor.change
+  local change, db = executor.change, executor.db
   return function(entry, a, b, c)
     local left = entry.left
     executor.applying = entry
     executor.ordinal = executor.ordinal + 1
+    if executor.groups then
+      db.changed = false -- a refusal must not undo the previous command
+      executor.groups:check(entry, a, b, c)
+    end
     if left <= 0 then -- this call is timed
       return executor:run(entry, entry.short, a, b, c)
     end
@@ -102,6 +112,13 @@ function methods:accepts(session, entry)
     or entry.write and (session.database ~= 0 or self.log:log_refusal(entry)) then
     return nil
   end
+  local groups = self.node.groups
+  if groups and not self.entry then
+    if not groups.router:takes_sequence(session, entry) then
+      return nil
+    end
+    self.changes = groups.ownership.changes
+  end
   self.session, self.entry, self.is_mixed = session, self.entry or entry, self.entry ~= nil
   return entry
 end
@@ -114,8 +131,36 @@ function methods:seal()
     local request = session.order:add(entry, nil, count)
     request.payload, request.names, request.is_mixed = self.buffer:take(), entry.reads and self.reads or nil,
       self.is_mixed
+    request.changes = self.changes
     self.node.router:run_here(request)
   end
+end
+
+---As `seal`, for callers other than the dispatcher.
+function methods:flush()
+  if self.session then
+    self.node.dispatcher.interrupt()
+    self:seal()
+  end
+end
+
+---Takes the first unanswered command out of a sequence, as a request with the same number.
+---@param sequence lunode.kv.request
+---@return lunode.kv.request
+function M.detach(sequence)
+  local commands, payload = sequence.detached or {}, assert(sequence.payload)
+  local position = not sequence.detached and 1
+  while position and position <= #payload do
+    local words = { batch.next(payload, position) }
+    local args = type(words[3]) == "table" and words[3] or table.move(words, 3, #words, 1, {})
+    position, commands[#commands + 1] = words[1], { name = words[2], args = args }
+  end
+  local first, number = commands[#commands - sequence.count + 1], sequence.number
+  sequence.detached, sequence.number, sequence.count = commands, number + 1, sequence.count - 1
+  return {
+    session = sequence.session, entry = assert(command.find_logged(first.name)), args = first.args, count = 1,
+    database = sequence.database, protocol = sequence.protocol, order = sequence.order, number = number,
+  }
 end
 
 -- ---- executing
@@ -136,7 +181,8 @@ function methods:run(request, bytes, position, limit)
   node.ctx.session = session
   executor:select(request and request.database or 0)
   local options, names = self.options, request and request.names
-  local only = request and names and not request.is_mixed and request.entry
+  local only = request and names and not request.is_mixed
+    and (not executor.groups or executor.groups:still_serves(request.changes)) and request.entry
   only = only and only.simple and only.left > 0 and only -- its handler is called directly, unless a call is to be timed
   options.names, options.ahead, options.value = names or self.writes, node.db.rows, only and node.ctx or nil
   options.handler = only and only.short or names and self.reader or self.writer
@@ -150,18 +196,19 @@ function methods:run(request, bytes, position, limit)
   elseif only then
     executor.applying, only.left = only, only.left - count
   end
-  local faulty = false
+  local reply, faulty
   if failed then
-    local entry = assert(executor.applying)
-    local reply
-    reply, faulty = executor:fail(entry, err)
-    replies = replies .. resp.encode(reply, protocol)
+    reply, faulty = executor:fail(assert(executor.applying), err)
   end
   if not names then
     self.log.applier:pause_if_store_failed()
   end
-  if request and count > 0 then
-    committed.finish(node, request, replies, count)
+  local succeeded = failed and count - 1 or count
+  if request and succeeded > 0 then
+    committed.finish(node, request, replies, succeeded)
+  end
+  if request and failed then
+    committed.finish(node, request, resp.encode(reply, protocol), 1, errors.refusal_of(reply))
   end
   if faulty and session then
     session:quit()

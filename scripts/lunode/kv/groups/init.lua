@@ -6,6 +6,7 @@
 local common = require "lunode.kv.groups.common"
 local copying = require "lunode.kv.groups.moves"
 local errors = require "lunode.kv.errors"
+local executors = require "lunode.kv.path.executor"
 local idempotent = require "lunode.kv.commands.idempotent"
 local key_slots = require "lunode.kv.groups.key_slots"
 local keys = require "lunode.kv.keys"
@@ -25,7 +26,7 @@ local strays = require "lunode.kv.groups.strays"
 local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.kv.groups.transactions.versions"
 
-local single, slot_of = key_slots.single, slot.of
+local single, slot_of, slot_of_first = key_slots.single, slot.of, slot.of_first
 
 local M = {}
 
@@ -121,17 +122,35 @@ end
 
 ---Raises what a client is told where a key of a command that is about to run is not here.
 ---@param entry lunode.kv.entry
----@param args string[]
-function methods:check(entry, args)
-  local position = single[entry]
-  if position and self.ownership.served[slot_of(args[position])] then
-    return
+---@param a any  its arguments as a list, or the first one of a short message
+---@param b any
+---@param c any
+function methods:check(entry, a, b, c)
+  if single[entry] == 1 and self.ownership.served[slot_of_first(a)] or entry.name == "ssubscribe" then
+    return -- for SSUBSCRIBE, the other group tells this node
   end
   local is_legacy = entry.write and self.node.executor.is_legacy -- all members must decide alike
-  local refusal = entry.name ~= "ssubscribe" and self:refusal(entry, args, is_legacy) -- the other group tells this node
+  local refusal = self:refusal(entry, executors.list(a, b, c), is_legacy)
   if refusal then
     error(refusal, 0)
   end
+end
+
+---Whether all keys of a short message are in one slot, and this group serves it.
+---@param entry lunode.kv.entry
+---@param a any
+---@param b any
+---@param c any
+---@return boolean?
+function methods:serves(entry, a, b, c)
+  return self.ownership.served[single[entry] == 1 and slot_of_first(a) or key_slots.of(entry, a, b, c)]
+end
+
+---Whether this group still serves every slot that it served when `ownership.changes` had this value.
+---@param changes integer
+---@return boolean
+function methods:still_serves(changes)
+  return self.ownership.changes == changes and self.parts.count == 0
 end
 
 methods.each_command = key_slots.each

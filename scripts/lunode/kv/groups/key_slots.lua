@@ -1,7 +1,10 @@
 -- In which slots a command's keys are, its queued commands' of a transaction included. Knows no groups.
+local executors = require "lunode.kv.path.executor"
 local getkeys = require "lunode.kv.getkeys"
 local log_commands = require "lunode.kv.log_commands"
 local slot = require "lunode.slot"
+
+local list, of_first = executors.list, slot.of_first
 
 local M = {}
 
@@ -9,7 +12,8 @@ local M = {}
 local positions = setmetatable({}, { __mode = "k" })
 
 ---Of entries with one key, where it is: most have one. An entry is here once `visit` has met it.
-M.single = setmetatable({}, { __mode = "k" })
+local single = setmetatable({}, { __mode = "k" })
+M.single = single
 
 -- Calls `fn` with each of a transaction's commands, until it returns something, which is returned.
 local function each_queued(args, at, fn, is_legacy)
@@ -101,7 +105,7 @@ local function position_of(entry)
     or options.more_keys or options.behind)
   local names_channels = options.access == "not_key" and entry.min > 0 -- one may always end its subscriptions
   positions[entry] = is_one and keys[1] or names_channels or getkeys.has_keys(entry) or HOLDS[entry.name] ~= nil
-  M.single[entry] = is_one and positions[entry] or nil
+  single[entry] = is_one and positions[entry] or nil
   return positions[entry]
 end
 
@@ -133,15 +137,16 @@ end
 
 ---The slot of a command's keys.
 ---@param entry lunode.kv.entry
----@param args string[]
+---@param a any  its arguments as a list, or the first one of a short message
+---@param b any
+---@param c any
 ---@return integer|false|nil slot  false: they are in several; nil: it has none
-function M.of(entry, args)
-  local position = M.single[entry]
-  if position then
-    return slot.of(args[position])
+function M.of(entry, a, b, c)
+  if single[entry] == 1 then
+    return of_first(a)
   end
   local first = nil
-  local differ = M.visit(entry, args, function(at)
+  local differ = M.visit(entry, list(a, b, c), function(at)
     first = first or at
     return at ~= first
   end)

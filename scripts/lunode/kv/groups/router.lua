@@ -13,6 +13,7 @@ local across = require "lunode.kv.groups.across"
 local all_keys = require "lunode.kv.groups.all_keys"
 local blocking = require "lunode.kv.path.blocking"
 local claims = require "lunode.kv.groups.transactions.claims"
+local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local feeding = require "lunode.kv.groups.feeds"
 local key_slots = require "lunode.kv.groups.key_slots"
@@ -23,6 +24,7 @@ local pops = require "lunode.kv.groups.pops"
 local relays = require "lunode.kv.groups.relay"
 local resp = require "lunode.resp"
 local routers = require "lunode.kv.path.router"
+local sequences = require "lunode.kv.cluster.sequences"
 local sessions = require "lunode.kv.path.session"
 local slot_of = require("lunode.slot").of
 local wakeups = require "lunode.kv.groups.wakeups"
@@ -156,13 +158,32 @@ local function not_in_transaction(code, entry, about)
     :format(code, entry.name:upper():gsub("|", " "), about))
 end
 
--- Whether a command with one key can go straight to this group's log, as most do.
+-- Whether a client's command may be logged here now, without overtaking an earlier one that needs a retry.
+local function keeps_order(self, session, entry)
+  local route = session.order.route
+  return session.redirects
+    or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry) or route and route.kind)
+end
+
+-- Whether a command with one key can go straight to this group's log.
 local function is_served_here(self, request)
   local session, entry, route = request.session, request.entry, request.order.route
   local position = single[entry]
   return position and self.groups.ownership.served[slot_of(request.args[position])] and not entry.blocks
-    and (session.redirects or not (order.could_overtake(self.groups, session) or is_for_leader(self, session, entry)
-      or route and (route.kind or order.follows(route.guarded, request))))
+    and keeps_order(self, session, entry)
+    and (session.redirects or not (route and order.follows(route.guarded, request)))
+end
+
+---Whether a session's next commands may form a sequence (kv.cluster.sequences), if this group serves their slots.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry  the first of them
+---@return boolean
+function methods:takes_sequence(session, entry)
+  if session.is_node then -- it sends the names of the log, which the decoder may know as other commands
+    return not (session.fenced or command.has_renamed())
+  end
+  local route = session.order.route
+  return not (route and next(route.guarded)) and keeps_order(self, session, entry)
 end
 
 -- These two return whether a request has to be sent; if not, it runs here unless they also return an error.
@@ -260,6 +281,7 @@ local function retry_soon(self, of)
 end
 
 local function park(self, call, delay)
+  self.node.writes.sequences:flush() -- its connection may have an open sequence, which has started already
   local route = route_of(call)
   route.delay, call.place = math.max(route.delay, delay), call.place or 0
   order.mark(route.stalled, call)
@@ -465,9 +487,20 @@ end
 ---A request has returned from this group's log.
 ---@param call lunode.kv.group_call
 ---@param bytes string
+---@param count integer
 ---@param refusal lunode.kv.refusal?
-function methods:settle(call, bytes, _, refusal)
-  if self.relay.last and call.entry.write and call.entry.name ~= "publish" and not refusal then
+function methods:settle(call, bytes, count, refusal)
+  if call.payload and not (refusal or self.relay.last or call.order.parked[1]) then
+    return base.settle(self, call, bytes, count)
+  elseif call.payload then -- each of these commands may need a retry, or may have to wait
+    local position = 1
+    for _ = 1, count do
+      local reply, after = resp.split(bytes, position)
+      position = after --[[@as integer]]
+      self:settle(sequences.detach(call), assert(reply), 1, refusal)
+    end
+    return
+  elseif self.relay.last and call.entry.write and call.entry.name ~= "publish" and not refusal then
     return self.relay:await(function()
       settle(self, call, bytes)
     end)

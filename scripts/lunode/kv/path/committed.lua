@@ -86,6 +86,7 @@ end
 ---@param node lunode.kv.node
 ---@param request lunode.kv.request
 function M.answer(node, request)
+  assert(not (node.lasting and request.entry.reads), "invariant: nothing is read during a long script")
   if M.refuse_if_unsound(node, request) then
     return
   elseif not node.ctx.now then
@@ -157,7 +158,7 @@ end
 -- Runs the commands of a request; without one, the rest of the entry. Returns the position after them.
 local function run_writes(node, request, bytes, position)
   local left, executor = request and (request.count or 1) or math.maxinteger, node.executor
-  local sequences = not (request and request.args or executor.is_legacy or executor.groups) and node.writes.sequences
+  local sequences = not (request and request.args or executor.is_legacy) and node.writes.sequences
   local applier = node.writes.applier
   while left > 0 and position <= #bytes do
     local count = 0

@@ -178,26 +178,27 @@ function M.new(node)
   end
 
   local buffer = sequences and sequences.buffer
-  local add = buffer and buffer.add
+  local add, groups = buffer and buffer.add, nil
 
   local function accepts(conn, entry)
     if conn ~= current then
       switch_to(conn)
     end
-    collecting = sequences:accepts(session, entry)
+    collecting, groups = sequences:accepts(session, entry), node.groups
     session.command = collecting or session.command
     return collecting
   end
 
   local function collect(conn, entry, a, b, c)
-    if entry == collecting and conn == current or accepts(conn, entry) then
+    if (entry == collecting and conn == current or accepts(conn, entry))
+      and (not groups or groups:serves(entry, a, b, c)) then
       if add(buffer, entry.log_name, a, b, c) <= MAX_SEQUENCE then
         return
       end
       buffer:undo()
     end
     seal()
-    if writes:runs_now(session, entry) and not entry.replicated then
+    if not groups and writes:runs_now(session, entry) and not entry.replicated then
       return on_short_message(conn, entry, a, b, c)
     end
     return receive_short(node, session, entry, a, b, c)

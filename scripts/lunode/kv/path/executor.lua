@@ -220,7 +220,7 @@ end
 function methods:run(entry, handler, a, b, c)
   local ctx, db, groups = self.ctx, self.db, self.groups
   if groups then
-    groups:check(entry, type(a) == "table" and a or list(a, b, c))
+    groups:check(entry, a, b, c)
   end
   local left = entry.left - 1
   entry.left = left

@@ -126,7 +126,7 @@ end
 ---To be called when one of these has changed.
 function methods:update()
   local node = self.node
-  local gets_names = node.monitors.count > 0 or node.router.is_sharded -- they need all arguments as strings
+  local gets_names = node.monitors.count > 0 -- they need all arguments as strings
   self.has_mode = gets_names or self:is_listener() or self.silence or node.paused or node.lasting or self.no_touch
     or self.tracking or not self.authenticated or self.user or self.ticket or false
   self:set_multi(self.multi)

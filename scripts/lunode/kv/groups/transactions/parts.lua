@@ -209,6 +209,9 @@ add("part_lock", function(ctx, groups, id, home, packed, part)
   local replies = conditions[5] and run(ctx, conditions, part) or LOCKS
   ctx.db:put_own(LOCKED .. id, HEAD:pack(home, packed) .. part)
   lock(groups, id, home, conditions[1])
+  if ctx.node.writes.sequences then -- commands that arrived before the lock must be logged before its release
+    ctx.node.writes.sequences:flush()
+  end
   return replies
 end, verify)
 
