@@ -124,6 +124,22 @@ describe("a follower", function()
   end)
 end)
 
+describe("a leader", function()
+  it("probes after a heartbeat's answer only if no entries have followed that heartbeat", function()
+    local raft = leader().core
+    raft:step { type = "change", change = { kind = "add", id = "n2", address = "n2:7001" } }
+    local function from_peer(fields)
+      fields.from, fields.to, fields.term, fields.session = "n2", "n1", raft.term, raft.peers.n2.session
+      return raft:step { type = "message", message = fields, now = 2 }.messages or {}
+    end
+    from_peer { type = "append_response", index = raft.log.last }
+    raft:step { type = "propose", entries = { "lost" }, now = 3 }
+    assert.same({}, from_peer { type = "heartbeat_response", round = 0, sent = 2 })
+    local probe = from_peer { type = "heartbeat_response", round = 0, sent = 3 }[1]
+    assert.same({ "append", raft.log.last, 0 }, { probe.type, probe.prev_index, #probe.entries })
+  end)
+end)
+
 describe("a server alone", function()
   it("leads at once, and commits what it has persisted", function()
     local n = leader()

@@ -274,12 +274,8 @@ end
 -- ---------------------------------------------------------------- the update
 
 local function add(update, name, item)
-  local list = update[name]
-  if list then
-    list[#list + 1] = item
-  else
-    update[name] = { item }
-  end
+  local list = update[name] or { nil, nil } -- room for a message to each of two peers
+  update[name], list[#list + 1] = list, item
 end
 
 function methods:send(type, to, fields)
@@ -368,7 +364,9 @@ end
 
 local function finish(self, update)
   hand_out_writes(self, update)
-  hand_out_committed(self, update)
+  if self.commit > self.handed then
+    hand_out_committed(self, update)
+  end
   self.log:release(self.handed)
   local broken = broken_invariant(self)
   if broken then

@@ -31,7 +31,7 @@ end
 ---@param name? string
 ---@return table frame
 function M.frame(message, name)
-  local fields = {}
+  local fields = { type = nil, term = nil, session = nil, commit = nil, round = nil } -- so that it need not grow
   for key, value in pairs(message) do -- msgpack sorts them
     if key ~= "entries" and key ~= "from" and key ~= "to" then
       fields[key] = value

@@ -89,9 +89,11 @@ local function send_append(self, p, without_entries)
   p.commit_sent = self.commit
   self:send("append", p.id, {
     session = p.session, prev_index = prev_index, prev_term = prev_term, entries = entries, commit = self.commit,
+    type = nil, from = nil, to = nil, term = nil, -- so that it need not grow
   })
   if count > 0 or p.state == "probe" then
     p:sent(prev_index + count, bytes)
+    p.sent_at = self.now
   end
 end
 
@@ -115,6 +117,7 @@ local function send_heartbeat(self, p)
   self:send("heartbeat", p.id, {
     session = p.session, commit = p.commit_sent, round = self.round, sent = self.now,
     busy = self.busy_until > self.now and self.busy_until - self.now or nil,
+    type = nil, from = nil, to = nil, term = nil,
   })
 end
 
@@ -326,8 +329,11 @@ function on:heartbeat_response(m, p)
   if p.match < self.log.last and p.state ~= "snapshot" then
     local next_index = p.next
     self:replicate(p)
-    if p.state == "replicate" and p.next == next_index or p.next > self.log.last then
-      send_append(self, p, true) -- the answer shows whether what was sent has arrived
+    -- The answer to an empty append shows whether what was sent has arrived. So does that to entries that were sent
+    -- after the heartbeat.
+    local is_covered = p.state == "replicate" and p.next == next_index and m.sent < p.sent_at
+    if not is_covered and (p.state == "replicate" and p.next == next_index or p.next > self.log.last) then
+      send_append(self, p, true)
     end
   end
 end

@@ -30,8 +30,10 @@ local M = {}
 -- Integers of a peer stay where adding to them cannot wrap.
 local MAX = 1 << 53
 
+local number_type = math.type
+
 local function index(value)
-  return math.type(value) == "integer" and value >= 0 and value < MAX
+  return number_type(value) == "integer" and value >= 0 and value < MAX
 end
 
 local function time(value)
@@ -110,6 +112,7 @@ for kind, fields in pairs(M.fields) do
 end
 
 local of_an_entry = { prev_term = true, log_term = true, last_term = true }
+local is_optional = { [optional_time] = true, [optional_index] = true, [flag] = true }
 
 ---@param message any  as a peer sent it
 ---@param to string  the id of this server
@@ -131,9 +134,10 @@ function M.fault(message, to)
   local names = names_of[message.type]
   for i = 1, #names do
     local name = names[i]
-    if not fields[name](message[name]) then
+    local check, value = fields[name], message[name]
+    if not (value == nil and is_optional[check] or check(value)) then
       return ("its %s is not valid"):format(name)
-    elseif of_an_entry[name] and message[name] > message.term then
+    elseif of_an_entry[name] and value > message.term then
       return "it refers to an entry of a future term"
     end
   end

@@ -15,6 +15,7 @@ local M = {}
 ---@field next integer  the first to send
 ---@field paused boolean  probing, and an answer is awaited
 ---@field heard number  when something last came from it
+---@field sent_at number  when entries were last sent to it
 ---@field lease_from number  when the latest heartbeat that it answered was sent
 ---@field round integer  the latest round of heartbeats that it answered
 ---@field full boolean  its disk soon takes no more entries
@@ -44,7 +45,7 @@ function M.new(id, voter, session, next_index, now)
     match = 0,
     next = next_index,
     paused = false,
-    heard = now,
+    heard = now, sent_at = now,
     lease_from = -math.huge,
     round = 0,
     full = false,
