@@ -108,6 +108,15 @@ describe("a runner", function()
     end)[1])
   end)
 
+  it("does not raise the memory limit by the garbage of earlier code", function()
+    local earlier = { ("x"):rep(2 * MUCH) }
+    assert.equal("bytes", run(function()
+      table.remove(earlier)
+      collectgarbage()
+      return ("x"):rep(MUCH + 1)
+    end)[4])
+  end)
+
   it("can be dropped while it is suspended", function()
     local runner
     runner = runners.new(function() runner:call(endless) end, frozen)

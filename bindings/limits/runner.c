@@ -81,6 +81,8 @@ static void *count_alloc(void *data, void *block, size_t old_size, size_t size) 
     void *made = r->alloc(r->alloc_data, block, old_size, size);
     if (made || size == 0)
         r->left.bytes -= growth;
+    if (r->left.bytes > r->limits.bytes) /* the garbage of earlier calls earns no credit */
+        r->left.bytes = r->limits.bytes;
     return made;
 }
 
