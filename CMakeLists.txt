@@ -340,6 +340,7 @@ set(BINDING_SOURCES
     bindings/codec/decoder_module.c
     bindings/codec/decoder_msgpack.c
     bindings/codec/decoder_resp.c
+    bindings/codec/glob.c
     bindings/codec/gzip.c
     bindings/codec/hash.c
     bindings/codec/index_key.c
@@ -382,6 +383,7 @@ set(BINDING_SOURCES
     bindings/kv/store_chunks.c
     bindings/kv/store_combine.c
     bindings/kv/store_elements.c
+    bindings/kv/store_keys.c
     bindings/kv/store_members.c
     bindings/kv/store_packed.c
     bindings/kv/store_reply.c
