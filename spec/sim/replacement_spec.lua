@@ -7,6 +7,7 @@ local kv_kit = require "spec.sim.kv_kit"
 local maps = require "lunode.groups.map"
 local placed = require "spec.sim.placed_kit"
 local resp = require "lunode.resp"
+local transitions = require "lunode.groups.transitions"
 
 local full_it = os.getenv "LUNODE_FULL" == "1" and sim_it or function() end
 
@@ -229,6 +230,28 @@ describe("a second cluster with the name of a group", function()
       world:run(2)
       assert.same({ ["r2-1"] = "r2-1:16380" }, store:read_map().groups.g2.nodes)
     end)
+
+  sim_it("does not take a slot back by an entry that is committed after its fence", SEEDS, function(world)
+    local store, g1, g2 = start(world)
+    order(g1, "move", BOB, "g1")
+    store:wait_for_state("g2", tonumber(BOB), "leaving")
+    world:kill "g2-1"
+    local empty = start_another(store, "g2", "empty-")
+    await(world, "it is never found down", function()
+      return (store:read_map().groups.g2.waiting or {}).is_down
+    end)
+    order(g1, "replace-group", "g2")
+    await(world, "it never takes over", function() return store:read_map().groups.g2.nodes[empty.names[1]] end)
+    world:partition { { "g1-1" }, { "g2-1" } } -- the outcome of the handover stays unknown
+    world:restart "g2-1"
+    await(world, "it is never fenced", function() return node_of(g2) and node_of(g2).groups.is_fenced end)
+    local node, is_applied = node_of(g2), false
+    local leaving = transitions.leaving(node.db.store, "g1")
+    assert.equal(tonumber(BOB), leaving.first)
+    node.writes:submit_and_tell("stay", { "g1", tostring(leaving.number) }, function() is_applied = true end)
+    await(world, "the entry is never applied", function() return is_applied end)
+    assert.equal("refused", node.groups.ownership:state(leaving.first))
+  end)
 
   sim_it("starts empty by replace-group, with the users, and ends a handover that was in doubt", SEEDS,
     function(world)

@@ -213,7 +213,7 @@ end)
 
 add("take", function(ownership, db, groups, number, n)
   local copy = M.copy(db.store)
-  if copy.number ~= int(number) or copy.n ~= int(n) or copy.first > copy.last then
+  if copy.number ~= int(number) or copy.n ~= int(n) or copy.first > copy.last or groups.is_fenced then
     return
   end
   forget(db, copy.first, copy.last)
@@ -274,9 +274,9 @@ local function end_leaving(db, to, number, fn)
   end
 end
 
-add("stay", function(ownership, db, _, to, number)
+add("stay", function(ownership, db, groups, to, number)
   end_leaving(db, to, number, function(first, last)
-    ownership:set(db, first, last, "here")
+    ownership:set(db, first, last, groups.is_fenced and "refused" or "here")
   end)
 end)
 
