@@ -1215,6 +1215,10 @@ function handle:digest() end
 ---@return string? err, lunode.code? code
 function handle:failures() end
 
+---Reports that the log has found the disk full. Within a second, the store frees the space of deleted rows if few others
+---remain.
+function handle:reclaim() end
+
 ---Reads the next rows from the disk, bypassing the store's caches, to verify their checksums. The next call continues
 ---there, or begins again after the last row or a failure.
 ---@param bytes integer  about how much to read

@@ -223,6 +223,11 @@ static int store_failures(lua_State *L) {
     return results;
 }
 
+static int store_reclaim(lua_State *L) {
+    ln_store_reclaim(check_store(L)->store);
+    return 0;
+}
+
 static int store_scrub(lua_State *L) {
     struct ln_store *store = check_store(L)->store;
     lua_Integer bytes = luaL_checkinteger(L, 2);
@@ -904,6 +909,7 @@ static const luaL_Reg store_methods[] = {
     {"advance", store_advance},
     {"applied", store_applied},
     {"failures", store_failures},
+    {"reclaim", store_reclaim},
     {"scrub", store_scrub},
     {"room", store_room},
     {"flush", store_flush},

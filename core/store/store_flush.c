@@ -1,4 +1,5 @@
 /* The flush: overlays set aside, the thread that writes them, and what comes of it. */
+#include "store_health.h"
 #include "store_impl.h"
 #include "thread.h"
 
@@ -353,9 +354,19 @@ int ln_store_park_leftovers(struct ln_store *s) {
     return LN_OK;
 }
 
+static void reclaim(struct ln_store *s);
+
 static void on_retry(struct ln_timer *timer) {
     struct ln_store *s = LN_OWNER(struct ln_store, retry, timer);
-    (void)ln_store_recover(s, NULL);
+    if (s->full == LN_OK)
+        reclaim(s);
+    else
+        (void)ln_store_recover(s, NULL);
+}
+
+void ln_store_reclaim(struct ln_store *s) {
+    if (s->dir && !s->sim && s->loop && !ln_timer_active(&s->retry))
+        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
 }
 
 static void retry_later(struct ln_store *s) {
@@ -513,25 +524,30 @@ int ln_store_flush(struct ln_store *s, struct ln_store_flush *flush, struct ln_d
 
 /* ---- a full disk */
 
-/* To open the engine takes at least what its logs hold, which become tables, and then comes what
- * could not be written. Opening must not fail half way: there would be no reads. */
-static bool has_space(struct ln_store *s) {
+/* The size of the engine's files whose names end with the suffix. */
+static uint64_t engine_bytes(const struct ln_store *s, const char *suffix) {
     char path[4096];
-    struct statvfs v;
     struct stat st;
-    if (snprintf(path, sizeof path, "%s/db", s->dir) >= (int)sizeof path)
-        return true; /* nobody knows */
-    DIR *dir = opendir(path);
-    uint64_t need = 2 * ln_store_memory(s) + (1 << 18);
+    uint64_t bytes = 0;
+    DIR *dir =
+        snprintf(path, sizeof path, "%s/db", s->dir) < (int)sizeof path ? opendir(path) : NULL;
     for (struct dirent *e; dir && (e = readdir(dir));) {
-        size_t n = strlen(e->d_name);
-        if (n > 4 && strcmp(e->d_name + n - 4, ".log") == 0 &&
+        size_t n = strlen(e->d_name), end = strlen(suffix);
+        if (n > end && strcmp(e->d_name + n - end, suffix) == 0 &&
             fstatat(dirfd(dir), e->d_name, &st, 0) == 0)
-            need += (uint64_t)st.st_size;
+            bytes += (uint64_t)st.st_size;
     }
     if (dir)
         closedir(dir);
-    return statvfs(path, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
+    return bytes;
+}
+
+/* Opening the engine turns its logs into tables, and then the unflushed rows follow. It must not
+ * fail half way, because there would be no reads. */
+static bool has_space(struct ln_store *s) {
+    struct statvfs v;
+    uint64_t need = 2 * ln_store_memory(s) + (1 << 18) + engine_bytes(s, ".log");
+    return statvfs(s->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
 }
 
 void ln_store_close_engine(struct ln_store *s) {
@@ -557,10 +573,21 @@ static int reopen(struct ln_store *s) {
     return rc;
 }
 
+/* The engine compacts only when it is written to, so deleted rows can keep a disk full. */
+static void reclaim(struct ln_store *s) {
+    uint64_t bytes = s->failed == LN_OK && !s->flusher.busy ? engine_bytes(s, "") : 0;
+    if (bytes >= (4 << 20))
+        (void)ln_store_renew(s, bytes / 4);
+    if (!s->engine) {
+        s->full = -ENOSPC;
+        (void)ln_store_recover(s, NULL);
+    }
+}
+
 int ln_store_recover(struct ln_store *s, struct ln_detail *detail) {
     if (s->full == LN_OK || !s->dir)
         return LN_OK;
-    if (s->sim ? !s->sim->has_space(s->sim) : !has_space(s) && !ln_store_renew(s)) {
+    if (s->sim ? !s->sim->has_space(s->sim) : !has_space(s) && !ln_store_renew(s, UINT64_MAX)) {
         retry_later(s);
         return ln_detail_set(detail, s->full, "%s", s->failure.text);
     }

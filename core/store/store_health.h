@@ -17,4 +17,8 @@ uint64_t ln_store_failures(const struct ln_store *s, int *status, const struct l
  * their checksums. LN_OK: the next call continues there. LN_EOF and failures end the pass. */
 int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail);
 
+/* Another user of the disk has found it full. Within a second, the store rewrites its engine if few
+ * of the rows in it are still live. */
+void ln_store_reclaim(struct ln_store *s);
+
 #endif

@@ -272,8 +272,8 @@ bool ln_store_over_limit(const struct ln_store *s);
 /* store_renew.c */
 
 /* On a full disk: puts an engine with the rows as they are now in the place of the old one, where
- * they are few. True: it has all rows, and is to be opened. */
-bool ln_store_renew(struct ln_store *s);
+ * they take at most `most` bytes. True: it has all rows, and is to be opened. */
+bool ln_store_renew(struct ln_store *s, uint64_t most);
 /* While the disk has little space, keeps some for that. */
 void ln_store_keep_reserve(struct ln_store *s);
 

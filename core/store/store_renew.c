@@ -110,7 +110,7 @@ static void forget_layers(struct ln_store *s) {
     s->batches++;
 }
 
-static int renew(struct ln_store *s, int dir) {
+static int renew(struct ln_store *s, int dir, uint64_t most) {
     struct ln_overlay rows;
     uint64_t space = space_of(dir) + s->reserve;
     if (space < EMPTY_BYTES || (s->index == s->renew_index && space <= s->renew_space))
@@ -122,7 +122,8 @@ static int renew(struct ln_store *s, int dir) {
     if (!can_exchange(dir) || mkdirat(dir, LN_STORE_NEW_ENGINE, ln_new_dir_mode) != 0)
         return -ENOSPC;
     ln_overlay_init(&rows);
-    int rc = gather(s, space < MOST_BYTES ? (size_t)space : MOST_BYTES, &rows);
+    most = most < space ? most : space;
+    int rc = gather(s, most < MOST_BYTES ? (size_t)most : MOST_BYTES, &rows);
     if (rc == LN_OK)
         rc = make_engine(s, &rows);
     ln_overlay_free(&rows);
@@ -138,14 +139,14 @@ static int renew(struct ln_store *s, int dir) {
     return rc;
 }
 
-bool ln_store_renew(struct ln_store *s) {
+bool ln_store_renew(struct ln_store *s, uint64_t most) {
     if (!s->engine || !s->logged || s->dirty)
         return false;
     ln_store_take_back(s);
     int dir = open(s->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (dir < 0)
         return false;
-    int rc = renew(s, dir);
+    int rc = renew(s, dir, most);
     if (rc != LN_OK && s->reserve == 0)
         s->reserve = make_reserve(dir);
     close(dir);

@@ -410,6 +410,7 @@ end
 
 -- What the log lacks room for may be given back: entries that the store has are no longer needed.
 function methods:make_room()
+  self.store:reclaim()
   if self.retained then
     self.retained = nil
     self:cut()

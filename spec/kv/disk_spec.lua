@@ -209,6 +209,31 @@ describe("a full disk", function()
     assert.equal(4, node:client():call "DBSIZE")
   end)
 
+  it("frees the space of deleted rows if only the log has run out of it", function()
+    local disk = small_disk "200m"
+    local node, value = lunode.kv { dir = disk .. "/data" }, noise(500000)
+    local client = node:client()
+    for i = 1, 100 do
+      assert.same({ ok = "OK" }, client:call("SET", "fill" .. i, value))
+    end
+    node:stop()
+    node:start()
+    client = node:client()
+    wait.till(function() -- overwriting one key fills the log, and leaves room for every flush
+      local extra = free_bytes(disk) - (8 << 20)
+      sh("fallocate -l " .. math.max(extra, 0) .. " $(mktemp -p %s)", disk) -- fails if the node is faster
+      local is_refused = extra <= 0 and client:call("SET", "same", value).err
+      return is_refused and select(2, sh("ls %s | grep -c log", disk .. "/data/log")) == "1\n" -- none is left to delete
+    end, 120, "the disk to be full")
+    assert.same({ ok = "OK" }, client:call "FLUSHALL")
+    wait.till(function()
+      return client:call("SET", "same", value).ok
+    end, 30, "writes to go on")
+    node:kill9()
+    node:start()
+    assert.same({ "same" }, node:client():call("KEYS", "*"))
+  end)
+
   it("keeps a store readable after every deletion, until the remaining rows fit", function()
     local db = assert(store.open(small_disk "4m" .. "/data"))
     finally(function()

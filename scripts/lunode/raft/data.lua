@@ -351,6 +351,7 @@ end
 
 ---The log has no room on the disk: what the store has made durable may go.
 function methods:make_room()
+  self.store:reclaim()
   self:cut_log(0)
   if not self.flushing then
     self.flushing = self.store:flush(function()
