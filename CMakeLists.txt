@@ -399,6 +399,8 @@ set(BINDING_SOURCES
     bindings/limits/watchdog.c
     bindings/script/pattern.c
     bindings/script/script.c
+    bindings/service/handler.c
+    bindings/service/writes.c
     bindings/sim/sim_agenda.c
     bindings/sim/sim_keys.c
     bindings/sim/sim_process.c

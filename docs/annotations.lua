@@ -244,7 +244,7 @@ local function item_of(block, code)
     if not item.owner then
       return nil
     end
-    item.kind, item.arguments = "variable", {}
+    item.kind, item.arguments, item.method = "variable", {}, item.owner == "methods" and #block.params > 0
     for i, param in ipairs(block.params) do -- a function that is made elsewhere
       item.kind, item.arguments[i] = "function", param.name
     end

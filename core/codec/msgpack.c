@@ -63,18 +63,25 @@ static void take(struct ln_msgpack_token *token, const mpack_token_t *t) {
     }
 }
 
-/* Most tokens are one byte, and libmpack takes ten times as long for them. */
-static bool take_short(struct ln_msgpack_token *token, unsigned char byte) {
-    if (byte < 0x80)
-        *token = (struct ln_msgpack_token){
-            .type = LN_MSGPACK_INTEGER, .integer = byte, .unsigned_ = byte};
-    else if (byte >= 0x90 && byte < 0xa0)
-        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_ARRAY, .count = byte & 0x0fU};
-    else if (byte >= 0xa0 && byte < 0xc0)
+/* The common tokens, for which libmpack takes ten times as long. Returns the size, or 0. */
+static size_t take_common(struct ln_msgpack_token *token, const unsigned char *at, size_t len) {
+    unsigned char byte = *at;
+    size_t width = byte >= 0xcc && byte <= 0xce ? (size_t)1 << (byte - 0xcc) : 0;
+    if (byte >= 0xa0 && byte < 0xc0) {
         *token = (struct ln_msgpack_token){.type = LN_MSGPACK_STR, .count = byte & 0x1fU};
-    else
-        return false;
-    return true;
+    } else if (byte >= 0x80 && byte < 0xa0) {
+        *token = (struct ln_msgpack_token){.type = byte < 0x90 ? LN_MSGPACK_MAP : LN_MSGPACK_ARRAY,
+                                           .count = byte & 0x0fU};
+    } else if (byte < 0x80 || (width > 0 && width < len)) {
+        uint32_t value = width ? 0 : byte;
+        for (size_t i = 1; i <= width; i++)
+            value = value << 8 | at[i];
+        *token = (struct ln_msgpack_token){
+            .type = LN_MSGPACK_INTEGER, .integer = value, .unsigned_ = value};
+    } else {
+        return 0;
+    }
+    return 1 + width;
 }
 
 int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token *token,
@@ -84,8 +91,9 @@ int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token 
     size_t left = len;
     if (len == 0)
         return 0;
-    if (take_short(token, (unsigned char)*data)) {
-        *consumed = 1;
+    size_t size = take_common(token, (const unsigned char *)data, len);
+    if (size > 0) {
+        *consumed = size;
         return 1;
     }
     mpack_tokbuf_init(&tokbuf);
@@ -198,9 +206,23 @@ static int put_token(struct ln_buffer *b, mpack_token_t token) {
     return LN_OK;
 }
 
+/* The common tokens, as in take_common: a byte, then `width` bytes of the value. */
+static int put_common(struct ln_buffer *b, unsigned byte, uint32_t value, size_t width) {
+    char *space = NULL;
+    int rc = ln_buffer_reserve(b, 1 + width, &space);
+    if (rc != LN_OK)
+        return rc;
+    space[0] = (char)byte;
+    for (size_t i = width; i > 0; i--, value >>= 8)
+        space[i] = (char)value;
+    ln_buffer_commit(b, 1 + width);
+    return LN_OK;
+}
+
 static int put_string(struct ln_buffer *b, mpack_token_t token, const char *data, size_t len) {
     size_t before = ln_buffer_len(b);
-    int rc = put_token(b, token);
+    int rc = token.type == MPACK_TOKEN_STR && len < 32 ? put_common(b, 0xa0 | token.length, 0, 0)
+                                                       : put_token(b, token);
     if (rc == LN_OK)
         rc = ln_buffer_append(b, data, len);
     if (rc != LN_OK)
@@ -209,7 +231,7 @@ static int put_string(struct ln_buffer *b, mpack_token_t token, const char *data
 }
 
 int ln_msgpack_put_nil(struct ln_buffer *b) {
-    return put_token(b, mpack_pack_nil());
+    return put_common(b, 0xc0, 0, 0);
 }
 
 int ln_msgpack_put_boolean(struct ln_buffer *b, bool value) {
@@ -217,7 +239,13 @@ int ln_msgpack_put_boolean(struct ln_buffer *b, bool value) {
 }
 
 int ln_msgpack_put_integer(struct ln_buffer *b, int64_t value) {
-    if (value >= -32)
+    if (value >= -32 && value < 0x80)
+        return put_common(b, (unsigned)value, 0, 0);
+    if (value > 0 && value <= UINT32_MAX) {
+        unsigned log = value <= UINT8_MAX ? 0 : value <= UINT16_MAX ? 1 : 2;
+        return put_common(b, 0xcc + log, (uint32_t)value, (size_t)1 << log);
+    }
+    if (value > 0)
         return put_token(b, mpack_pack_sint(value));
     size_t width = value >= INT8_MIN ? 1 : value >= INT16_MIN ? 2 : value >= INT32_MIN ? 4 : 8;
     char bytes[9] = {(char)(width == 1 ? 0xd0 : width == 2 ? 0xd1 : width == 4 ? 0xd2 : 0xd3)};
@@ -259,9 +287,9 @@ int ln_msgpack_put_ext(struct ln_buffer *b, int8_t type, const char *data, size_
 }
 
 int ln_msgpack_put_array(struct ln_buffer *b, uint32_t count) {
-    return put_token(b, mpack_pack_array(count));
+    return count < 16 ? put_common(b, 0x90 | count, 0, 0) : put_token(b, mpack_pack_array(count));
 }
 
 int ln_msgpack_put_map(struct ln_buffer *b, uint32_t pairs) {
-    return put_token(b, mpack_pack_map(pairs));
+    return pairs < 16 ? put_common(b, 0x80 | pairs, 0, 0) : put_token(b, mpack_pack_map(pairs));
 }

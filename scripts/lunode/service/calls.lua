@@ -111,7 +111,7 @@ end
 function methods:add(call)
   local args, waiting = call.args, self.waiting
   local is_plain = not call.request.id
-  for i = 1, args.n or 0 do
+  for i = 1, is_plain and args.n or 0 do
     local kind = type(args[i])
     is_plain = is_plain and (kind == "string" or kind == "number" or kind == "boolean" or kind == "nil")
   end

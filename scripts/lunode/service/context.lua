@@ -20,7 +20,7 @@ local op = NONE ---@type lunode.service.operation
 ---@field tables table<string, lunode.service.table>  the `tables` of the definition
 ---@field now number  the service's clock in seconds since the epoch; it never decreases
 local methods = {}
-local metatable = { __index = methods, __name = "lunode.service.context", __metatable = false }
+rows.context_metatable.__index = methods
 
 -- `now` is looked up on demand: a call that has seen the time must log it, so that no later leader goes below it.
 setmetatable(methods, { __index = function(_, name)
@@ -49,15 +49,6 @@ end
 function M.enter(operation)
   op = operation or NONE
   rows.enter(op)
-end
-
----A new ctx; the one before is invalid from now on.
----@return lunode.service.context
-function M.begin()
-  local store = setmetatable({}, rows.metatable)
-  local ctx = setmetatable({ store = store }, metatable)
-  op.ctx, op.store = ctx, store
-  return ctx
 end
 
 local function check(self, what)
@@ -215,7 +206,7 @@ end
 function M.viewer(machine, key)
   local own = M.new(machine)
   M.enter(own)
-  local ctx = M.begin()
+  local ctx = rows.begin()
   M.enter()
   local function leave(ok, first, ...)
     M.enter()

@@ -8,12 +8,13 @@ local errors = require "lunode.rpc.errors"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local rows = require "lunode.service.rows"
 local runners = require "lunode.runner"
 local scheduler = require "lunode.task.scheduler"
 local secrets = require "lunode.secrets"
 local write_set = require "lunode.service.write_set"
 
-local begin, type, unpack = contexts.begin, type, table.unpack
+local type, unpack = type, table.unpack
 
 local M = {}
 
@@ -24,7 +25,7 @@ local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between membe
 local SMALL_RESULT = 256 << 10
 local MAX_TEXT = 4096 -- bytes of an error's message, and of its other fields
 local ENVELOPE = 2 -- arrays around a result in a reply
-local OWN_FRAMES = "\n\t%[C%]: in method 'call'\n[^\n]*executor%.lua.*$"
+local OWN_FRAMES = "\n\t%[C%]: in %?\n\t%[C%]: in [^\n]*run'\n.*$"
 local CANNOT_WAIT = "inside a service operation: operations cannot wait or call other nodes. Use ctx:after to continue "
   .. "later, and ctx:effect for I/O"
 
@@ -197,18 +198,22 @@ local function encode_result(self, result)
   return nil, bytes:sub(ENVELOPE + 1)
 end
 
----Runs a handler. REQUIRES: called from the body.
+---Runs a handler with a list of arguments, which has `n` if it has holes. With `is_quiet` a string error is not
+---reported with its traceback: the caller logs it. Returns a result that is nil, a boolean, a number or a short string;
+---or any other as MessagePack in the second place; or an error in the third. REQUIRES: called from the body.
+---@type fun(self: lunode.service.executor, handler: function, args: table, is_quiet?: boolean): any, string?, table?
+methods.run = rows.run
+
+---The end of `run`, unless the handler has returned only a small result. The last arguments are from runner:call.
 ---@param handler function
----@param args table  a list, with `n` if it has holes
----@param is_quiet? boolean  a string error is not reported with its traceback: the caller logs it
----@return any value  a result that is nil, a boolean, a number or a short string
----@return string? bytes  any other result, as MessagePack
----@return lunode.rpc.error? err
-function methods:run(handler, args, is_quiet)
+---@param is_quiet boolean?
+---@param ok boolean
+---@param result any
+---@param message any
+---@param code any
+---@return any value, string? bytes, lunode.rpc.error? err
+function methods:conclude(handler, is_quiet, ok, result, message, code)
   local op = self.op
-  self.args = args
-  local ok, result, message, code = self.runner:call(handler, begin(), unpack(args, 1, args.n))
-  op.ctx, op.store, self.args = false, false, false
   if op.failure then
     error("the store failed: " .. op.failure, 0)
   elseif not ok and op.machine.store:failures() ~= self.failures then -- the disk is to blame, and not the handler

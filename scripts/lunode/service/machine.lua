@@ -68,7 +68,7 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 ---@field is_copy? boolean  nobody is served: a copy of a member gets what its log has
 ---@field load_code? fun(packed: string): lunode.service.code?, string?  (default: without settings)
 ---@field on_applied? fun(term: integer, number: integer, index: integer)  a write set
----@field on_rows? fun(rows: any[])  a segment of a write set is in the store: row, value, row, …
+---@field on_rows? fun(bytes: string, at: integer)  the segment of a write set at this position is in the store
 ---@field on_slots? fun()  the slots that this group serves may have changed
 ---@field on_timer? fun(name: string)  it has run
 ---@field on_code? fun(id: integer, version: integer, refusal: string?)  it runs from now on; or why it does not
@@ -275,13 +275,18 @@ local function stage(self, n, is_continued, body)
   self.has_parts = true
 end
 
+local function apply_segment(self, bytes, at)
+  write_set.apply(self.store, bytes, at)
+  self:notify("on_rows", bytes, at)
+end
+
 local function apply_parts(self, count)
   local fragments = {}
   for n = 1, count do
     local part = assert(self.store:get(PART:pack("p", n)))
     fragments[#fragments + 1] = part:sub(2)
     if part:byte() == 0 then
-      self:notify("on_rows", write_set.apply(self.store, table.concat(fragments), 1))
+      apply_segment(self, table.concat(fragments), 1)
       fragments = {}
     end
     coroutine.yield()
@@ -330,7 +335,7 @@ local function apply_writes(self, entry, head, body)
   self.legacy, self.has_write_sets, self.ids = nil, true, head[4]
   apply_parts(self, head[3])
   drop_parts(self)
-  self:notify("on_rows", write_set.apply(self.store, entry.bytes, body))
+  apply_segment(self, entry.bytes, body)
   if head[5] then
     apply_effects(self, head[5])
   end

@@ -17,6 +17,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
 local migrators = require "lunode.service.migrator"
+local msgpack = require "lunode.msgpack"
 local peer_logs = require "lunode.service.peer_logs"
 local places = require "lunode.node.member"
 local pumps = require "lunode.service.pump"
@@ -398,9 +399,12 @@ local function new(options, load_code)
   end
   self.machine = machines.new {
     load_code = load_code,
-    on_rows = function(rows)
-      self.waiters:was_written(rows)
-      self.watchers:was_written(rows)
+    on_rows = function(bytes, at)
+      if self.waiters.reads.lengths[1] or self.watchers.topics.lengths[1] then
+        local rows = assert(msgpack.decode(bytes, at, write_set.LARGE))
+        self.waiters:was_written(rows)
+        self.watchers:was_written(rows)
+      end
     end,
     on_slots = function()
       ask_again(true)

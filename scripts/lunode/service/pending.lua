@@ -5,6 +5,7 @@
 -- A limit can end a handler at any instruction of this module. Every method therefore keeps enough to roll back.
 
 local key_index = require "lunode.service.key_index"
+local native = require "lunode.service.writes" --[[@as lunode.service.writes]]
 
 local M = {}
 
@@ -34,35 +35,11 @@ function M.new(store)
   }, metatable)
 end
 
----@param key string
----@return string? value
----@return string? err
-function methods:get(key)
-  local value = self.values[key]
-  if value == nil then
-    return self.store:get(key)
-  end
-  return value or nil
-end
+---@type fun(self: lunode.service.pending, key: string): string?, string?  the value, or nil and the store's error
+methods.get = native.get
 
----@param key string
----@param value string?  nil deletes the row
-function methods:put(key, value)
-  local owners, keys = self.owners, self.keys
-  local owner = owners[key]
-  if owner then
-    local undo, length = self.undo, self.undo_length
-    undo[length + 1], undo[length + 2], undo[length + 3] = key, self.values[key], owner
-    self.undo_length = length + 3
-  elseif self.added then
-    self.added[#self.added + 1] = key
-  end
-  if owner ~= keys then
-    keys[#keys + 1] = key
-    owners[key] = keys
-  end
-  self.values[key] = value or false
-end
+---@type fun(self: lunode.service.pending, key: string, value: string?)  nil deletes the row
+methods.put = native.put
 
 ---@param key string
 function methods:delete(key)

@@ -8,6 +8,7 @@
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
 local blame = require "lunode.blame"
+local bind = require "lunode.service.handler" --[[@as fun(hooks: table): lunode.service.handler]]
 local indexes = require "lunode.service.tables.indexes"
 local keyed = require "lunode.service.keyed"
 local migration = require "lunode.service.migration"
@@ -15,7 +16,7 @@ local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
 local write_set = require "lunode.service.write_set"
 
-local decode, encode, type = msgpack.decode, msgpack.encode, type
+local encode, type = msgpack.encode, type
 
 local M = {}
 
@@ -23,9 +24,9 @@ local PREFIX = "d"
 M.PREFIX = PREFIX
 local EXPIRES, HEAD = 0xC1, ">Bd"
 local MARK = ">c1d"
-local TINY = 9 -- bytes: too few for a row that expires
 local SMALL = write_set.SMALL
 local MAX_BYTES = 1 << 30 -- of a key, and of a value, in the store
+local READ_ONLY = ": a `read` operation or the prompt cannot write; use a `write` operation"
 M.FINISHED = "this ctx belongs to an operation that has returned, or is suspended; use ctx only inside the operation"
 
 ---The handler that is running. Handlers get empty objects, whose methods work on this state while it names them.
@@ -45,14 +46,7 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field wait_seconds number?
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
 local op = { ctx = false, store = false }
-local is_migrating, has_tables = false, false -- they change only between two time slices
-
----@param operation lunode.service.operation
-function M.enter(operation)
-  local machine = operation.machine
-  op, is_migrating = operation, machine and machine.is_migrating
-  has_tables = machine and machine.code and machine.code.definition.tables ~= nil or false
-end
+local is_migrating = false -- it changes only between two time slices
 
 ---@class lunode.service.store
 local methods = {}
@@ -72,10 +66,6 @@ local function prefix_of(self, key, what)
       .. "rows of each key", 3)
 end
 
-local function refuse_write(what)
-  error(what .. ": a `read` operation or the prompt cannot write; use a `write` operation", 3)
-end
-
 ---Returns the running handler's state. For a method of a table, it raises if that has no rows, or must not write them.
 ---@param self? lunode.service.table
 ---@param what? string
@@ -85,14 +75,19 @@ function M.current(self, what, writes)
   if not (op.ctx and op.prefix and (op.is_writable or not writes) and type(self) == "table" and self.names)
     and what then
     prefix_of(op.store or {}, "", "tables:" .. what)
-    error(writes and not op.is_writable and refuse_write("tables:" .. what)
-      or ("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
+    if writes and not op.is_writable then
+      error("tables:" .. what .. READ_ONLY, 2)
+    end
+    error(("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
   end
   return op
 end
 
 -- A direct write to a table's rows would bypass its validation and its indexes.
-local function check_unowned(key, what)
+local function check_write(key, what)
+  if not op.is_writable then
+    error(what .. READ_ONLY, 3)
+  end
   local table_ = indexes.table_of((op.definition or op.machine.code.definition).tables, key)
   if (table_ or indexes.is_entry(key)) and not op.is_resharding then
     error(("%s: this key belongs to a table; use ctx.tables%s"):format(what, table_ and "." .. table_.name or ""), 3)
@@ -104,19 +99,6 @@ local function fail(err)
   error("the store failed: " .. err, 0)
 end
 M.fail = fail
-
--- The value, unless it has expired, and the seconds until it does.
-local function value_of(bytes)
-  if bytes:byte() ~= EXPIRES then
-    return (decode(bytes, 1, #bytes > SMALL and write_set.LARGE or nil))
-  end
-  local _, expiry, at = HEAD:unpack(bytes)
-  op.has_seen_time = true
-  if expiry > op.now then
-    return (decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)), expiry - op.now
-  end
-end
-M.value_of = value_of
 
 ---When a row expires, by its value.
 ---@param bytes string
@@ -149,50 +131,14 @@ function M.unmark(mark, is_spread)
   return is_spread and mark:sub(at) or PREFIX .. mark:sub(at), expiry
 end
 
----Returns the value stored under the key, or nil.
----@param key string
----@return any value
-function methods:get(key)
-  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:get")
-  local bytes, err = op.rows:get(prefix .. key)
-  if is_migrating and bytes then
-    bytes = migration.read(op.machine, op.rows, prefix .. key, bytes)
-  end
-  if bytes and #bytes <= TINY then
-    return (decode(bytes))
-  elseif bytes then
-    return (value_of(bytes))
-  elseif err then
-    fail(err)
-  end
-end
-
-local function encode_table(value)
-  local ok, bytes = pcall(encode, value)
-  return ok and bytes or error(blame.path(bytes, value, encode), M.is_exhaustion(tostring(bytes)) and 0 or 3)
-end
-
----Stores a value, replacing any existing one.
----@param key string
----@param value any  any value that MessagePack can encode; nil deletes the row
----@param seconds? number  time to live (default: no expiry)
-function methods:put(key, value, seconds)
-  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:put")
-  if not op.is_writable then
-    refuse_write "store:put"
-  elseif has_tables then
-    check_unowned(key, "store:put")
-  end
-  if value == nil then
-    return op.rows:delete(prefix .. key)
-  end
-  local row, bytes = prefix .. key, (type(value) == "table" and encode_table or encode)(value)
+-- For a put that has an expiry, is too large, or happens during a migration: returns what the row is to contain.
+local function prepare(bytes, row, seconds)
   if #row + #bytes >= MAX_BYTES - SMALL then -- no member could apply it
-    error("store:put: a row must be smaller than 1 GiB", 2)
+    error("store:put: a row must be smaller than 1 GiB", 3)
   elseif seconds ~= nil then
     if type(seconds) ~= "number" or not (seconds > 0 and seconds < math.huge) then
       error(("store:put: the expiry time must be a positive number of seconds, got %s"):format(
-        suggest.non_number(seconds)), 2)
+        suggest.non_number(seconds)), 3)
     end
     local expiry = op.now + seconds
     bytes = HEAD:pack(EXPIRES, expiry) .. bytes
@@ -201,22 +147,55 @@ function methods:put(key, value, seconds)
   if is_migrating then
     migration.note_write(op.rows, row)
   end
-  op.rows:put(row, bytes)
+  return bytes
 end
+
+M.context_metatable = { __name = "lunode.service.context", __metatable = false } -- context.lua adds the methods
+
+---bindings/service/handler.c
+---@class lunode.service.handler
+---@field enter fun(op: lunode.service.operation, is_migrating: boolean?, has_tables: any)
+---@field begin fun(): lunode.service.context  a new ctx; the one before is invalid from now on
+---@field value_of fun(bytes: string): any, number?  the value, unless it has expired, and the seconds until it does
+---@field run function  for the executor
+---@field get function
+---@field put function
+---@field delete function
+local native = bind {
+  context_metatable = M.context_metatable, store_metatable = M.metatable, encode = encode, prefix_of = prefix_of,
+  check_write = check_write, prepare = prepare, fail = fail,
+  refuse_value = function(err, value)
+    error(blame.path(err, value, encode), M.is_exhaustion(tostring(err)) and 0 or 3)
+  end,
+  migrate = function(row, bytes)
+    return migration.read(op.machine, op.rows, row, bytes)
+  end,
+}
+local value_of = native.value_of
+M.value_of, M.begin, M.run = value_of, native.begin, native.run
+
+---@param operation lunode.service.operation
+function M.enter(operation)
+  local machine = operation.machine
+  op, is_migrating = operation, machine and machine.is_migrating
+  native.enter(op, is_migrating, machine and machine.code and machine.code.definition.tables)
+end
+M.enter(op)
+
+---Returns the value stored under the key, or nil.
+---@param key string
+---@return any value
+methods.get = native.get
+
+---Stores a value, replacing any existing one.
+---@param key string
+---@param value any  any value that MessagePack can encode; nil deletes the row
+---@param seconds? number  time to live (default: no expiry)
+methods.put = native.put
 
 ---Deletes a row if it exists.
 ---@param key string
-function methods:delete(key)
-  local prefix = self == op.store and type(key) == "string" and op.prefix or prefix_of(self, key, "store:delete")
-  if not op.is_writable then
-    refuse_write "store:delete"
-  elseif has_tables then
-    check_unowned(key, "store:delete")
-  end
-  if #key < MAX_BYTES - SMALL then -- a longer one cannot exist
-    op.rows:delete(prefix .. key)
-  end
-end
+methods.delete = native.delete
 
 ---Whether an error inside of a store call comes from the handler's own limits, and not from the store.
 ---@param err string

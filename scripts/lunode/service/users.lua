@@ -57,11 +57,15 @@ end
 
 -- What an operation writes, it may have read.
 local function fault_of(selector, asked, args)
-  local allowed = false
-  for _, rule in ipairs(selector.rules) do
-    if is_about(rule, asked) then
-      allowed = rule.allow
+  local allowed = asked.allowed[selector]
+  if allowed == nil then
+    allowed = false
+    for _, rule in ipairs(selector.rules) do
+      if is_about(rule, asked) then
+        allowed = rule.allow
+      end
     end
+    asked.allowed[selector] = allowed -- a changed user has new selectors
   end
   if not allowed then
     return "command", 0
@@ -69,14 +73,17 @@ local function fault_of(selector, asked, args)
     return nil
   end
   selector = args.is_prefix and asked.name == M.WATCH and open_ended(selector) or selector
-  for _, at in ipairs(asked.keys or {}) do
-    local key = args[at]
-    if type(key) ~= "string" and type(key) ~= "number"
-      or not check.may_use(selector, tostring(key), true, asked.category == "write") then
+  for i = 1, asked.keys and #asked.keys or 0 do
+    local at = asked.keys[i]
+    local key = type(args[at]) == "number" and tostring(args[at]) or args[at]
+    if type(key) ~= "string" or not check.may_use(selector, key, true, asked.category == "write") then
       return "key", at
     end
   end
 end
+
+local WEAK_KEYS = { __mode = "k" }
+local asked_of = setmetatable({}, WEAK_KEYS) -- by definition and operation
 
 ---What keeps a user from an operation. nil: nothing.
 ---@param user lunode.acl.user
@@ -90,12 +97,18 @@ function M.fault(user, definition, name, args)
   if first.all_keys and #first.rules == 1 and first.rules[1].allow then -- as most have it: everything
     return nil
   end
-  local short = name:lower()
-  return check.fault(user, fault_of, {
-    name = short, long_name = definition.name:lower() .. "." .. short,
-    keys = name == M.WATCH and WATCH_KEYS or definition.keys[name],
-    category = ADMIN[name] and "admin" or definition.write[name] and "write" or "read",
-  }, args)
+  local known = asked_of[definition] or {}
+  local asked = known[name]
+  if not asked then
+    local short = name:lower()
+    asked = {
+      name = short, long_name = definition.name:lower() .. "." .. short, allowed = setmetatable({}, WEAK_KEYS),
+      keys = name == M.WATCH and WATCH_KEYS or definition.keys[name],
+      category = ADMIN[name] and "admin" or definition.write[name] and "write" or "read",
+    }
+    asked_of[definition], known[name] = known, (definition.write[name] or definition.read[name]) and asked
+  end
+  return check.fault(user, fault_of, asked, args)
 end
 
 -- ---------------------------------------------------------------- changes

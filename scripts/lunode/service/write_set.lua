@@ -13,11 +13,21 @@
 local buggify = require "lunode.buggify"
 local history = require "lunode.service.history"
 local msgpack = require "lunode.msgpack"
+local native = require "lunode.service.writes" --[[@as lunode.service.writes]]
+
+---bindings/service/writes.c. `encode` takes the rows after `done` until `room` is used up, and returns them as
+---MessagePack without an array's head, their number, and the new `done` and `room`.
+---@class lunode.service.writes
+---@field encode fun(keys: table, values: table, versions: table, done: integer, room: integer, overhead: integer): ...
+---@field apply fun(store: lunode.store_handle, bytes: string, at: integer)
+---@field get function  for pending.lua
+---@field put function
 
 local encode = msgpack.encode
 
 local M = {}
 
+local NONE = {}
 M.FORMAT = 2 -- the first format of entries that has write sets
 M.WORKFLOWS = 4 -- the first that has sends, queues and durable timers
 M.NEWEST = 4 -- formats after 2 have the same entries, with rows that earlier releases do not know
@@ -53,6 +63,11 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 ---@field more? fun(): string?, string|false|nil  further rows and their values, which come after those of `keys`
 ---@field history any[]?  the versions of its watched rows (history.lua)
 
+local function array_head(count)
+  return count < 16 and string.char(0x90 + count) or count < 1 << 16 and (">BI2"):pack(0xDC, count)
+    or (">BI4"):pack(0xDD, count)
+end
+
 ---Encodes a write set one entry at a time, so that a large one does not block the loop.
 ---@param set lunode.service.write_set
 ---@param values table<string, string|false>  must not change until the last entry has been returned
@@ -60,34 +75,24 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 function M.entries(set, values)
   local keys, stamp, done, parts = set.keys, M.TIME:pack(set.time), 0, 0
   local segment, at, more = "", 1, set.more
-  local versions
+  local versions = NONE
   if set.history and set.history[1] then
     keys, versions = history.expand(set.history, keys, values)
   end
   local function next_segment()
-    local rows, count, free = {}, 0, M.limits.segment
-    while free > 0 and done < #keys do
-      done = done + 1
-      local key = keys[done]
-      local value = values[key]
-      if versions and versions[done] ~= nil then
-        value = versions[done]
-      end
-      if value ~= nil then -- nil: a put that failed, and whose error the handler caught
-        rows[count + 1], rows[count + 2], count = key, value, count + 2
-        free = free - #key - (value and #value or 0) - ROW_OVERHEAD
-      end
-    end
+    local rows, count, free
+    rows, count, done, free = native.encode(keys, values, versions, done, M.limits.segment, ROW_OVERHEAD)
+    local further = more and {} or NONE
     while free > 0 and more do
       local key, value = more()
       if key then
-        rows[count + 1], rows[count + 2], count = key, value, count + 2
+        further[#further + 1] = encode(key) .. encode(value)
         free = free - #key - (value and #value or 0) - MORE_OVERHEAD
       else
         more = nil
       end
     end
-    return encode(rows)
+    return array_head(2 * (count + #further)) .. rows .. table.concat(further)
   end
   return function()
     local fragment = M.limits.fragment
@@ -114,22 +119,7 @@ function M.open(bytes, at)
   return time, head, body --[[@as integer]]
 end
 
----Writes the rows of a segment.
----@param store lunode.store_handle
----@param bytes string
----@param at integer
----@return any[] rows  row, value, row, …
-function M.apply(store, bytes, at)
-  local rows, put = assert(msgpack.decode(bytes, at, M.LARGE)), store.put
-  for i = 1, #rows, 2 do
-    local value = rows[i + 1]
-    if value then
-      put(store, rows[i], value)
-    else
-      store:delete(rows[i])
-    end
-  end
-  return rows
-end
+---Writes the rows of the segment that starts at a position.
+M.apply = native.apply
 
 return M
