@@ -2912,12 +2912,10 @@ function batch.next(bytes, position) end
 ---@return any err  the result of `on_error` in that case
 function batch.run(bytes, position, limit, protocol, options) end
 
----Appends a command to a transaction's list, `(count name argument…)…`. The caller fills in the count.
+---Appends a command to a transaction's list, `(count name argument…)…`.
 ---@param list string[]
 ---@param ... any  the name and the arguments, as for `add`
----@return integer bytes  of the name and the arguments
----@return integer position  of the count
----@return integer count
+---@return integer bytes  of the name and the arguments, and 16 for each element that was appended
 function batch.nest(list, ...) end
 
 ---Adds a command.

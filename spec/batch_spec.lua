@@ -134,10 +134,10 @@ describe("a batch", function()
     local resp = require "lunode.resp"
     local names, list = resp.names(), {}
     names:bind("echo", "echo", 0, 9, "list")
-    assert.same({ 6, 1, 3 }, { batch.nest(list, "echo", "a", "b", nil) })
-    assert.same({ 5, 5, 2 }, { batch.nest(list, "ECHO", { "c" }) })
+    assert.equal(6 + 4 * 16, batch.nest(list, "echo", "a", "b", nil))
+    assert.equal(5 + 3 * 16, batch.nest(list, "ECHO", { "c" }))
+    assert.same({ "3", "echo", "a", "b", "2", "ECHO", "c" }, list)
     batch.nest(list, "echo", ("x"):rep(1 << 16))
-    list[1], list[5], list[8] = "3", "2", "2"
     local options = { names = names, on_error = tostring, handler = function(position, _, args)
       return position .. table.concat { resp.words(args) }
     end }

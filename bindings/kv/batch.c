@@ -14,7 +14,8 @@
 
 enum {
     KEPT = 256 << 10,
-    FEW = 8, /* words */
+    FEW = 8,         /* words */
+    WORD_BYTES = 16, /* that a nested word is charged, besides its own */
 };
 
 static const char box_tag = 0;
@@ -201,8 +202,6 @@ static int batch_nest(lua_State *L) {
     lua_Integer head = (lua_Integer)lua_rawlen(L, 1) + 1, at = head;
     size_t bytes = 0, len = 0;
     int top = lua_gettop(L);
-    lua_pushboolean(L, 0); /* the count's place, so that the list has no hole */
-    lua_rawseti(L, 1, head);
     for (int i = 2; i <= top && !lua_isnil(L, i); i++) {
         bool is_list = lua_istable(L, i);
         for (size_t k = 0, count = ln_count_words(L, i); k < count; k++, bytes += len) {
@@ -216,10 +215,13 @@ static int batch_nest(lua_State *L) {
             lua_rawseti(L, 1, ++at);
         }
     }
-    lua_pushinteger(L, (lua_Integer)bytes);
-    lua_pushinteger(L, head);
-    lua_pushinteger(L, at - head);
-    return 3;
+    char text[24], *digit = text + sizeof text; /* snprintf would cost as much as all the rest */
+    for (lua_Integer count = at - head; count > 0; count /= 10)
+        *--digit = (char)('0' + count % 10);
+    lua_pushlstring(L, digit, (size_t)(text + sizeof text - digit));
+    lua_rawseti(L, 1, head);
+    lua_pushinteger(L, (lua_Integer)bytes + (at - head + 1) * WORD_BYTES);
+    return 1;
 }
 
 /* ---- batch.run */

@@ -35,6 +35,7 @@ local metatable = { __index = methods, __name = "lunode.kv.applier" }
 function M.new(node, driver, apply)
   return setmetatable({
     node = node, driver = driver, run = apply, thread = nil, index = 0, term = 0,
+    slice = math.max(driver:heartbeat(), MIN_SLICE),
     waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
     hold = nil, -- while other clients must not see the store: see `hold` in kv.path.lasting
     pinned = nil, -- while it pauses: see command.pin
@@ -83,7 +84,7 @@ end
 ---Whether this turn has taken so long that heartbeats are due.
 ---@return boolean
 function methods:is_late()
-  return loop.clock() - loop.now() >= math.max(self.driver:heartbeat(), MIN_SLICE) or buggify "kv applier pauses"
+  return loop.clock() - loop.now() >= self.slice or buggify "kv applier pauses"
 end
 
 -- Rests until the next turn if this one has taken too long. Returns whether it rests.
@@ -203,7 +204,7 @@ end
 
 ---Pauses the entry permanently if so; the driver then halts.
 function methods:pause_if_store_failed()
-  if coroutine.running() == self.thread and self:has_store_failed() then
+  if self:has_store_failed() and coroutine.running() == self.thread then
     self:wait_until(function()
       return false
     end)

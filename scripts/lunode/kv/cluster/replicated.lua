@@ -88,6 +88,7 @@ function M.new(node, driver, patience)
     proposals = nil,
     filling = nil, -- the proposal of this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
+    is_behind = nil, -- as the driver has said in this turn
     reads = reads.new(node),
     own = {}, -- the node's own commands under way, as keys
     standing = standings.new(node, driver),
@@ -157,10 +158,10 @@ end
 ---Keys whose time has come are deleted by the leader, in the background.
 function methods.delete_expired() end
 
-local function new_proposal(self)
+local function new_proposal(self, frees)
   return {
     requests = {}, commands = 0, chunks = {}, bytes = 0, payload = nil, arrived = 0, number = nil, term = nil,
-    deadline = loop.now() + self.patience, behind = nil, done = false, frees = true, refusal = nil, gathers_until = nil,
+    deadline = loop.now() + self.patience, behind = nil, done = false, frees = frees, gathers_until = nil,
   }
 end
 
@@ -211,21 +212,33 @@ local function join(proposal, request)
 end
 
 local function take_write(self, request)
-  local session, entry, args = request.session, acl.encode(request.entry, request.args)
-  local is_freeing = log_commands.frees(entry, args or NO_ARGS)
-  local refusal = self:log_refusal(entry) or not is_freeing and is_full(self)
-    or session and self.driver:is_behind() and BEHIND
-  local bytes = not refusal and (request.payload or encode(self, request, entry, args))
+  local session, entry, args, bytes = request.session, request.entry, request.args, request.payload
+  if not bytes then
+    entry, args = acl.encode(entry, args)
+  end
+  if self.is_behind == nil then
+    self.is_behind = self.driver:is_behind()
+  end
+  local proposal, may_be_full = self.filling, self.full ~= false
+  local frees = (may_be_full or not proposal or proposal.frees) and log_commands.frees(entry, args or NO_ARGS)
+  local refusal = not bytes and self:log_refusal(entry) or may_be_full and not frees and is_full(self)
+    or session and self.is_behind and BEHIND
+  bytes = not refusal and (bytes or encode(self, request, entry, args))
   if refusal or #bytes > LARGEST then
     return committed.refuse(self.node, request, refusal or TOO_LARGE)
-  elseif self.filling and self.filling.bytes + #bytes > FULL then
+  elseif not proposal or proposal.bytes + #bytes > FULL then
     close_proposal(self)
+    proposal = new_proposal(self, log_commands.frees(entry, args or NO_ARGS))
+    self.filling = proposal
+  elseif not frees then
+    proposal.frees = false
   end
-  local proposal = self.filling or new_proposal(self)
-  self.filling, proposal.chunks[#proposal.chunks + 1], proposal.bytes = proposal, bytes, proposal.bytes + #bytes
+  local chunks = proposal.chunks
+  chunks[#chunks + 1], proposal.bytes = bytes, proposal.bytes + #bytes
   join(proposal, request)
-  proposal.frees = proposal.frees and is_freeing
-  proposal.gathers_until = proposal.gathers_until or entry.custom and loop.now() + GATHER
+  if entry.custom then
+    proposal.gathers_until = proposal.gathers_until or loop.now() + GATHER
+  end
   if session then
     session.proposal = proposal
   end
@@ -239,7 +252,7 @@ end
 function methods:submit(request)
   local session, order = request.session, request.order
   local proposal = session and session.proposal -- a read runs after it
-  if committed.refuse_if_unsound(self.node, request) then
+  if self.node.health.refusal and committed.refuse_if_unsound(self.node, request) then
     return
   elseif request.entry.write then
     take_write(self, request)
@@ -448,7 +461,7 @@ function methods:end_turn()
   if self.filling and is_worth_sending(self) then
     close_proposal(self)
   end
-  self.full = nil
+  self.full, self.is_behind = nil, nil
   self.applied, self.waiting = self.driver.applied, self:count_waiting()
   if self.waiting > 0 then
     self.proposals:pump()

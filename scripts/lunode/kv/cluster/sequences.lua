@@ -13,6 +13,8 @@ local transactions = require "lunode.kv.path.transactions"
 
 local M = {}
 
+local NOBODY = {} -- the request of another member's command
+
 ---@class (partial) lunode.kv.request
 ---@field payload string?  the batch of a sequence
 ---@field names lunode.resp.names?  the commands in it if they read, as they were defined when they arrived
@@ -38,17 +40,6 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.sequences" }
 
-local function new_reader(executor)
-  return function(entry, a, b, c)
-    executor.applying = entry
-    local reply = executor:run(entry, entry.short, a, b, c)
-    if not entry.simple then
-      executor:look_for_error(entry, reply)
-    end
-    return reply
-  end
-end
-
 -- The ordinal is that of the command before: see `run`.
 local function new_writer(executor)
   local change, db = executor.change, executor.db
@@ -72,13 +63,14 @@ end
 ---@param log lunode.kv.replicated
 ---@return lunode.kv.sequences
 function M.new(node, log)
+  local executor = node.executor
   return setmetatable({
     node = node, log = log, buffer = batch.new(), session = nil, entry = nil, kinds = {}, reads = nil, writes = nil,
-    registered = -1, is_mixed = false, reader = new_reader(node.executor), writer = new_writer(node.executor),
-    options = { on_error = function(err)
-      node.executor:keep_arguments() -- the views end before `fail` runs
-      return errors.with_traceback(err)
-    end },
+    registered = -1, is_mixed = false, writer = new_writer(executor), options = { on_error = executor.on_batch_error },
+    reader = function(entry, a, b, c)
+      executor.applying = entry
+      return executor:run_short(entry, a, b, c)
+    end,
   }, metatable)
 end
 
@@ -94,7 +86,7 @@ end
 -- ---- collecting
 
 ---Returns the command if the caller may add it to `buffer`. Seals the open sequence if the command is of another kind.
----REQUIRES: any open sequence is this session's.
+---REQUIRES: the session is plain, and any open sequence is its own.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
 ---@return lunode.kv.entry?
@@ -103,13 +95,13 @@ function methods:accepts(session, entry)
     self:seal()
     self:index()
   end
-  local kind = self.kinds[entry]
+  local kind, log = self.kinds[entry], self.log
   if self.entry and kind ~= self.kinds[self.entry] then
     self:seal()
   end
-  if not kind or not session.is_plain or session.order.state ~= "ready" or entry.reads and session.read_mode
-    or self.log.standing:is_sent_away(session, entry)
-    or entry.write and (session.database ~= 0 or self.log:log_refusal(entry)) then
+  if not kind or session.order.state ~= "ready" or entry.reads and session.read_mode
+    or (session.redirects or log.standing.redirects) and log.standing:is_sent_away(session, entry)
+    or entry.write and (session.database ~= 0 or log.vocabulary:refusal(entry)) then
     return nil
   end
   local groups = self.node.groups
@@ -125,13 +117,15 @@ end
 
 ---Makes the open sequence a request.
 function methods:seal()
-  local session, entry, count = self.session, self.entry, self.buffer:commands()
+  local session, entry = self.session, self.entry
+  local count = entry and self.buffer:commands() or 0
   self.session, self.entry = nil, nil
   if session and entry and count > 0 then
     local request = session.order:add(entry, nil, count)
-    request.payload, request.names, request.is_mixed = self.buffer:take(), entry.reads and self.reads or nil,
-      self.is_mixed
-    request.changes = self.changes
+    request.payload, request.changes = self.buffer:take(), self.changes
+    if entry.reads then
+      request.names, request.is_mixed = self.reads, self.is_mixed
+    end
     self.node.router:run_here(request)
   end
 end
@@ -177,30 +171,32 @@ function methods:run(request, bytes, position, limit)
     self:seal()
     self:index()
   end
-  local session, protocol = request and request.session, request and request.protocol or 2
+  local options, asker = self.options, request or NOBODY
+  local session, protocol, names = asker.session, asker.protocol or 2, asker.names
   node.ctx.session = session
-  executor:select(request and request.database or 0)
-  local options, names = self.options, request and request.names
-  local only = request and names and not request.is_mixed
-    and (not executor.groups or executor.groups:still_serves(request.changes)) and request.entry
-  only = only and only.simple and only.left > 0 and only -- its handler is called directly, unless a call is to be timed
-  options.names, options.ahead, options.value = names or self.writes, node.db.rows, only and node.ctx or nil
-  options.handler = only and only.short or names and self.reader or self.writer
-  local ordinal = executor.ordinal
-  if not names then
-    executor.ordinal = ordinal - 1
+  if (asker.database or 0) ~= node.db.number then
+    executor:select(asker.database or 0)
   end
-  local next_position, count, replies, failed, err = batch.run(bytes, position, limit, protocol, options)
+  local ordinal, only = executor.ordinal, names and not asker.is_mixed and asker.entry
   if not names then
-    executor.ordinal = ordinal + count
-  elseif only then
-    executor.applying, only.left = only, only.left - count
+    options.names, options.handler, options.value, executor.ordinal = self.writes, self.writer, nil, ordinal - 1
+  elseif only and only.simple and only.left > 0 -- its handler is called directly, unless a call is to be timed
+    and (not executor.groups or executor.groups:still_serves(asker.changes)) then
+    options.names, options.handler, options.value, executor.applying = names, only.short, node.ctx, only
+  else
+    options.names, options.handler, options.value, only = names, self.reader, nil, nil
+  end
+  options.ahead = node.db.rows
+  local next_position, count, replies, failed, err = batch.run(bytes, position, limit, protocol, options)
+  if only then
+    only.left = only.left - count
   end
   local reply, faulty
   if failed then
     reply, faulty = executor:fail(assert(executor.applying), err)
   end
   if not names then
+    executor.ordinal = ordinal + count
     self.log.applier:pause_if_store_failed()
   end
   local succeeded = failed and count - 1 or count

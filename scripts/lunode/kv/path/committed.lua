@@ -87,7 +87,7 @@ end
 ---@param request lunode.kv.request
 function M.answer(node, request)
   assert(not (node.lasting and request.entry.reads), "invariant: nothing is read during a long script")
-  if M.refuse_if_unsound(node, request) then
+  if node.health.refusal and M.refuse_if_unsound(node, request) then
     return
   elseif not node.ctx.now then
     node:read_clock()
@@ -155,25 +155,26 @@ local function step(node, request, bytes, position, name, first, ...)
   return position
 end
 
--- Runs the commands of a request; without one, the rest of the entry. Returns the position after them.
-local function run_writes(node, request, bytes, position)
-  local left, executor = request and (request.count or 1) or math.maxinteger, node.executor
-  local sequences = not (request and request.args or executor.is_legacy) and node.writes.sequences
-  local applier = node.writes.applier
+-- Runs the commands of a request; without one, the rest of the entry. `unpaused` counts the short commands since the
+-- time was last checked. Returns the position after the commands, and that count.
+local function run_writes(node, request, bytes, position, unpaused)
+  local left, executor, writes = request and (request.count or 1) or math.maxinteger, node.executor, node.writes
+  local sequences = not (request and request.args or executor.is_legacy) and writes.sequences
   while left > 0 and position <= #bytes do
     local count = 0
-    if applier and executor.ordinal > 0 then
-      applier:pause_if_late()
+    if unpaused >= MAX_UNPAUSED and writes.applier and executor.ordinal > 0 then
+      writes.applier:pause_if_late()
+      unpaused = 0
     end
     if sequences and not node.ctx.notifies then -- short forms send no keyspace events
-      position, count = sequences:run(request, bytes, position, math.min(left, MAX_UNPAUSED))
+      position, count = sequences:run(request, bytes, position, left < MAX_UNPAUSED and left or MAX_UNPAUSED)
     end
     if count == 0 then
-      position, count = step(node, request, bytes, batch.next(bytes, position)), 1
+      position, count, unpaused = step(node, request, bytes, batch.next(bytes, position)), 1, MAX_UNPAUSED
     end
-    left = left - count
+    left, unpaused = left - count, unpaused + count
   end
-  return position
+  return position, unpaused
 end
 
 ---Requests of another member's entry: nobody waits here, but its replies are kept.
@@ -196,16 +197,21 @@ function M.apply(node, entry, requests)
   local records = executor.records
   requests = requests or {}
   ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed
-  executor:set { records = false }
+  executor:set_records(false)
   executor.ordinal, requests.at = 0, 1
+  local unpaused = 0
   while position <= #bytes do
-    position = run_writes(node, next_write(node, requests), bytes, position)
+    local request = requests[requests.at]
+    if request and not request.entry.write then
+      request, unpaused = next_write(node, requests), MAX_UNPAUSED
+    end
+    position, unpaused = run_writes(node, request, bytes, position, unpaused)
     requests.at = requests.at + 1
   end
   db:save_counts()
   next_write(node, requests)
   executor:select(0)
-  executor:set { records = records }
+  executor:set_records(records)
   executor.ordinal = nil
   ctx.now, ctx.session = nil, nil
 end

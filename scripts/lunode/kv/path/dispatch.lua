@@ -13,12 +13,13 @@ local resp = require "lunode.resp"
 local transactions = require "lunode.kv.path.transactions"
 
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
-local getmetatable, list = getmetatable, executors.list
+local getmetatable, list, queue_short = getmetatable, executors.list, transactions.queue_short
 
 local M = {}
 
 local NOTHING = resp.raw ""
 local RAW = getmetatable(resp.OK)
+local STATUSES = { [resp.OK] = "+OK\r\n", [transactions.QUEUED] = "+QUEUED\r\n" }
 local MAX_SEQUENCE = buggify.value("kv sequence bytes", 64 << 10, 50) -- bytes
 
 -- These depend on no earlier command, and have had their effect on later ones on arrival.
@@ -37,11 +38,13 @@ end
 -- Replies without running anything.
 local function answer(node, session, reply)
   local order = session.order
-  node.executor:look_for_error(nil, reply)
+  if not STATUSES[reply] then
+    node.executor:look_for_error(nil, reply)
+  end
   if order.waiting == 0 then
     return session.quiet and NOTHING or reply
   end
-  order:complete(order:add(nil, nil, 1).number, resp.encode(reply, session.protocol), 1)
+  order:complete(order:number(1), STATUSES[reply] or resp.encode(reply, session.protocol), 1)
 end
 
 -- Starts an authorized command.
@@ -89,14 +92,17 @@ end
 
 -- A short message that cannot run at once. The decoder has checked its name and its arity.
 local function receive_short(node, session, entry, a, b, c)
-  if session.only_queues and (not session.is_busy or session.order.state == "ready") then
-    local reply = transactions.queue_short(session, entry, a, b, c)
-    if reply and session.is_busy then
-      return answer(node, session, reply)
-    elseif reply then
+  if not session.is_busy or session.order.state == "ready" then
+    local reply = session.only_queues and queue_short(session, entry, a, b, c)
+    if reply and not session.is_busy then
       return reply
-    elseif entry.arrive == transactions.exec then
+    elseif reply then
+      return answer(node, session, reply)
+    elseif session.only_queues and entry.arrive == transactions.exec then
       return start(node, session, select(2, transactions.exec(session)))
+    elseif session.is_plain and entry.arrive == transactions.multi then
+      node.timing:count(entry)
+      return answer(node, session, transactions.multi(session))
     end
   end
   return receive(node, session, entry.called, list(a, b, c))
@@ -159,19 +165,18 @@ function M.new(node)
       return receive_short(node, session, entry, a, b, c)
     end
     session.command = entry
-    local left, reply = entry.left
+    local left = entry.left
     if left <= 0 then -- this call is timed
-      reply = executor:run(entry, entry.short, a, b, c)
-    else -- the same without the steps that it can do without
-      entry.left = left - 1
-      if write then
-        return (change(entry, entry.short, a, b, c))
-      elseif entry.simple then
-        return (entry.short(ctx, a, b, c))
-      end
-      reply = entry.short(ctx, a, b, c)
+      return (executor:run_short(entry, a, b, c))
     end
-    if not write and getmetatable(reply) == RAW then
+    entry.left = left - 1 -- the same without the steps that it can do without
+    if write then
+      return (change(entry, entry.short, a, b, c))
+    elseif entry.simple then
+      return (entry.short(ctx, a, b, c))
+    end
+    local reply = entry.short(ctx, a, b, c)
+    if getmetatable(reply) == RAW then
       executor:look_for_error(entry, reply)
     end
     return reply
@@ -184,7 +189,7 @@ function M.new(node)
     if conn ~= current then
       switch_to(conn)
     end
-    collecting, groups = sequences:accepts(session, entry), node.groups
+    collecting, groups = session.is_plain and sequences:accepts(session, entry), node.groups
     session.command = collecting or session.command
     return collecting
   end
@@ -198,7 +203,7 @@ function M.new(node)
       buffer:undo()
     end
     seal()
-    if not groups and writes:runs_now(session, entry) and not entry.replicated then
+    if not (session.special or groups) and writes:runs_now(session, entry) and not entry.replicated then
       return on_short_message(conn, entry, a, b, c)
     end
     return receive_short(node, session, entry, a, b, c)

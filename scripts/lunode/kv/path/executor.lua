@@ -47,6 +47,7 @@ local M = {}
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
+---@field on_batch_error fun(err: any): any  the message handler for batch.run
 ---@field run_transaction function?  made by kv.path.transactions
 ---@field transaction_bytes integer  what that transaction needs in the log, without its recording
 local methods = {}
@@ -146,6 +147,12 @@ function M.new(node, batch, reserve)
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self.change = changer(self)
+  function self.on_batch_error(err)
+    if self.started then -- `fail` may put the arguments into the slow log, after their views have ended
+      self.a = list(self.a, self.b, self.c)
+    end
+    return with_traceback(err)
+  end
   return self
 end
 
@@ -241,6 +248,17 @@ function methods:run(entry, handler, a, b, c)
     self.node.timing:took(entry, clock() - started, list, a, b, c)
   end
   return value
+end
+
+---As `run` for a short message, and counts an error that a read returns.
+---@param entry lunode.kv.entry
+---@return any reply
+function methods:run_short(entry, a, b, c)
+  local reply = self:run(entry, entry.short, a, b, c)
+  if not (entry.simple or entry.write) then
+    self:look_for_error(entry, reply)
+  end
+  return reply
 end
 
 ---The command that has just run made the entry larger than there was room for. Returns its reply, or a refusal: then it
@@ -378,13 +396,6 @@ function methods:undo()
   end
   self.recorded, self.db.changed = false, false
   self.ctx.seed, self.ctx.events = nil, nil
-end
-
----Copies the arguments that `fail` may put into the slow log, if they are views.
-function methods:keep_arguments()
-  if self.started then
-    self.a = list(self.a, self.b, self.c)
-  end
 end
 
 ---Undoes a command that has raised.

@@ -44,7 +44,7 @@ local COMMAND_BYTES = 256 -- the cost of a command in the backlog, besides its a
 ---@field route table?  the router's state, dropped when all requests are answered
 ---@field is_leaving boolean  the connection takes no more commands
 ---@field private session lunode.kv.session
----@field private replies table<integer, {bytes: string, count: integer}>  buffered, by number
+---@field private replies table<integer, [string, integer]>  buffered bytes and their count of replies, by number
 ---@field private buffered integer  their bytes
 ---@field private muted table<integer, boolean>  numbers whose replies are dropped (CLIENT REPLY)
 ---@field private backlog table  a queue from `first` to `last`, of `bytes` in all
@@ -81,21 +81,33 @@ end
 -- ---- requests
 
 ---Numbers the next command, or the next `count` commands.
+---@param count integer
+---@return integer number  of the first one
+function methods:number(count)
+  local session, asked, waiting = self.session, self.asked, self.waiting + count
+  self.asked, self.waiting = asked + count, waiting
+  if session.quiet then
+    self.muted[asked + 1] = true
+  end
+  if waiting >= MAX_WAITING then
+    self:crowd()
+  elseif not session.is_busy then
+    session:set_busy(true)
+  end
+  return asked + 1
+end
+
+---As `number`, and makes a request of them.
 ---@param entry lunode.kv.entry
 ---@param args string[]?
 ---@param count integer
 ---@return lunode.kv.request
 function methods:add(entry, args, count)
-  local session, number = self.session, self.asked + 1
-  self.asked, self.waiting, self.muted[number] = self.asked + count, self.waiting + count, session.quiet or nil
-  session:set_busy(true)
-  if self.waiting >= MAX_WAITING then
-    self:crowd()
-  end
+  local session = self.session
   return {
     session = session, entry = entry, args = args, count = count, database = session.database,
-    protocol = session.protocol, order = self, number = number,
-    payload = nil, names = nil, is_mixed = nil, bound = nil, expires = nil, -- so that it need not grow
+    protocol = session.protocol, order = self, number = self:number(count),
+    payload = nil, names = nil, -- so that it need not grow
   }
 end
 
@@ -130,37 +142,33 @@ function methods:unpark()
   return parked
 end
 
----@private
----@param bytes string
----@param count integer
-function methods:send(bytes, count)
-  local number = self.answered + 1
-  self.answered, self.waiting = self.answered + count, self.waiting - count
-  if self.muted[number] then
-    self.muted[number] = nil
-  else
-    self.session:write(bytes)
-  end
-end
-
 ---Takes the replies of `count` commands.
 ---@param number integer  of the first one
 ---@param bytes string
 ---@param count integer
 function methods:complete(number, bytes, count)
-  local replies = self.replies
-  assert(number > self.answered and number + count - 1 <= self.asked and not replies[number], "a second reply")
-  if number > self.answered + 1 then
-    replies[number], self.buffered = { bytes = bytes, count = count }, self.buffered + #bytes
+  local replies, muted, answered = self.replies, self.muted, self.answered
+  assert(number > answered and number + count - 1 <= self.asked and not replies[number], "a second reply")
+  if number > answered + 1 then
+    replies[number], self.buffered = { bytes, count }, self.buffered + #bytes
     return self.buffered > MAX_BUFFERED and self:crowd() or nil
   end
-  self:send(bytes, count)
-  while replies[self.answered + 1] do
-    local reply = replies[self.answered + 1]
-    replies[self.answered + 1], self.buffered = nil, self.buffered - #reply.bytes
-    self:send(reply.bytes, reply.count)
+  repeat
+    if muted[number] then
+      muted[number] = nil
+    else
+      self.session:write(bytes)
+    end
+    number = number + count
+    local reply = replies[number]
+    if reply then
+      bytes, count, replies[number], self.buffered = reply[1], reply[2], nil, self.buffered - #reply[1]
+    end
+  until not reply
+  self.answered, self.waiting = number - 1, self.asked - number + 1
+  if self.is_crowded then
+    self.is_crowded = self.waiting > MAX_WAITING // 2 or self.buffered > MAX_BUFFERED
   end
-  self.is_crowded = self.is_crowded and (self.waiting > MAX_WAITING // 2 or self.buffered > MAX_BUFFERED)
   if self.waiting == 0 then
     assert(self.flying == 0 and not self.parked[1], "a command is answered before it has returned")
     self.route = nil
@@ -170,7 +178,11 @@ function methods:complete(number, bytes, count)
       self:release()
     end
   end
-  self:update()
+  if self.is_paused or self.state ~= "ready" then
+    self:update()
+  elseif self.waiting == 0 then
+    self.session:set_busy(false)
+  end
 end
 
 -- ---- later commands

@@ -49,7 +49,7 @@ end
 ---@param count integer
 ---@param _ lunode.kv.refusal?
 function methods.settle(self, request, bytes, count, _) -- luacheck: ignore self
-  local order, number = assert(request.order), assert(request.number)
+  local order, number = request.order --[[@as lunode.kv.order]], request.number --[[@as integer]]
   request.number, request.count = number + count, request.count - count
   order:land(count)
   order:complete(number, bytes, count)

@@ -13,7 +13,6 @@ local acl = require "lunode.kv.acl"
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
-local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local recordings = require "lunode.kv.custom.recording"
@@ -27,15 +26,13 @@ local EXECABORT = resp.error("EXECABORT Transaction discarded because of previou
 local QUEUED = resp.status("QUEUED")
 
 local MOST_BYTES = 512 << 20 -- that one transaction may queue: half of what an entry of the log may have
-local WORD_BYTES = 16 -- beside a word's own, in the log
 local MAX_UNPAUSED = 16 -- short commands that run before a member checks the time
 
-local M = {}
+local M = { QUEUED = QUEUED }
 
--- Formatting a number costs as much as a short command.
-local COUNTS, HEADS = {}, {}
+local nest, HEADS = batch.nest, {} -- formatting the head of a reply costs as much as a short command
 for count = 0, 64 do
-  COUNTS[count], HEADS[count] = tostring(count), ("*%d\r\n"):format(count)
+  HEADS[count] = ("*%d\r\n"):format(count)
 end
 
 ---@alias lunode.kv.command_kind "read"|"write"|"free"  "free" is a write that only frees space
@@ -115,32 +112,24 @@ end
 local function new_runner(node)
   local ctx, db, executor = node.ctx, node.db, node.executor
   local change, first_seed, running, changed = executor.change, nil, nil, false
-  local options = { on_error = function(err)
-    executor:keep_arguments() -- the views end before `fail` runs
-    return errors.with_traceback(err)
-  end }
+  local options = { on_error = executor.on_batch_error }
 
   function options.handler(at, entry, a, b, c)
     if db.changed then -- by the previous command, which a failure of this one must not undo
       changed, db.changed = true, false
     end
     running, ctx.seed = entry, first_seed and first_seed + at
-    local left, reply = entry.left
+    local left = entry.left
     if not (entry.write or ctx.session) then
       return nil
-    elseif left <= 0 or executor.groups then -- the call is timed, or its keys are checked
-      reply = executor:run(entry, entry.short, a, b, c)
-    elseif entry.write then
-      entry.left = left - 1
+    elseif left <= 0 or executor.groups or not (entry.write or entry.simple) then
+      return executor:run_short(entry, a, b, c)
+    end
+    entry.left = left - 1 -- the call is neither timed nor checked
+    if entry.write then
       return change(entry, entry.short, a, b, c)
-    else
-      entry.left = left - 1
-      reply = entry.short(ctx, a, b, c)
     end
-    if not (entry.write or entry.simple) then
-      executor:look_for_error(entry, reply)
-    end
-    return reply
+    return entry.short(ctx, a, b, c)
   end
 
   return function(args, seed)
@@ -242,12 +231,8 @@ log_commands.add("exec", run, {
 
 -- ---- queueing
 
-local function append(session, name, a, b, c)
-  local multi = session.multi
-  local words = multi.words
-  local bytes, position, count = batch.nest(words, name, a, b, c)
-  words[position] = COUNTS[count] or tostring(count)
-  bytes = multi.bytes + bytes + (count + 1) * WORD_BYTES
+local function append(session, multi, name, a, b, c)
+  local bytes = multi.bytes + nest(multi.words, name, a, b, c)
   multi.count, multi.bytes = multi.count + 1, bytes
   if bytes > MOST_BYTES then
     logger.warn("closed a connection whose transaction had grown to %d bytes", bytes)
@@ -290,7 +275,7 @@ function M.queue(session, entry, name, args)
   end
   multi.read = multi.read or entry.reads
   multi.words.nests = multi.words.nests or recordings.may_be_needed(entry) or nil
-  return append(session, command.is_renamed(entry) and entry.log_name or name, args) -- as typed: MONITOR shows it
+  return append(session, multi, command.is_renamed(entry) and entry.log_name or name, args) -- MONITOR shows the name
 end
 
 ---Queues a short message, unless it needs `queue`. REQUIRES: `session.only_queues`.
@@ -301,10 +286,10 @@ end
 ---@param c any
 ---@return any reply  nil: it was not queued
 function M.queue_short(session, entry, a, b, c)
-  local kind, writes = kinds[entry], session.node.writes -- empty until the first transaction has run
-  if kind and not (writes.is_replicated and entry.write and writes:log_refusal(entry)) then
-    session.multi[kind] = true
-    return append(session, entry.log_name, a, b, c)
+  local kind, multi = kinds[entry], session.multi -- `kinds` is empty until the first transaction has run
+  if kind and not (multi.log and entry.write and multi.log:log_refusal(entry)) then
+    multi[kind] = true
+    return append(session, multi, entry.log_name, a, b, c)
   end
 end
 
@@ -336,7 +321,6 @@ local function exec(session)
   multi.words.bytes, multi.words.frees = in_log and multi.bytes or nil, not (multi.write or multi.publish)
   return nil, (watched and EXEC_WATCHED or EXEC)[kind], multi.words
 end
-M.exec = exec
 
 -- EXEC where it cannot be: what was queued is discarded all the same.
 local function refused(refusal)
@@ -373,12 +357,17 @@ local function multi(session)
   if session.multi then
     return NESTED
   end
+  local writes = session.node.writes
   session:set_multi { -- the kinds of its commands are set, and "publish" for one that may replicate without a write
-    count = 0, bytes = 0, broken = false, read = false, write = false, free = false, publish = false,
-    words = { nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, bytes = 0, frees = true },
+    count = 0, bytes = 0, log = writes.is_replicated and writes, read = nil, write = nil, free = nil,
+    words = { -- with room for a few commands
+      nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil, bytes = nil, frees = nil,
+    },
   }
   return resp.OK
 end
+
+M.multi, M.exec = multi, exec
 
 local function watch(session)
   if session.multi then
