@@ -350,6 +350,7 @@ set(BINDING_SOURCES
     bindings/codec/msgpack.c
     bindings/codec/msgpack_value.c
     bindings/codec/resp.c
+    bindings/codec/resp_grammar.c
     bindings/codec/resp_names.c
     bindings/codec/resp_value.c
     bindings/codec/view.c

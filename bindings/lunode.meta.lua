@@ -554,7 +554,8 @@ function resp.names() end
 ---  ones
 ---@param member? integer  position (from 1) of the argument that names a member of the key's collection; see the
 ---  connection option `ahead`
-function names:bind(name, value, min, max, views, member) end
+---@param single? integer  0 to 3: more arguments than this arrive as one view of a list
+function names:bind(name, value, min, max, views, member, single) end
 
 ---@param name string
 function names:unbind(name) end
@@ -570,6 +571,25 @@ function names:find(name, count) end
 ---  ignored
 ---@return string ...
 function resp.words(...) end
+
+---Returns the results of `words` as a list. A list that is the only argument is returned itself.
+---@param ... any
+---@return string[]
+function resp.list(...) end
+
+---Parses `args`, which is anything that `words` accepts, from position `first` (default 1).
+---@alias lunode.resp.parser fun(args: any, first: integer?, context: any): ...
+
+---Makes a parser of the items that lunode.kv.grammar has compiled.
+---@param items table[]
+---@param syntax_error any  raised for an unexpected argument
+---@return lunode.resp.parser
+function resp.grammar(items, syntax_error) end
+
+---Returns the first word of an error reply, or nil for any other value.
+---@param value any
+---@return string? code
+function resp.error_code(value) end
 
 ---Returns the number of strings that `words` would return.
 ---@param words any  a string, a view, a list of strings or a view of one

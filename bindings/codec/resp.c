@@ -5,6 +5,7 @@
 #include "resp_value.h"
 #include "view.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <limits.h>
 #include <string.h>
@@ -196,6 +197,19 @@ static int raw_tostring(lua_State *L) {
     return 1;
 }
 
+static int resp_error_code(lua_State *L) {
+    const char *bytes = lua_type(L, 1) == LUA_TUSERDATA ? lua_touserdata(L, 1) : NULL;
+    size_t len = bytes && ln_metatable(L, 1) == get_state(L)->types->raw ? lua_rawlen(L, 1) : 0;
+    size_t end = 1;
+    while (end < len && bytes[0] == '-' && !isspace((unsigned char)bytes[end]))
+        end++;
+    if (end > 1)
+        lua_pushlstring(L, bytes + 1, end - 1);
+    else
+        lua_pushnil(L);
+    return 1;
+}
+
 static int null_tostring(lua_State *L) {
     luaL_checkudata(L, 1, LN_RESP_NULL_TYPE);
     lua_pushstring(L, lua_touserdata(L, 1) == get_state(L)->types->null ? "null" : "null array");
@@ -204,15 +218,23 @@ static int null_tostring(lua_State *L) {
 
 /* ---- names, and views */
 
-static int resp_names(lua_State *L) {
-    return ln_resp_names_new(L);
-}
-
-static int resp_words(lua_State *L) {
+static int drop_nils(lua_State *L) {
     int top = lua_gettop(L);
     while (top > 0 && lua_isnil(L, top))
         top--;
     lua_settop(L, top);
+    return top;
+}
+
+static int resp_list(lua_State *L) {
+    ln_push_words(L, 1, drop_nils(L));
+    return 1;
+}
+
+static int resp_words(lua_State *L) {
+    if (lua_gettop(L) == 1 && lua_type(L, 1) == LUA_TSTRING)
+        return 1;
+    int top = drop_nils(L);
     for (int i = 1; i <= top; i++) {
         size_t count = ln_count_words(L, i), len = 0;
         luaL_checkstack(L, (int)(count < INT_MAX ? count : INT_MAX), "too many words");
@@ -405,13 +427,26 @@ static int resp_split(lua_State *L) {
 
 /* ---- the module */
 
-static const luaL_Reg resp_functions[] = {
-    {"status", resp_status}, {"error", resp_error}, {"map", resp_map},
-    {"set", resp_set},       {"push", resp_push},   {"verbatim", resp_verbatim},
-    {"encode", resp_encode}, {"reply", resp_reply}, {"command", resp_command},
-    {"decode", resp_decode}, {"split", resp_split}, {"names", resp_names},
-    {"words", resp_words},   {"count", resp_count}, {"integer", resp_integer},
-    {"raw", resp_raw},       {NULL, NULL}};
+static const luaL_Reg resp_functions[] = {{"status", resp_status},
+                                          {"error", resp_error},
+                                          {"map", resp_map},
+                                          {"set", resp_set},
+                                          {"push", resp_push},
+                                          {"verbatim", resp_verbatim},
+                                          {"encode", resp_encode},
+                                          {"reply", resp_reply},
+                                          {"command", resp_command},
+                                          {"decode", resp_decode},
+                                          {"split", resp_split},
+                                          {"names", ln_resp_names_new},
+                                          {"words", resp_words},
+                                          {"count", resp_count},
+                                          {"integer", resp_integer},
+                                          {"raw", resp_raw},
+                                          {"list", resp_list},
+                                          {"grammar", ln_resp_grammar},
+                                          {"error_code", resp_error_code},
+                                          {NULL, NULL}};
 
 static void set_tostring(lua_State *L, const char *type, lua_CFunction tostring) {
     luaL_getmetatable(L, type);

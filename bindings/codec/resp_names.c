@@ -67,9 +67,11 @@ static const char *check_name(lua_State *L, size_t *len) {
     return name;
 }
 
-/* How many arguments come as a list: all, those past the short ones, or none. */
+/* The fewest arguments that come as a list. */
 static uint8_t first_listed(lua_State *L, int index) {
     const char *views = lua_type(L, index) == LUA_TSTRING ? lua_tostring(L, index) : "";
+    if (!lua_isnoneornil(L, index + 2))
+        return check_count(L, index + 2, false) + 1;
     if (strcmp(views, "list") == 0)
         return 0;
     return strcmp(views, "long") == 0 ? LN_RESP_SHORT + 1 : UINT8_MAX;

@@ -51,8 +51,7 @@ void ln_view_push_result(lua_State *L, const char *data, size_t len) {
     ln_view_push(L, LN_VIEW_RESULT, views.result, len);
 }
 
-/* The place of a view, or -1. */
-static int find(lua_State *L, int index) {
+int ln_view_place(lua_State *L, int index) {
     if (!lua_islightuserdata(L, index))
         return -1;
     uintptr_t value = (uintptr_t)lua_touserdata(L, index);
@@ -61,7 +60,7 @@ static int find(lua_State *L, int index) {
 }
 
 bool ln_view_test(lua_State *L, int index, const char **data, size_t *len) {
-    int which = find(L, index);
+    int which = ln_view_place(L, index);
     if (which < 0 || which == LN_VIEW_ROWS || views.of[which].spans)
         return false;
     *data = views.of[which].data;
@@ -75,7 +74,7 @@ bool ln_view_is_rows(lua_State *L, int index) {
 }
 
 bool ln_view_test_list(lua_State *L, int index, struct ln_view_list *list) {
-    int which = find(L, index);
+    int which = ln_view_place(L, index);
     if (which < 0 || !views.of[which].spans)
         return false;
     *list = (struct ln_view_list){views.of[which].data, views.of[which].spans, views.of[which].len};
@@ -83,25 +82,21 @@ bool ln_view_test_list(lua_State *L, int index, struct ln_view_list *list) {
 }
 
 size_t ln_count_words(lua_State *L, int index) {
-    struct ln_view_list list;
     size_t len;
-    if (lua_type(L, index) == LUA_TSTRING)
-        return 1;
+    int which = ln_view_place(L, index);
+    if (which >= 0 && views.of[which].spans)
+        return views.of[which].len;
     if (lua_istable(L, index))
         return lua_rawlen(L, index);
-    if (ln_view_test_list(L, index, &list))
-        return list.count;
     (void)ln_check_bytes(L, index, &len);
     return 1;
 }
 
 const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len) {
-    struct ln_view_list list;
-    if (lua_type(L, index) == LUA_TSTRING)
-        return lua_tolstring(L, index, len);
-    if (ln_view_test_list(L, index, &list)) {
-        *len = list.spans[i].len;
-        return list.base + list.spans[i].off;
+    int which = ln_view_place(L, index);
+    if (which >= 0 && views.of[which].spans) {
+        *len = views.of[which].spans[i].len;
+        return views.of[which].data + views.of[which].spans[i].off;
     }
     if (!lua_istable(L, index))
         return ln_check_bytes(L, index, len);
@@ -112,12 +107,31 @@ const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len) {
     return text;
 }
 
+void ln_push_words(lua_State *L, int first, int last) {
+    if (first == last && lua_istable(L, first)) {
+        lua_pushvalue(L, first);
+        return;
+    }
+    size_t len = 0, total = 0;
+    for (int i = first; i <= last; i++)
+        total += ln_count_words(L, i);
+    lua_createtable(L, (int)total, 0);
+    lua_Integer n = 0;
+    for (int i = first; i <= last; i++) {
+        for (size_t k = 0, count = first == last ? total : ln_count_words(L, i); k < count; k++) {
+            const char *word = ln_word_at(L, i, k, &len);
+            lua_pushlstring(L, word, len);
+            lua_rawseti(L, -2, ++n);
+        }
+    }
+}
+
 const char *ln_check_bytes(lua_State *L, int index, size_t *len) {
     const char *data = NULL;
     if (lua_type(L, index) == LUA_TSTRING)
         return lua_tolstring(L, index, len);
     if (!ln_view_test(L, index, &data, len)) {
-        luaL_argcheck(L, find(L, index) < 0, index, "one word expected, not a list");
+        luaL_argcheck(L, ln_view_place(L, index) < 0, index, "one word expected, not a list");
         if (lua_islightuserdata(L, index))
             luaL_argerror(L, index, "a view of a command that is over");
         luaL_checktype(L, index, LUA_TSTRING);

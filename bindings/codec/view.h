@@ -53,6 +53,13 @@ size_t ln_count_words(lua_State *L, int index);
  */
 const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len);
 
+/* Pushes one table with the words of all values from first to last; a single table is not copied.
+ */
+void ln_push_words(lua_State *L, int first, int last);
+
+/* Which view the value is; -1: none, or it has ended. */
+int ln_view_place(lua_State *L, int index);
+
 /* The bytes of a view of one word. False: the value is none, or it has ended, or has none. */
 bool ln_view_test(lua_State *L, int index, const char **data, size_t *len);
 

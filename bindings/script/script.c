@@ -193,6 +193,7 @@ static void on_call(void *context, const struct ln_script_word *words, size_t co
     int status;
     b->calls++;
     lua_settop(L, BASE);
+    b->plain = b->plain && protocol != 3; /* only the long form resets the handlers' protocol */
     if (b->plain && protocol == 2 && count <= LISTED)
         c.place = ln_resp_names_find(b->names, words->data, words->len, count - 1);
     const struct ln_resp_name *name = c.place < 0 ? NULL : ln_resp_names_at(b->names, c.place);

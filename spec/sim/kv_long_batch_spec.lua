@@ -30,7 +30,7 @@ local function prepare(state)
       slow(ctx, args[1]) -- adds nothing, because the command only reads
       return ctx.db:get(args[1])
     end })
-  command.command("BRIEF", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = slow, views = slow })
+  command.command("BRIEF", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = slow, views = true })
 end
 
 local function repeated(name)

@@ -27,14 +27,15 @@ local M = {}
 ---@field arity integer
 ---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written
 ---@field variadic? boolean  run(ctx, args): for commands with an unlimited number of arguments
----@field views? fun(ctx: lunode.kv.ctx, ...): any  a fast handler that receives views (see resp.names). It replaces
----  `run` if the call has no more arguments than it has parameters, at most three, and keyspace notifications are off
----@field long? boolean  with `views`: more than three arguments are passed as one view of a list
----@field short? fun(ctx: lunode.kv.ctx, key: string, ...): any  like `views`, but the first argument is a string
----@field member? integer  with `short`: position of the argument that names a member, whose row is prefetched
----@field list? fun(ctx: lunode.kv.ctx, args: any): any  like `views`, but receives up to 63 arguments as one view of a
----  list
----@field listed? boolean  calls with up to 63 arguments reach `run` on the short request path
+---@field grammar? string|table  `run` receives the values that this grammar yields (kv.grammar); a table has the
+---  grammar's text at 1, and its types
+---@field views? boolean|function  true: `run` accepts views (see resp.names) for its first three parameters; with
+---  `variadic`, a view of the list. If it only reads, it raises its errors. A function is ignored
+---@field member? integer  position of the argument that names a member, whose row is prefetched
+---@field listed? boolean  false: `run` needs the fields that the general request path sets in its list of arguments
+---@field long? boolean  ignored
+---@field short? function  ignored
+---@field list? function  ignored
 ---@field flags? string[]  Redis's command flags: "write", "readonly", "fast", "admin", "no_auth", …
 ---@field effect? "write"|"readonly"  the effect on keys, if Redis's flags do not state it. A command with the flag
 ---  "readonly" and the effect "write" caches its result if it can write without waiting
@@ -72,8 +73,8 @@ local FIELDS = {
   since = "string", complexity = "string", deprecated = "table", replace = "boolean", numkeys = "table",
   keyword = "table", behind = "table",
   more_keys = "table", getkeys = "function", arrive = "function", immediate = "boolean", may_replicate = "boolean",
-  effect = "string", views = "function", short = "function", list = "function", member = "number", refused = "function",
-  touches = "boolean", long = "boolean", listed = "boolean", gated = "boolean",
+  effect = "string", views = "any", short = "function", list = "function", member = "number", refused = "function",
+  touches = "boolean", long = "boolean", listed = "boolean", gated = "boolean", grammar = "any",
 }
 
 local FLAGS = {
@@ -90,11 +91,8 @@ local LONGEST_NEW_NAME = 256 -- of a renamed command, which serves as a password
 local by_name = {}
 M.by_name = by_name
 
--- The commands that may be given three arguments at most, for those that come so: connections look them up in the bytes
--- that arrive, and nothing more is asked about them.
+-- The commands that have a short form: connections look them up in the bytes that arrive, and check their arity.
 M.names = resp.names()
-local SHORT = 3
-local LISTED = 63 -- arguments that come as one view; how long commands with more than that take is looked at
 
 ---How often a command was added: whoever looks can tell that there are more.
 M.registered = 0
@@ -175,19 +173,9 @@ end
 ---@param name string
 ---@param entry lunode.kv.entry
 function M.bind(names, name, entry)
-  local options = entry.options
-  if options.list or options.listed then
-    return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "list")
-  elseif options.long then
-    return names:bind(name, entry, entry.min, math.min(entry.max, LISTED), "long")
-  end
-  local few, most = options.views or options.short, SHORT
-  if few then
-    most = math.min(debug.getinfo(few, "u").nparams - 1, SHORT)
-  end
-  if entry.short and entry.min <= most then
-    local views = options.views and 1 or options.short and 2
-    names:bind(name, entry, entry.min, math.min(entry.max, most), views or false, options.member)
+  local form = entry.short and entry.form
+  if form and entry.min <= form.max then
+    names:bind(name, entry, entry.min, math.min(entry.max, form.max), form.views, entry.options.member, form.single)
   else
     names:unbind(name)
   end

@@ -1,6 +1,7 @@
 -- A command in the one form in which everybody finds it: who runs one need not know how its handler was written. Made
 -- when the command is registered (kv.command), or for a command that the node gives itself. Runs nothing.
 local collections = require "lunode.collections"
+local grammar = require "lunode.kv.grammar"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -25,6 +26,8 @@ local M = {}
 ---@field sampled boolean  the command is fast, so only some calls are timed (kv.node.timing)
 ---@field every integer  sampling interval in calls (kv.node.timing)
 ---@field left integer  calls until the next sample
+---@field spent number|false  microseconds of the calls that are not accounted for yet, if all are timed
+---@field form? lunode.kv.short_form  how `short` takes the arguments
 ---@field is_listed boolean  registered with kv.node.timing
 ---@field guard? fun(session: lunode.kv.session): any  called just before the command runs; returns an error to refuse
 ---  it
@@ -60,10 +63,30 @@ function M.counts_its_arguments(run)
   return debug.getinfo(run, "u").isvararg
 end
 
+---@class lunode.kv.short_form  the arguments of names:bind
+---@field max integer
+---@field views integer|false
+---@field single integer?  more arguments than this come as one view of a list
+
+local SHORT = 3
+local LISTED = 63 -- arguments that come as one view; how long commands with more than that take is looked at
+
+local function parser_of(options)
+  local types = type(options.grammar) == "table" and options.grammar or nil
+  local text = types and types[1] or options.grammar
+  return grammar.new(text, types), text
+end
+
 -- run(ctx, args) for every handler. A subcommand's gets the arguments after its own name.
 local function list_form(options, is_subcommand)
   local run, first = options.run, is_subcommand and 2 or 1
-  if options.variadic and not is_subcommand then
+  local parse = options.grammar and parser_of(options)
+  if parse then
+    return function(ctx, args)
+      ctx.word = args[first - 1]
+      return run(ctx, parse(args, first))
+    end
+  elseif options.variadic and not is_subcommand then
     return run
   elseif options.variadic then
     return function(ctx, args)
@@ -73,7 +96,7 @@ local function list_form(options, is_subcommand)
   end
   return function(ctx, args)
     ctx.word = args[first - 1] -- a subcommand's name as it was sent
-    return run(ctx, unpack(args, first, math.min(#args, MOST_PARAMETERS)))
+    return run(ctx, unpack(args, first, #args < MOST_PARAMETERS and #args or MOST_PARAMETERS))
   end
 end
 
@@ -95,18 +118,54 @@ local function for_three(run)
   end
 end
 
--- nil: it has none.
-local function short_form(options)
-  local own = options.views or options.short or options.list
-  if own then
-    return for_three(own)
-  elseif options.listed then
-    local run, words = list_form(options, false), resp.words
-    return function(ctx, args)
-      return run(ctx, { words(args) })
+-- The first arguments of a grammar need no parser if they are strings, and then views.
+local function parsing_form(options, min)
+  local run, parse, text = options.run, parser_of(options)
+  local form = { max = LISTED, views = false, single = 0 }
+  for name in text:gmatch "%S+" do
+    if form.single == SHORT or name ~= "view" and (name ~= "string" or form.views) then
+      break
     end
+    form.single = form.single + 1
+    form.views = form.views or name == "view" and form.single
   end
-  return options.run and not options.variadic and for_three(options.run) or nil
+  if min < 2 or form.single < 2 then -- only a second argument shows that the first one is no list
+    form.single, form.views = math.min(form.single, 1), 1
+    return function(ctx, args)
+      return run(ctx, parse(args))
+    end, form
+  end
+  return function(ctx, a, b, c)
+    if b then
+      return run(ctx, a, b, c)
+    end
+    return run(ctx, parse(a))
+  end, form
+end
+
+-- The handler for a short message, if the command has one, and how it takes the arguments.
+---@return function?, lunode.kv.short_form?
+local function short_form(options, flags, min)
+  local run = options.run
+  local own = type(options.views) == "function" and options.views or options.short or options.list
+  if own then
+    return for_three(own), (options.list or options.long)
+      and { max = LISTED, views = 1, single = options.long and 3 or 0 }
+      or { max = math.min(debug.getinfo(own, "u").nparams - 1, SHORT), views = options.views and 1 or 2 }
+  elseif options.grammar then
+    return parsing_form(options, min)
+  elseif options.views and options.variadic then
+    return run, { max = LISTED, views = 1, single = 0 }
+  elseif options.views then
+    return run, { max = math.min(debug.getinfo(run, "u").nparams - 1, SHORT), views = 1 }
+  elseif run and not options.variadic and min <= SHORT then
+    return for_three(run), { max = SHORT, views = false }
+  elseif run and (flags.write or flags.readonly) and options.listed ~= false then
+    local convert = options.variadic and resp.list or resp.words
+    return function(ctx, args)
+      return run(ctx, convert(args))
+    end, { max = LISTED, views = 1, single = 0 }
+  end
 end
 
 -- What it may change, of all that can be watched.
@@ -140,7 +199,12 @@ end
 ---@return lunode.kv.entry
 function M.new(name, options, container)
   local flags, arity, counted_as = M.to_set(options.flags), options.arity or -1, options.counted_as
-  local own_short_form = options.views or options.short or options.list
+  local text = type(options.grammar) == "table" and options.grammar[1] or options.grammar or ""
+  local takes_views = options.views or options.short or options.list or text:find "%f[%w]view" or false
+  local short, form
+  if not container then
+    short, form = short_form(options, flags, math.abs(arity) - 1)
+  end
   name = name:lower()
   if counted_as == nil then
     counted_as = name
@@ -153,13 +217,14 @@ function M.new(name, options, container)
     min = math.abs(arity) - 1,
     max = arity > 0 and arity - 1 or math.huge,
     run = options.run and list_form(options, container ~= nil),
-    short = not container and short_form(options) or nil,
+    short = short,
+    form = form,
     write = flags.write or options.effect == "write",
     reads = flags.readonly or options.effect == "readonly",
     touches = what_it_touches(options),
-    returns_errors = not own_short_form,
-    simple = own_short_form ~= nil and not flags.write and options.effect ~= "write",
-    sampled = flags.fast or options.views ~= nil,
+    returns_errors = not takes_views or flags.write or false,
+    simple = takes_views and not flags.write and options.effect ~= "write",
+    sampled = flags.fast or takes_views and not (options.list or options.views == true and options.variadic) and true,
     no_auth = flags.no_auth or false,
     blocks = flags.blocking or false,
     allows_busy = flags.allow_busy or false,
@@ -174,6 +239,7 @@ function M.new(name, options, container)
     guard = options.guard,
     every = 0,
     left = 0,
+    spent = false,
     reading = flags.readonly and options.effect == "write" and reading_form(name, options, container) or nil,
     is_listed = false,
     direct = true,

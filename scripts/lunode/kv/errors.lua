@@ -112,11 +112,7 @@ function M.misconf(err)
 end
 
 ---The first word of an error reply, as INFO errorstats counts them; nil: the value is none.
----@param value any  a reply
----@return string? code
-function M.code(value)
-  return getmetatable(value) == RAW and value ~= resp.OK and resp.encode(value):match("^%-(%S+)") or nil
-end
+M.code = resp.error_code
 
 ---For xpcall around what runs a command.
 ---@param err any

@@ -242,6 +242,7 @@ command.command("SORT", {
   arity = -2, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, access = "RO access",
   more_keys = { BY_OR_GET, STORE }, getkeys = keys_of_call, group = "generic", acl = CATEGORIES, since = "1.0.0",
   complexity = COMPLEXITY, summary = "Sort the elements in a list, set or sorted set",
+  listed = false,
   run = function(ctx, args)
     return sort(ctx, args, false)
   end,
@@ -251,6 +252,7 @@ command.command("SORT_RO", {
   arity = -2, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access",
   more_keys = { BY_OR_GET }, getkeys = first_key, group = "generic", acl = CATEGORIES, since = "7.0.0",
   complexity = COMPLEXITY, summary = "Sort the elements in a list, set or sorted set. Read-only variant of SORT.",
+  listed = false,
   run = function(ctx, args)
     return sort(ctx, args, true)
   end,

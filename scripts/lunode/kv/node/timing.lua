@@ -3,7 +3,8 @@
 --
 -- Every call is counted. A look at the clock costs a small command some percent of its time, so of those (`sampled` in
 -- their entries) one call of 128 is timed, and stands for the others. All others are always timed; and so is each call
--- where somebody looks closer: with slowlog-log-slower-than below its default, or a latency monitor.
+-- where somebody looks closer: with slowlog-log-slower-than below its default, or a latency monitor. Otherwise the
+-- times of brief calls are added up, and enter the histogram with their mean.
 local loop = require "lunode.loop"
 local secrets = require "lunode.kv.node.secrets"
 
@@ -13,6 +14,7 @@ local MOST_WORDS, MOST_BYTES = 32, 128 -- of a command in the slow log
 local MOST_SAMPLES = 160 -- of an event
 local BUCKETS = 32 -- powers of two of microseconds
 local ONE_OF = 128 -- calls of a small command
+local BRIEF = 32e-6 -- seconds
 local CLOSE_LOOK = 10000 -- microseconds: slowlog-log-slower-than by default
 
 ---@class lunode.kv.command_stats
@@ -52,9 +54,9 @@ local entries = {} -- that were called
 ---@return lunode.kv.timing
 function M.new(node)
   for _, entry in ipairs(entries) do -- what another node has left over
-    entry.every, entry.left = 0, 0
+    entry.every, entry.left, entry.spent = 0, 0, false
   end
-  return setmetatable({ node = node, log = {}, next_id = 0, events = {}, by_name = {} }, timing_mt)
+  return setmetatable({ node = node, log = {}, next_id = 0, events = {}, by_name = {}, took = methods.took }, timing_mt)
 end
 
 -- ---- the slow log
@@ -132,12 +134,23 @@ function methods:stats_of(entry)
   return stats
 end
 
+local function bucket_of(microseconds)
+  local bucket = 0 -- of 2^bucket microseconds and less
+  while bucket < BUCKETS and microseconds > 1 << bucket do
+    bucket = bucket + 1
+  end
+  return bucket
+end
+
 -- The calls since the last one that was timed count as long as this one; or as the others did, where none was timed.
 local function account(self, entry, microseconds)
   local calls, stats = entry.every - entry.left, self:stats_of(entry)
-  entry.every = entry.left
+  local spent = entry.spent or microseconds and calls * microseconds
+  entry.every, entry.spent = entry.left, false
   if calls > 0 then
-    stats.microseconds = stats.microseconds + calls * (microseconds or stats.microseconds // math.max(stats.calls, 1))
+    stats.bucket = spent and bucket_of(spent // calls) or stats.bucket
+    stats.microseconds = stats.microseconds
+      + math.floor(spent or calls * (stats.microseconds // math.max(stats.calls, 1)))
     stats.calls = stats.calls + calls
     if self.node.settings.latency_tracking then
       stats.buckets[stats.bucket] = (stats.buckets[stats.bucket] or 0) + calls
@@ -149,14 +162,6 @@ local function account_all(self)
   for _, entry in ipairs(entries) do
     account(self, entry)
   end
-end
-
-local function bucket_of(microseconds)
-  local bucket = 0 -- of 2^bucket microseconds and less
-  while bucket < BUCKETS and microseconds > 1 << bucket do
-    bucket = bucket + 1
-  end
-  return bucket
 end
 
 -- Returns the microseconds if the command belongs in the slow log.
@@ -193,16 +198,23 @@ end
 function methods:took(entry, seconds, list, a, b, c)
   if not list then
     return took_since(self, entry, seconds)
+  elseif entry.spent and seconds < BRIEF and seconds >= 0 and entry.left > -ONE_OF then
+    entry.spent = entry.spent + seconds * 1e6
+    return
+  elseif entry.spent then -- the calls before this one
+    entry.left = entry.left + 1
+    account(self, entry)
+    entry.left = entry.left - 1
   end
   local microseconds = math.floor(math.max(seconds, 0) * 1e6)
   if entry.counted_as and not entry.is_listed then
     entry.is_listed = true
     entries[#entries + 1] = entry
   end
-  self:stats_of(entry).bucket = bucket_of(microseconds)
   account(self, entry, microseconds)
-  local untimed = entry.sampled and not self:looks_closer() and ONE_OF - 1 or 0
-  entry.every, entry.left = untimed, untimed
+  local is_closer = self:looks_closer()
+  local untimed = entry.sampled and not is_closer and ONE_OF - 1 or 0
+  entry.every, entry.left, entry.spent = untimed, untimed, entry.is_listed and not (entry.sampled or is_closer) and 0
   if judge(self, entry, microseconds) then
     add_slow(self, nil, entry, list(a, b, c), microseconds)
   end
