@@ -42,7 +42,7 @@ end
 command.command("PING", {
   arity = -1, flags = { "fast" }, group = "connection", since = "1.0.0", complexity = "O(1)",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
-  summary = "Ping the server",
+  summary = "Ping the server", views = true,
   run = function(ctx, message, ...)
     if message == nil then
       return PONG
@@ -50,9 +50,6 @@ command.command("PING", {
       return ctx.session.command.wrong_arity
     end
     return message
-  end,
-  views = function(_, message)
-    return message or PONG
   end,
 })
 

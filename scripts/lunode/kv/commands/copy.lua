@@ -16,6 +16,10 @@ local function check_range(index)
   return index >= 0 and index < keys.DATABASES and index or error(errors.DB_RANGE, 0)
 end
 
+local function parse_database(text)
+  return check_range(numbers.int32(text))
+end
+
 -- ---- copies
 
 -- Into the selected database, where there is no such key. c: the source, if it is a collection with a row an element.
@@ -62,33 +66,14 @@ local function notify_in(ctx, database, event, key)
   end
 end
 
--- What follows COPY's keys: (into which database, whether to replace).
-local function copy_options(ctx, args)
-  local database, replace, i = ctx.db.number, false, 3
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "REPLACE" then
-      replace = true
-    elseif option == "DB" and args[i + 1] then
-      i = i + 1
-      database = check_range(numbers.int32(args[i]))
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return database, replace
-end
-
 command.command("COPY", {
-  arity = -3, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
+  arity = -3, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
   access = { "RO access", "OW update" }, group = "generic", since = "6.2.0",
   complexity = "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
   summary = "Copy a key",
-  touches = false,
-  run = function(ctx, args)
-    local source, target = args[1], args[2]
-    local database, replace = copy_options(ctx, args)
+  touches = false, grammar = { "string string [DB database] [REPLACE]", database = parse_database },
+  run = function(ctx, source, target, database, replace)
+    database = database or ctx.db.number
     if database ~= 0 and not ctx.node.writes:has_databases() then
       return NO_COPY
     elseif source == target and database == ctx.db.number then
@@ -114,7 +99,7 @@ command.command("MOVE", {
     if not ctx.node.writes:has_databases() then
       return NO_MOVE
     end
-    local db, database = ctx.db, check_range(numbers.int32(index))
+    local db, database = ctx.db, parse_database(index)
     if database == db.number then
       return SAME
     end

@@ -11,6 +11,7 @@
 local command = require "lunode.kv.command"
 local elements = require "lunode.kv.data.elements"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local hash = require "lunode.hash"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
@@ -126,35 +127,6 @@ local function open_rdb(ctx, text)
   end
 end
 
--- What follows the dump.
-local function options_of(args)
-  local options, i = { replace = false, absolute = false }, 4
-  while i <= #args do
-    local option, value = args[i]:upper(), args[i + 1]
-    if option == "REPLACE" then
-      options.replace = true
-    elseif option == "ABSTTL" then
-      options.absolute = true
-    elseif option == "IDLETIME" and value and not options.frequency then
-      options.idle = numbers.integer(value)
-      if options.idle < 0 then
-        error(BAD_IDLE_TIME, 0)
-      end
-      i = i + 1
-    elseif option == "FREQ" and value and not options.idle then
-      options.frequency = numbers.integer(value)
-      if options.frequency < 0 or options.frequency > 255 then
-        error(BAD_FREQUENCY, 0)
-      end
-      i = i + 1
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return options
-end
-
 -- When the key expires; nil: never.
 local function expiry_of(ctx, text, absolute)
   local ttl = numbers.integer(text)
@@ -167,22 +139,26 @@ local function expiry_of(ctx, text, absolute)
 end
 
 command.command("RESTORE", {
-  arity = -4, variadic = true, flags = { "write", "denyoom" }, keys = KEY, access = "OW update", group = "generic",
+  arity = -4, flags = { "write", "denyoom" }, keys = KEY, access = "OW update", group = "generic",
   since = "2.6.0", acl = { "dangerous" },
   complexity = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the "
     .. "number of Redis objects composing the value and M their average size. For small string values the time "
     .. "complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity "
     .. "is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).",
   summary = "Create a key using the provided serialized value, previously obtained using DUMP.",
-  run = function(ctx, args)
-    local db, key = ctx.db, args[1]
-    local options = options_of(args)
+  grammar = {
+    "string string string [REPLACE] [ABSTTL] [IDLETIME idle|FREQ frequency]",
+    idle = grammar.range(0, nil, BAD_IDLE_TIME, errors.NOT_INTEGER),
+    frequency = grammar.range(0, 255, BAD_FREQUENCY, errors.NOT_INTEGER),
+  },
+  run = function(ctx, key, ttl, payload, replace, absolute)
+    local db = ctx.db
     local row, old = db:find(key)
-    if old and not options.replace then
+    if old and not replace then
       return BUSY_KEY
     end
-    local expiry = expiry_of(ctx, args[2], options.absolute)
-    local put = args[3]:sub(1, #MAGIC) == MAGIC and open_released(args[3]) or open_rdb(ctx, args[3])
+    local expiry = expiry_of(ctx, ttl, absolute)
+    local put = payload:sub(1, #MAGIC) == MAGIC and open_released(payload) or open_rdb(ctx, payload)
     if expiry and expiry <= ctx.now then
       if old then
         db:remove(row, old)

@@ -13,43 +13,16 @@ local words = resp.words
 local NX_CONFLICT = resp.error("ERR NX and XX, GT or LT options at the same time are not compatible")
 local GT_LT_CONFLICT = resp.error("ERR GT and LT options at the same time are not compatible")
 
-local CONDITIONS = { NX = true, XX = true, GT = true, LT = true }
-
-local function conditions(...)
-  local given = {}
-  for _, text in ipairs { ... } do
-    local option = text:upper()
-    if not CONDITIONS[option] then
-      error(errors.quoting("ERR Unsupported option %s", text), 0)
-    end
-    given[option] = true
+local function expire(ctx, name, unit, key, text, nx, xx, gt, lt, args, unknown)
+  if args then
+    error(errors.quoting("ERR Unsupported option %s", args[unknown]), 0)
+  elseif nx and (xx or gt or lt) or gt and lt then
+    error(nx and NX_CONFLICT or GT_LT_CONFLICT, 0)
   end
-  if given.NX and (given.XX or given.GT or given.LT) then
-    error(NX_CONFLICT, 0)
-  elseif given.GT and given.LT then
-    error(GT_LT_CONFLICT, 0)
-  end
-  return given
-end
-
--- Without an expiry a key lives for ever: longer than any other.
-local function allowed(given, current, at)
-  if given.NX and current or given.XX and not current then
-    return false
-  elseif given.GT and (not current or at <= current) then
-    return false
-  elseif given.LT and current and at >= current then
-    return false
-  end
-  return true
-end
-
-local function expire(ctx, name, unit, key, text, ...)
-  local given = ... and conditions(...)
   local db, at = ctx.db, deadline.at(name, unit, numbers.integer(text), ctx.now)
-  if given then
-    local exists, current = db:expiry(key)
-    if not exists or not allowed(given, current, at) then
+  if nx or xx or gt or lt then
+    local exists, current = db:expiry(key) -- without an expiry, a key lives longer than any other
+    if not exists or current and (nx or gt and at <= current or lt and at >= current) or not current and (xx or gt) then
       return 0
     end
   end
@@ -72,19 +45,11 @@ for name, entry in pairs {
   command.command(name, {
     arity = -3, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
     since = since, complexity = "O(1)", summary = summary,
-    run = function(ctx, ...)
-      return expire(ctx, lower, unit, ...)
-    end,
-    views = function(ctx, key, text)
-      return expire(ctx, lower, unit, key, text)
+    grammar = "view view [NX] [XX] [GT] [LT] ...",
+    run = function(ctx, key, text, nx, xx, gt, lt, args, unknown)
+      return expire(ctx, lower, unit, key, text, nx, xx, gt, lt, args, unknown)
     end,
   })
-end
-
--- -2 without the key, -1 without an expiry, else what `from` makes of it.
-local function remaining(ctx, key, from)
-  local exists, expiry = ctx.db:expiry(key)
-  return expiry and from(expiry, ctx.now) or exists and -1 or -2
 end
 
 local function seconds(milliseconds) -- rounded; n + 500 could overflow
@@ -107,14 +72,14 @@ for name, entry in pairs {
 } do
   local since, summary, from = table.unpack(entry)
   local function run(ctx, key)
-    return remaining(ctx, key, from)
+    local exists, expiry = ctx.db:expiry(key)
+    return expiry and from(expiry, ctx.now) or exists and -1 or -2
   end
   command.command(name, {
     arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO access", group = "generic",
     tips = name:find("TTL") and { "nondeterministic_output" } or nil,
     since = since, complexity = "O(1)", summary = summary,
-    run = run,
-    views = run,
+    views = true, run = run,
   })
 end
 
@@ -131,8 +96,7 @@ end
 command.command("PERSIST", {
   arity = 2, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
   since = "2.2.0", complexity = "O(1)", summary = "Remove the expiration from a key",
-  run = persist,
-  views = persist,
+  views = true, run = persist,
 })
 
 -- ---- what has expired

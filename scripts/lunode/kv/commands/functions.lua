@@ -56,7 +56,7 @@ local function add(name, read_only, summary)
       2, read_only and "RO access" or "RW access update", NOTES .. (read_only and "RO and ACCESS" or "RW and UPDATE"),
     },
     since = "7.0.0", complexity = "Depends on the function that is executed.", summary = summary,
-    run = handler, list = handler,
+    views = true, run = handler,
   })
   local entry = command.find(name)
   entry.touches, entry.sampled, entry.lasts = "nothing", true, "FUNCTION" -- as EVAL

@@ -20,74 +20,62 @@ local SUM = { "request_policy:multi_shard", "response_policy:agg_sum" }
 
 -- ---- single keys
 
-local function delete(ctx, args)
+local function delete(ctx, key, args)
   local db, count = ctx.db, 0
-  for i = 1, #args do
-    if db:delete(args[i]) then
-      ctx:notify("g", "del", args[i])
+  if not (args or ctx.notifies) and db.format_4 then
+    local existed = db:delete_row(key)
+    if existed ~= nil then
+      return existed and 1 or 0
+    end
+  end
+  for _, name in ipairs(args or { words(key) }) do
+    if db:delete(name) then
+      ctx:notify("g", "del", name)
       count = count + 1
     end
   end
   return count
 end
 
-local function delete_one(ctx, key)
-  local existed = ctx.db:delete_row(key)
-  if existed == nil then
-    return delete(ctx, { words(key) })
-  end
-  return existed and 1 or 0
-end
-
 command.command("DEL", {
-  arity = -2, variadic = true, flags = { "write" }, keys = ALL, access = "RM delete", group = "generic",
+  arity = -2, flags = { "write" }, keys = ALL, access = "RM delete", group = "generic",
   since = "1.0.0", tips = SUM,
   complexity = "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other "
     .. "than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, "
     .. "set, sorted set or hash. Removing a single key that holds a string value is O(1).",
   summary = "Delete a key",
-  run = delete,
-  views = delete_one,
+  grammar = "view ...", run = delete,
 })
 
 command.command("UNLINK", {
-  arity = -2, variadic = true, flags = { "write", "fast" }, keys = ALL, access = "RM delete", group = "generic",
+  arity = -2, flags = { "write", "fast" }, keys = ALL, access = "RM delete", group = "generic",
   since = "4.0.0", tips = SUM,
   complexity = "O(1) for each key removed regardless of its size. Then the command does O(N) work in a different "
     .. "thread in order to reclaim memory, where N is the number of allocations the deleted objects where composed of.",
   summary = "Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.",
-  run = delete,
-  views = delete_one,
+  grammar = "view ...", run = delete,
 })
 
-local function count_existing(ctx, args)
-  local db, count = ctx.db, 0
-  for i = 1, #args do
-    if db:exists(args[i]) then
-      count = count + 1
-    end
+local function count_existing(ctx, key, args)
+  local count = ctx.db:exists(key) and 1 or 0
+  for i = 2, args and #args or 0 do
+    count = count + (ctx.db:exists(args[i]) and 1 or 0)
   end
   return count
 end
 
-local function exists(ctx, key)
-  return ctx.db:exists(key) and 1 or 0
-end
-
 command.command("EXISTS", {
-  arity = -2, variadic = true, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
+  arity = -2, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
   since = "1.0.0", tips = SUM, complexity = "O(N) where N is the number of keys to check.",
   summary = "Determine if a key exists",
-  run = count_existing,
-  views = exists,
+  grammar = "view ...", run = count_existing,
 })
 
 command.command("TOUCH", {
-  arity = -2, variadic = true, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
+  arity = -2, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
   since = "3.2.1", tips = SUM, complexity = "O(N) where N is the number of keys that will be touched.",
   summary = "Alters the last access time of a key(s). Returns the number of existing keys specified.",
-  run = count_existing, -- we keep no access times: nothing is ever evicted
-  views = exists,
+  grammar = "view ...", run = count_existing,
 })
 
 command.command("TYPE", {

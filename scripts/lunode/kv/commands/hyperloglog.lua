@@ -41,12 +41,14 @@ command.command("PFADD", {
   arity = -2, variadic = true, flags = { "write", "denyoom", "fast" }, keys = { 1, 1, 1 }, access = "RW insert",
   group = "hyperloglog", since = "2.8.9", complexity = "O(1) to add every element.",
   summary = "Adds the specified elements to the specified HyperLogLog.",
-  run = add,
-  list = function(ctx, args)
-    local db = ctx.db
-    local changed, created = db.rows:hll_add(args, keys.STRING)
+  views = true,
+  run = function(ctx, args)
+    local db, changed, created = ctx.db
+    if db.format_4 and not ctx.notifies then
+      changed, created = db.rows:hll_add(args, keys.STRING)
+    end
     if changed == nil then -- it has an expiry, or there is something wrong with it
-      return add(ctx, { words(args) })
+      return add(ctx, resp.list(args))
     elseif changed then
       db:wrote(args, created)
     end
@@ -81,10 +83,16 @@ local function count_one(db, key)
   return estimate
 end
 
-local function count(ctx, args)
-  local db = ctx.db
-  if #args == 1 then
-    return count_one(db, args[1])
+local function count(ctx, first, args)
+  local db, estimate, changed = ctx.db
+  if not args then
+    if db.writing and db.format_4 then
+      estimate, changed = db.rows:hll_count(first, keys.STRING)
+    end
+    if changed then
+      db:wrote(first)
+    end
+    return estimate or count_one(db, words(first))
   end
   local registers = hll.registers()
   for _, key in ipairs(args) do
@@ -94,24 +102,13 @@ local function count(ctx, args)
 end
 
 command.command("PFCOUNT", {
-  arity = -2, variadic = true, flags = { "readonly" }, effect = "write", keys = { 1, -1, 1 }, access = "RW access",
+  arity = -2, flags = { "readonly" }, effect = "write", keys = { 1, -1, 1 }, access = "RW access",
   notes = "RW because it may change the internal representation of the key, and propagate to replicas",
   group = "hyperloglog", since = "2.8.9",
   complexity = "O(1) with a very small average constant time when called with a single key. O(N) with N being the "
     .. "number of keys, and much bigger constant times, when called with multiple keys.",
   summary = "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).",
-  run = count,
-  views = function(ctx, key)
-    local db = ctx.db
-    local estimate, changed
-    if db.writing then
-      estimate, changed = db.rows:hll_count(key, keys.STRING)
-    end
-    if changed then
-      db:wrote(key)
-    end
-    return estimate or count_one(db, words(key))
-  end,
+  grammar = "view ...", run = count,
 })
 
 command.command("PFMERGE", {

@@ -1,9 +1,8 @@
 -- LCS: the longest common subsequence of two strings. The search itself is lunode.lcs.
 local command = require "lunode.kv.command"
-local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local lcs = require "lunode.lcs"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
 local MOST_CELLS = 512 * 1024 * 1024 // 4 -- Redis's table has four bytes each, and is as long as a string may be
@@ -21,37 +20,15 @@ local function string_at(db, key)
 end
 
 -- Also what it refuses comes in Redis's order: the keys first, then the options.
-local function parse(...)
-  local args, options, i = { ... }, { least = 0 }, 1
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "IDX" then
-      options.indexes = true
-    elseif option == "LEN" then
-      options.length = true
-    elseif option == "WITHMATCHLEN" then
-      options.with_length = true
-    elseif option == "MINMATCHLEN" and args[i + 1] then
-      options.least = math.max(numbers.integer(args[i + 1]), 0)
-      i = i + 1
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  if options.length and options.indexes then
-    error(LENGTH_OR_INDEXES, 0)
-  end
-  return options
-end
+local parse = grammar.new "[IDX] [LEN] [WITHMATCHLEN] [MINMATCHLEN integer]"
 
-local function indexes(runs, length, options)
+local function indexes(runs, length, least, with_length)
   local matches = {}
   for i = 1, #runs, 3 do
     local in_a, in_b, size = runs[i], runs[i + 1], runs[i + 2]
-    if size >= options.least then
+    if size >= least then
       matches[#matches + 1] = {
-        { in_a - 1, in_a + size - 2 }, { in_b - 1, in_b + size - 2 }, options.with_length and size or nil,
+        { in_a - 1, in_a + size - 2 }, { in_b - 1, in_b + size - 2 }, with_length and size or nil,
       }
     end
   end
@@ -67,19 +44,21 @@ local function sequence(a, runs)
 end
 
 command.command("LCS", {
-  arity = -3, flags = { "readonly" }, keys = { 1, 2, 1 }, access = "RO access", group = "string", since = "7.0.0",
-  complexity = "O(N*M) where N and M are the lengths of s1 and s2, respectively",
+  arity = -3, variadic = true, flags = { "readonly" }, keys = { 1, 2, 1 }, access = "RO access", group = "string",
+  since = "7.0.0", complexity = "O(N*M) where N and M are the lengths of s1 and s2, respectively",
   summary = "Find longest common substring",
-  run = function(ctx, key_a, key_b, ...)
-    local a, b = string_at(ctx.db, key_a), string_at(ctx.db, key_b)
-    local options = parse(...)
-    if (#a + 1) * (#b + 1) > MOST_CELLS then
+  run = function(ctx, args)
+    local a, b = string_at(ctx.db, args[1]), string_at(ctx.db, args[2])
+    local wants_indexes, wants_length, with_length, least = parse(args, 3)
+    if wants_length and wants_indexes then
+      error(LENGTH_OR_INDEXES, 0)
+    elseif (#a + 1) * (#b + 1) > MOST_CELLS then
       return TOO_MUCH
     end
     local length, runs = lcs.of(a, b)
-    if options.indexes then
-      return indexes(runs, length, options)
+    if wants_indexes then
+      return indexes(runs, length, least or 0, with_length)
     end
-    return options.length and length or sequence(a, runs)
+    return wants_length and length or sequence(a, runs)
   end,
 })

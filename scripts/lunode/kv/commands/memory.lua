@@ -2,10 +2,10 @@
 -- its caches, so a key's figure is the size of its rows.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local help = require "lunode.kv.help"
 local key_bytes = require "lunode.kv.node.key_bytes"
 local loop = require "lunode.loop"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -32,19 +32,10 @@ end
 command.command("MEMORY|USAGE", {
   arity = -3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO", group = "server", since = "4.0.0",
   complexity = "O(N) where N is the number of samples.", summary = "Estimate the memory usage of a key",
-  run = function(ctx, key, ...)
-    local options, samples = { ... }, SAMPLES
-    for i = 1, #options, 2 do -- the last one counts
-      if options[i]:upper() ~= "SAMPLES" or not options[i + 1] then
-        return errors.SYNTAX
-      end
-      samples = numbers.integer(options[i + 1])
-      if samples < 0 then
-        return errors.SYNTAX
-      end
-    end
+  grammar = { "string [SAMPLES samples]", samples = grammar.range(0, nil, errors.SYNTAX, errors.NOT_INTEGER) },
+  run = function(ctx, key, samples)
     local row, value, size = ctx.db:find_prefix(key)
-    return size and #row + size or value and key_bytes.size(ctx.db, row, value, samples, by_mean)
+    return size and #row + size or value and key_bytes.size(ctx.db, row, value, samples or SAMPLES, by_mean)
   end,
 })
 

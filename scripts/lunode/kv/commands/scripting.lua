@@ -85,7 +85,7 @@ local function add(name, make, options)
     effect = not read_only and "write" or nil, group = "scripting", acl = { "scripting" },
     numkeys = { 2, read_only and "RO access" or "RW access update", options.notes }, since = options.since,
     complexity = "Depends on the script that is executed.", summary = options.summary,
-    run = handler, list = handler,
+    views = true, run = handler,
   })
   local entry = command.find(name)
   entry.touches = "nothing" -- what its commands change, they tell

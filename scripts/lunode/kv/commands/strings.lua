@@ -30,81 +30,42 @@ local KEY = { 1, 1, 1 }
 command.command("GET", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO access", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Get the value of a key",
+  views = true,
   run = function(ctx, key)
-    return ctx.db:get(key)
-  end,
-  views = function(ctx, key)
     return ctx.db:get(key)
   end,
 })
 
--- What follows SET's value. Options may repeat; the last time given counts.
-local function set_options(ctx, args)
-  local options, i = {}, 1
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "NX" and not (options.xx or options.equal) then
-      options.nx = true
-    elseif option == "XX" and not (options.nx or options.equal) then
-      options.xx = true
-    elseif option == "IFEQ" and not (options.nx or options.xx or options.equal) and args[i + 1] then
-      ctx:require_7_4(errors.SYNTAX)
-      options.equal, i = args[i + 1], i + 1
-    elseif option == "GET" then
-      options.get = true
-    elseif option == "KEEPTTL" and not options.unit then
-      options.keepttl = true
-    elseif deadline.UNITS[option] and not options.keepttl and (options.unit or option) == option and args[i + 1] then
-      options.unit, options.time = option, args[i + 1]
-      i = i + 1
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return options
-end
+local TIMES = "EX string|PX string|EXAT string|PXAT string"
 
-local function set_with_options(ctx, key, text, options)
+local function set(ctx, key, text, condition, expected, get, unit, time)
   local db, expiry, previous = ctx.db, nil, nil
-  if options.unit then
-    expiry = deadline.parse("set", options.unit, options.time, ctx.now)
+  if expected then
+    ctx:require_7_4(errors.SYNTAX)
   end
-  if options.get then
-    previous = db:get(key) or null
+  if time then
+    expiry = deadline.parse("set", unit, time, ctx.now)
   end
-  if options.equal and (previous or db:get(key)) ~= options.equal then
-    return previous
-  elseif options.nx or options.xx or options.keepttl then
+  if get or expected then
+    previous = db:get((words(key))) or null
+  end
+  if expected and previous ~= expected then
+    return get and previous
+  elseif unit == "KEEPTTL" or condition and not expected then
     local exists, current = db:expiry(key)
-    if options.nx and exists or options.xx and not exists then
+    if condition == (exists and "NX" or "XX") then
       return previous -- nil, the null, without GET
     end
-    expiry = expiry or options.keepttl and current or nil
+    expiry = expiry or unit and current
   end
   db:set(key, text, expiry)
-  ctx:notify("$", "set", key)
-  if options.unit then
-    ctx:notify("g", "expire", key)
-  end
-  return previous or OK
-end
-
-local function set(ctx, key, text, option, time, ...)
-  if not option then
-    ctx.db:set(key, text)
-  elseif time and deadline.UNITS[option] and not ... then -- as for most of a cache
-    ctx.db:set_expiry(key, deadline.parse("set", option, time, ctx.now), text)
-  else
-    return set_with_options(ctx, key, text, set_options(ctx, { option, time, ... }))
-  end
   if ctx.notifies then
     ctx:notify("$", "set", key)
-    if option then
+    if time then
       ctx:notify("g", "expire", key)
     end
   end
-  return OK
+  return get and previous or OK
 end
 
 -- How a call of SET uses its key.
@@ -122,11 +83,10 @@ command.command("SET", {
   getkeys = keys_of_set,
   notes = "RW and ACCESS due to the optional `GET` argument",
   since = "1.0.0", complexity = "O(1)", summary = "Set the string value of a key",
-  run = set,
-  long = true,
-  views = function(ctx, key, text, option)
-    if option or not text then
-      return set(ctx, words(key, text, option))
+  grammar = "view view [NX|XX|IFEQ! string] [GET] [KEEPTTL|" .. TIMES .. "]",
+  run = function(ctx, key, text, condition, expected, get, unit, time)
+    if condition or get or unit or ctx.notifies then
+      return set(ctx, key, text, condition, expected, get, unit, time)
     end
     ctx.db:set(key, text)
     return OK
@@ -146,8 +106,7 @@ end
 command.command("SETNX", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "OW insert", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Set the value of a key, only if the key does not exist",
-  run = set_new,
-  views = set_new,
+  views = true, run = set_new,
 })
 
 for name, entry in pairs {
@@ -166,7 +125,7 @@ for name, entry in pairs {
   end
   command.command(name, {
     arity = 4, flags = WRITE, keys = KEY, access = "OW update", group = "string", since = since,
-    complexity = "O(1)", summary = summary, run = run, views = run,
+    complexity = "O(1)", summary = summary, views = true, run = run,
   })
 end
 
@@ -181,8 +140,7 @@ command.command("GETSET", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Set the string value of a key and return its old value",
   deprecated = { since = "6.2.0", replaced_by = "`SET` with the `!GET` argument" },
-  run = get_and_set,
-  views = get_and_set,
+  views = true, run = get_and_set,
 })
 
 local function get_and_delete(ctx, key)
@@ -197,34 +155,8 @@ end
 command.command("GETDEL", {
   arity = 2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "string", since = "6.2.0",
   complexity = "O(1)", summary = "Get the value of a key and delete the key",
-  run = get_and_delete,
-  views = get_and_delete,
+  views = true, run = get_and_delete,
 })
-
--- What follows GETEX's key: (unit, time), or "PERSIST", or nothing.
-local function getex_options(...)
-  local unit, time = ...
-  if deadline.UNITS[unit or ""] and select("#", ...) == 2 then
-    return unit, time
-  end
-  unit, time = nil, nil
-  local args, i = { ... }, 1
-  while i <= #args do
-    local option = args[i]:upper()
-    if (unit or option) ~= option then
-      error(errors.SYNTAX, 0)
-    elseif option == "PERSIST" then
-      unit = option
-    elseif deadline.UNITS[option] and args[i + 1] then
-      unit, time = option, args[i + 1]
-      i = i + 1
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return unit, time
-end
 
 local function get_and_expire(ctx, key, unit, time)
   local db = ctx.db
@@ -255,12 +187,7 @@ command.command("GETEX", {
   arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access update", group = "string",
   notes = "RW and UPDATE because it changes the TTL",
   since = "6.2.0", complexity = "O(1)", summary = "Get the value of a key and optionally set its expiration",
-  run = function(ctx, key, ...)
-    return get_and_expire(ctx, key, getex_options(...))
-  end,
-  views = function(ctx, key, unit, time)
-    return get_and_expire(ctx, key, getex_options(words(unit, time)))
-  end,
+  grammar = "view [PERSIST|" .. TIMES .. "]", run = get_and_expire,
 })
 
 -- ---- several keys
@@ -272,7 +199,7 @@ local function get_all(ctx, args)
     return reply
   end
   local values = {}
-  for i, key in ipairs(type(args) == "table" and args or { words(args) }) do
+  for i, key in ipairs(resp.list(args)) do
     local _, value = db:find(key)
     values[i] = value and keys.type(value) == keys.STRING and db:text(value) or null
   end
@@ -283,8 +210,7 @@ command.command("MGET", {
   arity = -2, variadic = true, flags = FAST_READ, keys = { 1, -1, 1 }, access = "RO access", group = "string",
   tips = { "request_policy:multi_shard" }, since = "1.0.0",
   complexity = "O(N) where N is the number of keys to retrieve.", summary = "Get the values of all the given keys",
-  run = get_all,
-  list = get_all,
+  views = true, run = get_all,
 })
 
 -- Of a list, or of a view of one.
@@ -315,8 +241,7 @@ command.command("MSET", {
   arity = -3, variadic = true, flags = WRITE, keys = { 1, -1, 2 }, access = "OW update", group = "string",
   tips = { "request_policy:multi_shard", "response_policy:all_succeeded" }, since = "1.0.1",
   complexity = "O(N) where N is the number of keys to set.", summary = "Set multiple keys to multiple values",
-  run = set_all,
-  list = set_all,
+  views = true, run = set_all,
 })
 
 command.command("MSETNX", {
@@ -327,8 +252,7 @@ command.command("MSETNX", {
   run = function(ctx, args)
     check_pairs("msetnx", args)
     for i = 1, #args, 2 do
-      local _, value = ctx.db:find(args[i])
-      if value then
+      if ctx.db:expiry(args[i]) then
         return 0
       end
     end
@@ -348,8 +272,7 @@ end
 command.command("STRLEN", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "string", since = "2.2.0",
   complexity = "O(1)", summary = "Get the length of the value stored in a key",
-  run = length_of,
-  views = length_of,
+  views = true, run = length_of,
 })
 
 command.command("APPEND", {
@@ -456,33 +379,30 @@ local function decr(ctx, key)
 end
 
 local function incrby(ctx, key, by)
-  return increment(ctx, key, integer((words(by))))
+  return increment(ctx, key, integer(by))
 end
 
 command.command("INCR", {
   arity = 2, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Increment the integer value of a key by one",
-  run = incr,
-  views = incr,
+  views = true, run = incr,
 })
 
 command.command("DECR", {
   arity = 2, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Decrement the integer value of a key by one",
-  run = decr,
-  views = decr,
+  views = true, run = decr,
 })
 
 command.command("INCRBY", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Increment the integer value of a key by the given amount",
-  run = incrby,
-  views = incrby,
+  views = true, run = incrby,
 })
 
 command.command("DECRBY", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Decrement the integer value of a key by the given number",
+  complexity = "O(1)", summary = "Decrement the integer value of a key by the given number", views = true,
   run = function(ctx, key, by)
     local n = integer(by)
     if n == math.mininteger then -- it has no negative
