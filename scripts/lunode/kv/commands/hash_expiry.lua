@@ -8,7 +8,7 @@ local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local small = require "lunode.kv.commands.small"
 
-local HASH, words = keys.HASH, resp.words
+local HASH = keys.HASH
 
 local NO_FIELDS = resp.error("ERR Mandatory argument FIELDS is missing or not at the right position")
 local BAD_EXPIRE_COUNT = resp.error("ERR Parameter `numFields` should be greater than 0")
@@ -25,9 +25,6 @@ local function define(name, arity, flags, syntax, summary, run)
     access = flags[1] == "write" and "RW update" or "RO access", group = "hash", since = "7.4.0",
     complexity = "O(N) where N is the number of specified fields", summary = summary,
     syntax = ("key %sFIELDS numfields field..."):format(syntax), run = run,
-    list = function(ctx, args)
-      return run(ctx, { words(args) })
-    end,
   })
 end
 

@@ -14,6 +14,8 @@ local HASH = keys.HASH
 
 local NOT_INTEGER = resp.error("ERR hash value is not an integer")
 local NOT_FLOAT = resp.error("ERR hash value is not a float")
+local HSET_ARITY = resp.error("ERR wrong number of arguments for 'hset' command")
+local HMSET_ARITY = resp.error("ERR wrong number of arguments for 'hmset' command")
 local OVERFLOW = resp.error("ERR increment or decrement would overflow")
 local INFINITE = resp.error("ERR value is NaN or Infinity")
 local NAN = resp.error("ERR increment would produce NaN or Infinity")
@@ -34,29 +36,33 @@ local function clear_deadlines(db, c, args, step)
   end
 end
 
--- args: the key, then fields and values. Returns how many fields are new. An increment has its own event, and keeps
--- the field's deadline.
-local function set_fields(ctx, args, event)
-  local db, key = ctx.db, args[1]
-  local added, _, created = db.put_packed(db.hashes, db.now, key, args)
+-- Sets one field, or all of `args`: the key, then fields and values. Returns how many are new. An increment has its own
+-- event, and keeps the field's deadline.
+local function set_fields(ctx, key, field, value, args, _, event)
+  local db = ctx.db
+  local collections, added, created = db.collections
+  if args and #args % 2 == 0 then
+    error(HSET_ARITY, 0)
+  elseif not collections.kept[key] or db.keeps_stale_hints then -- else it is large
+    added, _, created = db.put_packed(db.hashes, db.now, key, args or field, value)
+  end
   if added then
     db:wrote(key, created)
   else
-    local c = db.collections:create(key, HASH)
-    local fields, prefix = db.members, c.prefix
+    local c = collections:create(key, HASH)
     if c.more ~= 0 and not event then
-      clear_deadlines(db, c, args, 2)
+      clear_deadlines(db, c, args or resp.list(key, field), 2)
     end
-    added = 0
-    for i = 2, #args, 2 do
-      if not fields:put(prefix, args[i], args[i + 1]) then
-        added = added + 1
-      end
+    added = db.put_member(db.members, c.prefix, field, value) and 0 or 1
+    for i = 4, args and #args or 0, 2 do
+      added = added + (db.put_member(db.members, c.prefix, args[i], args[i + 1]) and 0 or 1)
     end
     c.count = c.count + added
-    db.collections:changed(c)
+    collections:changed(c)
   end
-  ctx:notify("h", event or "hset", key)
+  if ctx.notifies then
+    ctx:notify("h", event or "hset", key)
+  end
   return added
 end
 
@@ -87,55 +93,25 @@ local function old_value(db, key, field)
   return c and db.members:get(c.prefix, field)
 end
 
-local function check_pairs(name, args)
-  if #args % 2 == 0 then
-    error(resp.error(("ERR wrong number of arguments for '%s' command"):format(name)), 0)
-  end
-end
-
 command.command("HSET", {
-  arity = -4, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
+  arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
   complexity = "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called "
     .. "with multiple field/value pairs.",
   summary = "Set the string value of a hash field",
-  run = function(ctx, args)
-    check_pairs("hset", args)
-    return set_fields(ctx, args)
-  end,
-  member = 2,
-  short = function(ctx, key, field, value)
-    local db = ctx.db
-    local collections = db.collections
-    if not collections.kept[key] then -- else it is large
-      local added, _, created = db.put_packed(db.hashes, db.now, key, field, value)
-      if added then
-        db:wrote(key, created)
-        return added
-      end
-    end
-    local c = collections:create(key, HASH)
-    if c.more ~= 0 then
-      field, value = words(field, value)
-      clear_deadlines(db, c, { key, field }, 1)
-    end
-    local existed = db.put_member(db.members, c.prefix, field, value)
-    if not existed then
-      c.count = c.count + 1
-    end
-    collections:changed(c)
-    return existed and 0 or 1
-  end,
+  grammar = "string view view ...", member = 2, run = set_fields,
 })
 
 command.command("HMSET", {
-  arity = -4, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
+  arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the number of fields being set.",
   summary = "Set multiple hash fields to multiple values",
   deprecated = { since = "4.0.0", replaced_by = "`HSET` with multiple field-value pairs" },
-  listed = true,
-  run = function(ctx, args)
-    check_pairs("hmset", args)
-    set_fields(ctx, args)
+  grammar = "string view view ...", member = 2,
+  run = function(ctx, key, field, value, args)
+    if args and #args % 2 == 0 then
+      error(HMSET_ARITY, 0)
+    end
+    set_fields(ctx, key, field, value, args)
     return resp.OK
   end,
 })
@@ -144,23 +120,20 @@ command.command("HSETNX", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "hash", since = "2.0.0",
   complexity = "O(1)", summary = "Set the value of a hash field, only if the field does not exist",
   run = function(ctx, key, field, value)
-    return old_value(ctx.db, key, field) and 0 or set_fields(ctx, { key, field, value })
+    return old_value(ctx.db, key, field) and 0 or set_fields(ctx, key, field, value)
   end,
 })
 
 command.command("HGET", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(1)", summary = "Get the value of a hash field",
-  run = get,
-  member = 2,
-  views = get,
+  views = true, member = 2, run = get,
 })
 
 command.command("HMGET", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the number of fields being requested.",
   summary = "Get the values of all the given hash fields",
-  listed = true,
   run = function(ctx, args)
     local db, list = ctx.db, {}
     local find = members.finder(db, args[1], HASH)
@@ -173,7 +146,7 @@ command.command("HMGET", {
 
 command.command("HEXISTS", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "2.0.0", complexity = "O(1)",
-  summary = "Determine if a hash field exists",
+  summary = "Determine if a hash field exists", views = true, member = 2,
   run = function(ctx, key, field)
     return get(ctx, key, field) and 1 or 0
   end,
@@ -199,7 +172,6 @@ command.command("HDEL", {
   arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
   since = "2.0.0", complexity = "O(N) where N is the number of fields to be removed.",
   summary = "Delete one or more hash fields",
-  listed = true,
   run = function(ctx, args)
     local db, key = ctx.db, args[1]
     local deleted = small.remove(ctx, "h", "hdel", db.hashes, args)
@@ -267,47 +239,24 @@ local function all(what, kind, empty)
   end
 end
 
-local keys_of, values_of = all("keys", "array", {}), all("values", "array", {})
-local hgetall = all("both", "map", resp.map {})
-
 command.command("HGETALL", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the size of the hash.", summary = "Get all the fields and values in a hash",
   tips = UNORDERED,
-  run = hgetall,
-  views = hgetall,
+  views = true, run = all("both", "map", resp.map {}),
 })
 
 command.command("HKEYS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the size of the hash.", summary = "Get all the fields in a hash", tips = UNORDERED,
-  run = keys_of,
-  views = keys_of,
+  views = true, run = all("keys", "array", {}),
 })
 
 command.command("HVALS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
   complexity = "O(N) where N is the size of the hash.", summary = "Get all the values in a hash", tips = UNORDERED,
-  run = values_of,
-  views = values_of,
+  views = true, run = all("values", "array", {}),
 })
-
--- The arguments of HSCAN without NOVALUES, and whether that was among them.
-local function without_novalues(args)
-  local rest, i = { args[1], args[2] }, 3
-  while i <= #args do
-    local width = args[i]:upper() == "NOVALUES" and 1 or 2
-    if width == 2 then
-      table.move(args, i, i + 1, #rest + 1, rest)
-    end
-    i = i + width
-  end
-  return rest, #rest < #args
-end
-
-local function itself(value)
-  return value
-end
 
 command.command("HSCAN", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash",
@@ -315,13 +264,8 @@ command.command("HSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate hash fields and associated values",
-  listed = true,
   run = function(ctx, args)
-    local rest, has_novalues = without_novalues(args)
-    if has_novalues and ctx:is_7_4() then
-      return members.scan(ctx, rest, HASH, "")
-    end
-    return members.scan(ctx, args, HASH, "", itself)
+    return members.scan(ctx, args, HASH, "", tostring)
   end,
 })
 
@@ -388,7 +332,7 @@ command.command("HINCRBY", {
     if not sum then
       return OVERFLOW
     end
-    set_fields(ctx, { key, field, tostring(sum) }, "hincrby")
+    set_fields(ctx, key, field, tostring(sum), nil, nil, "hincrby")
     return sum
   end,
 })
@@ -413,7 +357,7 @@ command.command("HINCRBYFLOAT", {
       return NAN
     end
     local text = longdouble.format(sum)
-    set_fields(ctx, { key, field, text }, "hincrbyfloat")
+    set_fields(ctx, key, field, text, nil, nil, "hincrbyfloat")
     return text
   end,
 })

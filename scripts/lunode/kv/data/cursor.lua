@@ -1,5 +1,6 @@
 -- What SCAN, HSCAN, SSCAN and ZSCAN are given: a cursor and options, as Redis reads them.
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
@@ -11,6 +12,10 @@ local BAD_CURSOR = resp.error("ERR invalid cursor")
 ---@param text string
 ---@return integer
 function M.parse(text)
+  local plain = numbers.parse(text)
+  if plain and plain >= 0 then
+    return plain
+  end
   text = text:match("^[^\0]*") -- as strtoul sees it
   local sign, digits = text:match("^([+-]?)0*(%d*)$")
   if not sign or #text > 0 and not text:find("%d") then
@@ -22,33 +27,24 @@ function M.parse(text)
   return sign == "-" and n ~= 0 and math.maxinteger or n
 end
 
+local function parser(more)
+  return grammar.new("[COUNT count] [MATCH string] " .. more, {
+    count = grammar.range(1, nil, errors.SYNTAX, errors.NOT_INTEGER),
+  })
+end
+
+local PARSERS = { [false] = parser "", [true] = parser "[TYPE string]", NOVALUES = parser "[NOVALUES]" }
+
 ---What follows the cursor.
 ---@param args string[]
----@param first integer      where in args
----@param types? boolean     TYPE is one of the options
+---@param first integer  where in args
+---@param further? boolean|"NOVALUES"  a third option; true: TYPE
 ---@return integer count
----@return string? pattern   nil: any
----@return string? type_name
-function M.options(args, first, types)
-  local count, pattern, type_name = 10, nil, nil
-  for i = first, #args, 2 do
-    local option, value = args[i]:upper(), args[i + 1]
-    if value == nil then
-      error(errors.SYNTAX, 0)
-    elseif option == "COUNT" then
-      count = numbers.integer(value)
-      if count < 1 then
-        error(errors.SYNTAX, 0)
-      end
-    elseif option == "MATCH" then
-      pattern = value ~= "*" and value or nil
-    elseif option == "TYPE" and types then
-      type_name = value:lower()
-    else
-      error(errors.SYNTAX, 0)
-    end
-  end
-  return count, pattern, type_name
+---@return string? pattern  nil: any
+---@return string? third  in lower case
+function M.options(args, first, further)
+  local count, pattern, third = PARSERS[further or false](args, first)
+  return count or 10, pattern ~= "*" and pattern or nil, third and third:lower()
 end
 
 return M

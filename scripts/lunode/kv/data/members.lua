@@ -111,17 +111,6 @@ local function page(db, prefix, hash, count, width, what)
   end
 end
 
-local function matching(entries, value, pattern)
-  local list = {}
-  for i = 1, #entries, value and 2 or 1 do
-    if not pattern or glob.match(pattern, entries[i]) then
-      list[#list + 1] = entries[i]
-      list[#list + 1] = value and value(entries[i + 1])
-    end
-  end
-  return list
-end
-
 ---The reply of HSCAN, SSCAN or ZSCAN.
 ---@param ctx lunode.kv.ctx
 ---@param args string[]  key, cursor, options
@@ -131,31 +120,33 @@ end
 ---@return table
 function M.scan(ctx, args, type, part, value)
   local cursor, db = cursors.parse(args[2]), ctx.db
-  local entries = packed.entries(db, args[1], type, value ~= nil)
-  if entries then
-    return { "0", matching(entries, value, select(2, cursors.options(args, 3))) }
-  end
-  local c = db.collections:read(args[1], type)
+  local rows, width, next_hash = packed.entries(db, args[1], type, value ~= nil), value and 2 or 1, 0
+  local c = not rows and db.collections:read(args[1], type)
   if c == nil then
     return { "0", {} }
   end
-  local count, pattern = cursors.options(args, 3)
-  if c.count <= SMALL then
+  local count, pattern, no_values = cursors.options(args, 3, type == keys.HASH and ctx:is_7_4() and "NOVALUES")
+  if not (c or pattern or no_values or type == keys.ZSET) then
+    return { "0", rows }
+  elseif c and c.count <= SMALL then
     cursor, count = 0, SMALL
   end
-  if cursor > LAST_HASH then
+  if c and cursor > LAST_HASH then
     return { "0", {} }
+  elseif c then
+    count, width = math.min(count, 1 << 32), no_values and 1 or width
+    rows, next_hash = page(db, c.prefix .. part, cursor, count, width, width == 2 and "both" or "keys")
   end
-  local width = value and 2 or 1
-  count = math.min(count, 1 << 32)
-  local rows, next_hash = page(db, c.prefix .. part, cursor, count, width, value and "both" or "keys")
-  local list = {}
+  local list, n, may_expire = {}, 0, c and type == keys.HASH and c.more ~= 0
   for i = 1, #rows, width do
-    local name = rows[i]:sub(HASH_BYTES + 1)
-    local is_live = type ~= keys.HASH or not deadlines.has_expired(db, c, name)
-    if is_live and (not pattern or glob.match(pattern, name)) then
-      list[#list + 1] = name
-      list[#list + 1] = value and value(rows[i + 1])
+    local name = c and rows[i]:sub(HASH_BYTES + 1) or rows[i]
+    if not (may_expire and deadlines.has_expired(db, c, name)) and (not pattern or glob.match(pattern, name)) then
+      n = n + 1
+      list[n] = name
+      if value and not no_values then
+        n = n + 1
+        list[n] = value(rows[i + 1])
+      end
     end
   end
   return { tostring(next_hash), list }
