@@ -1,6 +1,7 @@
 -- Commands on the elements of a list where they are: by index, or by value.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local numbers = require "lunode.kv.numbers"
@@ -115,8 +116,7 @@ command.command("LRANGE", {
   complexity = "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or "
     .. "TAIL) for large lists; and N is the number of elements in the specified range.",
   summary = "Get a range of elements from a list",
-  run = lrange,
-  views = lrange,
+  views = true, run = lrange,
 })
 
 -- False: it is no small list.
@@ -228,7 +228,6 @@ command.command("LINSERT", {
     .. "inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the "
     .. "right end (tail) is O(N).",
   summary = "Insert an element before or after another element in a list",
-  listed = true,
   run = function(ctx, key, where, pivot, value)
     local side = where:upper()
     if side ~= "BEFORE" and side ~= "AFTER" then
@@ -267,26 +266,6 @@ local function parse_rank(text)
   return rank
 end
 
--- What follows LPOS's element: (rank, count or nil, how many elements to look at; 0: all).
-local function lpos_options(args)
-  local rank, count, most = 1, nil, 0
-  for i = 3, #args, 2 do
-    local option, value = args[i]:upper(), args[i + 1]
-    if value == nil then
-      error(errors.SYNTAX, 0)
-    elseif option == "RANK" then
-      rank = parse_rank(value)
-    elseif option == "COUNT" then
-      count = numbers.at_least(value, 0, NEGATIVE_COUNT)
-    elseif option == "MAXLEN" then
-      most = numbers.at_least(value, 0, NEGATIVE_LENGTH)
-    else
-      error(errors.SYNTAX, 0)
-    end
-  end
-  return rank, count, most
-end
-
 -- As list.find, in the elements of a small list.
 local function find_in(all, element, enough, from_end, most)
   local found = {}
@@ -312,17 +291,18 @@ local function find(db, key, element, rank, limit, most)
 end
 
 command.command("LPOS", {
-  arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list",
+  arity = -3, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list",
   since = "6.0.6",
   complexity = "O(N) where N is the number of elements in the list, for the average case. When searching for elements "
     .. "near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant "
     .. "time.",
   summary = "Return the index of matching elements on a list",
-  listed = true,
-  run = function(ctx, args)
-    local rank, count, most = lpos_options(args)
-    local limit = count == nil and 1 or count == 0 and -1 or count
-    local positions = find(ctx.db, args[1], args[2], rank, limit, most)
+  grammar = {
+    "string string [RANK rank] [COUNT count] [MAXLEN length]", rank = parse_rank,
+    count = grammar.range(0, nil, NEGATIVE_COUNT), length = grammar.range(0, nil, NEGATIVE_LENGTH),
+  },
+  run = function(ctx, key, element, rank, count, most)
+    local positions = find(ctx.db, key, element, rank or 1, count or 1, most or 0)
     if count then
       return positions
     end

@@ -22,21 +22,36 @@ local M = {}
 
 -- ---- at the ends
 
--- args: the key, then elements. How many there are now.
-local function push(ctx, at_left, args)
-  local db, key = ctx.db, args[1]
-  local count, created = db.push_packed(db.lists, db.now, key, at_left, args)
-  if count then
-    db:wrote(key, created)
-  else
-    local c = list.create(db, key, #args[2])
-    list.push_all(db, c, at_left, args, 1)
-    db.collections:changed(c)
-    count = c.count
+-- A handler that pushes one element, or all of `args`: the key, then elements. It returns how many there are now.
+local function pusher(at_left)
+  return function(ctx, key, element, args)
+    local db = ctx.db
+    local collections, count, created = db.collections
+    if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
+      count, created = db.push_packed(db.lists, db.now, key, at_left, args or element)
+    end
+    if count then
+      db:wrote(key, created)
+    else
+      -- Before keys format 5, the layout of a new list did not depend on an element that came as a view.
+      local c = collections.kept[key] and collections:open(key, LIST)
+        or list.create(db, key, (db.format_5 or args or type(element) == "string") and #words(element) or nil)
+      if args then
+        list.push_all(db, c, at_left, args, 1)
+      else
+        list.push(db, c, at_left, element)
+      end
+      collections:changed(c)
+      count = c.count
+    end
+    if ctx.notifies then
+      ctx:notify("l", PUSHED[at_left], key)
+    end
+    return count
   end
-  ctx:notify("l", PUSHED[at_left], key)
-  return count
 end
+
+local PUSH = { [true] = pusher(true), [false] = pusher(false) }
 
 local PUSH_COMPLEXITY = "O(1) for each element added, so O(N) to add N elements when the command is called with "
   .. "multiple arguments."
@@ -47,27 +62,9 @@ for name, about in pairs {
 } do
   local at_left = about.at_left
   command.command(name, {
-    arity = -3, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
+    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
     since = "1.0.0", complexity = PUSH_COMPLEXITY, summary = about.summary,
-    run = function(ctx, args)
-      return push(ctx, at_left, args)
-    end,
-    short = function(ctx, key, element)
-      local db = ctx.db
-      local collections = db.collections
-      if not collections.kept[key] then -- else it is large
-        local count, created = db.push_packed(db.lists, db.now, key, at_left, element)
-        if count then
-          db:wrote(key, created)
-          return count
-        end
-      end
-      -- Members can run different forms of one command, so both must choose the same layout.
-      local c = collections:open(key, LIST) or list.create(db, key, db.format_5 and #resp.words(element) or nil)
-      list.push(db, c, at_left, element)
-      collections:changed(c)
-      return c.count
-    end,
+    grammar = "string view ...", run = PUSH[at_left],
   })
 end
 
@@ -77,10 +74,11 @@ for name, about in pairs {
 } do
   local at_left = about.at_left
   command.command(name, {
-    arity = -3, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
-    since = "2.2.0", complexity = PUSH_COMPLEXITY, summary = about.summary, listed = true,
-    run = function(ctx, args)
-      return list.exists(ctx.db, args[1]) and push(ctx, at_left, args) or 0
+    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
+    since = "2.2.0", complexity = PUSH_COMPLEXITY, summary = about.summary,
+    grammar = "string string ...",
+    run = function(ctx, key, element, args)
+      return list.exists(ctx.db, key) and PUSH[at_left](ctx, key, element, args) or 0
     end,
   })
 end
@@ -122,18 +120,19 @@ end
 
 ---Takes the element at an end of a list, and tells of it.
 ---@param ctx lunode.kv.ctx
----@param key string
+---@param key any  a string or a view
 ---@param at_left boolean
----@return string? element  nil: there is no such list
-function M.pop_one(ctx, key, at_left)
+---@param view? boolean  the element may be one
+---@return any element  nil: there is no such list
+function M.pop_one(ctx, key, at_left, view)
   local db = ctx.db
-  local element, left = db.pop_packed(db.lists, db.now, key, not at_left)
+  local element, left = db.pop_packed(db.lists, db.now, key, not at_left, view)
   if element then
     small.took(ctx, "l", POPPED[at_left], key, left)
   elseif element == nil then
-    local c = db.collections:open(key, LIST)
+    local c = db.collections:open(words(key), LIST)
     if c then
-      element = list.take(db, c, at_left)
+      element = list.take(db, c, at_left, view)
       small.removed(ctx, c, "l", POPPED[at_left])
     end
   end
@@ -149,32 +148,13 @@ for name, about in pairs {
   command.command(name, {
     arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "list", since = "1.0.0",
     complexity = "O(N) where N is the number of elements returned", summary = about.summary,
-    run = function(ctx, key, count, ...)
-      if ... then
-        return wrong_arity
-      end
+    views = true,
+    run = function(ctx, key, count, excess)
       if not count then
-        return M.pop_one(ctx, key, at_left)
+        return M.pop_one(ctx, key, at_left, not ctx.keeps)
       end
-      return M.pop(ctx, key, at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
-    end,
-    views = function(ctx, key)
-      local db = ctx.db
-      local popped, left = db.pop_packed(db.lists, db.now, key, not at_left, true)
-      if popped then
-        db:shrank(left)
-        return popped
-      elseif popped == false then
-        return nil
-      end
-      local collections = db.collections
-      local c = collections:open(words(key), LIST)
-      if not c then
-        return nil
-      end
-      local element = list.take(db, c, at_left, true)
-      collections:changed(c)
-      return element
+      return excess and wrong_arity
+        or M.pop(ctx, words(key), at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
     end,
   })
 end
@@ -188,7 +168,7 @@ M.SIDES = SIDES
 ---@param word string?
 ---@return boolean at_left
 function M.side(word)
-  local at_left = word and SIDES[word:upper()]
+  local at_left = SIDES[SIDES[word] ~= nil and word or word and word:upper()]
   if at_left == nil then
     error(errors.SYNTAX, 0)
   end
@@ -199,7 +179,7 @@ end
 local function move_small(ctx, source, target, from_left, to_left)
   local db = ctx.db
   local _, element = db.lists:at(db.now, source, from_left and 0 or -1)
-  push(ctx, to_left, { target, element })
+  PUSH[to_left](ctx, target, element)
   M.pop_one(ctx, source, from_left)
   return element
 end
@@ -237,7 +217,6 @@ local MOVE_ACCESS = { "RW access delete", "RW insert" }
 command.command("LMOVE", {
   arity = 5, flags = WRITE, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "6.2.0",
   complexity = "O(1)", summary = "Pop an element from a list, push it to another list and return it",
-  listed = true,
   run = function(ctx, source, target, from, to)
     local from_left, to_left = M.side(from), M.side(to)
     return M.move(ctx, source, target, from_left, to_left)

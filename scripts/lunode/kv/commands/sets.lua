@@ -13,7 +13,6 @@ local words = resp.words
 local SET = keys.SET
 
 local TOO_MANY_KEYS = resp.error("ERR Number of keys can't be greater than number of args")
-local NEGATIVE_LIMIT = resp.error("ERR LIMIT can't be negative")
 
 local FAST_READ = { "readonly", "fast" }
 local KEY = { 1, 1, 1 }
@@ -23,66 +22,45 @@ local RANDOM = { "nondeterministic_output" }
 
 -- ---- members
 
--- args: the key of a set that has a row a member, or is to have that, and members. How many are new.
-local function add_large(db, args)
-  local c, added = db.collections:create(args[1], SET), 0
-  for i = 2, #args do
-    local new, hash = db.members:add(c.prefix, args[i], "")
-    if new then
-      added = added + 1
-      remembered.added(db, c, args[i], hash)
-    end
+-- Returns 1 if the member is new.
+local function add_large(db, c, member)
+  local new, hash = db.add_member(db.members, c.prefix, member, "")
+  if new and c.index then
+    remembered.added(db, c, member, hash)
   end
-  if added > 0 then
-    c.count = c.count + added
-    db.collections:changed(c)
-  end
-  return added
+  return new and 1 or 0
 end
 
 command.command("SADD", {
-  arity = -3, variadic = true, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW insert",
+  arity = -3, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW insert",
   group = "set", since = "1.0.0",
   complexity = "O(1) for each element added, so O(N) to add N elements when the command is called with multiple "
     .. "arguments.",
   summary = "Add one or more members to a set",
-  run = function(ctx, args)
-    local db, key = ctx.db, args[1]
-    local added, _, created = db.put_packed(db.sets, db.now, key, args)
+  grammar = "string view ...", member = 2,
+  run = function(ctx, key, member, args)
+    local db = ctx.db
+    local collections, added, _, created = db.collections
+    if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
+      added, _, created = db.put_packed(db.sets, db.now, key, args or member)
+    end
     if not added then
-      added = add_large(db, args)
+      local c = collections:create(key, SET)
+      added = add_large(db, c, member)
+      for i = 3, args and #args or 0 do
+        added = added + add_large(db, c, args[i])
+      end
+      if added > 0 then
+        c.count = c.count + added
+        collections:changed(c)
+      end
     elseif added > 0 then
       db:wrote(key, created)
     end
-    if added > 0 then
+    if ctx.notifies and added > 0 then
       ctx:notify("s", "sadd", key)
     end
     return added
-  end,
-  member = 2,
-  short = function(ctx, key, member)
-    local db = ctx.db
-    local collections = db.collections
-    if not collections.kept[key] then -- else it is large
-      local added, _, created = db.put_packed(db.sets, db.now, key, member)
-      if added then
-        if added > 0 then
-          db:wrote(key, created)
-        end
-        return added
-      end
-    end
-    local c = collections:create(key, SET)
-    local new, hash = db.add_member(db.members, c.prefix, member, "")
-    if not new then
-      return 0
-    end
-    c.count = c.count + 1
-    if c.index then
-      remembered.added(db, c, member, hash)
-    end
-    collections:changed(c)
-    return 1
   end,
 })
 
@@ -96,7 +74,6 @@ command.command("SREM", {
   arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "set",
   since = "1.0.0", complexity = "O(N) where N is the number of members to be removed.",
   summary = "Remove one or more members from a set",
-  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local deleted = small.remove(ctx, "s", "srem", db.sets, args)
@@ -161,16 +138,13 @@ end
 command.command("SISMEMBER", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0", complexity = "O(1)",
   summary = "Determine if a given value is a member of a set",
-  run = is_member,
-  member = 2,
-  views = is_member,
+  views = true, member = 2, run = is_member,
 })
 
 command.command("SMISMEMBER", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "set", since = "6.2.0",
   complexity = "O(N) where N is the number of elements being checked for membership",
   summary = "Returns the membership associated with the given elements for a set",
-  listed = true,
   run = function(ctx, args)
     local is_one, list = members.finder(ctx.db, args[1], SET), {}
     for i = 2, #args do
@@ -202,8 +176,7 @@ end
 command.command("SMEMBERS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set", since = "1.0.0",
   complexity = "O(N) where N is the set cardinality.", summary = "Get all the members in a set", tips = UNORDERED,
-  run = smembers,
-  views = smembers,
+  views = true, run = smembers,
 })
 
 command.command("SSCAN", {
@@ -212,7 +185,6 @@ command.command("SSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate Set elements",
-  listed = true,
   run = function(ctx, args)
     return members.scan(ctx, args, SET, "")
   end,
@@ -272,7 +244,7 @@ end
 local function pop(ctx, key, view)
   local member, left = members.take_small(ctx, key)
   if member then
-    small.took(ctx, "s", "spop", words(key), left)
+    small.took(ctx, "s", "spop", key, left)
     return member
   end
   local c = ctx.db.collections:open(words(key), SET)
@@ -288,17 +260,14 @@ command.command("SPOP", {
   arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "set", since = "1.0.0",
   tips = RANDOM,
   complexity = "Without the count argument O(1), otherwise O(N) where N is the value of the passed count.",
-  summary = "Remove and return one or multiple random members from a set",
+  summary = "Remove and return one or multiple random members from a set", views = true,
   run = function(ctx, key, count, excess)
     if excess then
       return errors.SYNTAX
     elseif count then
-      return pop_several(ctx, key, count)
+      return pop_several(ctx, words(key, count))
     end
-    return pop(ctx, key)
-  end,
-  views = function(ctx, key)
-    return pop(ctx, key, true)
+    return pop(ctx, key, not ctx.keeps)
   end,
 })
 
@@ -385,7 +354,6 @@ for name, entry in pairs {
   command.command("S" .. name, {
     arity = -2, variadic = true, flags = { "readonly" }, keys = ALL, access = "RO access", group = "set",
     since = "1.0.0", complexity = complexity, summary = summary, tips = UNORDERED,
-    listed = true,
     run = function(ctx, args)
       local db = ctx.db
       local sets = open_all(db, how, args, 1, #args)
@@ -396,7 +364,6 @@ for name, entry in pairs {
     arity = -3, variadic = true, flags = { "write", "denyoom" }, keys = ALL, access = { access, "RO access" },
     group = "set", since = "1.0.0", complexity = complexity,
     summary = summary .. " and store the resulting set in a key",
-    listed = true,
     run = function(ctx, args)
       return store(ctx, args[1], how, event, open_all(ctx.db, how, args, 2, #args))
     end,
@@ -406,25 +373,15 @@ end
 command.command("SINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, "RO access" }, group = "set", since = "7.0.0",
   complexity = WORST, summary = "Intersect multiple sets and return the cardinality of the result",
-  listed = true,
   run = function(ctx, args)
-    local count, limit = numbers.parse(args[1]), 0
+    local count = numbers.parse(args[1])
     if not count or count < 1 then
       return errors.BAD_NUMKEYS
     elseif count > #args - 1 then
       return TOO_MANY_KEYS
     end
-    for i = count + 2, #args, 2 do
-      if args[i]:upper() ~= "LIMIT" or not args[i + 1] then
-        return errors.SYNTAX
-      end
-      limit = numbers.parse(args[i + 1])
-      if not limit or limit < 0 then
-        return NEGATIVE_LIMIT
-      end
-    end
-    local db = ctx.db
+    local db, limit = ctx.db, small.limit(args, count + 2)
     local sets = open_all(db, "intersection", args, 2, count + 1)
-    return sets and db.store:combine("intersection", sets, false, limit > 0 and limit or nil) or 0
+    return sets and db.store:combine("intersection", sets, false, limit ~= 0 and limit or nil) or 0
   end,
 })

@@ -1,12 +1,11 @@
 -- What the commands on lists, sets, sorted sets and hashes share. A small collection is one row, which the boxes of
 -- kv.data.db read and write.
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
 local M = {}
-
-local BAD_COUNT = resp.error("ERR count should be greater than 0")
 
 local function notify_removal(ctx, class, event, key, left)
   ctx:notify(class, event, key)
@@ -55,6 +54,17 @@ function M.remove(ctx, class, event, packed, args)
   return removed == false and 0 or removed
 end
 
+---Parses the options of SINTERCARD and ZINTERCARD.
+M.limit = grammar.new("[LIMIT limit]", { limit = grammar.range(0, nil, resp.error("ERR LIMIT can't be negative")) })
+
+local parse_pop = grammar.new("side [COUNT! count]", {
+  side = function(text, ends)
+    local chosen = ends[ends[text] ~= nil and text or text:upper()]
+    return chosen == nil and error(errors.SYNTAX, 0) or chosen
+  end,
+  count = grammar.range(1, nil, resp.error("ERR count should be greater than 0")),
+})
+
 ---Parses `numkeys key… end [COUNT count]` of LMPOP, ZMPOP and their blocking forms. Raises Redis's errors.
 ---@param args string[]
 ---@param first integer  the position of numkeys
@@ -62,16 +72,11 @@ end
 ---@return string[] keys, boolean end, integer count
 function M.mpop_options(args, first, ends)
   local count = numbers.at_least(args[first], 1, errors.BAD_NUMKEYS)
-  local at = first + math.min(count, #args) + 1
-  local chosen, option = ends[(args[at] or ""):upper()], args[at + 1]
-  if chosen == nil or option and (option:upper() ~= "COUNT" or not args[at + 2]) then
+  if count >= #args - first then
     error(errors.SYNTAX, 0)
   end
-  local limit = option and numbers.at_least(args[at + 2], 1, BAD_COUNT) or 1
-  if args[at + 3] then
-    error(errors.SYNTAX, 0)
-  end
-  return table.move(args, first + 1, at - 1, 1, {}), chosen, limit
+  local chosen, limit = parse_pop(args, first + count + 1, ends)
+  return table.move(args, first + 1, first + count, 1, {}), chosen, limit or 1
 end
 
 ---@param list table  name, value, …
