@@ -3,13 +3,14 @@
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local geo = require "lunode.geo"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.data.members"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local zsets = require "lunode.kv.commands.zsets"
 
-local null, words = resp.null, resp.words
+local null = resp.null
 local KEY = { 1, 1, 1 }
 local READ = { "readonly" }
 
@@ -19,15 +20,15 @@ local BAD_UNIT = resp.error("ERR unsupported unit provided. please use M, KM, FT
 
 local M = {}
 
-local METRES = { M = 1, KM = 1000, FT = 0.3048, MI = 1609.34 }
+local METRES = { m = 1, km = 1000, ft = 0.3048, mi = 1609.34 }
 
----How many metres a unit has. Raises Redis's error.
 local ZERO = ("0"):byte()
 
+---How many metres a unit has. Raises Redis's error.
 ---@param text string
 ---@return number
 function M.unit(text)
-  return METRES[text:upper()] or error(BAD_UNIT, 0)
+  return METRES[text] or METRES[text:lower()] or error(BAD_UNIT, 0)
 end
 
 ---@param longitude string
@@ -69,41 +70,19 @@ function M.position(number, protocol)
 end
 
 local ZADD = command.find "ZADD"
-local OPTIONS = { NX = true, XX = true, CH = true }
+local parse_options = grammar.new "[NX] [XX] [CH] ..."
 
 -- With options, ZADD does it.
-local function add_with_options(ctx, args)
-  local list, first, given = { args[1] }, 2, {}
-  while args[first] and OPTIONS[args[first]:upper()] do
-    list[first], given[args[first]:upper()] = args[first], true
-    first = first + 1
-  end
-  if #args < first or (#args + 1 - first) % 3 ~= 0 or given.NX and given.XX then
-    error(errors.SYNTAX, 0)
-  end
-  for i = first, #args, 3 do
-    list[#list + 1] = tostring(geo.encode(M.place(args[i], args[i + 1])))
-    list[#list + 1] = args[i + 2]
-  end
-  return ZADD.run(ctx, list)
-end
-
 local function add(ctx, args)
-  if OPTIONS[args[2]:upper()] then
-    return add_with_options(ctx, args)
-  elseif #args % 3 ~= 1 then
+  local nx, xx, _, _, first = parse_options(args, 2)
+  if not first or (#args + 1 - first) % 3 ~= 0 or nx and xx then
     error(errors.SYNTAX, 0)
   end
-  local list, n = { args[1] }, 1
-  for i = 2, #args, 3 do
-    list[n + 1], list[n + 2] = score.encode(geo.encode(M.place(args[i], args[i + 1]))), args[i + 2]
-    n = n + 2
+  local list, encode = table.move(args, 1, first - 1, 1, {}), first == 2 and score.encode or tostring
+  for i = first, #args, 3 do
+    list[#list + 1], list[#list + 2] = encode(geo.encode(M.place(args[i], args[i + 1]))), args[i + 2]
   end
-  local added, updated = zsets.put(ctx.db, list)
-  if added + updated > 0 then
-    ctx:notify("z", "zadd", args[1])
-  end
-  return added
+  return first == 2 and zsets.put(ctx, "zadd", list[1], list[2], list[3], list) or ZADD.run(ctx, list)
 end
 
 command.command("GEOADD", {
@@ -111,27 +90,16 @@ command.command("GEOADD", {
   since = "3.2.0", complexity = "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
   summary = "Add one or more geospatial items in the geospatial index represented using a sorted set",
   run = add,
-  list = function(ctx, args)
-    return add(ctx, { words(args) })
-  end,
 })
-
-local function distance_between(ctx, key, a, b, metres)
-  local from, to = zsets.score(ctx, key, a), zsets.score(ctx, key, b)
-  return from and to and M.distance(geo.distance(from, to, ctx:must_be_portable()), metres) or null
-end
 
 command.command("GEODIST", {
   arity = -4, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0", complexity = "O(log(N))",
   summary = "Returns the distance between two members of a geospatial index",
-  run = function(ctx, key, a, b, unit, excess)
-    if excess then
-      return errors.SYNTAX
-    end
-    return distance_between(ctx, key, a, b, unit and M.unit(unit) or 1)
-  end,
-  views = function(ctx, key, a, b)
-    return distance_between(ctx, key, a, b, 1)
+  grammar = "view view view string",
+  run = function(ctx, key, a, b, unit)
+    local metres = unit and M.unit(unit) or 1
+    local from, to = zsets.score(ctx, key, a), zsets.score(ctx, key, b)
+    return from and to and M.distance(geo.distance(from, to, ctx:must_be_portable()), metres) or null
   end,
 })
 
@@ -150,7 +118,6 @@ command.command("GEOHASH", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   complexity = "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
   summary = "Returns members of a geospatial index as standard geohash strings",
-  listed = true,
   run = function(ctx, args)
     return each(ctx, args, geo.hash, null)
   end,
@@ -160,7 +127,6 @@ command.command("GEOPOS", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   complexity = "O(N) where N is the number of members requested.",
   summary = "Returns longitude and latitude of members of a geospatial index",
-  listed = true,
   run = function(ctx, args)
     return each(ctx, args, M.position, resp.null_array)
   end,

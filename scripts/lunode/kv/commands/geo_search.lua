@@ -1,11 +1,10 @@
 -- What lies around a place: GEOSEARCH GEOSEARCHSTORE, and the older GEORADIUS and its kin. What they refuse comes in
 -- Redis's order: that of the arguments.
-local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local geo = require "lunode.geo"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
-local numbers = require "lunode.kv.numbers"
 local places = require "lunode.kv.commands.geo"
 local resp = require "lunode.resp"
 local members = require "lunode.kv.data.members"
@@ -27,14 +26,14 @@ local STORES_MEMBERS = "ERR %s is not compatible with WITHDIST, WITHHASH and WIT
 ---@class lunode.kv.geo_search
 ---@field ctx lunode.kv.ctx
 ---@field key string
----@field exists boolean
+---@field value string?    of the key's row
 ---@field longitude number?
 ---@field latitude number?
 ---@field unit number?     metres
 ---@field width number?    metres; a radius
 ---@field height number?   nil: a circle
----@field count integer    0: all
----@field any boolean?     as soon as there are so many
+---@field count integer?
+---@field any string?      as soon as there are so many
 ---@field order "ASC"|"DESC"|nil
 ---@field store string?    key
 ---@field storedist boolean?
@@ -43,81 +42,53 @@ local function size(text, what)
   return score.parse(text) or error(resp.error("ERR need numeric " .. what), 0)
 end
 
-local function set_circle(search, radius, unit)
-  local width = size(radius, "radius")
-  if width < 0 then
-    error(NEGATIVE_RADIUS, 0)
-  end
-  search.unit, search.is_circle = places.unit(unit), true
-  search.width = width * search.unit
+-- The types of the grammars. They put their values into the search, which is the parser's context.
+local TYPES = { count = grammar.range(1, nil, BAD_COUNT, errors.NOT_INTEGER) }
+
+function TYPES.radius(text, search)
+  search.width = size(text, "radius")
+  return search.width >= 0 or error(NEGATIVE_RADIUS, 0)
 end
 
-local function set_box(search, width, height, unit)
-  width, height = size(width, "width"), size(height, "height")
-  if width < 0 or height < 0 then
-    error(NEGATIVE_BOX, 0)
-  end
-  search.unit, search.is_box = places.unit(unit), true
-  search.width, search.height = width * search.unit, height * search.unit
+function TYPES.width(text, search)
+  search.width = size(text, "width")
+end
+
+function TYPES.height(text, search)
+  search.height = size(text, "height")
+  return search.width >= 0 and search.height >= 0 or error(NEGATIVE_BOX, 0)
+end
+
+function TYPES.unit(text, search)
+  local unit = places.unit(text)
+  search.unit, search.width, search.height = unit, search.width * unit, search.height and search.height * unit
 end
 
 -- Of a key that does not exist, no member is looked for.
-local function set_member(search, member)
-  search.of_member = true
-  if search.exists then
+function TYPES.member(member, search)
+  if search.value then
     local number = members.finder(search.ctx.db, search.key, keys.ZSET)(member) or error(NO_MEMBER, 0)
     search.longitude, search.latitude = geo.decode(number)
   end
 end
 
-local function set_place(search, longitude, latitude)
-  search.of_place = true
-  search.longitude, search.latitude = places.place(longitude, latitude)
+function TYPES.longitude(text, search)
+  search.longitude = text
 end
 
--- Options: how many words follow, what they do, and what they cannot be together with.
-local SHOWN = { WITHDIST = true, WITHHASH = true, WITHCOORD = true }
-local COMMON = {
-  ANY = { 0, function(search) search.any = true end },
-  ASC = { 0, function(search) search.order = "ASC" end },
-  DESC = { 0, function(search) search.order = "DESC" end },
-  COUNT = { 1, function(search, count)
-    search.count = numbers.integer(count)
-    if search.count <= 0 then
-      error(BAD_COUNT, 0)
-    end
-  end },
-}
-for name in pairs(SHOWN) do
-  COMMON[name] = { 0, function(search) search[name], search.shows = true, true end }
+function TYPES.latitude(text, search)
+  search.longitude, search.latitude = places.place(search.longitude, text)
 end
 
-local function with(options, more)
-  return collections.merge(collections.merge({}, options), more)
+local function parser(options)
+  return grammar.new("[WITHDIST] [WITHHASH] [WITHCOORD] [ANY] [ASC/DESC] [COUNT count] " .. options, TYPES)
 end
 
-local SEARCH = with(COMMON, {
-  FROMMEMBER = { 1, set_member, unless = "of_place" },
-  FROMLONLAT = { 2, set_place, unless = "of_member" },
-  BYRADIUS = { 2, set_circle, unless = "is_box" },
-  BYBOX = { 3, set_box, unless = "is_circle" },
-})
-local SEARCH_AND_STORE = with(SEARCH, { STOREDIST = { 0, function(search) search.storedist = true end } })
-local RADIUS_AND_STORE = with(COMMON, {
-  STORE = { 1, function(search, key) search.store, search.storedist = key, false end },
-  STOREDIST = { 1, function(search, key) search.store, search.storedist = key, true end },
-})
-
-local function parse(search, args, first, options)
-  local i = first
-  while i <= #args do
-    local option = options[args[i]:upper()]
-    if not option or i + option[1] > #args or option.unless and search[option.unless] then
-      error(errors.SYNTAX, 0)
-    end
-    option[2](search, table.unpack(args, i + 1, i + option[1]))
-    i = i + 1 + option[1]
-  end
+-- Returns the values of the options that are not common to all searches.
+local function keep(search, distances, hashes, positions, any, order, count, ...)
+  search.WITHDIST, search.WITHHASH, search.WITHCOORD = distances, hashes, positions
+  search.shows, search.any, search.order, search.count = distances or hashes or positions, any, order, count
+  return ...
 end
 
 local function new_search(ctx, key)
@@ -125,7 +96,7 @@ local function new_search(ctx, key)
   if value and keys.type(value) ~= keys.ZSET then
     error(errors.WRONGTYPE, 0)
   end
-  return { ctx = ctx, key = key, value = value, exists = value ~= nil, count = 0 }
+  return { ctx = ctx, key = key, value = value, longitude = nil, latitude = nil, unit = nil, width = nil, order = nil }
 end
 
 -- ---- what is found
@@ -172,8 +143,7 @@ local function store(search, found, count, event)
   end
   if count > 0 then
     ctx.db:make_way(key)
-    zsets.put(ctx.db, words)
-    ctx:notify("z", event, key)
+    zsets.put(ctx, event, key, words[2], words[3], words)
   elseif ctx.db:delete(key) then
     ctx:notify("g", "del", key)
   end
@@ -181,28 +151,30 @@ local function store(search, found, count, event)
 end
 
 local function answer(search, event)
-  if search.any and search.count == 0 then
+  if search.any and not search.count then
     error(ANY_OF_ALL, 0)
   end
-  local found = search.exists and find(search) or {}
-  local order = search.order or search.count > 0 and not search.any and "ASC"
+  local found = search.value and find(search) or {}
+  local order = search.order or search.count and not search.any and "ASC"
   if order then
     found = geo.sort(found, order == "DESC")
   end
-  local count = #found // 3
-  count = search.count > 0 and math.min(count, search.count) or count
+  local count = math.min(#found // 3, search.count or math.maxinteger)
   return search.store and store(search, found, count, event) or not search.store and reply(search, found, count)
 end
 
 -- ---- the commands
 
+local AREA = "[FROMMEMBER member|FROMLONLAT longitude latitude] [BYRADIUS radius unit|BYBOX width height unit]"
+local parse_search, parse_search_store = parser(AREA), parser("[STOREDIST] " .. AREA)
+
 local function search_by_options(ctx, name, key, args, first, target)
   local search = new_search(ctx, key)
-  search.store = target
-  parse(search, args, first, target and SEARCH_AND_STORE or SEARCH)
+  local a, b = keep(search, (target and parse_search_store or parse_search)(args, first, search))
+  search.store, search.storedist = target, target and a
   if target and search.shows then
     error(resp.error(STORES_MEMBERS:format(name)), 0)
-  elseif not (search.of_member or search.of_place) then
+  elseif not (target and b or not target and a) then
     error(resp.error(ONE_CENTER:format(name)), 0)
   elseif not search.width then
     error(resp.error(ONE_SHAPE:format(name)), 0)
@@ -220,7 +192,6 @@ command.command("GEOSEARCH", {
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCH", args[1], args, 2)
   end,
-  listed = true,
 })
 
 command.command("GEOSEARCHSTORE", {
@@ -228,25 +199,26 @@ command.command("GEOSEARCHSTORE", {
   access = { "OW update", "RO access" }, group = "geo", since = "6.2.0", complexity = OF_SEARCH,
   summary = "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, "
     .. "and store the result in another key.",
-  listed = true,
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCHSTORE", args[2], args, 3, args[1])
   end,
 })
 
 -- Around a place, which takes two words, or around a member.
-local function search_around(place, options)
+local function search_around(place, parse)
   return function(ctx, args)
     local search, first = new_search(ctx, args[1]), place and 4 or 3
     if place then
-      set_place(search, args[2], args[3])
-    elseif search.exists then
-      set_member(search, args[2])
+      search.longitude, search.latitude = places.place(args[2], args[3])
+    else
+      TYPES.member(args[2], search)
     end
-    if place or search.exists then
-      set_circle(search, args[first], args[first + 1])
+    if place or search.value then
+      TYPES.radius(args[first], search)
+      TYPES.unit(args[first + 1], search)
     end
-    parse(search, args, first + 2, options)
+    local option, key = keep(search, parse(args, first + 2, search))
+    search.store, search.storedist = key, option == "STOREDIST"
     if search.store and search.shows then
       return resp.error(STORES_MEMBERS:format("STORE option in GEORADIUS"))
     end
@@ -275,14 +247,12 @@ for name, about in pairs {
     behind = { { "STORE", -arity, "OW update" }, { "STOREDIST", -arity, "OW update" } }, group = "geo",
     since = since, complexity = OF_RADIUS, summary = summary,
     deprecated = { since = "6.2.0", replaced_by = replaced_by },
-    listed = true,
-    run = search_around(place, RADIUS_AND_STORE),
+    run = search_around(place, parser "[STORE string/STOREDIST string]"),
   })
   command.command(name .. "_RO", {
     arity = arity, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access", group = "geo",
     since = "3.2.10", complexity = OF_RADIUS, summary = "A read-only variant for " .. name,
     deprecated = { since = "6.2.0", replaced_by = (replaced_by:gsub(" and `GEOSEARCHSTORE`", "")) },
-    listed = true,
-    run = search_around(place, COMMON),
+    run = search_around(place, parser ""),
   })
 end

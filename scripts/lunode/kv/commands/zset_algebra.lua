@@ -7,10 +7,10 @@ local numbers = require "lunode.kv.numbers"
 local packed = require "lunode.kv.data.packed"
 local resp = require "lunode.resp"
 local score_of = require("lunode.score").parse
+local small = require "lunode.kv.commands.small"
 local zsets = require "lunode.kv.commands.zsets"
 
 local NOT_WEIGHT = resp.error("ERR weight value is not a float")
-local NEGATIVE_LIMIT = resp.error("ERR LIMIT can't be negative")
 
 local AGGREGATES = { SUM = "sum", MIN = "min", MAX = "max" }
 
@@ -78,9 +78,9 @@ local function parse_inputs(db, name, args, first)
   return inputs, first + count + 1
 end
 
--- WEIGHTS, AGGREGATE, WITHSCORES and LIMIT, where they are `allowed`: (aggregate, with scores, limit).
+-- WEIGHTS, AGGREGATE and WITHSCORES, where they are `allowed`: (aggregate, with scores).
 local function parse_options(inputs, args, first, allowed)
-  local aggregate, scores, limit, i = "sum", false, 0, first
+  local aggregate, scores, i = "sum", false, first
   while i <= #args do
     local option = args[i]:upper()
     if not allowed[option] then
@@ -95,18 +95,12 @@ local function parse_options(inputs, args, first, allowed)
       i = i + 1
     elseif option == "WITHSCORES" then
       scores = true
-    elseif option == "LIMIT" and args[i + 1] then
-      limit = numbers.parse(args[i + 1])
-      if not limit or limit < 0 then
-        error(NEGATIVE_LIMIT, 0)
-      end
-      i = i + 1
     else
       error(errors.SYNTAX, 0)
     end
     i = i + 1
   end
-  return aggregate, scores, limit
+  return aggregate, scores
 end
 
 -- ---- commands
@@ -133,7 +127,6 @@ for name, entry in pairs {
   command.command(name, {
     arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set",
     since = "6.2.0", complexity = complexity, summary = verb .. " multiple sorted sets",
-    listed = true,
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower, args, 1)
       local aggregate, with_scores = parse_options(inputs, args, first, allowed_read)
@@ -145,7 +138,6 @@ for name, entry in pairs {
     arity = -4, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, numkeys = { 2, READ },
     access = "OW update", group = "sorted-set", since = since, complexity = store_complexity,
     summary = verb .. " multiple sorted sets and store the resulting sorted set in a new key",
-    listed = true,
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower .. "store", args, 2)
       local result <close> = combine(ctx.db, how, inputs, (parse_options(inputs, args, first, allowed)))
@@ -158,11 +150,9 @@ command.command("ZINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set", since = "7.0.0",
   complexity = "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
   summary = "Intersect multiple sorted sets and return the cardinality of the result",
-  listed = true,
   run = function(ctx, args)
     local inputs, first = parse_inputs(ctx.db, "zintercard", args, 1)
-    local _, _, limit = parse_options(inputs, args, first, { LIMIT = true })
-    local sets = {}
+    local limit, sets = small.limit(args, first), {}
     table.sort(inputs, precedes)
     for _, input in ipairs(inputs) do
       local set, n = input.set, #sets
@@ -171,6 +161,6 @@ command.command("ZINTERCARD", {
       end
       sets[n + 1], sets[n + 2] = set.rows, set.known
     end
-    return ctx.db.store:combine("intersection", sets, false, limit > 0 and limit or nil)
+    return ctx.db.store:combine("intersection", sets, false, limit ~= 0 and limit or nil)
   end,
 })

@@ -1,6 +1,5 @@
 -- Commands on ranges of sorted sets, by rank, by score or by member: ZRANGE and its older kin, ZCOUNT, ZREMRANGEBY….
 local command = require "lunode.kv.command"
-local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -183,69 +182,40 @@ local function select_large(db, c, by, from, to, reverse, offset, limit, scores,
   return zset.range(db, c, from, to, limit >= 0 and limit or nil, offset, reverse, scores, protocol, scored)
 end
 
--- The options from args[first] on. What an older command is by itself can be no option of it, and none comes twice.
-local function parse_options(args, first, by, reverse, storing)
-  local offset, limit, scores, i = 0, -1, false, first
-  while args[i] do
-    local option = args[i]:upper()
-    if option == "WITHSCORES" and not storing then
-      scores = true
-    elseif option == "LIMIT" and args[i + 2] then
-      offset, limit = numbers.integer(args[i + 1]), numbers.integer(args[i + 2])
-      i = i + 2
-    elseif option == "REV" and reverse == nil then
-      reverse = true
-    elseif (option == "BYSCORE" or option == "BYLEX") and by == nil then
-      by = option:sub(3)
+local ORDERS = " [REV!] [BYSCORE!|BYLEX!]"
+local BY = { BYSCORE = "SCORE", BYLEX = "LEX" }
+
+-- The handler of ZRANGE, or of an older command that is ZRANGE with fixed options.
+local function zrange(fixed_by, fixed_reverse)
+  return function(ctx, key, min, max, offset, limit, scores, reverse, option)
+    local db, by, protocol = ctx.db, fixed_by or BY[option] or "RANK", scores and ctx:protocol() or 2
+    local from, to, first, last
+    reverse = reverse ~= nil or fixed_reverse
+    if by == "RANK" and limit and limit ~= -1 or by == "LEX" and scores then
+      error(by == "RANK" and LIMIT_BY_RANK or SCORES_BY_LEX, 0)
+    elseif by == "RANK" then
+      from, to = numbers.integer(min), numbers.integer(max)
+      first, last = from, to
     else
-      error(errors.SYNTAX, 0)
+      if option then
+        key, min, max = words(key, min, max)
+      end
+      from, to = parse_range(by, min, max, reverse)
+      first, last = small_range(db, key, by, from, to, reverse, offset or 0, limit or -1)
+      if first and first > last then
+        return {}
+      end
     end
-    i = i + 1
-  end
-  by = by or "RANK"
-  if limit ~= -1 and by == "RANK" then
-    error(LIMIT_BY_RANK, 0)
-  elseif scores and by == "LEX" then
-    error(SCORES_BY_LEX, 0)
-  end
-  return by, reverse, offset, limit, scores
-end
-
--- args: the key, the ends, options.
-local function zrange(ctx, args, fixed_by, fixed_reverse)
-  local by, reverse, offset, limit, scores = parse_options(args, 4, fixed_by, fixed_reverse, false)
-  local db, key = ctx.db, args[1]
-  local from, to = parse_range(by, args[2], args[3], reverse)
-  local first, last = small_range(db, key, by, from, to, reverse, offset, limit)
-  if first and first > last then
-    return {}
-  elseif first then
-    db.hits = db.hits + 1
-    return db.reply_packed(db.zsets, db.now, key, first, last, scores and "scores" or "keys", reverse, ctx:protocol())
-  end
-  local c, protocol = db.collections:read(key, ZSET), ctx.session and ctx:protocol()
-  local reply = c and select_large(db, c, by, from, to, reverse, offset, limit, scores, protocol) or {}
-  return scores and type(reply) == "table" and zsets.reply(ctx, reply) or reply
-end
-
--- The handler for views. Without options, ZRANGE and ZREVRANGE need no string.
-local function short_form(by, reverse)
-  return function(ctx, key, first, last)
-    if not last or by and by ~= "RANK" then
-      return zrange(ctx, { words(key, first, last) }, by, reverse)
-    end
-    local low, high, db = numbers.integer(first), numbers.integer(last), ctx.db
-    local reply = db.reply_packed(db.zsets, db.now, key, low, high, "keys", reverse)
+    local reply = first
+      and db.reply_packed(db.zsets, db.now, key, first, last, scores and "scores" or "keys", reverse, protocol)
     if reply then
       db.hits = db.hits + 1
       return reply
     end
     local c = db.collections:read(words(key), ZSET)
-    if c == nil then
-      return {}
-    end
-    low, high = clamp(low, high, c.count)
-    return low and zset.by_rank(db, c, low, high, reverse, false, 2) or {}
+    protocol = (ctx.session or not scores) and protocol or nil
+    reply = c and select_large(db, c, by, from, to, reverse, offset or 0, limit or -1, scores ~= nil, protocol) or {}
+    return scores and type(reply) == "table" and zsets.reply(ctx, reply) or reply
   end
 end
 
@@ -255,13 +225,9 @@ local LIMITED = MANY .. "being returned. If M is constant (e.g. always asking fo
   .. "you can consider it O(log(N))."
 
 command.command("ZRANGE", {
-  arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
+  arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
   since = "1.2.0", complexity = RETURNED, summary = "Return a range of members in a sorted set",
-  run = function(ctx, args)
-    return zrange(ctx, args)
-  end,
-  long = true,
-  views = short_form(),
+  grammar = "view view view [LIMIT integer integer] [WITHSCORES]" .. ORDERS, run = zrange(),
 })
 
 for name, entry in pairs {
@@ -278,33 +244,32 @@ for name, entry in pairs {
 } do
   local since, complexity, by, reverse, replacement, summary = table.unpack(entry)
   command.command(name, {
-    arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
+    arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
     since = since, complexity = complexity, summary = summary,
     deprecated = { since = "6.2.0", replaced_by = "`ZRANGE` with the `" .. replacement },
-    run = function(ctx, args)
-      return zrange(ctx, args, by, reverse)
-    end,
-    long = true,
-    views = short_form(by, reverse),
+    grammar = (by == "RANK" and "view " or "string "):rep(3) .. "[LIMIT integer integer] [WITHSCORES]",
+    run = zrange(by, reverse),
   })
 end
 
 command.command("ZRANGESTORE", {
-  arity = -5, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
+  arity = -5, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
   access = { "OW update", "RO access" }, group = "sorted-set", since = "6.2.0",
   complexity = MANY .. "stored into the destination key.",
   summary = "Store a range of members from sorted set into another key",
-  listed = true,
-  run = function(ctx, args)
-    local by, reverse, offset, limit = parse_options(args, 5, nil, nil, true)
-    local from, to = parse_range(by, args[3], args[4], reverse)
-    local db = ctx.db
-    local scored <close> = db.store:scored()
-    local c = db.collections:read(args[2], ZSET)
-    if c then
-      select_large(db, c, by, from, to, reverse, offset, limit, true, nil, scored)
+  grammar = "string string string string [LIMIT integer integer]" .. ORDERS,
+  run = function(ctx, target, key, min, max, offset, limit, reverse, option)
+    local db, by = ctx.db, BY[option] or "RANK"
+    if by == "RANK" and limit and limit ~= -1 then
+      error(LIMIT_BY_RANK, 0)
     end
-    return zsets.store(ctx, args[1], scored, "zrangestore")
+    local from, to = parse_range(by, min, max, reverse)
+    local scored <close> = db.store:scored()
+    local c = db.collections:read(key, ZSET)
+    if c then
+      select_large(db, c, by, from, to, reverse and true, offset or 0, limit or -1, true, nil, scored)
+    end
+    return zsets.store(ctx, target, scored, "zrangestore")
   end,
 })
 

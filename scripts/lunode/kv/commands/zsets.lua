@@ -2,6 +2,7 @@
 -- is about ranges is in zset_ranges.lua, what is made of several sets in zset_algebra.lua.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.data.members"
 local numbers = require "lunode.kv.numbers"
@@ -29,30 +30,8 @@ local KEY = { 1, 1, 1 }
 
 -- ---- scores given
 
-local ZADD_OPTIONS = { NX = "nx", XX = "xx", GT = "gt", LT = "lt", CH = "ch", INCR = "incr" }
+local parse_options = grammar.new "[NX] [XX] [GT] [LT] [CH] [INCR] ..."
 local INCREMENT = { incr = true }
-
--- What stands between the key and the first score: (options, where that is).
-local function zadd_options(args)
-  local options, first = {}, 2
-  local name = ZADD_OPTIONS[args[first]:upper()]
-  while name do
-    options[name] = true
-    first = first + 1
-    name = args[first] and ZADD_OPTIONS[args[first]:upper()]
-  end
-  local count = #args - first + 1
-  if count == 0 or count % 2 ~= 0 then
-    error(errors.SYNTAX, 0)
-  elseif options.nx and options.xx then
-    error(XX_NX, 0)
-  elseif (options.gt or options.lt) and options.nx or options.gt and options.lt then
-    error(GT_LT_NX, 0)
-  elseif options.incr and count > 2 then
-    error(ONE_PAIR, 0)
-  end
-  return options, first
-end
 
 -- The sorted set that a command adds to: the collection, or nil while it is small.
 local function score_of(db, set, member)
@@ -102,15 +81,6 @@ local function put_if(db, set, member, number, options)
   return 0, 1, number
 end
 
--- All of them before anything is written; `read` gives numbers, or bytes.
-local function parse_scores(args, first, read)
-  local scores = {}
-  for i = first, #args, 2 do
-    scores[i] = read(args[i]) or error(errors.NOT_FLOAT, 0)
-  end
-  return scores
-end
-
 local function open_set(db, key)
   return { key = key, c = db.zsets:count(db.now, key) == nil and db.collections:open(key, ZSET) or nil }
 end
@@ -122,104 +92,82 @@ local function changed(ctx, set, event)
   ctx:notify("z", event, set.key)
 end
 
-local function zadd(ctx, args, options, first)
-  local db, key = ctx.db, args[1]
-  local scores = parse_scores(args, first, score.parse)
-  local set = open_set(db, key)
-  local added, updated, result = 0, 0, nil
-  for i = first, #args, 2 do
-    local a, u
-    a, u, result = put_if(db, set, args[i + 1], scores[i], options)
-    added, updated = added + a, updated + u
-  end
-  if added + updated > 0 then
-    changed(ctx, set, options.incr and "zincr" or "zadd")
-  end
-  if options.incr then
-    return result
-  end
-  return options.ch and added + updated or added
-end
-
--- To a set that has rows for each member, or is to have them: as lunode.packed's `put`.
-local function add_large(db, args)
-  local c = db.collections:create(args[1], ZSET)
-  local added, updated = 0, 0
-  for i = 2, #args, 2 do
-    local is_new, has_moved = zset.put(db, c, args[i + 1], args[i])
-    added, updated = added + (is_new and 1 or 0), updated + (has_moved and 1 or 0)
-  end
-  if added + updated > 0 then
-    db.collections:changed(c)
-  end
-  return added, updated
-end
-
----Puts members of any number, whatever the set has become by then.
----@param db lunode.kv.db
----@param list string[]  the key; scores (lunode.score) and members
+---Puts one member, or all of `list`, whatever the set has become by then.
+---@param ctx lunode.kv.ctx
+---@param event string
+---@param key string
+---@param bytes string  a score (lunode.score)
+---@param member any  a string or a view
+---@param list? string[]  the key, then scores and members
 ---@return integer added
----@return integer updated
-function M.put(db, list)
-  local added, updated, created = db.put_packed(db.zsets, db.now, list[1], list)
-  if not added then
-    return add_large(db, list)
-  elseif added + updated > 0 then
-    db:wrote(list[1], created)
+function M.put(ctx, event, key, bytes, member, list)
+  local db = ctx.db
+  local collections, added, updated, created = db.collections
+  if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
+    added, updated, created = db.put_packed(db.zsets, db.now, key, list or bytes, member)
   end
-  return added, updated
-end
-
--- Without options, the usual way.
-local function zadd_plain(ctx, args)
-  local db, key = ctx.db, args[1]
-  if #args % 2 == 0 then
-    error(errors.SYNTAX, 0)
+  local c = not added and collections:create(key, ZSET)
+  if c then
+    added, updated = 0, 0
+    for i = 2, list and #list or 2, 2 do
+      local is_new, has_moved = zset.put(db, c, list and list[i + 1] or member, list and list[i] or bytes)
+      added, updated = added + (is_new and 1 or 0), updated + (has_moved and 1 or 0)
+    end
   end
-  local scores = parse_scores(args, 2, read_score)
-  local words_of = { key }
-  for i = 2, #args, 2 do
-    words_of[i], words_of[i + 1] = scores[i], args[i + 1]
+  if added + updated == 0 then
+    return 0
+  elseif c then
+    collections:changed(c)
+  else
+    db:wrote(key, created)
   end
-  local added, updated = M.put(db, words_of)
-  if added + updated > 0 then
-    ctx:notify("z", "zadd", key)
+  if ctx.notifies then
+    ctx:notify("z", event, key)
   end
   return added
 end
 
+-- All scores are parsed before anything is written.
+local function zadd(ctx, key, args)
+  local nx, xx, gt, lt, ch, incr, _, first = parse_options(args, 2)
+  if not first or (#args - first) % 2 == 0 then
+    error(errors.SYNTAX, 0)
+  elseif nx and xx or (gt or lt) and nx or gt and lt then
+    error(nx and xx and XX_NX or GT_LT_NX, 0)
+  elseif incr and #args > first + 1 then
+    error(ONE_PAIR, 0)
+  end
+  local list, read = { key }, first == 2 and read_score or score.parse
+  for i = first, #args, 2 do
+    list[i - first + 2], list[i - first + 3] = read(args[i]) or error(errors.NOT_FLOAT, 0), args[i + 1]
+  end
+  if first == 2 then
+    return M.put(ctx, "zadd", key, list[2], list[3], list)
+  end
+  local set, options = open_set(ctx.db, key), { nx = nx, xx = xx, gt = gt, lt = lt, incr = incr }
+  local added, updated, result = 0, 0, nil
+  for i = 2, #list, 2 do
+    local a, u
+    a, u, result = put_if(ctx.db, set, list[i + 1], list[i], options)
+    added, updated = added + a, updated + u
+  end
+  if added + updated > 0 then
+    changed(ctx, set, incr and "zincr" or "zadd")
+  end
+  return not incr and (ch and added + updated or added) or result
+end
+
 command.command("ZADD", {
-  arity = -4, variadic = true, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "sorted-set",
+  arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "sorted-set",
   since = "1.2.0", complexity = "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
   summary = "Add one or more members to a sorted set, or update its score if it already exists",
-  run = function(ctx, args)
-    if not ZADD_OPTIONS[args[2]:upper()] then
-      return zadd_plain(ctx, args)
+  grammar = "string view view ...", member = 3,
+  run = function(ctx, key, text, member, args)
+    local bytes = not args and read_score(text)
+    if bytes then
+      return M.put(ctx, "zadd", key, bytes, member)
     end
-    return zadd(ctx, args, zadd_options(args))
-  end,
-  member = 3,
-  short = function(ctx, key, text, member)
-    local bytes, db = read_score(text), ctx.db
-    if not bytes then
-      error(ZADD_OPTIONS[words(text):upper()] and errors.SYNTAX or errors.NOT_FLOAT, 0)
-    end
-    local collections = db.collections
-    if not collections.kept[key] then -- else it is large
-      local added, moved, created = db.put_packed(db.zsets, db.now, key, bytes, member)
-      if added then
-        if added + moved > 0 then
-          db:wrote(key, created)
-        end
-        return added
-      end
-    end
-    local c = collections:create(key, ZSET)
-    local added, moved = zset.put(db, c, member, bytes)
-    if added or moved then
-      collections:changed(c)
-    end
-    return added and 1 or 0
+    return zadd(ctx, key, args or resp.list(key, text, member))
   end,
 })
 
@@ -244,7 +192,6 @@ command.command("ZREM", {
   complexity = "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be "
     .. "removed.",
   summary = "Remove one or more members from a sorted set",
-  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local removed = small.remove(ctx, "z", "zrem", db.zsets, args)
@@ -286,15 +233,13 @@ end
 command.command("ZSCORE", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "1.2.0",
   complexity = "O(1)", summary = "Get the score associated with the given member in a sorted set",
-  run = M.score,
-  views = M.score,
+  views = true, run = M.score,
 })
 
 command.command("ZMSCORE", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set",
   since = "6.2.0", complexity = "O(N) where N is the number of members being requested.",
   summary = "Get the score associated with the given members in a sorted set",
-  listed = true,
   run = function(ctx, args)
     local find, list = members.finder(ctx.db, args[1], ZSET), {}
     for i = 2, #args do
@@ -329,17 +274,17 @@ local SCRIPT_ARITY = resp.error("ERR Wrong number of args calling Redis command 
 
 -- The handler of ZRANK or ZREVRANK.
 local function ranking(name, is_reverse)
-  return function(ctx, key, member, option, excess)
-    if option then
+  return function(ctx, key, member, args)
+    if args then
       ctx:require_7_4(SCRIPT_ARITY)
-      if excess or option:upper() ~= "WITHSCORE" then
-        return excess and command.find_logged(name).wrong_arity or errors.SYNTAX
+      if args[4] or args[3]:upper() ~= "WITHSCORE" then
+        error(args[4] and command.find_logged(name).wrong_arity or errors.SYNTAX, 0)
       end
     end
     local rank, count = rank_of(ctx, key, member)
     rank = rank and is_reverse and count - 1 - rank or rank
-    if option then
-      return rank and { rank, members.finder(ctx.db, key, ZSET)(member) } or resp.null_array
+    if args then
+      return rank and { rank, members.finder(ctx.db, key, ZSET)(args[2]) } or resp.null_array
     end
     return rank
   end
@@ -348,23 +293,14 @@ end
 command.command("ZRANK", {
   arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
   complexity = "O(log(N))", summary = "Determine the index of a member in a sorted set",
-  run = ranking("ZRANK", false),
-  member = 2,
-  short = function(ctx, key, member)
-    return (rank_of(ctx, key, member))
-  end,
+  grammar = "string view ...", member = 2, run = ranking("ZRANK", false),
 })
 
 command.command("ZREVRANK", {
   arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
   complexity = "O(log(N))",
   summary = "Determine the index of a member in a sorted set, with scores ordered from high to low",
-  run = ranking("ZREVRANK", true),
-  member = 2,
-  short = function(ctx, key, member)
-    local rank, count = rank_of(ctx, key, member)
-    return rank and count - 1 - rank
-  end,
+  grammar = "string view ...", member = 2, run = ranking("ZREVRANK", true),
 })
 
 -- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.
@@ -383,7 +319,6 @@ command.command("ZSCAN", {
   complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
     .. "return back to 0. N is the number of elements inside the collection..",
   summary = "Incrementally iterate sorted sets elements and associated scores",
-  listed = true,
   run = function(ctx, args)
     return members.scan(ctx, args, ZSET, "m", score_text)
   end,
@@ -545,7 +480,6 @@ command.command("ZMPOP", {
   complexity = "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the "
     .. "sorted set, and M being the number of elements popped.",
   summary = "Remove and return members with scores in a sorted set",
-  listed = true,
   run = function(ctx, args)
     return M.pop_first(ctx, small.mpop_options(args, 1, M.ENDS)) or resp.null_array
   end,
