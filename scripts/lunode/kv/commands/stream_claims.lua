@@ -1,17 +1,17 @@
 -- XCLAIM and XAUTOCLAIM: a consumer takes over what others have got and not acknowledged.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local groups = require "lunode.kv.data.stream_groups"
 local ids = require "lunode.kv.data.stream_id"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local stream = require "lunode.kv.data.stream"
 
 local KEY = { 1, 1, 1 }
 
--- An integer; what is said where it is none names the argument.
-local function integer(text, what, name)
-  return numbers.parse(text) or error(resp.error(("ERR Invalid %s argument for %s"):format(what, name)), 0)
+-- The type of an integer whose error names the argument.
+local function integer(what, name)
+  return grammar.range(nil, nil, resp.error(("ERR Invalid %s argument for %s"):format(what, name)))
 end
 
 local function open(db, key, name)
@@ -28,8 +28,8 @@ end
 ---@field idle integer      milliseconds that an entry was with its consumer, at least
 ---@field time integer      when it counts as given
 ---@field count integer?    how often it counts as given (default: once more, unless just ids are wanted)
----@field just_ids boolean
----@field force boolean     also what is not pending
+---@field just_ids string?
+---@field force string?     also what is not pending
 
 local function meet(ctx, c, group, name)
   local consumer, created = groups.meet(ctx.db, c, group, name)
@@ -68,31 +68,15 @@ end
 
 -- ---- XCLAIM
 
-local options = {} -- of XCLAIM, with an argument
-
-function options.IDLE(how, text, now)
-  how.time = now - integer(text, "IDLE option", "XCLAIM")
-end
-
-function options.TIME(how, text)
-  how.time = integer(text, "TIME option", "XCLAIM")
-end
-
-function options.RETRYCOUNT(how, text)
-  how.count = integer(text, "RETRYCOUNT option", "XCLAIM")
-end
-
-function options.LASTID(how, text)
-  how.last = ids.parse(text)
-end
+local parse_idle = grammar.new("idle ...", { idle = integer("min-idle-time", "XCLAIM") })
+local parse_options = grammar.new("[IDLE idle/TIME time] [RETRYCOUNT count] [LASTID id] [FORCE] [JUSTID] ...", {
+  idle = integer("IDLE option", "XCLAIM"), time = integer("TIME option", "XCLAIM"),
+  count = integer("RETRYCOUNT option", "XCLAIM"), id = ids.parse,
+})
 
 -- The ids, and what follows them.
 local function read_claim(ctx, args)
-  local how = {
-    consumer = args[3], idle = integer(args[4], "min-idle-time", "XCLAIM"), time = -1, count = nil, just_ids = false,
-    force = false, last = ids.ZERO,
-  }
-  local list, i = {}, 5
+  local idle, list, i = parse_idle(args, 4), {}, 5
   while i <= #args do
     local id, open_id = ids.read(args[i])
     if not id or open_id then
@@ -100,25 +84,15 @@ local function read_claim(ctx, args)
     end
     list[#list + 1], i = id, i + 1
   end
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "FORCE" then
-      how.force = true
-    elseif option == "JUSTID" then
-      how.just_ids = true
-    elseif options[option] and args[i + 1] then
-      i = i + 1
-      options[option](how, args[i], ctx.now)
-    else
-      error(errors.quoting("ERR Unrecognized XCLAIM option '%s'", args[i]), 0)
-    end
-    i = i + 1
+  local unit, time, count, last, force, just_ids, _, unknown = parse_options(args, i)
+  if unknown then
+    error(errors.quoting("ERR Unrecognized XCLAIM option '%s'", args[unknown]), 0)
   end
-  if how.time < 0 or how.time > ctx.now then
-    how.time = ctx.now
-  end
-  how.count = how.count and how.count >= 0 and how.count or nil
-  return how, list
+  time = unit == "IDLE" and ctx.now - time or time
+  return {
+    consumer = args[3], idle = idle, time = time and time >= 0 and time <= ctx.now and time or ctx.now,
+    count = count and count >= 0 and count or nil, just_ids = just_ids, force = force, last = last or ids.ZERO,
+  }, list
 end
 
 command.command("XCLAIM", {
@@ -127,7 +101,6 @@ command.command("XCLAIM", {
   complexity = "O(log N) with N being the number of messages in the PEL of the consumer group.",
   summary = "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the "
     .. "specified consumer.",
-  listed = true,
   run = function(ctx, args)
     local db, list = ctx.db, {}
     local c, group = open(db, args[1], args[2])
@@ -156,40 +129,19 @@ local COUNT = 100 -- entries that are claimed at most
 local ATTEMPTS = 10 -- entries that are looked at for each of these
 local MOST = math.maxinteger // 16
 
-local function read_search(ctx, args)
-  local how = {
-    consumer = args[3], idle = integer(args[4], "min-idle-time", "XAUTOCLAIM"), time = ctx.now, count = nil,
-    just_ids = false, force = false,
-  }
-  local from, most, i = ids.bound(args[5], false), COUNT, 6
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "COUNT" and args[i + 1] then
-      i = i + 1
-      most = numbers.parse(args[i])
-      if not most or most < 1 or most > MOST then
-        error(BAD_COUNT, 0)
-      end
-    elseif option == "JUSTID" then
-      how.just_ids = true
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return how, from, most
-end
-
 command.command("XAUTOCLAIM", {
-  arity = -6, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "stream",
+  arity = -6, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "stream",
   since = "6.2.0", tips = { "nondeterministic_output" }, touches = false, complexity = "O(1) if COUNT is small.",
   summary = "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered to the "
     .. "specified consumer.",
-  listed = true,
-  run = function(ctx, args)
-    local db, list, gone = ctx.db, {}, {}
-    local how, from, most = read_search(ctx, args)
-    local c, group = open(db, args[1], args[2])
+  grammar = {
+    "string string string idle start [COUNT count] [JUSTID]", idle = integer("min-idle-time", "XAUTOCLAIM"),
+    start = ids.bound, count = grammar.range(1, MOST, BAD_COUNT),
+  },
+  run = function(ctx, key, name, consumer, idle, from, count, just_ids)
+    local db, list, gone, most = ctx.db, {}, {}, count or COUNT
+    local how = { consumer = consumer, idle = idle, time = ctx.now, just_ids = just_ids }
+    local c, group = open(db, key, name)
     local attempts, following = most * ATTEMPTS, ids.ZERO
     create_consumer(ctx, c, group, how.consumer)
     for id in groups.walk(db, c, group, from, ids.LAST, nil, most + 1) do

@@ -2,6 +2,7 @@
 -- entries to other consumers in stream_claims.lua.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local groups = require "lunode.kv.data.stream_groups"
 local help = require "lunode.kv.help"
 local ids = require "lunode.kv.data.stream_id"
@@ -9,7 +10,7 @@ local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local stream = require "lunode.kv.data.stream"
 
-local null, words = resp.null, resp.words
+local null = resp.null
 
 local NO_KEY = resp.error("ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to "
   .. "use the MKSTREAM option to create an empty stream automatically.")
@@ -25,26 +26,7 @@ command.command("XGROUP", {
   summary = "A container for consumer groups commands",
 })
 
--- What follows the id of CREATE and SETID.
-local function read_options(ctx, args, creates)
-  local read, makes, i = groups.UNKNOWN, false, 4
-  while i <= #args do
-    local option = args[i]:upper()
-    if creates and option == "MKSTREAM" then
-      makes = true
-    elseif option == "ENTRIESREAD" and args[i + 1] then
-      i = i + 1
-      read = numbers.integer(args[i])
-      if read < groups.UNKNOWN then
-        error(BAD_READ, 0)
-      end
-    else
-      error(errors.subcommand_syntax(ctx, "XGROUP"), 0)
-    end
-    i = i + 1
-  end
-  return read, makes
-end
+local READ = grammar.range(groups.UNKNOWN, nil, BAD_READ, errors.NOT_INTEGER)
 
 local function read_id(db, c, text)
   if text == "$" then
@@ -70,7 +52,7 @@ end
 
 -- No XGROUP changes entries, so those who watch the key are not told; but who waits for the group is.
 local function subcommand(name, options)
-  options.group, options.keys, options.touches, options.variadic = "stream", { 2, 2, 1 }, false, true
+  options.group, options.keys, options.touches = "stream", { 2, 2, 1 }, false
   options.since = options.since or "5.0.0"
   command.command("XGROUP|" .. name, options)
 end
@@ -78,21 +60,21 @@ end
 subcommand("CREATE", {
   arity = -5, flags = { "write", "denyoom" }, access = "RW insert", complexity = "O(1)",
   summary = "Create a consumer group.",
-  run = function(ctx, args)
-    local db, key, name = ctx.db, args[1], args[2]
-    local read, makes = read_options(ctx, args, true)
+  grammar = { "string string string [ENTRIESREAD read] [MKSTREAM] ...", read = READ },
+  run = function(ctx, key, name, text, read, makes, unknown)
+    local db = unknown and error(errors.subcommand_syntax(ctx, "XGROUP"), 0) or ctx.db
     local c = stream.open(db, key)
     if not c and not makes then
       return NO_KEY
     end
-    local id = read_id(db, c, args[3])
+    local id = read_id(db, c, text)
     if not c then
       c = stream.create(db, key)
       ctx.node.changes:tell(key, ctx.session)
     elseif groups.find(db, c, name) then
       return EXISTS
     end
-    groups.create(db, c, name, id, read)
+    groups.create(db, c, name, id, read or groups.UNKNOWN)
     tell(ctx, c, "xgroup-create")
     return resp.OK
   end,
@@ -101,12 +83,12 @@ subcommand("CREATE", {
 subcommand("SETID", {
   arity = -5, flags = { "write" }, access = "RW update", complexity = "O(1)",
   summary = "Set a consumer group to an arbitrary last delivered ID value.",
-  run = function(ctx, args)
-    local db, read = ctx.db, read_options(ctx, args, false)
-    local c, group = open(db, args[1], args[2])
-    local text = args[3]
+  grammar = { "string string string [ENTRIESREAD read] ...", read = READ },
+  run = function(ctx, key, name, text, read, unknown)
+    local db = unknown and error(errors.subcommand_syntax(ctx, "XGROUP"), 0) or ctx.db
+    local c, group = open(db, key, name)
     group.last = text == "-" and ids.ZERO or text == "+" and ids.LAST or read_id(db, c, text)
-    group.read, group.dirty = read, true
+    group.read, group.dirty = read or groups.UNKNOWN, true
     groups.save(db, c, group)
     tell(ctx, c, "xgroup-setid")
     return resp.OK
@@ -116,16 +98,16 @@ subcommand("SETID", {
 subcommand("DESTROY", {
   arity = 4, flags = { "write" }, access = "RW delete", summary = "Destroy a consumer group.",
   complexity = "O(N) where N is the number of entries in the group's pending entries list (PEL).",
-  run = function(ctx, args)
+  run = function(ctx, key, name)
     local db = ctx.db
-    local c = stream.open(db, args[1]) or error(NO_KEY, 0)
-    local group = groups.find(db, c, args[2])
+    local c = stream.open(db, key) or error(NO_KEY, 0)
+    local group = groups.find(db, c, name)
     if not group then
       return 0
     end
     groups.destroy(db, c, group)
     tell(ctx, c, "xgroup-destroy")
-    ctx.node.changes:tell(args[1], ctx.session)
+    ctx.node.changes:tell(key, ctx.session)
     return 1
   end,
 })
@@ -133,13 +115,13 @@ subcommand("DESTROY", {
 subcommand("CREATECONSUMER", {
   arity = 5, flags = { "write", "denyoom" }, access = "RW insert", since = "6.2.0", complexity = "O(1)",
   summary = "Create a consumer in a consumer group.",
-  run = function(ctx, args)
+  run = function(ctx, key, name, member)
     local db = ctx.db
-    local c, group = open(db, args[1], args[2])
-    if groups.consumer(db, c, group, args[3]) then
+    local c, group = open(db, key, name)
+    if groups.consumer(db, c, group, member) then
       return 0
     end
-    groups.meet(db, c, group, args[3])
+    groups.meet(db, c, group, member)
     groups.save(db, c, group)
     tell(ctx, c, "xgroup-createconsumer")
     return 1
@@ -149,10 +131,10 @@ subcommand("CREATECONSUMER", {
 subcommand("DELCONSUMER", {
   arity = 5, flags = { "write" }, access = "RW delete", complexity = "O(1)",
   summary = "Delete a consumer from a consumer group.",
-  run = function(ctx, args)
+  run = function(ctx, key, name, member)
     local db = ctx.db
-    local c, group = open(db, args[1], args[2])
-    local consumer = groups.consumer(db, c, group, args[3])
+    local c, group = open(db, key, name)
+    local consumer = groups.consumer(db, c, group, member)
     if not consumer then
       return 0
     end
@@ -188,9 +170,6 @@ command.command("XACK", {
     .. "the consumer group. Return value of the command is the number of messages successfully acknowledged, that is, "
     .. "the IDs we were actually able to resolve in the PEL.",
   run = acknowledge,
-  list = function(ctx, args)
-    return acknowledge(ctx, { words(args) })
-  end,
 })
 
 -- ---- XPENDING
@@ -255,7 +234,6 @@ command.command("XPENDING", {
     .. "additional O(N) time for iterating every consumer.",
   summary = "Return information and entries from a stream consumer group pending entries list, that are messages "
     .. "fetched but never acknowledged.",
-  listed = true,
   run = function(ctx, args)
     local db, key, name = ctx.db, args[1], args[2]
     local range = args[3] and read_range(args)

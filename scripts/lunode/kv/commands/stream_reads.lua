@@ -3,10 +3,10 @@
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local groups = require "lunode.kv.data.stream_groups"
 local ids = require "lunode.kv.data.stream_id"
 local keys = require "lunode.kv.keys"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local stream = require "lunode.kv.data.stream"
 
@@ -30,7 +30,6 @@ local WAITED_COUNT = 1000 -- entries that a client gets at most that has waited,
 -- ---- arguments
 
 ---@class lunode.kv.stream_read  the arguments of a call
----@field name string       of the command
 ---@field timeout integer?  milliseconds; 0: for good; nil: it does not wait
 ---@field count integer?
 ---@field keys string[]
@@ -39,60 +38,23 @@ local WAITED_COUNT = 1000 -- entries that a client gets at most that has waited,
 ---@field consumer string?
 ---@field unacknowledged boolean  what is read is not pending
 
-local options = {} -- take arguments from `i` on; return the last one
+local TIMEOUT = grammar.range(0, nil, NEGATIVE_TIME, NOT_A_TIME)
 
-function options.BLOCK(read, args, i)
-  local milliseconds = numbers.parse(args[i]) or error(NOT_A_TIME, 0)
-  read.timeout = milliseconds >= 0 and milliseconds or error(NEGATIVE_TIME, 0)
-  return i
-end
-
-function options.COUNT(read, args, i)
-  local count = numbers.integer(args[i])
-  read.count = count > 0 and count or nil
-  return i
-end
-
-function options.STREAMS(read, args, i)
-  local count = (#args - i + 1) // 2
-  if (#args - i) % 2 == 0 then
+-- `at` is the position of the first argument that is no option.
+---@return lunode.kv.stream_read
+local function new_read(args, at, timeout, count, group, consumer, unacknowledged)
+  local word = at and (args[at] == "STREAMS" and args[at] or args[at]:upper())
+  if word ~= "STREAMS" or at == #args then
+    error(word == "NOACK" and NO_NOACK or word == "GROUP" and args[at + 2] and NO_GROUP or errors.SYNTAX, 0)
+  elseif (#args - at) % 2 == 1 then
     error(UNBALANCED, 0)
   end
-  read.keys = table.move(args, i, i + count - 1, 1, {})
-  read.ids = table.move(args, i + count, #args, 1, {})
-  return #args
-end
-
--- Those of XREADGROUP alone.
-local function take_group_option(read, option, args, i)
-  if option == "GROUP" and args[i + 2] then
-    if read.name == "XREAD" then
-      error(NO_GROUP, 0)
-    end
-    read.group, read.consumer = args[i + 1], args[i + 2]
-    return i + 2
-  elseif option == "NOACK" then
-    if read.name == "XREAD" then
-      error(NO_NOACK, 0)
-    end
-    read.unacknowledged = true
-    return i
-  end
-  error(errors.SYNTAX, 0)
-end
-
----@return lunode.kv.stream_read
-local function parse(name, args)
-  local read = {
-    name = name, timeout = nil, count = nil, keys = nil, ids = nil, group = nil, consumer = nil, unacknowledged = false,
+  local last = (#args + at) // 2
+  return {
+    timeout = timeout, count = count and count > 0 and count or nil, group = group, consumer = consumer,
+    keys = table.move(args, at + 1, last, 1, {}), ids = table.move(args, last + 1, #args, 1, {}),
+    unacknowledged = unacknowledged ~= nil,
   }
-  local i = 1
-  while i <= #args do
-    local option = args[i]:upper()
-    local take = args[i + 1] and options[option]
-    i = (take and take(read, args, i + 1) or take_group_option(read, option, args, i)) + 1
-  end
-  return read.keys and read or error(errors.SYNTAX, 0)
 end
 
 -- ---- replies
@@ -164,15 +126,16 @@ local function wait(ctx, read)
 end
 
 command.command("XREAD", {
-  arity = -4, variadic = true, flags = { "readonly", "blocking" }, keyword = { "STREAMS", 1, "RO access" },
+  arity = -4, flags = { "readonly", "blocking" }, keyword = { "STREAMS", 1, "RO access" },
   group = "stream", since = "5.0.0",
   complexity = "For each stream mentioned: O(N) with N being the number of elements being returned, it means that "
     .. "XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) time in "
     .. "order to serve the M clients blocked on the stream getting new data.",
   summary = "Return never seen elements in multiple streams, with IDs greater than the ones reported by the caller for "
     .. "each stream. Can block.",
-  run = function(ctx, args)
-    local db, read, list = ctx.db, parse("XREAD", args), {}
+  grammar = { "[BLOCK timeout] [COUNT integer] ...", timeout = TIMEOUT },
+  run = function(ctx, timeout, count, args, at)
+    local db, read, list = ctx.db, new_read(args, at, timeout, count), {}
     for i, key in ipairs(read.keys) do
       read.ids[i] = position(db, key, read.ids[i])
     end
@@ -263,7 +226,7 @@ local function wait_for_group(ctx, read)
 end
 
 command.command("XREADGROUP", {
-  arity = -7, variadic = true, flags = { "write", "blocking" }, keyword = { "STREAMS", 4, "RO access" },
+  arity = -7, flags = { "write", "blocking" }, keyword = { "STREAMS", 4, "RO access" },
   group = "stream", since = "5.0.0",
   complexity = "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. "
     .. "always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when "
@@ -271,8 +234,9 @@ command.command("XREADGROUP", {
     .. "new data.",
   summary = "Return new entries from a stream using a consumer group, or access the history of the pending entries for "
     .. "a given consumer. Can block.",
-  run = function(ctx, args)
-    local db, read, list = ctx.db, parse("XREADGROUP", args), {}
+  grammar = { "[BLOCK timeout] [COUNT integer] [GROUP string string] [NOACK] ...", timeout = TIMEOUT },
+  run = function(ctx, timeout, count, name, member, unacknowledged, args, at)
+    local db, read, list = ctx.db, new_read(args, at, timeout, count, name, member, unacknowledged), {}
     if not read.group then
       return MISSING_GROUP
     end

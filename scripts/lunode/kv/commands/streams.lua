@@ -1,13 +1,14 @@
 -- Commands on streams and their entries: XADD XLEN XRANGE XREVRANGE XDEL XTRIM XSETID.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local ids = require "lunode.kv.data.stream_id"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local stream = require "lunode.kv.data.stream"
 local streams = require "lunode.stream"
 
-local move, unpack, words = table.move, table.unpack, resp.words
+local move, unpack = table.move, table.unpack
 
 local function failure(text)
   return resp.error("ERR " .. text)
@@ -169,7 +170,7 @@ end
 local function add_usual(ctx, args)
   local key, fields, most, approximate = streams.added(args)
   if not key then
-    return add(ctx, { words(args) })
+    return add(ctx, resp.list(args))
   end
   local c = stream.create(ctx.db, key)
   local trim = most and stream.length(c) >= most and {
@@ -184,8 +185,7 @@ command.command("XADD", {
   tips = { "nondeterministic_output" },
   complexity = "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
   summary = "Appends a new entry to a stream",
-  run = add,
-  list = add_usual,
+  views = true, run = add_usual,
 })
 
 -- ---- what is there
@@ -199,20 +199,16 @@ command.command("XLEN", {
   end,
 })
 
+local parse_count = grammar.new "[COUNT integer]"
+
 -- args: key, two ends, options. first: which of them the range begins with.
 local function range(ctx, args, first, reverse)
   local from, to = ids.bound(args[first], false), ids.bound(args[5 - first], true)
-  local limit = nil
-  for i = 4, #args, 2 do
-    if args[i]:upper() ~= "COUNT" or not args[i + 1] then
-      error(errors.SYNTAX, 0)
-    end
-    limit = math.max(numbers.integer(args[i + 1]), 0)
-  end
+  local limit = parse_count(args, 4)
   local c = stream.read(ctx.db, args[1])
   if not c then
     return {}
-  elseif limit == 0 then
+  elseif limit and limit <= 0 then
     return resp.null_array
   end
   return stream.reply(stream.range(ctx.db, c, from, to, limit, reverse))
@@ -225,7 +221,6 @@ command.command("XRANGE", {
   arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = GROUP, since = SINCE,
   complexity = ABOUT_RANGE:format "being returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval",
-  listed = true,
   run = function(ctx, args)
     return range(ctx, args, 2, false)
   end,
@@ -236,7 +231,6 @@ command.command("XREVRANGE", {
   complexity = ABOUT_RANGE:format "returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order "
     .. "(from greater to smaller IDs) compared to XRANGE",
-  listed = true,
   run = function(ctx, args)
     return range(ctx, args, 3, true)
   end,
@@ -249,7 +243,6 @@ command.command("XDEL", {
   since = SINCE, complexity = "O(1) for each single item to delete in the stream, regardless of the stream size.",
   summary = "Removes the specified entries from the stream. Returns the number of items actually deleted, that may be "
     .. "different from the number of IDs passed in case certain IDs do not exist.",
-  listed = true,
   run = function(ctx, args)
     local db = ctx.db
     local c = stream.open(db, args[1])
@@ -271,7 +264,6 @@ command.command("XTRIM", {
   complexity = "O(N), with N being the number of evicted entries. Constant times are very small however, since entries "
     .. "are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
   summary = "Trims the stream to (approximately if '~' is passed) a certain size",
-  listed = true,
   run = function(ctx, args)
     local trim, given = read_options(args, false)
     trim = check_trim(trim, given, false) --[[@as lunode.kv.stream_trim]]
@@ -293,35 +285,20 @@ local BELOW_DELETED = failure "The ID specified in XSETID is smaller than curren
 local BELOW_TOP = failure "The ID specified in XSETID is smaller than the target stream top item"
 local BELOW_LENGTH = failure "The entries_added specified in XSETID is smaller than the target stream length"
 
--- What follows XSETID's id.
-local function read_state(args, id)
-  local added, deleted = nil, nil
-  for i = 3, #args, 2 do
-    local option, value = args[i]:upper(), args[i + 1]
-    if option == "ENTRIESADDED" and value then
-      added = numbers.integer(value)
-      if added < 0 then
-        error(NEGATIVE_ADDED, 0)
-      end
-    elseif option == "MAXDELETEDID" and value then
-      deleted = ids.parse(value)
-      if id < deleted then
-        error(BELOW_GIVEN, 0)
-      end
-    else
-      error(errors.SYNTAX, 0)
-    end
-  end
-  return added, deleted ~= ids.ZERO and deleted or nil
-end
+local parse_state = grammar.new("[ENTRIESADDED added] [MAXDELETEDID deleted]", {
+  added = grammar.range(0, nil, NEGATIVE_ADDED, errors.NOT_INTEGER),
+  deleted = function(text, id)
+    local deleted = ids.parse(text)
+    return id < deleted and error(BELOW_GIVEN, 0) or deleted ~= ids.ZERO and deleted or nil
+  end,
+})
 
 command.command("XSETID", {
   arity = -3, variadic = true, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update", group = GROUP,
   since = SINCE, complexity = "O(1)", summary = "An internal command for replicating stream values",
-  listed = true,
   run = function(ctx, args)
     local db, id = ctx.db, ids.parse(args[2])
-    local added, deleted = read_state(args, id)
+    local added, deleted = parse_state(args, 3, id)
     local c = stream.open(db, args[1])
     if not c then
       return errors.NO_SUCH_KEY
