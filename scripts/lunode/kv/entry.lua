@@ -147,16 +147,11 @@ end
 ---@return function?, lunode.kv.short_form?
 local function short_form(options, flags, min)
   local run = options.run
-  local own = type(options.views) == "function" and options.views or options.short or options.list
-  if own then
-    return for_three(own), (options.list or options.long)
-      and { max = LISTED, views = 1, single = options.long and 3 or 0 }
-      or { max = math.min(debug.getinfo(own, "u").nparams - 1, SHORT), views = options.views and 1 or 2 }
-  elseif options.grammar then
+  if options.grammar then
     return parsing_form(options, min)
-  elseif options.views and options.variadic then
+  elseif options.views == true and options.variadic then
     return run, { max = LISTED, views = 1, single = 0 }
-  elseif options.views then
+  elseif options.views == true then
     return run, { max = math.min(debug.getinfo(run, "u").nparams - 1, SHORT), views = 1 }
   elseif run and not options.variadic and min <= SHORT then
     return for_three(run), { max = SHORT, views = false }
@@ -200,7 +195,7 @@ end
 function M.new(name, options, container)
   local flags, arity, counted_as = M.to_set(options.flags), options.arity or -1, options.counted_as
   local text = type(options.grammar) == "table" and options.grammar[1] or options.grammar or ""
-  local takes_views = options.views or options.short or options.list or text:find "%f[%w]view" or false
+  local takes_views = options.views == true or text:find "%f[%w]view" ~= nil
   local short, form
   if not container then
     short, form = short_form(options, flags, math.abs(arity) - 1)
@@ -224,7 +219,7 @@ function M.new(name, options, container)
     touches = what_it_touches(options),
     returns_errors = not takes_views or flags.write or false,
     simple = takes_views and not flags.write and options.effect ~= "write",
-    sampled = flags.fast or takes_views and not (options.list or options.views == true and options.variadic) and true,
+    sampled = flags.fast or takes_views and not options.variadic,
     no_auth = flags.no_auth or false,
     blocks = flags.blocking or false,
     allows_busy = flags.allow_busy or false,

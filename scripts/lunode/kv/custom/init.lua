@@ -219,8 +219,7 @@ end
 function M.command(name, options)
   return command.add(name, options, function(container, replaced)
     local own = collections.merge({}, options)
-    -- These forms would bypass the recording.
-    own.views, own.short, own.list, own.long, own.listed, own.grammar = nil, nil, nil, nil, nil, nil
+    own.views = nil -- a short form would bypass the recording
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
     entry.custom = { run = entry.run, replaced = command.built_in(replaced) }
     entry.run, entry.short = entry.run and runner(entry.name, entry.run), nil
