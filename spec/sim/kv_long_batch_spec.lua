@@ -22,11 +22,11 @@ local function prepare(state)
     return ctx.db:add(key, 1)
   end
   command.command("SLOW", { arity = 2, variadic = true, flags = { "write" }, keys = { 1, 1, 1 },
-    run = function(ctx, args)
+    listed = false, run = function(ctx, args)
       return slow(ctx, args[1])
     end })
   command.command("SLOWREAD", { arity = 2, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 },
-    run = function(ctx, args)
+    listed = false, run = function(ctx, args)
       slow(ctx, args[1]) -- adds nothing, because the command only reads
       return ctx.db:get(args[1])
     end })

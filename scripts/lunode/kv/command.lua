@@ -32,7 +32,8 @@ local M = {}
 ---@field views? boolean|function  true: `run` accepts views (see resp.names) for its first three parameters; with
 ---  `variadic`, a view of the list. If it only reads, it raises its errors. A function is ignored
 ---@field member? integer  position of the argument that names a member, whose row is prefetched
----@field listed? boolean  false: `run` needs the fields that the general request path sets in its list of arguments
+---@field listed? boolean  false: only the general request path runs it. That sets fields in the list of arguments, and
+---  a member checks the time after each such command
 ---@field long? boolean  ignored
 ---@field short? function  ignored
 ---@field list? function  ignored

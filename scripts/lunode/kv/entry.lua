@@ -147,7 +147,9 @@ end
 ---@return function?, lunode.kv.short_form?
 local function short_form(options, flags, min)
   local run = options.run
-  if options.grammar then
+  if options.listed == false then
+    return nil
+  elseif options.grammar then
     return parsing_form(options, min)
   elseif options.views == true and options.variadic then
     return run, { max = LISTED, views = 1, single = 0 }
@@ -155,7 +157,7 @@ local function short_form(options, flags, min)
     return run, { max = math.min(debug.getinfo(run, "u").nparams - 1, SHORT), views = 1 }
   elseif run and not options.variadic and min <= SHORT then
     return for_three(run), { max = SHORT, views = false }
-  elseif run and (flags.write or flags.readonly) and options.listed ~= false then
+  elseif run and (flags.write or flags.readonly) then
     local convert = options.variadic and resp.list or resp.words
     return function(ctx, args)
       return run(ctx, convert(args))

@@ -70,7 +70,7 @@ command.command("COPY", {
   arity = -3, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
   access = { "RO access", "OW update" }, group = "generic", since = "6.2.0",
   complexity = "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
-  summary = "Copy a key",
+  summary = "Copy a key", listed = false,
   touches = false, grammar = { "string string [DB database] [REPLACE]", database = parse_database },
   run = function(ctx, source, target, database, replace)
     database = database or ctx.db.number

@@ -140,7 +140,7 @@ end
 
 command.command("RESTORE", {
   arity = -4, flags = { "write", "denyoom" }, keys = KEY, access = "OW update", group = "generic",
-  since = "2.6.0", acl = { "dangerous" },
+  since = "2.6.0", acl = { "dangerous" }, listed = false,
   complexity = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the "
     .. "number of Redis objects composing the value and M their average size. For small string values the time "
     .. "complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity "

@@ -115,7 +115,7 @@ command.command("PFMERGE", {
   arity = -2, variadic = true, flags = { "write", "denyoom" }, keys = { 1, -1, 1 },
   access = { "RW access insert", "RO access" }, group = "hyperloglog", since = "2.8.9",
   complexity = "O(N) to merge N HyperLogLogs, but with high constant times.",
-  summary = "Merge N different HyperLogLogs into a single one.",
+  summary = "Merge N different HyperLogLogs into a single one.", listed = false,
   run = function(ctx, args)
     local db, registers, dense = ctx.db, hll.registers(), false
     for _, key in ipairs(args) do
