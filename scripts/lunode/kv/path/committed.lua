@@ -86,8 +86,9 @@ end
 ---@param node lunode.kv.node
 ---@param request lunode.kv.request
 function M.answer(node, request)
-  assert(not (node.lasting and request.entry.reads), "invariant: nothing is read during a long script")
-  if node.health.refusal and M.refuse_if_unsound(node, request) then
+  if node.lasting and request.entry.reads then -- the store has the script's uncommitted writes
+    return M.refuse(node, request, node.lasting.busy)
+  elseif node.health.refusal and M.refuse_if_unsound(node, request) then
     return
   elseif not node.ctx.now then
     node:read_clock()
