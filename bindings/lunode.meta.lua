@@ -1101,6 +1101,21 @@ function handle:put_part(key, offset, bytes) end
 ---@return string
 function handle:read_span(prefix, size, offset, length) end
 
+---Counts the set bits of such a string.
+---@param prefix string
+---@param size integer
+---@param first integer  a bit, from 0
+---@param last integer  inclusive, at least `first`
+---@return integer
+function handle:count_span(prefix, size, first, last) end
+
+---Like `bits.combine`, without a copy of the operands that are stored in rows of `size` bytes.
+---@param operation "and"|"or"|"xor"
+---@param size integer
+---@param ... string|integer|false  for each operand, a prefix and a length, or a string and false
+---@return string
+function handle:combine_spans(operation, size, ...) end
+
 ---Writes part of a byte string that is stored as described for `read_span`.
 ---@param prefix string
 ---@param size integer

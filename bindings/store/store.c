@@ -886,6 +886,8 @@ static const luaL_Reg store_methods[] = {
     {"get_part", store_get_part},
     {"put_part", ln_store_put_part},
     {"read_span", ln_store_read_span},
+    {"count_span", ln_store_count_span},
+    {"combine_spans", ln_store_combine_spans},
     {"write_span", ln_store_write_span},
     {"begin", store_begin},
     {"rollback", store_rollback},

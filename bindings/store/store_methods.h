@@ -116,6 +116,8 @@ int ln_store_places(lua_State *L);
 int ln_store_take_all(lua_State *L);
 int ln_store_put_all(lua_State *L);
 int ln_store_read_span(lua_State *L);
+int ln_store_count_span(lua_State *L);
+int ln_store_combine_spans(lua_State *L);
 int ln_store_write_span(lua_State *L);
 int ln_store_put_part(lua_State *L);
 int ln_store_next_key(lua_State *L);

@@ -3,7 +3,7 @@
 #include <assert.h>
 #include <string.h>
 
-enum { WORD = sizeof(uint64_t) };
+enum { WORD = sizeof(uint64_t), BLOCK = 8 * WORD };
 
 static uint64_t load(const uint8_t *p) {
     uint64_t word;
@@ -25,6 +25,28 @@ static uint8_t mask_of(uint64_t at, uint64_t first, uint64_t past) {
     return (uint8_t)mask;
 }
 
+/* Adds three words bit by bit: *low keeps the sums, and the carries are returned. */
+static uint64_t carry_save(uint64_t *low, uint64_t a, uint64_t b) {
+    uint64_t odd = *low ^ a, carries = (*low & a) | (odd & b);
+    *low = odd ^ b;
+    return carries;
+}
+
+/* Harley and Seal's method needs one population count for eight words. Baseline x86-64 has no
+ * instruction for it. */
+static uint64_t count_blocks(const uint8_t *p, uint64_t blocks) {
+    uint64_t ones = 0, twos = 0, fours = 0, eights = 0, carries[2];
+    for (; blocks > 0; blocks--) {
+        for (size_t i = 0; i < 2; i++, p += BLOCK / 2) {
+            uint64_t first = carry_save(&ones, load(p), load(p + 8));
+            carries[i] = carry_save(&twos, first, carry_save(&ones, load(p + 16), load(p + 24)));
+        }
+        eights += (uint64_t)__builtin_popcountll(carry_save(&fours, carries[0], carries[1]));
+    }
+    return 8 * eights + (uint64_t)(4 * __builtin_popcountll(fours) +
+                                   2 * __builtin_popcountll(twos) + __builtin_popcountll(ones));
+}
+
 uint64_t ln_bits_count(const void *data, uint64_t first, uint64_t past) {
     if (first >= past)
         return 0;
@@ -34,7 +56,9 @@ uint64_t ln_bits_count(const void *data, uint64_t first, uint64_t past) {
     if (at == last)
         return count;
     count += (uint64_t)__builtin_popcount(p[last] & mask_of(last, first, past));
-    for (at++; last - at >= WORD; at += WORD)
+    at++;
+    count += count_blocks(p + at, (last - at) / BLOCK);
+    for (at += (last - at) / BLOCK * BLOCK; last - at >= WORD; at += WORD)
         count += (uint64_t)__builtin_popcountll(load(p + at));
     for (; at < last; at++)
         count += (uint64_t)__builtin_popcount(p[at]);

@@ -33,6 +33,10 @@ static void counts_the_bits_of_a_range(void **state) {
             assert_int_equal(ln_bits_count(data, edges[i], edges[j]),
                              count_slowly(data, edges[i], edges[j]));
     assert_int_equal(ln_bits_count("", 0, 0), 0);
+    uint8_t blocks[400];
+    fill(blocks, sizeof blocks, 2);
+    for (uint64_t past = 0; past <= 8 * sizeof blocks; past += 5)
+        assert_int_equal(ln_bits_count(blocks, 3, past), count_slowly(blocks, 3, past));
 }
 
 static void finds_the_first_bit_of_a_range(void **state) {

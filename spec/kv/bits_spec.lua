@@ -88,6 +88,21 @@ describe("commands on bits", function()
     assert.equal("ERR syntax error", client:err("BITOP", "NAND", "c", "a", "b"))
   end)
 
+  it("BITOP combines many long and short strings, also into one of them", function()
+    local names = {}
+    for i = 1, 40 do
+      names[i] = "k" .. i
+      client("SETBIT", names[i], tostring(i % 2 == 0 and i * 100000 or i), "1")
+      client("SETBIT", names[i], "0", "1")
+    end
+    for operation, count in pairs { AND = 1, OR = 41, XOR = 40 } do
+      assert.equal(500001, client("BITOP", operation, "c", table.unpack(names)))
+      assert.equal(count, client("BITCOUNT", "c"))
+    end
+    assert.equal(500001, client("BITOP", "XOR", "k40", table.unpack(names)))
+    assert.equal(40, client("BITCOUNT", "k40"))
+  end)
+
   it("refuse keys of other types", function()
     node.db:begin()
     node.db:put(require("lunode.kv.keys").row("list"), nil, "\1x")

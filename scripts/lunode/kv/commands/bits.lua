@@ -87,14 +87,6 @@ local function range(length, first, last, in_bits)
   return first <= last and first * 8 or length * 8, last * 8 + 7
 end
 
-local function count_bits(db, value, first, last)
-  local count = 0
-  for offset, block in strings.blocks(db, value, first >> 3, last // 8 + 1) do
-    count = count + bits.count(block, math.max(first - offset * 8, 0), math.min(last - offset * 8, #block * 8 - 1))
-  end
-  return count
-end
-
 local function find_bit(db, value, bit, first, last)
   for offset, block in strings.blocks(db, value, first >> 3, last // 8 + 1) do
     local at = bits.find(block, bit, math.max(first - offset * 8, 0), math.min(last - offset * 8, #block * 8 - 1))
@@ -130,7 +122,7 @@ command.command("BITCOUNT", {
     local in_bits = (is_7_4 or not is_empty) and counts_bits(unit)
     local value = strings.lookup(ctx.db, key)
     local length = strings.length(value)
-    return value and not is_empty and count_bits(ctx.db, value, range(length, first, last, in_bits)) or 0
+    return value and not is_empty and strings.count_bits(ctx.db, value, range(length, first, last, in_bits)) or 0
   end,
 })
 
@@ -175,12 +167,7 @@ command.command("BITOP", {
     elseif operation == "not" and #args ~= 3 then
       return NOT_TAKES_ONE
     end
-    local result
-    for i = 3, #args do
-      local _, value = db:find(args[i])
-      local text = db:text(value)
-      result = result and bits.combine(operation, result, text) or text
-    end
+    local result = strings.combine(db, operation == "not" and "or" or operation, args, 3)
     if operation == "not" then
       result = bits.invert(result)
     end

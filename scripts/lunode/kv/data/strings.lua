@@ -13,6 +13,7 @@ local is_chunked, payload_start = keys.is_chunked_string, keys.payload_start
 -- Chunks that a replacement deletes one by one; a much shorter string gets new chunks
 local MAX_TRIMMED = buggify.value("kv chunks trimmed", 64, 0)
 local MAX_BLOCK = 16 * CHUNK -- bytes that `blocks` reads at once
+local MAX_OPERANDS = 16 -- strings that `combine` holds at once
 
 local M = {}
 
@@ -105,6 +106,42 @@ function M.blocks(db, value, offset, past)
   end
 end
 
+---Counts the set bits from `first` to `last`.
+---@param db lunode.kv.db
+---@param value lunode.kv.string_value
+---@param first integer
+---@param last integer  within the string
+---@return integer
+function M.count_bits(db, value, first, last)
+  local offset = first >> 3
+  local length = last // 8 + 1 - offset
+  if first <= last and type(value) == "string" and is_chunked(value) then
+    db.touched = db.touched + length
+    return db.store:count_span(keys.element_prefix(keys.collection(value)), CHUNK, first, last)
+  end
+  return length > 0 and bits.count(M.read(db, value, offset, length), first & 7, last - offset * 8) or 0
+end
+
+---Combines the strings of the keys from `names[first]` on bit by bit. Raises WRONGTYPE.
+---@param db lunode.kv.db
+---@param operation "and"|"or"|"xor"
+---@param names string[]
+---@param first integer
+---@return string
+function M.combine(db, operation, names, first)
+  local operands = {}
+  for i = first, #names do
+    local _, value = db:find(names[i])
+    local length = value and is_chunked(value) and keys.string_length(value) or false
+    operands[#operands + 1] = value and length and keys.element_prefix(keys.collection(value)) or db:text(value)
+    operands[#operands + 1], db.touched = length, db.touched + (length or 0)
+    if i == #names or #operands == 2 * MAX_OPERANDS then
+      operands = { db.store:combine_spans(operation, CHUNK, table.unpack(operands)), false }
+    end
+  end
+  return operands[1]
+end
+
 ---The value that the meta row would have if it held the whole string. Other values are returned as they are.
 ---@param db lunode.kv.db
 ---@param value string?
@@ -161,14 +198,15 @@ function M.write_chunks(db, row, old, text, expiry)
 end
 
 local function patch_chunks(db, value, patches)
-  local home, version, count, length = keys.collection(value)
-  local prefix = keys.element_prefix(home, version)
+  local home, version, old_count, old_length = keys.collection(value)
+  local prefix, count, length = keys.element_prefix(home, version), old_count, old_length
   for i = 1, #patches, 2 do
     count = count + db.store:write_span(prefix, CHUNK, patches[i], patches[i + 1])
     length = math.max(length, patches[i] + #patches[i + 1])
     db.touched = db.touched + CHUNK + #patches[i + 1]
   end
-  return keys.collection_value(keys.STRING, keys.expiry(value), home, version, count, length)
+  return count == old_count and length == old_length and value
+    or keys.collection_value(keys.STRING, keys.expiry(value), home, version, count, length)
 end
 
 ---Overwrites parts of a string, which is created or padded with zeros as needed. REQUIRES: `old` is a string or nil.
