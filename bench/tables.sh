@@ -35,7 +35,7 @@ fill_tables() {
 }
 
 bench_tables() {
-  contenders="lunode tarantool uncached"
+  contenders="lunode tarantool uncached" rows=${rows:-1000000}
   start_all start_tables
   fill_tables
   few=$((requests / 10 + 1))
