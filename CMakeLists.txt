@@ -376,6 +376,7 @@ set(BINDING_SOURCES
     bindings/kv/geo.c
     bindings/kv/hll.c
     bindings/kv/lcs.c
+    bindings/kv/longdouble.c
     bindings/kv/nearby.c
     bindings/kv/ranks.c
     bindings/kv/rdb_bytes.c
@@ -623,6 +624,10 @@ foreach(name IN LISTS BENCH_PROGRAMS)
   target_link_libraries(bench_${name} PRIVATE lunode_options)
   add_dependencies(bench bench_${name})
 endforeach()
+add_library(iterations MODULE EXCLUDE_FROM_ALL bench/iterations.c)
+set_target_properties(iterations PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bench)
+target_link_libraries(iterations PRIVATE lunode_options)
+add_dependencies(bench iterations)
 pkg_check_modules(SSL REQUIRED IMPORTED_TARGET libssl)
 target_link_libraries(bench_echo_openssl PRIVATE PkgConfig::SSL)
 foreach(name IN ITEMS leveldb_get store_bench)

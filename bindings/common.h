@@ -77,6 +77,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(lcs, "lcs")                                                                                  \
     X(limit, "limit")                                                                              \
     X(log, "log")                                                                                  \
+    X(longdouble, "longdouble")                                                                    \
     X(loop, "loop")                                                                                \
     X(msgpack, "msgpack")                                                                          \
     X(nearby, "nearby")                                                                            \

@@ -2669,6 +2669,31 @@ local glob = {}
 ---@return boolean
 function glob.match(pattern, text, nocase) end
 
+-- ---------------------------------------------------------------- lunode.longdouble
+
+---The arithmetic of Redis's INCRBYFLOAT on x86-64, on any processor: pure functions. A value is an opaque string.
+---@class lunode.longdouble
+local longdouble = {}
+
+---Reads a decimal or hexadecimal number (0x1.8p3) or an infinity, as strtold does.
+---@param text string
+---@return string? value  nil for anything else, and for a number that is out of range
+function longdouble.parse(text) end
+
+---@param a string
+---@param b string
+---@return string? sum  nil if it is not finite
+function longdouble.add(a, b) end
+
+---Writes a finite value as Redis does: with at most 17 decimals, without trailing zeros, and never as "-0".
+---@param value string
+---@return string
+function longdouble.format(value) end
+
+---@param value string
+---@return number  the nearest double
+function longdouble.to_number(value) end
+
 -- ---------------------------------------------------------------- lunode.lcs
 
 ---The longest common subsequence of two strings: a pure function.
@@ -3217,6 +3242,7 @@ return {
   lcs = lcs,
   limit = limit,
   log = log,
+  longdouble = longdouble,
   loop = loop,
   mac = mac,
   file_io = file_io,

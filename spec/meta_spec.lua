@@ -85,6 +85,7 @@ describe("lunode.meta.lua", function()
     "lcs",
     "limit",
     "log",
+    "longdouble",
     "loop",
     "mac",
     "msgpack",

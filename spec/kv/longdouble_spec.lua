@@ -1,4 +1,4 @@
-local longdouble = require "lunode.kv.data.longdouble"
+local longdouble = require "lunode.longdouble"
 
 local function sum(a, b)
   local x, y = longdouble.parse(a), longdouble.parse(b)
@@ -58,10 +58,20 @@ describe("a long double", function()
 
   it("has no sum past its range", function()
     local largest = "1.18e4932"
-    assert.is_table(longdouble.parse(largest))
+    assert.is_string(longdouble.parse(largest))
     assert.is_nil(sum(largest, largest))
     assert.is_nil(sum("inf", "1"))
     assert.is_nil(sum("1", "-Infinity"))
+  end)
+
+  it("rounds once, however close a number is to a tie", function()
+    local even, odd = "9223372036854775808", "9223372036854775809"
+    assert.equal(even, sum(even .. ".5", "0"))
+    assert.equal(odd, sum(even .. ".5" .. ("0"):rep(40) .. "1", "0"))
+    assert.equal("-" .. odd, sum("-" .. odd .. ".4" .. ("9"):rep(40), "0"))
+    assert.equal(even, sum(even, "0.5"))
+    assert.equal(odd, sum(even, "0x0.8000000000000001"))
+    assert.equal("-" .. odd, sum("-" .. odd, "-0x0.7fffffffffffffff8"))
   end)
 
   it("is exact where a double is not", function()

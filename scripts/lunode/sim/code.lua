@@ -90,7 +90,7 @@ local PURE = {
   ["lunode.geo"] = true, ["lunode.stream"] = true, ["lunode.json"] = true, ["lunode.rdb_bytes"] = true,
   ["lunode.http_parser"] = true, ["lunode.base64"] = true, ["lunode.runner"] = true, ["lunode.gzip"] = true,
   ["lunode.index_key"] = true, ["lunode.service.handler"] = true,
-  ["lunode.service.writes"] = true, ["lunode.glob"] = true,
+  ["lunode.service.writes"] = true, ["lunode.glob"] = true, ["lunode.longdouble"] = true,
   ["lunode.service.zone"] = true, -- reads the host's tzdata, but never its own zone
 }
 M.PURE = PURE

@@ -14,7 +14,7 @@ local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.log_commands"
-local longdouble = require "lunode.kv.data.longdouble"
+local longdouble = require "lunode.longdouble"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
@@ -84,7 +84,7 @@ function M.timeout(text)
   if not value then
     error(NOT_A_TIME, 0)
   end
-  local milliseconds = value.infinite and math.huge or math.ceil(longdouble.to_number(value) * 1000)
+  local milliseconds = math.ceil(longdouble.to_number(value) * 1000)
   if text:sub(1, 1) == "-" and milliseconds ~= 0 or math.type(milliseconds) == "float" then
     error(NEGATIVE_TIME, 0) -- past 64 bits Redis calls it so, too
   end
