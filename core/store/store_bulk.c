@@ -2,6 +2,7 @@
 
 #include "store_impl.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,6 +31,7 @@ void ln_bulk_free(struct ln_bulk *b) {
 
 /* The bytes of the row that waits at `at`. */
 static size_t waiting_at(const struct ln_bulk *b, size_t at, struct waiting *w) {
+    assert(b->rows.base);
     memcpy(w, ln_buffer_data(&b->rows) + at, sizeof *w);
     return sizeof *w + w->key_len + w->value_len;
 }
