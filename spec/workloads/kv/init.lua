@@ -141,6 +141,6 @@ return function(world)
   run.ends = true
   world:eventually("all clients finish", function()
     return not next(run.clients), next(run.clients)
-  end)
+  end, 200) -- a removed member may let each command of a pipeline wait three seconds for a leader
   check(run)
 end
