@@ -100,7 +100,8 @@ function workloads.brpop()
   local done, finished = 0, task.event()
   local join = clients(CLIENTS, function(call)
     repeat
-      local job = call(pop, 1)[2]
+      local reply = call(pop, 1)
+      local job = type(reply) == "table" and reply[2] -- or it has timed out
       done = done + (job and 1 or 0)
       if done == operations then
         finished:resolve(true)

@@ -58,9 +58,7 @@ uint64_t ln_bits_count(const void *data, uint64_t first, uint64_t past) {
     count += (uint64_t)__builtin_popcount(p[last] & mask_of(last, first, past));
     at++;
     count += count_blocks(p + at, (last - at) / BLOCK);
-    for (at += (last - at) / BLOCK * BLOCK; last - at >= WORD; at += WORD)
-        count += (uint64_t)__builtin_popcountll(load(p + at));
-    for (; at < last; at++)
+    for (at += (last - at) / BLOCK * BLOCK; at < last; at++)
         count += (uint64_t)__builtin_popcount(p[at]);
     return count;
 }
@@ -85,42 +83,24 @@ bool ln_bits_find(const void *data, uint64_t first, uint64_t past, bool set, uin
     return false;
 }
 
-static void combine_and(uint8_t *restrict out, const uint8_t *restrict data, size_t len) {
-    size_t i = 0;
-    for (; len - i >= WORD; i += WORD)
-        store(out + i, load(out + i) & load(data + i));
-    for (; i < len; i++)
-        out[i] &= data[i];
-}
-
-static void combine_or(uint8_t *restrict out, const uint8_t *restrict data, size_t len) {
-    size_t i = 0;
-    for (; len - i >= WORD; i += WORD)
-        store(out + i, load(out + i) | load(data + i));
-    for (; i < len; i++)
-        out[i] |= data[i];
-}
-
-static void combine_xor(uint8_t *restrict out, const uint8_t *restrict data, size_t len) {
-    size_t i = 0;
-    for (; len - i >= WORD; i += WORD)
-        store(out + i, load(out + i) ^ load(data + i));
-    for (; i < len; i++)
-        out[i] ^= data[i];
-}
-
+/* a | b is (a & b) ^ (a ^ b), so two masks select the operation. */
 void ln_bits_combine(enum ln_bits_op op, void *out, size_t out_len, const void *data,
                      size_t data_len) {
-    uint8_t *p = out;
+    uint8_t *p = out, both = op == LN_BITS_XOR ? 0 : 0xFF, one = op == LN_BITS_AND ? 0 : 0xFF;
+    const uint8_t *q = data;
+    uint8_t a __attribute__((vector_size(16))), b __attribute__((vector_size(16)));
+    size_t i = 0;
     assert(data_len <= out_len);
-    if (op == LN_BITS_AND) {
-        combine_and(p, data, data_len);
-        memset(p + data_len, 0, out_len - data_len);
-    } else if (op == LN_BITS_OR) {
-        combine_or(p, data, data_len);
-    } else {
-        combine_xor(p, data, data_len);
+    for (; data_len - i >= sizeof a; i += sizeof a) {
+        memcpy(&a, p + i, sizeof a);
+        memcpy(&b, q + i, sizeof b);
+        a = (a & b & both) ^ ((a ^ b) & one);
+        memcpy(p + i, &a, sizeof a);
     }
+    for (; i < data_len; i++)
+        p[i] = (uint8_t)((p[i] & q[i] & both) ^ ((p[i] ^ q[i]) & one));
+    if (op == LN_BITS_AND)
+        memset(p + data_len, 0, out_len - data_len);
 }
 
 void ln_bits_invert(void *data, size_t len) {
