@@ -16,7 +16,8 @@ local latencies = {} -- seconds
 
 -- Returns a function that sends commands and returns the last of `count` replies, and the stream.
 local function connect()
-  local stream = assert(task.connect(host, math.tointeger(port)))
+  local stream = assert(task.connect(host, assert(math.tointeger(port))))
+  ---@return any
   return function(request, count)
     local before, bytes, position, reply = loop.time(), "", 1, nil
     assert(stream:write(request))
@@ -26,7 +27,7 @@ local function connect()
         bytes, position = bytes:sub(position) .. assert(stream:read()), 1
       else
         assert(type(value) ~= "table" or not value.err, type(value) == "table" and value.err)
-        reply, position, count = value, after, count - 1
+        reply, position, count = value, after --[[@as integer]], count - 1
       end
     end
     latencies[#latencies + 1] = loop.time() - before

@@ -139,7 +139,7 @@ function M.combine(db, operation, names, first)
       operands = { db.store:combine_spans(operation, CHUNK, table.unpack(operands)), false }
     end
   end
-  return operands[1]
+  return operands[1] --[[@as string]]
 end
 
 ---The value that the meta row would have if it held the whole string. Other values are returned as they are.
