@@ -473,7 +473,7 @@ static int conn_index(lua_State *L) {
     if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL)
         return 1;
     if (lua_rawequal(L, 2, lua_upvalueindex(2))) {
-        luaL_checkudata(L, 1, LN_CONN_TYPE);
+        check_conn(L);
         lua_getiuservalue(L, 1, DATA);
     }
     return 1;

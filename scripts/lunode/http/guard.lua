@@ -7,6 +7,8 @@
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 
+local clock, on_raise, xpcall = loop.clock, scheduler.on_raise, xpcall
+
 local M = {}
 
 local FOREVER = math.huge
@@ -77,34 +79,35 @@ local function watch(self)
   end
 end
 
----@param self lunode.http.guard
----@param ok boolean
-local function leave(self, ok, ...)
-  local task, expired = self.task, self.expired
-  task.scope, self.deadline, self.expired, self.watching = false, FOREVER, false, false
-  if task.alarmed then
-    scheduler.refresh_alarm(task)
-  end
-  if ok then
-    return true, ...
-  elseif expired and rawequal(expired, (...)) then
-    return false
-  end
-  return scheduler.rethrow((...)) --[[@as boolean]]
-end
-
 ---Calls the script's code, which ends at its next wait if the time is over or the client disconnects.
 ---@param seconds number  math.huge for no limit
 ---@param fn function
----@return boolean finished, any ...
-function methods:call(seconds, fn, ...)
-  local at, stream = loop.clock() + seconds, self.stream
-  self.task.scope, self.deadline, self.watching = self, at, true
+---@param argument any
+---@return boolean finished, any, any, any
+function methods:call(seconds, fn, argument)
+  local at, stream, task = clock() + seconds, self.stream, self.task
+  task.scope = self
+  self.deadline = at
+  self.watching = true
   if at < self.due or stream.ended or stream.gone then -- rare, and each call counts here
     self:set_deadline(at)
     watch(self)
   end
-  return leave(self, xpcall(fn, scheduler.on_raise, ...))
+  local ok, first, second, third = xpcall(fn, on_raise, argument)
+  local expired = self.expired
+  task.scope = false
+  self.deadline = FOREVER
+  self.expired = false
+  self.watching = false
+  if task.alarmed then
+    scheduler.refresh_alarm(task)
+  end
+  if ok then
+    return true, first, second, third
+  elseif expired and rawequal(expired, first) then
+    return false
+  end
+  return scheduler.rethrow(first) --[[@as boolean]]
 end
 
 local suspension_metatable = {

@@ -11,6 +11,8 @@ local task_streams = require "lunode.task.stream"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
+local encode_body, time = wire.encode_body, loop.time
+
 local M = {}
 
 local MOST_UNREAD = 64 << 10 -- bytes of a body that nobody wanted: for more than that the connection is not kept
@@ -311,7 +313,7 @@ local TYPE_LINES = setmetatable({}, {
 local last_second, last_date_line = nil, nil
 
 local function date_line()
-  local second = loop.time() // 1
+  local second = time() // 1
   if second ~= last_second then
     last_second, last_date_line = second, "Date: " .. wire.date(second) .. "\r\n"
   end
@@ -359,8 +361,9 @@ local function persistence(self, given)
 end
 
 local function send_stream(self, send, produce, length)
-  local finished, ok, err = self.guard:call(math.huge, wire.send_stream, send, produce, length,
-    not length and not self.old)
+  local finished, ok, err = self.guard:call(math.huge, function()
+    return wire.send_stream(send, produce, length, not length and not self.old)
+  end)
   if not finished or not ok then
     refuse(nil, err)
   end
@@ -429,7 +432,7 @@ end
 ---@param body string|table
 ---@param own string  more header lines
 function M.respond_ok(request, body, own)
-  local bytes, kind = wire.encode_body(body, "http")
+  local bytes, kind = encode_body(body, "http")
   if #bytes > SMALL_BODY then
     return request:respond(bytes, 200, { ["Content-Type"] = kind })
   end

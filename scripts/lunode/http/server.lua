@@ -16,6 +16,8 @@ local task = require "lunode.task"
 local websocket = require "lunode.http.websocket"
 local wire = require "lunode.http.wire"
 
+local clock, respond_ok, setmetatable, type = loop.clock, requests.respond_ok, setmetatable, type
+
 local M = {}
 
 local OPTIONS = {
@@ -59,6 +61,7 @@ local metatable = { __index = methods, __name = "lunode.http.server" }
 ---@field task lunode.task
 ---@field stream lunode.task.stream
 ---@field is_idle boolean  it waits for a request
+---@field request lunode.http.request|false  that is being answered
 ---@field socket lunode.http.websocket|false
 
 -- ---------------------------------------------------------------- reading a request
@@ -143,7 +146,7 @@ local function answer(self, request, is_whole)
   local body, status, headers = ask(self, request, is_whole)
   if is_whole and not status and not headers and PLAIN_BODIES[type(body)] and request.method ~= "HEAD"
     and not self.closing then
-    requests.respond_ok(request, body, self.cors and self.cors:header_lines(request.headers.origin) or "")
+    respond_ok(request, body, self.cors and self.cors:header_lines(request.headers.origin) or "")
     return not self.closing
   elseif handshake.is_upgrade(body) then
     requests.switch(request, body, headers)
@@ -204,12 +207,12 @@ local function refuse(self, reader, guard, status, why)
   return respond_error(requests.new(self.class, reader, guard, head), why, status)
 end
 
--- Serves requests until one ends the connection. Returns whether the client may still be sending, and the upgrade if
--- the connection has become a WebSocket.
-local function serve_requests(self, connection, reader)
-  local stream, parser, class, given = reader.stream, reader.parser, self.class, self.options
-  local guard <close> = guards.new(stream)
-  local has_input = false -- the parser may have more
+-- Serves requests until one ends the connection or raises. Returns whether the client may still be sending, and the
+-- upgrade if the connection has become a WebSocket.
+local function serve_requests(connection, reader, guard)
+  local self, stream, parser = connection.server, reader.stream, reader.parser
+  local read, take_request, class, given = stream.read, parser.take_request, self.class, self.options
+  local has_input = true -- the parser may have more
   while true do
     local request, what, value, code
     if has_input then
@@ -217,44 +220,60 @@ local function serve_requests(self, connection, reader)
     end
     if not what and not value then
       connection.is_idle = true
-      guard:set_deadline(loop.clock() + given.idle_timeout)
-      local data = stream:read()
+      guard:set_deadline(clock() + given.idle_timeout)
+      local data = read(stream)
       if not data then
         return false -- who has nothing to ask is let go without a word
       end
-      connection.is_idle, guard.deadline = false, FOREVER
+      connection.is_idle = false
+      guard.deadline = FOREVER
       if connection.server ~= self then
         self = connection.server
         class, given = self.class, self.options
       end
-      request, has_input = parser:take_request(data, given.max_body)
+      request, has_input = take_request(parser, data, given.max_body)
     end
     local is_whole = request ~= nil
-    if is_whole then
-      request.reader, request.guard = reader, guard
+    if request then
+      request.reader = reader
+      request.guard = guard
       setmetatable(request, class)
     else
       local head, status, why = await_head(self, reader, what, value, code)
       if not head then
         return status and refuse(self, reader, guard, status, why)
       end
-      request = requests.new(class, reader, guard, head)
+      request, has_input = requests.new(class, reader, guard, head), true
     end
-    local ok, goes_on, upgrade = xpcall(answer, scheduler.on_raise, self, request, is_whole)
-    if not ok then
-      goes_on = recover(self, request, goes_on)
-    end
+    connection.request = request
+    local goes_on, upgrade = answer(self, request, is_whole)
+    connection.request = false
     if not goes_on then
       return true, upgrade
     end
-    has_input = has_input or not is_whole
   end
+end
+
+-- As `serve_requests`, but it answers a request that has raised, and continues. One protected call serves many.
+local function serve_protected(connection, reader)
+  local guard <close> = guards.new(reader.stream)
+  repeat
+    local ok, result, upgrade = xpcall(serve_requests, scheduler.on_raise, connection, reader, guard)
+    local request = connection.request
+    connection.request = false
+    if ok then
+      return result, upgrade
+    elseif not request then
+      scheduler.rethrow(result)
+    end
+  until not recover(connection.server, request, result)
+  return true
 end
 
 -- Returns the WebSocket and its function if the connection has become one.
 local function serve_http(self, connection)
   local reader = wire.reader(connection.stream, "request", self.options.max_head)
-  local may_send, upgrade = serve_requests(self, connection, reader)
+  local may_send, upgrade = serve_protected(connection, reader)
   if upgrade then
     return handshake.open(upgrade, reader)
   elseif may_send then
@@ -308,7 +327,7 @@ local function serve(self, stream)
     self = self.successor
   end
   local connection <close> = admit(self, {
-    stream = stream, task = scheduler.current(), is_idle = false, socket = false,
+    stream = stream, task = scheduler.current(), is_idle = false, request = false, socket = false,
   })
   local socket, run = serve_http(self, connection)
   if socket then

@@ -229,7 +229,9 @@ function M.wake_now(task, value)
   else
     push(task, value)
   end
-  drain()
+  if ready_count > 0 or batch_at < batch_count then
+    drain()
+  end
 end
 
 local function leave_wait(task)

@@ -8,6 +8,8 @@ local buffers = require "lunode.task.buffer"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
+local park, wake_now = scheduler.park, scheduler.wake_now
+
 local M = {}
 
 local READ_LIMIT = 64 * 1024
@@ -84,11 +86,11 @@ local function on_read(conn, data)
   if want then
     if want == 1 and buffer.size == 0 and #data <= stream.want_max then -- as it is
       stream.want = false
-      return scheduler.wake_now(stream.reader, data)
+      return wake_now(stream.reader, data)
     elseif completes(stream, data) then
       buffer:append(data)
       stream.want = false
-      return scheduler.wake_now(stream.reader, true)
+      return wake_now(stream.reader, true)
     end
   end
   buffer:append(data)
@@ -182,11 +184,11 @@ local function await(self, task, want, max)
     self.paused = false
     self.conn:resume()
   end
-  self.want, self.want_max = want, max
-  self.tail = type(want) == "string" and #want > 1 and self.buffer:last(#want - 1) or ""
+  self.want = want
+  self.want_max = max
   self.reader = task
   task.object = self
-  local data = scheduler.park(task, leave_reader)
+  local data = park(task, leave_reader)
   self.reader = false
   task.object = false
   return data
@@ -268,7 +270,7 @@ function methods:read(n)
   end
   local size = self.buffer.size
   if size == 0 then
-    if not more_may_come(self) then
+    if self.ended or self.gone then
       return at_end(self)
     end
     local data = await(self, task, 1, n or math.maxinteger)
@@ -316,6 +318,7 @@ local function read_until(self, task, separator, max, what)
   end
   local found = self.buffer:find(separator)
   if not found and self.buffer.size < max + #separator and more_may_come(self) then
+    self.tail = #separator > 1 and self.buffer:last(#separator - 1) or ""
     await(self, task, separator, max + #separator - 1)
     found = self.buffer:find(separator)
   end
