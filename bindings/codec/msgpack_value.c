@@ -456,22 +456,6 @@ bool ln_msgpack_push(lua_State *L, const char *data, size_t size, bool keep_bin,
     return true;
 }
 
-void ln_msgpack_push_stored(lua_State *L, const char *data, size_t len) {
-    struct ln_msgpack_token token;
-    size_t size = 0;
-    if (ln_msgpack_read_token(data, len, &token, &size) == 1 && token.type == LN_MSGPACK_INTEGER) {
-        lua_pushinteger(L, token.integer);
-        return;
-    }
-    struct ln_msgpack_scanner scanner;
-    const char *error = NULL;
-    ln_msgpack_scanner_init(&scanner);
-    scanner.limits = (struct ln_msgpack_limits){(size_t)1 << 31, 1U << 26};
-    if (ln_msgpack_scan(&scanner, data, len, &size) != 1 ||
-        !ln_msgpack_push(L, data, size, false, UINT64_MAX, &error))
-        lua_pushnil(L);
-}
-
 /* ---- the types */
 
 void ln_msgpack_new_blob(lua_State *L, int user_value, int8_t type) {

@@ -64,10 +64,6 @@ bool ln_msgpack_charge(lua_State *L, const struct ln_msgpack_types *types, int i
 bool ln_msgpack_push(lua_State *L, const char *data, size_t size, bool keep_bin,
                      uint64_t max_collisions, const char **error);
 
-/* Pushes the first value in bytes that this program has encoded, whatever its size; nil if they are
- * malformed. */
-void ln_msgpack_push_stored(lua_State *L, const char *data, size_t len);
-
 /* Puts a blob of the type, which is LN_MSGPACK_USER_BIN or _EXT, in place of the string on top of
  * the stack. */
 void ln_msgpack_new_blob(lua_State *L, int user_value, int8_t type);

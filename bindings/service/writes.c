@@ -5,7 +5,7 @@
 #include "store_methods.h"
 
 /* The upvalues. Field names are slower to look up as C strings. */
-enum { BUFFER = 1, VALUES, OWNERS, KEYS, ADDED, STORE, GET, UPVALUES = GET };
+enum { BUFFER = 1, VALUES, OWNERS, KEYS, ADDED, UPVALUES = ADDED };
 
 static int get_field(lua_State *L, int table, int name) {
     lua_pushvalue(L, lua_upvalueindex(name));
@@ -17,34 +17,9 @@ static int look_up(lua_State *L, int table, int key) {
     return lua_rawget(L, table);
 }
 
-static void set(lua_State *L, int table, int key, int value) {
-    lua_pushvalue(L, key);
-    lua_pushvalue(L, value);
-    lua_rawset(L, table);
-}
-
 static void append(lua_State *L, int list, int value) {
     lua_pushvalue(L, value);
     lua_rawseti(L, list, (lua_Integer)lua_rawlen(L, list) + 1);
-}
-
-/* ---- pending rows */
-
-static int pending_get(lua_State *L) {
-    enum { SELF = 1, KEY, ALL_VALUES, VALUE, BELOW };
-    lua_settop(L, KEY);
-    luaL_argexpected(L, get_field(L, SELF, VALUES) == LUA_TTABLE, SELF, "pending rows");
-    int type = look_up(L, ALL_VALUES, KEY);
-    if (type == LUA_TBOOLEAN)
-        lua_pushnil(L);
-    if (type != LUA_TNIL)
-        return 1;
-    get_field(L, SELF, STORE);
-    get_field(L, BELOW, GET);
-    lua_pushvalue(L, BELOW);
-    lua_pushvalue(L, KEY);
-    lua_call(L, 2, LUA_MULTRET);
-    return lua_gettop(L) - BELOW;
 }
 
 /* Each step may exceed the memory limit, so the order is one that `rollback` can undo. */
@@ -52,10 +27,6 @@ static int pending_put(lua_State *L) {
     enum { SELF = 1, KEY, VALUE, ALL_VALUES, ALL_OWNERS, OPEN, OWNER, UNDO };
     luaL_checktype(L, KEY, LUA_TSTRING);
     lua_settop(L, VALUE);
-    if (lua_isnil(L, VALUE)) {
-        lua_pushboolean(L, 0);
-        lua_replace(L, VALUE);
-    }
     for (int name = VALUES; name <= KEYS; name++)
         luaL_argexpected(L, get_field(L, SELF, name) == LUA_TTABLE, SELF, "pending rows");
     if (look_up(L, ALL_OWNERS, KEY) != LUA_TNIL) {
@@ -74,9 +45,13 @@ static int pending_put(lua_State *L) {
     }
     if (!lua_rawequal(L, OWNER, OPEN)) {
         append(L, OPEN, KEY);
-        set(L, ALL_OWNERS, KEY, OPEN);
+        lua_pushvalue(L, KEY);
+        lua_pushvalue(L, OPEN);
+        lua_rawset(L, ALL_OWNERS);
     }
-    set(L, ALL_VALUES, KEY, VALUE);
+    lua_pushvalue(L, KEY);
+    lua_isnil(L, VALUE) ? lua_pushboolean(L, 0) : lua_pushvalue(L, VALUE);
+    lua_rawset(L, ALL_VALUES);
     return 0;
 }
 
@@ -89,6 +64,8 @@ static int put_text(lua_State *L, struct ln_buffer *out, int index, lua_Integer 
     return text ? ln_msgpack_put_str(out, text, len) : ln_msgpack_put_boolean(out, false);
 }
 
+/* Takes the rows after DONE until ROOM is used up. Returns them as MessagePack without an array's
+ * head, their number, and the new DONE and ROOM. */
 static int writes_encode(lua_State *L) {
     enum { LIST = 1, ALL_VALUES, VERSIONS, DONE, ROOM, OVERHEAD, KEY };
     for (int i = LIST; i <= VERSIONS; i++)
@@ -155,12 +132,9 @@ static int free_buffer(lua_State *L) {
 }
 
 int luaopen_lunode_service_writes(lua_State *L) {
-    static const char *const names[] = {"values", "owners", "keys", "added", "store", "get"};
-    static const luaL_Reg functions[] = {{"get", pending_get},
-                                         {"put", pending_put},
-                                         {"encode", writes_encode},
-                                         {"apply", writes_apply},
-                                         {NULL, NULL}};
+    static const char *const names[] = {"values", "owners", "keys", "added"};
+    static const luaL_Reg functions[] = {
+        {"put", pending_put}, {"encode", writes_encode}, {"apply", writes_apply}, {NULL, NULL}};
     luaL_newlibtable(L, functions);
     ln_new_state(L, sizeof(struct ln_buffer), 0, "lunode.service.writes", free_buffer);
     for (int i = VALUES; i <= UPVALUES; i++)

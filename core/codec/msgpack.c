@@ -207,7 +207,7 @@ static int put_token(struct ln_buffer *b, mpack_token_t token) {
 }
 
 /* The common tokens, as in take_common: a byte, then `width` bytes of the value. */
-static int put_common(struct ln_buffer *b, unsigned byte, uint32_t value, size_t width) {
+static int put_common(struct ln_buffer *b, unsigned byte, uint64_t value, size_t width) {
     char *space = NULL;
     int rc = ln_buffer_reserve(b, 1 + width, &space);
     if (rc != LN_OK)
@@ -241,17 +241,9 @@ int ln_msgpack_put_boolean(struct ln_buffer *b, bool value) {
 int ln_msgpack_put_integer(struct ln_buffer *b, int64_t value) {
     if (value >= -32 && value < 0x80)
         return put_common(b, (unsigned)value, 0, 0);
-    if (value > 0 && value <= UINT32_MAX) {
-        unsigned log = value <= UINT8_MAX ? 0 : value <= UINT16_MAX ? 1 : 2;
-        return put_common(b, 0xcc + log, (uint32_t)value, (size_t)1 << log);
-    }
-    if (value > 0)
-        return put_token(b, mpack_pack_sint(value));
-    size_t width = value >= INT8_MIN ? 1 : value >= INT16_MIN ? 2 : value >= INT32_MIN ? 4 : 8;
-    char bytes[9] = {(char)(width == 1 ? 0xd0 : width == 2 ? 0xd1 : width == 4 ? 0xd2 : 0xd3)};
-    for (size_t i = 0; i < width; i++)
-        bytes[1 + i] = (char)((uint64_t)value >> (8 * (width - 1 - i)));
-    return ln_buffer_append(b, bytes, 1 + width);
+    uint64_t span = value < 0 ? ~(uint64_t)value << 1 : (uint64_t)value;
+    unsigned log = span <= UINT8_MAX ? 0 : span <= UINT16_MAX ? 1 : span <= UINT32_MAX ? 2 : 3;
+    return put_common(b, (value < 0 ? 0xd0 : 0xcc) + log, (uint64_t)value, (size_t)1 << log);
 }
 
 int ln_msgpack_put_unsigned(struct ln_buffer *b, uint64_t value) {

@@ -351,7 +351,7 @@ local bugs = {
     name = "holds an error until the rows that it has seen commit", scenario = scenarios.dependent_error,
     violation = "^a reply showed a row that never committed", module = WRITER,
     from = "      check_leadership(self, batch)\n    end\n    if",
-    to = "check_leadership(self, batch) refuse(batch.jobs) batch.jobs = {} end if",
+    to = "check_leadership(self, batch) end_jobs(self, batch.jobs) batch.jobs = {} end if",
   },
   {
     name = "checks the leadership for calls that write nothing", scenario = scenarios.deposed_leader,

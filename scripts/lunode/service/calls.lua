@@ -9,7 +9,6 @@ local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
-local operations = require "lunode.service.operations"
 local requests = require "lunode.service.requests"
 
 local M = {}
@@ -59,7 +58,7 @@ end
 ---@field resumes_at number
 ---@field origin integer  makes this member's ids unique
 ---@field number integer
----@field as_job metatable
+---@field done fun(call: lunode.service.call)  for the writer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.calls" }
 
@@ -68,14 +67,14 @@ local metatable = { __index = methods, __name = "lunode.service.calls" }
 function M.new(member)
   local self = setmetatable({
     member = member, waiting = {}, is_unsorted = false, resumes_at = 0,
-    origin = loop.random(math.mininteger, math.maxinteger), number = 0, as_job = nil,
+    origin = loop.random(math.mininteger, math.maxinteger), number = 0, done = nil, add = methods.add,
   }, metatable)
-  self.as_job = { __index = { run = operations.write, done = function(call)
+  function self.done(call)
     if call.refusal or call.err then
       return self:settle(call)
     end
     return member:finish(call)
-  end } }
+  end
   return self
 end
 
@@ -119,7 +118,7 @@ function methods:add(call)
     return self.member:finish(call)
   end
   local count = #waiting
-  waiting[count + 1] = setmetatable(call, self.as_job)
+  waiting[count + 1] = call
   if count == 0 then
     self.member:wake()
   end

@@ -65,7 +65,7 @@ function M.new(machine, limits, body)
   limits = limits or {}
   local self = setmetatable({
     op = contexts.new(machine), is_suspended = false, runner = runners.new(body, loop.clock), body = body,
-    args = false, measuring = nil, slices = 0, failures = 0,
+    args = false, measuring = nil, slices = 0, failures = 0, run = methods.run,
     limits = {
       instructions = limits.instructions or M.DEFAULTS.instructions, bytes = limits.memory or M.DEFAULTS.memory,
       seconds = limits.seconds or M.DEFAULTS.seconds,

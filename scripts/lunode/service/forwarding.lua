@@ -14,7 +14,6 @@ local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
 local msgpack = require "lunode.msgpack"
-local operations = require "lunode.service.operations"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -134,8 +133,6 @@ local function add_answer(call)
   }
 end
 
-local as_job = { __index = { run = operations.write, done = add_answer, order = 0 } }
-
 ---@param what any[]
 ---@param answer fun(what: any)
 function methods:was_told(from, what, answer)
@@ -144,10 +141,10 @@ function methods:was_told(from, what, answer)
     local number, name, packed, id, since, key, user, checked, wait, hash = table.unpack(what[i])
     local caller = checked and access.as_checked(checked, hash) or access.CONSOLE
     local ok, args = pcall(machines.arguments, packed)
-    local call = setmetatable({
-      name = name, args = args, packed = packed, number = number, asker = asker,
+    local call = {
+      name = name, args = args, packed = packed, number = number, asker = asker, done = add_answer, order = 0,
       request = { id = id, since = since, key = key or nil, user = user or nil, caller = caller },
-    }, as_job)
+    }
     if wait then
       member.waiting:adopt(from, call, wait)
     end

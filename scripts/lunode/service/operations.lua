@@ -80,8 +80,9 @@ function M.write(call, writer)
     call.refusal = removed(call.name)
     return
   end
-  call.value, call.bytes, call.err = writer:execute(handler, call.args, key)
-  if call.err and call.err.code == "EWAIT" then
+  local value, bytes, err = writer:execute(handler, call.args, key)
+  call.value, call.bytes, call.err = value, bytes, err
+  if err and err.code == "EWAIT" then
     if member.waiters:add("writes", call, key) then
       return "parked"
     end

@@ -5,7 +5,7 @@
 -- A limit can end a handler at any instruction of this module. Every method therefore keeps enough to roll back.
 
 local key_index = require "lunode.service.key_index"
-local native = require "lunode.service.writes" --[[@as lunode.service.writes]]
+local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
 local M = {}
 
@@ -35,8 +35,16 @@ function M.new(store)
   }, metatable)
 end
 
----@type fun(self: lunode.service.pending, key: string): string?, string?  the value, or nil and the store's error
-methods.get = native.get
+---@param key string
+---@return string? value
+---@return string? err
+function methods:get(key)
+  local value = self.values[key]
+  if value == nil then
+    return self.store:get(key)
+  end
+  return value or nil
+end
 
 ---@type fun(self: lunode.service.pending, key: string, value: string?)  nil deletes the row
 methods.put = native.put

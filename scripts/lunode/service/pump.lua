@@ -79,9 +79,10 @@ local function work(self)
   member.writer:complete()
   member.calls:dispatch()
   if not executor.is_suspended then
-    local is_consistent = not member.machine.applying and not member.driver:get_clock():is_checking()
-    self.has_reads = member.reads:prepare() and is_consistent
-    self.has_writes = is_consistent and member.writer:prepare()
+    local has_reads, writer = member.reads:prepare(), member.writer
+    local may_run = (has_reads or writer.queue[writer.head] ~= nil) and not member.machine.applying
+      and not member.driver:get_clock():is_checking()
+    self.has_reads, self.has_writes = has_reads and may_run, may_run and writer:prepare()
   end
   if executor.is_suspended or self.has_reads or self.has_writes then
     executor:resume()

@@ -8,7 +8,7 @@
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
 local blame = require "lunode.blame"
-local bind = require "lunode.service.handler" --[[@as fun(hooks: table): lunode.service.handler]]
+local bind = require "lunode.service.handler" --[[@as fun(hooks: table): table<string, function>]]
 local indexes = require "lunode.service.tables.indexes"
 local keyed = require "lunode.service.keyed"
 local migration = require "lunode.service.migration"
@@ -16,7 +16,7 @@ local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
 local write_set = require "lunode.service.write_set"
 
-local encode, type = msgpack.encode, type
+local decode, encode, type = msgpack.decode, msgpack.encode, type
 
 local M = {}
 
@@ -100,6 +100,19 @@ local function fail(err)
 end
 M.fail = fail
 
+-- The value, unless it has expired, and the seconds until it does.
+local function value_of(bytes)
+  if bytes:byte() ~= EXPIRES then
+    return (decode(bytes, 1, #bytes > SMALL and write_set.LARGE or nil))
+  end
+  local _, expiry, at = HEAD:unpack(bytes)
+  op.has_seen_time = true
+  if expiry > op.now then
+    return (decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)), expiry - op.now
+  end
+end
+M.value_of = value_of
+
 ---When a row expires, by its value.
 ---@param bytes string
 ---@return number? seconds  since the epoch
@@ -131,9 +144,17 @@ function M.unmark(mark, is_spread)
   return is_spread and mark:sub(at) or PREFIX .. mark:sub(at), expiry
 end
 
--- For a put that has an expiry, is too large, or happens during a migration: returns what the row is to contain.
-local function prepare(bytes, row, seconds)
-  if #row + #bytes >= MAX_BYTES - SMALL then -- no member could apply it
+-- For a get that has failed, or of a row that is large, expires or may need migration.
+local function resolve(bytes, err, row)
+  bytes = is_migrating and bytes and migration.read(op.machine, op.rows, row, bytes) or bytes
+  return value_of(bytes or fail(err))
+end
+
+-- The same for a put: returns what the row is to contain. Unless `ok`, `bytes` is the encoder's error.
+local function prepare(bytes, ok, row, value, seconds)
+  if not ok then
+    error(blame.path(bytes, value, encode), M.is_exhaustion(tostring(bytes)) and 0 or 3)
+  elseif #row + #bytes >= MAX_BYTES - SMALL then -- no member could apply it
     error("store:put: a row must be smaller than 1 GiB", 3)
   elseif seconds ~= nil then
     if type(seconds) ~= "number" or not (seconds > 0 and seconds < math.huge) then
@@ -152,27 +173,11 @@ end
 
 M.context_metatable = { __name = "lunode.service.context", __metatable = false } -- context.lua adds the methods
 
----bindings/service/handler.c
----@class lunode.service.handler
----@field enter fun(op: lunode.service.operation, is_migrating: boolean?, has_tables: any)
----@field begin fun(): lunode.service.context  a new ctx; the one before is invalid from now on
----@field value_of fun(bytes: string): any, number?  the value, unless it has expired, and the seconds until it does
----@field run function  for the executor
----@field get function
----@field put function
----@field delete function
 local native = bind {
-  context_metatable = M.context_metatable, store_metatable = M.metatable, encode = encode, prefix_of = prefix_of,
-  check_write = check_write, prepare = prepare, fail = fail,
-  refuse_value = function(err, value)
-    error(blame.path(err, value, encode), M.is_exhaustion(tostring(err)) and 0 or 3)
-  end,
-  migrate = function(row, bytes)
-    return migration.read(op.machine, op.rows, row, bytes)
-  end,
+  of_ctx = M.context_metatable, of_store = M.metatable, encode = encode, decode = decode, prefix_of = prefix_of,
+  check_write = check_write, resolve = resolve, prepare = prepare,
 }
-local value_of = native.value_of
-M.value_of, M.begin, M.run = value_of, native.begin, native.run
+M.begin, M.run = native.begin, native.run -- `begin` returns a new ctx; the one before is invalid from then on
 
 ---@param operation lunode.service.operation
 function M.enter(operation)
@@ -248,12 +253,8 @@ local function walk(prefix, from, to, options)
       error("store:scan: " .. M.FINISHED, 2)
     end
     while left > 0 do
-      local ok, key, bytes = pcall(step)
-      if not ok and M.is_exhaustion(key) then
-        error(key, 0)
-      elseif not ok then
-        fail(key)
-      elseif not key then
+      local key, bytes = M.step(step)
+      if not key then
         return nil
       end
       local value, seconds = value_of(is_migrating and migration.read(op.machine, op.rows, key, bytes) or bytes)

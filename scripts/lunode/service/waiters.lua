@@ -232,7 +232,7 @@ local function park(self, map, call, prefix, key)
     if map == self.reads then
       return member:finish(call)
     end
-    call:done()
+    return (call.done or member.calls.done)(call)
   end
 end
 

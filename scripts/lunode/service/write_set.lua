@@ -13,15 +13,7 @@
 local buggify = require "lunode.buggify"
 local history = require "lunode.service.history"
 local msgpack = require "lunode.msgpack"
-local native = require "lunode.service.writes" --[[@as lunode.service.writes]]
-
----bindings/service/writes.c. `encode` takes the rows after `done` until `room` is used up, and returns them as
----MessagePack without an array's head, their number, and the new `done` and `room`.
----@class lunode.service.writes
----@field encode fun(keys: table, values: table, versions: table, done: integer, room: integer, overhead: integer): ...
----@field apply fun(store: lunode.store_handle, bytes: string, at: integer)
----@field get function  for pending.lua
----@field put function
+local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
 local encode = msgpack.encode
 

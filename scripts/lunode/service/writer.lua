@@ -10,6 +10,7 @@ local errors = require "lunode.rpc.errors"
 local history = require "lunode.service.history"
 local executors = require "lunode.service.executor"
 local loop = require "lunode.loop"
+local operations = require "lunode.service.operations"
 local pendings = require "lunode.service.pending"
 local write_set = require "lunode.service.write_set"
 
@@ -26,6 +27,7 @@ local function nothing() end
 local PARKED = { run = nothing, done = nothing, frees = true } -- takes the place of a call that waits
 local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 
+---A job without `run` and `entry` is a call of an operation. Without `done`, it returns to this member's `calls`.
 ---@class lunode.service.job
 ---@field run? fun(job: any, writer: lunode.service.writer): "parked"?  in the executor; again if its batch is lost
 ---@field entry? string  instead of `run`: a payload that is appended as it is, in order with the write sets
@@ -77,7 +79,7 @@ function M.new(member)
   return setmetatable({
     member = member, machine = member.machine, pending = nil, time = 0, cursors = {}, queue = {}, head = 1, open = nil,
     sending = nil, flight = {}, direct = 0, is_barrier = false, full = nil, term = nil, ids = 0, number = 0,
-    lost_at = nil, resumes_at = 0, slice = 0,
+    lost_at = nil, resumes_at = 0, slice = 0, execute = methods.execute,
   }, metatable)
 end
 
@@ -90,9 +92,9 @@ function methods:add(job)
   end
 end
 
----@param jobs lunode.service.job[]  to be run in this loop iteration
+---@param jobs lunode.service.job[]  to be run in this loop iteration; the writer takes the list
 function methods:add_all(jobs)
-  table.move(jobs, 1, #jobs, #self.queue + 1, self.queue)
+  self.queue = self.queue[1] and table.move(jobs, 1, #jobs, #self.queue + 1, self.queue) or jobs
 end
 
 ---Whether it still has jobs from an earlier term, in doubt or not yet refused. Later calls must not overtake them.
@@ -104,10 +106,14 @@ end
 
 -- ---------------------------------------------------------------- jobs that do not commit
 
-local function refuse(jobs, err)
-  for _, job in ipairs(jobs) do
-    job.refusal, job.is_repeated = err, true
-    job:done()
+local function end_jobs(self, jobs, refusal)
+  local default = self.member.calls.done
+  for i = 1, #jobs do
+    local job = jobs[i]
+    if refusal then
+      job.refusal, job.is_repeated = refusal, true
+    end
+    (job.done or default)(job)
   end
 end
 
@@ -142,7 +148,7 @@ local function give_up(self, reason)
   local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
   self.flight, self.lost_at = {}, nil
   for _, batch in ipairs(flight) do
-    refuse(batch.jobs, err)
+    end_jobs(self, batch.jobs, err)
   end
 end
 
@@ -185,10 +191,7 @@ end
 
 local function end_complete(self)
   while self.flight[1] and self.flight[1].is_complete do
-    local jobs = table.remove(self.flight, 1).jobs
-    for i = 1, #jobs do
-      jobs[i]:done()
-    end
+    end_jobs(self, table.remove(self.flight, 1).jobs)
   end
 end
 
@@ -227,7 +230,7 @@ end
 function methods:close(err)
   requeue(self, #self.flight + 1)
   give_up(self, "this member was closed")
-  refuse(take_queue(self), err)
+  end_jobs(self, take_queue(self), err)
 end
 
 -- ---------------------------------------------------------------- running jobs
@@ -283,7 +286,7 @@ function methods:prepare()
   if not self.queue[self.head] or self.lost_at then
     return false
   elseif not driver:is_leader() or self.member.health.is_wrong then -- the others would store what it computes
-    refuse(take_queue(self), NOT_LEADER)
+    end_jobs(self, take_queue(self), NOT_LEADER)
     return false
   elseif not driver:is_established() -- entries of earlier leaders may still change the rows
     or self.sending or driver:is_transferring() or self.is_barrier or not self.pending and self.flight[1]
@@ -327,17 +330,17 @@ function methods:run()
   end
   op.rows, op.is_writable, op.now, op.ids, op.has_seen_time = pending, true, self.time / 1000, self.ids, false
   local full, head, count, keys = self.full, self.head, 0, pending.keys
-  local job = queue[head]
+  local job, write = queue[head], operations.write
   repeat
     if full or job.refusal then
       job.refusal = full and not frees(self, job) and full or nil
     end
-    if not job.refusal and job:run(self) == "parked" then
+    if not job.refusal and (job.run or write)(job, self) == "parked" then
       job = PARKED
     end
     head, count = head + 1, count + 1
     jobs[count], self.head, job = job, head, queue[head]
-  until not (job and job.run) or self.is_barrier or #keys >= MAX_PENDING or executor.slices ~= self.slice
+  until not job or job.entry or self.is_barrier or #keys >= MAX_PENDING or executor.slices ~= self.slice
     or pending.is_full or count % executors.BETWEEN_CHECKS == 0 and runner:is_due()
   self.open.has_entry = pending.keys[1] ~= nil or op.ids ~= self.ids or op.has_seen_time or self.open.effects ~= nil
   self.ids, self.open.ids = op.ids, op.ids
@@ -396,7 +399,7 @@ local function refuse_batch(self, batch, err)
   end
   batch.jobs = refused[1] and kept or {}
   requeue(self, #self.flight + 1)
-  refuse(refused[1] and refused or kept, err)
+  end_jobs(self, refused[1] and refused or kept, err)
 end
 
 local function append(self, batch)
