@@ -4,6 +4,7 @@
 local groups_of = require "lunode.service.simulated_groups"
 local outcomes = require "lunode.service.simulated_outcomes"
 local tmp = require "lunode.test.tmp"
+local write_set = require "lunode.service.write_set"
 
 local M = {}
 
@@ -180,7 +181,7 @@ end
 function methods:is_upgraded()
   local is_upgraded = true
   for _, host in ipairs(self:members()) do
-    host.is_upgraded = host.is_upgraded or host.member and host.member.machine.has_write_sets
+    host.is_upgraded = host.is_upgraded or host.member and host.member.machine.format >= write_set.NEWEST
     is_upgraded = is_upgraded and (host.is_upgraded or host.name:find "^spare")
   end
   return is_upgraded
