@@ -45,9 +45,9 @@ end
 -- As the page tells its reader, replaces the seed, the key, the member and the faults by those of the report.
 local function follow(block, report)
   local options, ids = report:match "lunode test (%-%-seed %d+ %-%-keep ([%d,]+))"
-  local member = report:match "^.* s  (n%d)[^\n]* killed" or report:match "^.* s  power cut of (n%d)"
+  local member = report:match "^.*[s;] +(n%d)[n%d, ]* killed" or report:match "^.* power cut of (n%d)"
   return (block:gsub("%-%-seed %d+ %-%-keep %d+", options):gsub("k1", report:match 'key "(%w+)"')
-    :gsub("\n%d+ +[%d.]+  n1[^\n]*", "\n…n1…"):gsub("n1", member):gsub("drop%(%d+%)", "drop(" .. ids .. ")"))
+    :gsub("\n%d+ +[%d.]+  [^\n]*n1[^\n]*", "\n…n1…"):gsub("n1", member):gsub("drop%(%d+%)", "drop(" .. ids .. ")"))
 end
 
 -- A Lua block without a file name replaces the definitions of its functions in register.lua.

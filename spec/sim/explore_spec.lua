@@ -48,7 +48,7 @@ end
 describe("world:explore", function()
   it("ends healed, after calm and stormy runs in which faults follow syncs and sends", function()
     local fewest, most, texts = math.huge, 0, {}
-    for seed = 1, 30 do
+    for seed = 1, 70 do
       local world = explored { seed = seed }
       for _, node in ipairs(world.nodes) do
         assert.equal("up", node.state)
@@ -83,6 +83,37 @@ describe("world:explore", function()
       end
       assert.same({}, begun(explored { seed = seed, keep = {} }))
     end
+  end)
+
+  it("cuts off whichever node broadcasts, one at a time, and delivers the messages that it has held", function()
+    local function take_turns(number) -- a broadcasts for two seconds, and then b; c only listens
+      local loop, udp, count = require "lunode.loop", require "lunode.udp", 0
+      local socket = assert(udp.bind("0.0.0.0", 7000, { on_message = function(_, data) print(data) end }))
+      loop.timer(0.05, function()
+        count = count + 1
+        for other = 1, count // 40 + 1 == number and number < 3 and 3 or 0 do
+          assert(other == number or socket:send("tick", "127.1.0." .. other, 7000))
+        end
+      end, 0.05)
+    end
+    local subjects = {}
+    for seed = 1, 12 do
+      local world, active = sim.new { seed = seed }, {}
+      for number, name in ipairs(NAMES) do
+        world:node(name, take_turns, { number })
+      end
+      world:explore { duration = 5, kinds = { "latency" } }
+      world:run(8)
+      for _, record in ipairs(world:records()) do
+        local subject = record.kind == "fault" and record.text:match "^messages %a+ (%a) are held$"
+        if subject then
+          subjects[subject], active[record.fault] = true, record.phase == "begin" or nil
+          assert.is_nil(next(active, (next(active))))
+        end
+      end
+      assert.equal(("tick\n"):rep(79), world:get("c"):output())
+    end
+    assert.same({ a = true, b = true }, subjects)
   end)
 
   it("restarts a node that exits after a disk error, and no other", function()

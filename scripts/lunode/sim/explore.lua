@@ -1,10 +1,11 @@
 -- world:explore: each seed draws its own world, which consists of conditions (explore/conditions.lua) and a few series
 -- of faults. The faults of a series have one kind, similar durations and the same trigger (explore/triggers.lua): most
 -- bugs need the same thing to go wrong several times, and a mix of everything hides them (Groce et al., "Swarm
--- Testing", 2012).
+-- Testing", 2012). In some seeds, the main series follows the coordinator instead (explore/chase.lua).
 --
 -- Each fault has its id and its own random numbers from the start, so leaving one out does not redraw the others.
 
+local chase = require "lunode.sim.explore.chase"
 local collections = require "lunode.collections"
 local conditions = require "lunode.sim.explore.conditions"
 local fields = require "lunode.sim.fields"
@@ -19,7 +20,7 @@ local M = {}
 ---@field nodes lunode.sim.node[]
 ---@field targets table<lunode.sim.node, true>  the same nodes
 ---@field victim lunode.sim.node  the only node whose disk may lose or corrupt synced data
----@field may_isolate boolean?  whether "isolate" is among the kinds
+---@field allowed table<string, true>  the kinds of fault
 ---@field from number
 ---@field to number  when the last fault ends
 ---@field keep table<integer, true>?
@@ -61,12 +62,6 @@ local function aim(plan, series, rng, subject)
   local kind = series.kind
   if ON_REQUEST[kind] then
     return { nodes = { plan.victim } }, ON_REQUEST[kind]:format(plan.victim.name)
-  elseif series.alone then
-    local others = {}
-    for _, node in ipairs(plan.nodes) do
-      others[#others + 1] = node ~= subject and node or nil
-    end
-    return { nodes = others }, SEVERAL[kind]:format(swarm.names(others))
   elseif SEVERAL[kind] then
     local hit, share = {}, rng:chance(series.several) and rng:pick { 0.5, 1 } or 0
     for _, node in ipairs(plan.nodes) do
@@ -122,14 +117,6 @@ local function arm(plan, series, entry, delay)
     if at + delay < plan.to then
       entry.at = at + delay
       plan.world:at(entry.at, begin, plan.world, describe(plan, series, entry, node, cause))
-      if series.alone then
-        local share = random.new(plan.world.seed, "isolation " .. entry.id):between(0.2, 1)
-        local duration = math.min(series.alone * share, plan.to - entry.at)
-        entry.text = ("%s and is isolated for %.1f ms"):format(entry.text, duration * 1000)
-        plan.world:at(entry.at, begin, plan.world, {
-          kind = "isolate", id = entry.id, nodes = { node }, duration = duration,
-        })
-      end
     end
   end)
 end
@@ -160,12 +147,6 @@ end
 
 local function draw_series(plan, rng, kind)
   local span = plan.to - plan.from
-  -- One node acts on what the others have told it, while they restart and continue without it. This shows whether they
-  -- had stored what they said.
-  if STOPS[kind] and plan.may_isolate and rng:chance(0.25) then
-    local count = math.ceil(rng:spread(15, 60) * span / 10)
-    return { kind = kind, trigger = triggers.draw(rng, "send"), alone = span / count }, count, rng:spread(0.001, 0.02)
-  end
   -- Short faults come in storms, such as restarts that are too quick for any peer's timeout to notice.
   local at_sync = STOPS[kind] and rng:chance(0.35) or false
   local is_short = at_sync or rng:chance(SHORT[kind] or 0)
@@ -173,7 +154,7 @@ local function draw_series(plan, rng, kind)
   local count = math.ceil(intensity * span / 10)
   local series = {
     kind = kind,
-    trigger = (at_sync or rng:chance(0.7)) and triggers.draw(rng, at_sync and "sync" or nil) or nil,
+    trigger = (at_sync or rng:chance(0.7)) and triggers.draw(rng, at_sync) or nil,
     several = rng:pick { 0, 0, 0.3, 1 }, -- the share of faults that may hit more than one node
     stray = not at_sync and rng:chance(0.3), -- they hit any node, and not the one that triggered them
   }
@@ -197,6 +178,107 @@ local function add_series(plan, rng, kind)
   end
   return series.trigger
 end
+
+-- ---------------------------------------------------------------- chasing the coordinator
+
+local CHASE_SHARE = 0.45 -- of the seeds
+
+-- What happens to the coordinator's messages, and the kind in `options.kinds` that allows it.
+local HOLD = { kind = "hold", needs = "latency", text = "held" }
+local CUT = { kind = "one_way", needs = "split", text = "lost" }
+local BOTH = { "from", "to" }
+
+-- A short fault ends before most timeouts, so it matters only together with restarts. Those of the peers show whether
+-- they have stored what they told the coordinator.
+local function draw_chase(plan, rng)
+  local is_short = rng:chance(0.35)
+  local is_cut = not plan.allowed[HOLD.needs] or plan.allowed[CUT.needs] and not is_short and rng:chance(0.3)
+  return {
+    block = is_cut and CUT or HOLD, stop = rng:chance(0.75) and "kill" or "crash", faults = {},
+    longest = is_short and rng:between(0.15, 0.35) or rng:spread(0.5, 2),
+    directions = (is_short or rng:chance(0.7)) and BOTH or { rng:pick(BOTH) },
+    companion = rng:chance(is_short and 0.8 or 0.3) and "peers" or rng:pick { "peer", "self", "self", "clock", "none" },
+  }
+end
+
+local function add_companion(plan, series, entry, node, peers)
+  local rng, companion = random.new(plan.world.seed, "explore " .. entry.id), series.companion
+  local options = { id = entry.id, kind = series.stop, duration = math.min(rng:spread(0.001, 0.01), entry.duration) }
+  if companion == "clock" and plan.allowed.clock_jump then
+    options.kind, options.nodes, options.duration = "clock_jump", { node }, entry.duration
+    options.seconds = rng:spread(0.5, 60) * rng:pick { -1, -1, 1 }
+    options.text = ("the clock of %s jumps by %+.1f s"):format(node.name, options.seconds)
+  else
+    local targets = { peers = peers, peer = { rng:pick(peers) }, self = { node } }
+    local hit = plan.allowed[series.stop] and targets[companion]
+    options.nodes, options.text = hit, hit and SEVERAL[series.stop]:format(swarm.names(hit))
+  end
+  if options.text then
+    entry.text = ("%s; %s"):format(entry.text, options.text)
+    begin(plan.world, options)
+  end
+end
+
+local function release(series)
+  for _, fault in ipairs(series.faults) do
+    fault:stop()
+  end
+  series.faults = {}
+end
+
+local function move_chase(plan, series, entry, node)
+  local world, peers = plan.world, {}
+  for _, peer in ipairs(plan.nodes) do
+    peers[#peers + 1] = peer ~= node and peer or nil
+  end
+  local function text(direction)
+    return ("messages %s %s are %s"):format(direction, node.name, series.block.text)
+  end
+  entry.text = ("%s for up to %.1f ms, after it broadcasts"):format(text(table.concat(series.directions, " and ")),
+    entry.duration * 1000)
+  for i, direction in ipairs(series.directions) do
+    series.faults[i] = world:fault {
+      kind = series.block.kind, id = entry.id, text = text(direction), duration = entry.duration,
+      from = direction == "from" and { node } or peers, to = direction == "to" and { node } or peers,
+    }
+  end
+  add_companion(plan, series, entry, node, peers)
+end
+
+-- Clients leave a node that fails, and so they soon all use the same one. Resets spread them out again.
+local function scatter_clients(plan, rng)
+  local entry = { at = plan.from, kind = "reset", text = "some connections to clients are reset" }
+  local is_kept = plan.allowed.reset and rng:chance(0.8) and enlist(plan, entry)
+  return function(node, at, to)
+    if is_kept and not plan.targets[to] and rng:chance(0.08) then
+      plan.world:at(at, begin, plan.world, { kind = "reset", id = entry.id, nodes = { node, to } })
+    end
+  end
+end
+
+local function add_chase(plan, rng)
+  local world, series, entries, kept = plan.world, draw_chase(plan, rng), {}, {}
+  for i = 1, math.ceil(rng:between(3, 8) * (plan.to - plan.from)) do
+    entries[i] = { at = plan.to, kind = series.block.kind, text = "a fault that waited for a broadcast in vain" }
+    kept[i] = enlist(plan, entries[i])
+  end
+  local follow = chase.new(plan, series.longest, #entries, function(number, node, duration)
+    world:at(world.now, release, series)
+    if kept[number] then
+      entries[number].at, entries[number].duration = world.now, duration
+      world:at(world.now, function()
+        move_chase(plan, series, entries[number], node)
+      end)
+    end
+  end)
+  local scatter = scatter_clients(plan, random.new(world.seed, "scatter"))
+  return function(node, at, data, to)
+    follow(node, at, data, to)
+    scatter(node, at, to)
+  end
+end
+
+-- ---------------------------------------------------------------- supervision
 
 -- Restarts a node that ended itself after a disk error, as its supervisor would, once the disk works again.
 local function supervise(plan)
@@ -298,20 +380,21 @@ function M.plan(world, options)
     error("world:explore: there are no nodes; create them first", 3)
   end
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
-  plan.may_isolate = collections.index_of(kinds, "isolate") ~= nil
+  plan.allowed = collections.set_of(kinds)
+  local is_chase = #plan.nodes > 1 and (plan.allowed[HOLD.needs] or plan.allowed[CUT.needs]) and rng:chance(CHASE_SHARE)
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }
-    if rng:chance(condition.share) and enlist(plan, entry) then
+    if rng:chance(is_chase and condition.chase_share or condition.share) and enlist(plan, entry) then
       condition.apply(plan, random.new(world.seed, "explore " .. entry.id), entry)
     end
   end
-  local waiting = {}
-  for _ = 1, #kinds > 0 and rng:pick { 0, 1, 1, 2, 2, 2, 2, 3, 3, 5 } or 0 do
+  local waiting, on_send = {}, is_chase and add_chase(plan, rng) or nil
+  for _ = 1, #kinds > 0 and rng:pick(on_send and { 0, 0, 1 } or { 0, 1, 1, 2, 2, 2, 2, 3, 3, 5 }) or 0 do
     waiting[#waiting + 1] = add_series(plan, rng, rng:pick(kinds))
   end
-  if #waiting > 0 then
-    world.activity = triggers.listener(plan, waiting)
+  if #waiting > 0 or on_send then
+    world.activity = triggers.listener(plan, waiting, on_send)
   end
   if not options.kinds and #plan.nodes > 1 and rng:chance(0.7) then
     world.net:when_udp(function()

@@ -19,7 +19,7 @@ local swarm = require "lunode.sim.swarm"
 local M = {}
 
 ---@class lunode.sim.world
----@field package activity false|fun(node: lunode.sim.node, what: string, at: number, data: string?)
+---@field package activity false|fun(node: lunode.sim.node, what: string, at: number, data: string?, to: table?)
 ---@field package buggify? table
 local methods = {}
 M.methods = methods
@@ -267,8 +267,9 @@ end
 ---@field duration? number  seconds after which it ends (default: until its `stop()` or `world:heal()`)
 ---@field groups? (lunode.sim.node|string)[][]  "split", "bridge", "flapping": the sides of the partition. A node in no
 ---  group reaches all
----@field from? (lunode.sim.node|string)[]  "one_way": the senders whose packets are lost
----@field to? (lunode.sim.node|string)[]  "one_way": the receivers
+---@field from? (lunode.sim.node|string)[]  "one_way", "hold": the senders whose packets are lost, or delayed until the
+---  fault ends
+---@field to? (lunode.sim.node|string)[]  "one_way", "hold": the receivers
 ---@field period? number  "flapping": seconds between the changes of the partition, at least 0.001 (default 1)
 ---@field latency? any  "latency": seconds, as for the world's option `latency`
 ---@field bandwidth? number  "bandwidth": bytes per second of each link; "slow_reader": bytes per second read
@@ -285,8 +286,8 @@ end
 ---"disk_torn", "read_error" (reads that miss the caches fail with EIO), "bit_rot" (instantaneous: one of the next rows
 ---or log entries that are read from the disk fails with ECORRUPT from then on), "disk_lost" (a power cut; the node
 ---restarts with an empty disk) and "disk_rollback" (when the fault ends, the node restarts with the disk that it had
----when the fault began). Network faults: "split", "bridge", "isolate", "one_way", "flapping", "latency", "bandwidth",
----"udp", "reset", "half_open", "slow_reader" and "accept_failures".
+---when the fault began). Network faults: "split", "bridge", "isolate", "one_way", "hold", "flapping", "latency",
+---"bandwidth", "udp", "reset", "half_open", "slow_reader" and "accept_failures".
 ---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault
 function methods:fault(options)

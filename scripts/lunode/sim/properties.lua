@@ -149,14 +149,12 @@ end
 
 local HOLD = {
   begin = function(_, fault)
-    fault.link.held = {}
+    fault.link.is_held_by_test = true
+    fault.link:hold()
   end,
-  finish = function(world, fault)
-    local held = fault.link.held
-    fault.link.held = nil
-    for _, arrival in ipairs(held) do
-      world.agenda:add(arrival, world.now)
-    end
+  finish = function(_, fault)
+    fault.link.is_held_by_test = nil
+    fault.link:release()
   end,
 }
 
@@ -168,7 +166,7 @@ local HOLD = {
 function methods:hold(from, to)
   local a, b = self:get(from), self:get(to)
   local link = self.net:link(self.net:host(a), self.net:host(b))
-  if link.held then
+  if link.is_held_by_test then
     error(("world:hold: the messages from %s to %s are already held"):format(a.name, b.name), 2)
   end
   return fault_objects.begin(HOLD, self, self, self.faults, {

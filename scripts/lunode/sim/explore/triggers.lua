@@ -21,8 +21,10 @@ local VERBS = {
   next_write = "has made one of several writes",
 }
 
--- The first words of a message or a line. Shorter runs of letters are mostly binary numbers.
-local function words_of(data)
+---The first words of a message or a line. Shorter runs of letters are mostly binary numbers.
+---@param data string
+---@return string
+function M.words_of(data)
   local words, count = "", 0
   for word in data:sub(1, 120):gmatch "[%a_][%a_][%a_]+" do
     words, count = count == 0 and word or words .. " " .. word, count + 1
@@ -36,8 +38,9 @@ end
 ---Returns the function to which the world reports the activity of nodes.
 ---@param plan lunode.sim.plan
 ---@param triggers lunode.sim.trigger[]
----@return fun(node: lunode.sim.node, what: lunode.sim.activity, at: number, data: string?)
-function M.listener(plan, triggers)
+---@param on_send? fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)
+---@return fun(node: lunode.sim.node, what: lunode.sim.activity, at: number, data: string?, to: lunode.sim.node?)
+function M.listener(plan, triggers, on_send)
   local wanted, last_seen = {}, {}
   for _, trigger in ipairs(triggers) do
     for what in pairs(trigger.on) do
@@ -48,12 +51,15 @@ function M.listener(plan, triggers)
   for _, node in ipairs(plan.nodes) do
     last_seen[node] = {}
   end
-  return function(node, what, at, data)
-    local seen = last_seen[node]
-    if not seen or not wanted[what] or at >= plan.to then
+  return function(node, what, at, data, to)
+    local seen = at < plan.to and last_seen[node]
+    if seen and on_send and data and to then
+      on_send(node, at, data, to)
+    end
+    if not seen or not wanted[what] then
       return
     end
-    local kind = data and ('%s "%s"'):format(VERBS[what], words_of(data)) or VERBS[what]
+    local kind = data and ('%s "%s"'):format(VERBS[what], M.words_of(data)) or VERBS[what]
     local gap = at - (seen[kind] or -math.huge)
     seen[kind] = at
     for _, trigger in ipairs(wanted[what]) do
@@ -82,15 +88,15 @@ local SYNCS = { set "sync", set "sync next_write", set "sync next_write", set "s
 local RARE = { set "send", set "send", set "send receive sync log boot", set "log boot sync" }
 
 ---@param rng lunode.sim.random
----@param moment? "sync"|"send"  for faults exactly at those events
+---@param at_sync boolean  for faults exactly at syncs
 ---@return lunode.sim.trigger
-function M.draw(rng, moment)
-  local is_rare = not moment and rng:chance(0.5)
-  local on = moment == "send" and set "send" or rng:pick(moment and SYNCS or is_rare and RARE or FREQUENT)
+function M.draw(rng, at_sync)
+  local is_rare = not at_sync and rng:chance(0.5)
+  local on = rng:pick(at_sync and SYNCS or is_rare and RARE or FREQUENT)
   return {
     on = on, gap = is_rare and rng:spread(0.1, 2) or 0, one_in = (on.send or on.receive) and rng:pick { 1, 2, 4 } or 1,
     salt = rng:integer(0, math.maxinteger), armed = {},
-    delay = not moment and rng:chance(0.5) and rng:spread(0.0002, 0.3) or 0,
+    delay = not at_sync and rng:chance(0.5) and rng:spread(0.0002, 0.3) or 0,
   }
 end
 

@@ -154,6 +154,9 @@ local function launch(link, datagram, now)
   local world, fault = link.from.net.world, link.udp
   local rng = world:stream(("net.udp %s %s"):format(link.from.name, link.to.name))
   record(link, "send", datagram)
+  if world.activity then
+    world.activity(link.from.node, "send", world.now, datagram.data, link.to.node)
+  end
   if link.cuts > 0 then
     return record(link, "lost", datagram, "unreachable")
   elseif fault and rng:chance(fault.loss) then

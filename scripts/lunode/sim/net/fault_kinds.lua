@@ -117,6 +117,21 @@ kinds.one_way = {
   finish = uncut,
 }
 
+kinds.hold = {
+  check = kinds.one_way.check,
+  begin = function(net, fault)
+    each_link(net, fault.from, fault.to, function(link)
+      link:hold()
+      fault.links[#fault.links + 1] = link
+    end)
+  end,
+  finish = function(_, fault)
+    for _, link in ipairs(fault.links) do
+      link:release()
+    end
+  end,
+}
+
 local function flap(net, fault)
   if not fault.active then
     return

@@ -110,10 +110,10 @@ local function begin(net, options, level)
 end
 
 ---A fault of the network. Kinds and their options: "split" (groups), "bridge" (groups, beside those that reach all),
----"flapping" (groups, period), "isolate" (nodes), "one_way" (from, to), "latency" (nodes, latency), "bandwidth" (nodes,
----bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" (nodes), "udp" (nodes, loss, duplicate, reorder);
----at once and over: "reset", "half_open" (nodes). Two nodes mean what is between them; one means all it has with
----others.
+---"flapping" (groups, period), "isolate" (nodes), "one_way" and "hold" (from, to), "latency" (nodes, latency),
+---"bandwidth" (nodes, bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" (nodes), "udp" (nodes, loss,
+---duplicate, reorder); at once and over: "reset", "half_open" (nodes). Two nodes mean what is between them; one means
+---all it has with others.
 ---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault  with `stop`
 function methods:fault(options)

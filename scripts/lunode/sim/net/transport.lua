@@ -31,7 +31,7 @@ local function record(self, kind, segment, id)
     world.log:add_message(world.now, kind, node, id, self.id, from, to, #segment, segment, nil)
     local activity = world.activity
     if activity and kind == "send" then
-      activity(self.host.node, "send", world.now, segment)
+      activity(self.host.node, "send", world.now, segment, self.link.to.node)
     elseif activity and kind == "deliver" then
       activity(self.link.to.node, "receive", world.now, segment)
     end
