@@ -115,7 +115,8 @@ function M.consume(run, name)
     if rng:chance(0.5) then
       return outcome_of(ask { "BLMOVE", QUEUE, DONE, "LEFT", "RIGHT", "0.5" })
     end
-    local reply = ask { "BLPOP", QUEUE, "0.5" }
+    local is_cross_slot = run.deployment.topology == "cross-slot"
+    local reply = ask(is_cross_slot and { "BLPOP", "urgent", QUEUE, "0.5" } or { "BLPOP", QUEUE, "0.5" })
     calls.unknown_pops = calls.unknown_pops + (outcome_of(reply) == "unknown" and 1 or 0)
     calls.popped[#calls.popped + 1] = type(reply) == "table" and reply[2] or nil
     run.world:sometimes("a blocking pop gets a job", #calls.popped > 0)

@@ -1,21 +1,17 @@
--- A client of the kv workload that sends pipelines of short commands, which a member takes as sequences. It sends most
--- of them while slots move or are locked. Each pipeline has keys of its own, so its replies must follow its order.
+-- A client of the kv workload that sends pipelines of short commands, which a member takes as sequences. While slots
+-- move, it sends them without a pause. Each pipeline has keys of its own, so its replies must follow its order.
 
 local connections = require "spec.sim.transactions_worlds"
 local outcome_of = require("spec.workloads.kv.calls").outcome_of
 
 local M = {}
 
-local HURRY = 0.01 -- seconds
+local POLL = 0.005 -- seconds
+local MAX_HURRIED = 200 -- pipelines without a pause, in one run
 
-local function has_busy_slots(deployment)
-  for _, member in pairs(deployment.members) do -- in any order
-    local groups = member.node and not member.node.closed and member.node.groups
-    if groups and (groups.ownership:find "arriving" or groups:has_locks()) then
-      return true
-    end
-  end
-  return false
+local function is_moving(deployment)
+  local map = deployment.etcd and deployment:map()
+  return map and map.moves[1]
 end
 
 -- Command i appends the i-th letter. A read must see the earlier appends that were done, and may see unknown ones.
@@ -36,7 +32,7 @@ end
 
 function M.run(run, name)
   local task, rng, count = require "lunode.task", run.world:stream(name), 0
-  local connection
+  local hurried, connection = 0, nil
   while not run.ends do
     if not connection or connection.lost or rng:chance(0.1) then
       if connection then
@@ -54,12 +50,11 @@ function M.run(run, name)
     connection.replies = {}
     connection.ask(table.unpack(commands))
     check(commands, connection.replies)
-    for _ = 1, rng:integer(1, math.ceil(4 * run.pause / HURRY)) do
-      task.sleep(HURRY)
-      if has_busy_slots(run.deployment) and rng:chance(0.5) then
-        break
-      end
+    local due = run.world.now + rng:between(0, 4 * run.pause)
+    while run.world.now < due and not (hurried < MAX_HURRIED and is_moving(run.deployment)) do
+      task.sleep(POLL)
     end
+    hurried = hurried + (run.world.now < due and 1 or 0)
   end
 end
 
