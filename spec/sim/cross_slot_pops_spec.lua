@@ -52,6 +52,42 @@ describe("a blocking pop over several groups", function()
     end
   end)
 
+  sim_it("costs one logged pop and a few probes for each job, however many clients wait", { seeds = 1 }, function(world)
+    local moving, _, pusher, open = start(world)
+    local counts, workers = { exec = 0, probe = 0 }, {}
+    for i = 1, 4 do
+      workers[i] = open(1)
+      block(world, workers[i], { "BRPOP", HIGH, LOW, "0" })
+    end
+    for _, name in ipairs { "g1", "g2" } do
+      local log = moving.groups[name]:is_up(name .. "-1").writes
+      local submit = log.submit
+      function log:submit(request)
+        counts[request.entry.name] = (counts[request.entry.name] or 0) + 1
+        submit(self, request)
+      end
+    end
+    for i = 1, 4 do
+      local key = i % 2 == 0 and HIGH or LOW
+      pusher:call { "LPUSH", key, "job" }
+      assert.same({ key, "job" }, workers[i]:reply())
+      workers[i]:send { "BRPOP", HIGH, LOW, "0" }
+    end
+    assert.equal(4, counts.exec)
+    assert.is_true(counts.probe <= 8) -- one poll may fall into this time
+  end)
+
+  sim_it("finds an element before its timeout although the notification is lost", { seeds = 1 }, function(world)
+    local moving, first, pusher, open = start(world)
+    local second = open(1)
+    second:call { "PING" }
+    block(world, first, { "BLPOP", HIGH, LOW, "0" })
+    moving.groups.g1:is_up("g1-1").router.crossing.pops.wake = function() end
+    pusher:call { "RPUSH", HIGH, "a", "b" }
+    assert.equal(HIGH, second:call({ "BLPOP", HIGH, LOW, "0.001" })[1])
+    assert.equal(HIGH, first:reply()[1])
+  end)
+
   sim_it("is served although an earlier client waits for another type", { seeds = 1 }, function(world)
     local _, first, pusher, open = start(world)
     local second = open(1)

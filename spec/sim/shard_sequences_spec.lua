@@ -121,7 +121,7 @@ mutation.describe("a sequence's spec detects the injected bug:", {
   },
   {
     name = "reads run in a slot that was locked after their arrival",
-    module = "lunode.kv.groups", from = " and self.parts.count == 0", to = "",
+    module = "lunode.kv.cluster.sequences", from = " and groups.parts.count == 0", to = "",
     scenario = function(world)
       local moving, client, node, counts = start(world, 2)
       lock(world, moving, node)

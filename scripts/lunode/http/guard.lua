@@ -86,19 +86,14 @@ end
 ---@return boolean finished, any, any, any
 function methods:call(seconds, fn, argument)
   local at, stream, task = clock() + seconds, self.stream, self.task
-  task.scope = self
-  self.deadline = at
-  self.watching = true
+  task.scope, self.deadline, self.watching = self, at, true
   if at < self.due or stream.ended or stream.gone then -- rare, and each call counts here
     self:set_deadline(at)
     watch(self)
   end
   local ok, first, second, third = xpcall(fn, on_raise, argument)
   local expired = self.expired
-  task.scope = false
-  self.deadline = FOREVER
-  self.expired = false
-  self.watching = false
+  task.scope, self.deadline, self.expired, self.watching = false, FOREVER, false, false
   if task.alarmed then
     scheduler.refresh_alarm(task)
   end

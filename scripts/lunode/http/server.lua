@@ -225,8 +225,7 @@ local function serve_requests(connection, reader, guard)
       if not data then
         return false -- who has nothing to ask is let go without a word
       end
-      connection.is_idle = false
-      guard.deadline = FOREVER
+      connection.is_idle, guard.deadline = false, FOREVER
       if connection.server ~= self then
         self = connection.server
         class, given = self.class, self.options
@@ -235,8 +234,7 @@ local function serve_requests(connection, reader, guard)
     end
     local is_whole = request ~= nil
     if request then
-      request.reader = reader
-      request.guard = guard
+      request.reader, request.guard = reader, guard
       setmetatable(request, class)
     else
       local head, status, why = await_head(self, reader, what, value, code)

@@ -171,7 +171,7 @@ function methods:run(request, bytes, position, limit)
     self:seal()
     self:index()
   end
-  local options, asker = self.options, request or NOBODY
+  local options, asker, groups = self.options, request or NOBODY, executor.groups
   local session, protocol, names = asker.session, asker.protocol or 2, asker.names
   node.ctx.session = session
   if (asker.database or 0) ~= node.db.number then
@@ -181,7 +181,7 @@ function methods:run(request, bytes, position, limit)
   if not names then
     options.names, options.handler, options.value, executor.ordinal = self.writes, self.writer, nil, ordinal - 1
   elseif only and only.simple and only.left > 0 -- its handler is called directly, unless a call is to be timed
-    and (not executor.groups or executor.groups:still_serves(asker.changes)) then
+    and (not groups or groups.ownership.changes == asker.changes and groups.parts.count == 0) then -- still served
     options.names, options.handler, options.value, executor.applying = names, only.short, node.ctx, only
   else
     options.names, options.handler, options.value, only = names, self.reader, nil, nil

@@ -123,8 +123,6 @@ end
 ---Raises what a client is told where a key of a command that is about to run is not here.
 ---@param entry lunode.kv.entry
 ---@param a any  its arguments as a list, or the first one of a short message
----@param b any
----@param c any
 function methods:check(entry, a, b, c)
   if single[entry] == 1 and self.ownership.served[slot_of_first(a)] or entry.name == "ssubscribe" then
     return -- for SSUBSCRIBE, the other group tells this node
@@ -138,19 +136,9 @@ end
 
 ---Whether all keys of a short message are in one slot, and this group serves it.
 ---@param entry lunode.kv.entry
----@param a any
----@param b any
----@param c any
 ---@return boolean?
 function methods:serves(entry, a, b, c)
   return self.ownership.served[single[entry] == 1 and slot_of_first(a) or key_slots.of(entry, a, b, c)]
-end
-
----Whether this group still serves every slot that it served when `ownership.changes` had this value.
----@param changes integer
----@return boolean
-function methods:still_serves(changes)
-  return self.ownership.changes == changes and self.parts.count == 0
 end
 
 methods.each_command = key_slots.each

@@ -138,8 +138,6 @@ end
 ---The slot of a command's keys.
 ---@param entry lunode.kv.entry
 ---@param a any  its arguments as a list, or the first one of a short message
----@param b any
----@param c any
 ---@return integer|false|nil slot  false: they are in several; nil: it has none
 function M.of(entry, a, b, c)
   if single[entry] == 1 then

@@ -43,6 +43,7 @@ local FOUND, MISSING = resp.encode(wakeups.FOUND), resp.encode(0)
 ---@class lunode.kv.pop
 ---@field call lunode.kv.group_call
 ---@field queues lunode.kv.pop_queue[]  of its keys
+---@field address string?  of this node, for notifications; nil: the node is ending
 ---@field before string[]  the arguments in front of the keys, for a single key
 ---@field after string[]
 ---@field waiter lunode.kv.blocking_waiter
@@ -71,13 +72,11 @@ local function is_gone(pop)
   return pop.call.session.blocked ~= pop.waiter
 end
 
-local NEEDS_LOOK = { unknown = true, found = true }
-
 local look
 
 -- If a key may have elements, the client that has waited longest for it looks, unless that one is awake already.
 local function wake_first(self, queue)
-  for _, pop in ipairs(NEEDS_LOOK[queue.state] and queue or {}) do
+  for _, pop in ipairs((queue.state == "unknown" or queue.state == "found") and queue or {}) do
     if pop.state ~= "popping" and pop.state ~= "done" then
       return pop.state == "sleeping" and look(self, pop, {})
     end
@@ -157,12 +156,12 @@ local function take(self, pop, queue)
   end
 end
 
-local function probe(self, pop, replies, places, address)
+local function probe(self, pop, replies, places)
   local left, wanted = #places, tostring(M.TYPES[pop.call.entry.name])
   for _, i in ipairs(places) do
     local queue = pop.queues[i]
     local version = queue.version
-    errands.read(self.router, nil, "probe", { queue.key, wanted, address }, function(bytes)
+    errands.read(self.router, nil, "probe", { queue.key, wanted, pop.address }, function(bytes)
       replies[i], left = bytes, left - 1
       if queue.version == version then
         queue.state = bytes == FOUND and "found" or bytes == MISSING and "empty" or "unusable"
@@ -174,45 +173,37 @@ local function probe(self, pop, replies, places, address)
   end
 end
 
--- The place of the first key that has elements, or an error. As in Redis, a key of another type is an error only at
--- first; a client that waits already also outlasts a failover.
-local function first_usable(pop, replies)
-  for i, queue in ipairs(pop.queues) do
-    local bytes = replies[i]
-    if bytes == FOUND or not bytes and queue.state == "found" or bytes and bytes ~= MISSING and not pop.has_slept then
-      return i
-    end
-  end
-end
-
 -- Takes the next step. `replies` has those of the probes since the client was woken, by the places of their keys.
 function look(self, pop, replies)
-  local address = self.router.groups:own_address()
-  if is_gone(pop) or not address then
+  if is_gone(pop) or not pop.address then
     return finish(self, pop)
   end
   pop.state = "looking"
-  local found, places, skipped, has_changed = first_usable(pop, replies), {}, false, false
-  for i = 1, found and found - 1 or #pop.queues do
-    local state = pop.queues[i].state
-    if replies[i] then
-      has_changed = has_changed or NEEDS_LOOK[state]
-    elseif found or pop.is_due or state == "unknown" or state == "unusable" and not pop.has_slept then
-      places[#places + 1] = i
-    else
-      skipped = true
+  local places, found, skipped = {}, nil, false
+  for i, queue in ipairs(pop.queues) do
+    -- As in Redis, a key of another type is an error only at first. A client that waits also outlasts a failover.
+    local bytes = replies[i]
+    if bytes == FOUND or queue.state == "found" or bytes and bytes ~= MISSING and not pop.has_slept then
+      found = i
+      break
     end
   end
+  for i = 1, found and found - 1 or #pop.queues do
+    local state = pop.queues[i].state
+    if not found and state == "unknown"
+      or not replies[i] and (found or pop.is_due or state == "unusable" and not pop.has_slept) then
+      places[#places + 1] = i
+    end
+    skipped = skipped or not replies[i]
+  end
   if places[1] then
-    probe(self, pop, replies, places, address)
-  elseif found and replies[found] and replies[found]:byte() == MINUS then
+    probe(self, pop, replies, places)
+  elseif found and not pop.has_slept and (replies[found] or ""):byte() == MINUS then
     finish(self, pop, wire.explain(replies[found]))
   elseif found then
     take(self, pop, pop.queues[found])
   elseif pop.is_due then
     finish(self, pop)
-  elseif has_changed then
-    look(self, pop, {})
   else
     pop.state, pop.has_slept, pop.has_probed_all = "sleeping", true, pop.has_probed_all or not skipped
   end
@@ -242,7 +233,7 @@ function methods:begin(call)
   local _, reply = blocking.wait_for_end(call.session)
   ---@type lunode.kv.pop
   local pop = {
-    call = call, queues = {}, reply = reply,
+    call = call, queues = {}, reply = reply, address = self.router.groups:own_address(),
     before = is_counted and { args[1], "1" } or {}, after = table.move(args, found[#found].at + 1, #args, 1, {}),
     waiter = call.session.blocked, state = "popping", has_slept = false, has_probed_all = false, is_due = false,
   }
