@@ -572,7 +572,7 @@ function names:find(name, count) end
 ---@return string ...
 function resp.words(...) end
 
----Returns the results of `words` as a list. A list that is the only argument is returned itself.
+---Returns the results of `words` as a list. If the first argument is a list, it is returned itself.
 ---@param ... any
 ---@return string[]
 function resp.list(...) end
@@ -1600,6 +1600,13 @@ function rows:hll_count(key, head) end
 ---@return boolean? found  false if the key does not exist; nothing if the caller must handle the key
 ---@return integer? expiry  milliseconds since the epoch; nil if it does not expire
 function rows:expiry(key, now, unless) end
+
+---As `expiry`, but returns the header's byte, or -1 if the key does not exist.
+---@param key any
+---@param now integer
+---@param unless integer
+---@return integer? head
+function rows:head(key, now, unless) end
 
 ---Sets a key's expiry time and, optionally, its value. `now`, `unless` and `found` are as for `expiry`.
 ---@param key any

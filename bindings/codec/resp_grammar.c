@@ -64,9 +64,7 @@ static void take(struct parser *p, int i) {
         lua_pushinteger(L, n);
     } else if (lua_istable(L, ARGS)) {
         lua_rawgeti(L, ARGS, (lua_Integer)p->at + 1);
-    } else if (item->kind == VIEW && !p->list.spans) {
-        lua_pushvalue(L, ARGS);
-    } else if (item->kind == VIEW && p->views < MAX_VIEWS) {
+    } else if (item->kind == VIEW && p->list.spans && p->views < MAX_VIEWS) {
         ln_view_push(L, ln_view_place(L, ARGS) + ++p->views, word, len);
     } else {
         lua_pushlstring(L, word, len);
@@ -93,9 +91,15 @@ static int find_option(const struct parser *p, int first, uint64_t seen) {
 
 static int parse(lua_State *L) {
     const struct grammar *g = lua_touserdata(L, lua_upvalueindex(GRAMMAR));
-    struct parser p = {.L = L, .grammar = g, .at = (size_t)luaL_optinteger(L, FIRST, 1) - 1};
-    if (!ln_view_test_list(L, ARGS, &p.list))
-        p.list.count = ln_count_words(L, ARGS);
+    struct parser p = {.L = L, .grammar = g};
+    if (!ln_view_test_list(L, ARGS, &p.list)) {
+        if (g->items[0].kind == VIEW && lua_islightuserdata(L, ARGS)) { /* the only argument */
+            lua_settop(L, ARGS);
+            return 1;
+        }
+        p.list.count = lua_isnil(L, ARGS) ? 0 : ln_count_words(L, ARGS);
+    }
+    p.at = (size_t)luaL_optinteger(L, FIRST, 1) - 1;
     lua_settop(L, CONTEXT);
     luaL_checkstack(L, g->top + LUA_MINSTACK, NULL);
     lua_settop(L, g->top);

@@ -108,7 +108,7 @@ const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len) {
 }
 
 void ln_push_words(lua_State *L, int first, int last) {
-    if (first == last && lua_istable(L, first)) {
+    if (first <= last && lua_istable(L, first)) {
         lua_pushvalue(L, first);
         return;
     }

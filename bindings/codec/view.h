@@ -53,8 +53,7 @@ size_t ln_count_words(lua_State *L, int index);
  */
 const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len);
 
-/* Pushes one table with the words of all values from first to last; a single table is not copied.
- */
+/* Pushes a table of the words of the values from first to last; if the first is a table, that. */
 void ln_push_words(lua_State *L, int first, int last);
 
 /* Which view the value is; -1: none, or it has ended. */

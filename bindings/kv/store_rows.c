@@ -336,6 +336,17 @@ static int rows_expiry(lua_State *L) {
     return push_timed(L, &t);
 }
 
+static int rows_head(lua_State *L) {
+    struct ln_rows *box = check_rows(L);
+    struct room room;
+    struct timed t;
+    if (!find_timed(L, box, &room, &t))
+        return 0;
+    ln_value_release(&box->base.value);
+    lua_pushinteger(L, t.found ? t.head.bits : -1);
+    return 1;
+}
+
 static int rows_expire(lua_State *L) {
     struct ln_rows *box = check_rows(L);
     struct room room, value_room;
@@ -399,6 +410,7 @@ static const luaL_Reg rows_methods[] = {
     {"reply", rows_reply},
     {"add", rows_add},
     {"expiry", rows_expiry},
+    {"head", rows_head},
     {"expire", rows_expire},
     {"remove", rows_remove},
     {"hll_add", ln_store_rows_hll_add},

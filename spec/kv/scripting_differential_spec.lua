@@ -37,6 +37,7 @@ local WRITTEN = {
     "redis.setresp(3) return type(redis.call('get', 'none'))",
     "redis.setresp(3) return redis.call('zscore', 'z', 'b').double * 2",
     "redis.setresp(3) return redis.call('zrange', 'z', 0, -1, 'withscores')",
+    "redis.setresp(3) redis.call('get', 'k') redis.setresp(2) return redis.call('zrange', 'z', 0, -1, 'withscores')",
     "redis.setresp(3) redis.call('sadd', 's', 'x') return redis.call('smembers', 's')",
     "redis.setresp(3) return redis.call('smembers', 's').set.x", "return redis.call('exists', 'k', 'l', 'none')",
     "return {redis.call('incr', 'n'), redis.call('incr', 'n')}", "return redis.call('type', 'l')",

@@ -28,7 +28,7 @@ local M = {}
 ---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written
 ---@field variadic? boolean  run(ctx, args): for commands with an unlimited number of arguments
 ---@field grammar? string|table  `run` receives the values that this grammar yields (kv.grammar); a table has the
----  grammar's text at 1, and its types
+---  grammar's text at 1, and its types, whose context is `ctx`
 ---@field views? boolean|function  true: `run` accepts views (see resp.names) for its first three parameters; with
 ---  `variadic`, a view of the list. If it only reads, it raises its errors. A function is ignored
 ---@field member? integer  position of the argument that names a member, whose row is prefetched

@@ -84,7 +84,7 @@ local function list_form(options, is_subcommand)
   if parse then
     return function(ctx, args)
       ctx.word = args[first - 1]
-      return run(ctx, parse(args, first))
+      return run(ctx, parse(args, first, ctx))
     end
   elseif options.variadic and not is_subcommand then
     return run
@@ -97,24 +97,6 @@ local function list_form(options, is_subcommand)
   return function(ctx, args)
     ctx.word = args[first - 1] -- a subcommand's name as it was sent
     return run(ctx, unpack(args, first, #args < MOST_PARAMETERS and #args or MOST_PARAMETERS))
-  end
-end
-
--- A short message's handler is called with three arguments, nil where there are fewer; one that counts its own does not
--- get these.
-local function for_three(run)
-  if not M.counts_its_arguments(run) then
-    return run
-  end
-  return function(ctx, a, b, c)
-    if c then
-      return run(ctx, a, b, c)
-    elseif b then
-      return run(ctx, a, b)
-    elseif a then
-      return run(ctx, a)
-    end
-    return run(ctx)
   end
 end
 
@@ -132,14 +114,14 @@ local function parsing_form(options, min)
   if min < 2 or form.single < 2 then -- only a second argument shows that the first one is no list
     form.single, form.views = math.min(form.single, 1), 1
     return function(ctx, args)
-      return run(ctx, parse(args))
+      return run(ctx, parse(args, 1, ctx))
     end, form
   end
   return function(ctx, a, b, c)
     if b then
       return run(ctx, a, b, c)
     end
-    return run(ctx, parse(a))
+    return run(ctx, parse(a, 1, ctx))
   end, form
 end
 
@@ -156,7 +138,9 @@ local function short_form(options, flags, min)
   elseif options.views == true then
     return run, { max = math.min(debug.getinfo(run, "u").nparams - 1, SHORT), views = 1 }
   elseif run and not options.variadic and min <= SHORT then
-    return for_three(run), { max = SHORT, views = false }
+    return not M.counts_its_arguments(run) and run or function(ctx, a, b, c) -- without nil for a missing argument
+      return run(ctx, resp.words(a, b, c))
+    end, { max = SHORT, views = false }
   elseif run and (flags.write or flags.readonly) then
     local convert = options.variadic and resp.list or resp.words
     return function(ctx, args)

@@ -31,6 +31,16 @@ function M.range(min, max, outside, invalid)
   return { invalid or outside, outside, kind = "integer", min = min, max = max }
 end
 
+---The type of an argument that is one of some words, in any case. Others are a syntax error.
+---@param values table<string, any>  by word, in upper case
+---@return fun(text: string): any
+function M.choice(values)
+  return function(text)
+    local value = values[values[text] ~= nil and text or text:upper()]
+    return value == nil and error(errors.SYNTAX, 0) or value
+  end
+end
+
 local function add_value(items, name, types, result)
   local of = assert(types[name] or TYPES[name], name)
   of = type(of) == "function" and { of, kind = "call" } or of

@@ -71,32 +71,29 @@ for name, entry in pairs {
   end },
 } do
   local since, summary, from = table.unpack(entry)
-  local function run(ctx, key)
-    local exists, expiry = ctx.db:expiry(key)
-    return expiry and from(expiry, ctx.now) or exists and -1 or -2
-  end
   command.command(name, {
     arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO access", group = "generic",
     tips = name:find("TTL") and { "nondeterministic_output" } or nil,
-    since = since, complexity = "O(1)", summary = summary,
-    views = true, run = run,
+    since = since, complexity = "O(1)", summary = summary, views = true,
+    run = function(ctx, key)
+      local exists, expiry = ctx.db:expiry(key)
+      return expiry and from(expiry, ctx.now) or exists and -1 or -2
+    end,
   })
-end
-
-local function persist(ctx, key)
-  local _, expiry = ctx.db:expiry(key)
-  if not expiry then
-    return 0
-  end
-  ctx.db:set_expiry(key, nil)
-  ctx:notify("g", "persist", key)
-  return 1
 end
 
 command.command("PERSIST", {
   arity = 2, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
-  since = "2.2.0", complexity = "O(1)", summary = "Remove the expiration from a key",
-  views = true, run = persist,
+  since = "2.2.0", complexity = "O(1)", summary = "Remove the expiration from a key", views = true,
+  run = function(ctx, key)
+    local _, expiry = ctx.db:expiry(key)
+    if not expiry then
+      return 0
+    end
+    ctx.db:set_expiry(key, nil)
+    ctx:notify("g", "persist", key)
+    return 1
+  end,
 })
 
 -- ---- what has expired

@@ -80,10 +80,9 @@ command.command("TOUCH", {
 
 command.command("TYPE", {
   arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO", group = "generic", since = "1.0.0",
-  complexity = "O(1)", summary = "Determine the type stored at key",
+  complexity = "O(1)", summary = "Determine the type stored at key", views = true,
   run = function(ctx, key)
-    local _, value = ctx.db:find_prefix(key)
-    return value and TYPES[keys.type(value)] or NONE
+    return TYPES[ctx.db:type(key)] or NONE
   end,
 })
 

@@ -62,10 +62,10 @@ end
 
 ---A longitude and a latitude as a reply.
 ---@param number number  a score
----@param protocol 2|3
+---@param ctx lunode.kv.ctx
 ---@return any[]
-function M.position(number, protocol)
-  local longitude, latitude = geo.decode(number)
+function M.position(number, ctx)
+  local protocol, longitude, latitude = ctx:protocol(), geo.decode(number)
   return { degrees(longitude, protocol), degrees(latitude, protocol) }
 end
 
@@ -103,23 +103,12 @@ command.command("GEODIST", {
   end,
 })
 
--- What there is to say of each member.
-local function each(ctx, args, say, nothing)
-  local find, list = members.finder(ctx.db, args[1], keys.ZSET), {}
-  local protocol = ctx:protocol()
-  for i = 2, #args do
-    local number = find(args[i])
-    list[i - 1] = number and say(number, protocol) or nothing
-  end
-  return list
-end
-
 command.command("GEOHASH", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   complexity = "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
   summary = "Returns members of a geospatial index as standard geohash strings",
   run = function(ctx, args)
-    return each(ctx, args, geo.hash, null)
+    return members.find(ctx, args, keys.ZSET, null, geo.hash)
   end,
 })
 
@@ -128,7 +117,7 @@ command.command("GEOPOS", {
   complexity = "O(N) where N is the number of members requested.",
   summary = "Returns longitude and latitude of members of a geospatial index",
   run = function(ctx, args)
-    return each(ctx, args, M.position, resp.null_array)
+    return members.find(ctx, args, keys.ZSET, resp.null_array, M.position)
   end,
 })
 

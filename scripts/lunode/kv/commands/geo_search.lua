@@ -7,7 +7,6 @@ local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local places = require "lunode.kv.commands.geo"
 local resp = require "lunode.resp"
-local members = require "lunode.kv.data.members"
 local score = require "lunode.score"
 local zset = require "lunode.kv.data.zset"
 local zsets = require "lunode.kv.commands.zsets"
@@ -67,7 +66,7 @@ end
 -- Of a key that does not exist, no member is looked for.
 function TYPES.member(member, search)
   if search.value then
-    local number = members.finder(search.ctx.db, search.key, keys.ZSET)(member) or error(NO_MEMBER, 0)
+    local number = zsets.score(search.ctx, search.key, member) or error(NO_MEMBER, 0)
     search.longitude, search.latitude = geo.decode(number)
   end
 end
@@ -113,7 +112,7 @@ end
 
 -- Three fields each: a member, its score, its distance.
 local function reply(search, found, count)
-  local list, protocol = {}, search.ctx:protocol()
+  local list = {}
   for i = 1, search.shows and 0 or count do
     list[i] = found[3 * i - 2]
   end
@@ -127,7 +126,7 @@ local function reply(search, found, count)
       shown[#shown + 1] = math.tointeger(number) or math.floor(number)
     end
     if search.WITHCOORD then
-      shown[#shown + 1] = places.position(number, protocol)
+      shown[#shown + 1] = places.position(number, search.ctx)
     end
     list[i] = shown
   end

@@ -135,12 +135,7 @@ command.command("HMGET", {
   complexity = "O(N) where N is the number of fields being requested.",
   summary = "Get the values of all the given hash fields",
   run = function(ctx, args)
-    local db, list = ctx.db, {}
-    local find = members.finder(db, args[1], HASH)
-    for i = 2, #args do
-      list[i - 1] = find(args[i]) or null
-    end
-    return list
+    return members.find(ctx, args, HASH, null)
   end,
 })
 
@@ -169,31 +164,21 @@ command.command("HLEN", {
 })
 
 command.command("HDEL", {
-  arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
+  arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
   since = "2.0.0", complexity = "O(N) where N is the number of fields to be removed.",
   summary = "Delete one or more hash fields",
-  run = function(ctx, args)
-    local db, key = ctx.db, args[1]
-    local deleted = small.remove(ctx, "h", "hdel", db.hashes, args)
-    if deleted then
-      return deleted
-    end
-    local c = db.collections:open(key, HASH)
-    if c and c.more ~= 0 then
+  grammar = "string view ...",
+  run = small.remover(HASH, "h", "hdel", function(db, c, args)
+    if c.more ~= 0 then
       clear_deadlines(db, c, args, 1)
     end
-    deleted = 0
-    for i = 2, c and #args or 0 do
-      if db.members:delete(c.prefix, args[i]) then
-        deleted = deleted + 1
-      end
+    local deleted = 0
+    for i = 2, #args do
+      deleted = deleted + (db.members:delete(c.prefix, args[i]) and 1 or 0)
     end
-    if deleted > 0 then
-      c.count = c.count - deleted
-      small.removed(ctx, c, "h", "hdel")
-    end
+    c.count = c.count - deleted
     return deleted
-  end,
+  end),
 })
 
 -- ---- all of them
@@ -291,21 +276,17 @@ command.command("HRANDFIELD", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "6.2.0",
   tips = RANDOM, complexity = "O(N) where N is the number of fields returned",
   summary = "Get one or multiple random fields from a hash",
-  run = function(ctx, key, count, option, excess)
-    local wanted = members.random_options(count, option, excess, "withvalues")
-    local name = not count and members.pick_small(ctx, key, HASH)
-    if name then
-      return name
-    end
-    local few = count and members.random_small(ctx, key, HASH, wanted, option ~= nil)
+  grammar = { "string count [WITHVALUES!]", count = members.COUNT },
+  run = function(ctx, key, wanted, option)
+    local few = members.random_small(ctx, key, HASH, wanted, option ~= nil)
     if few then
       return option and ctx:protocol() == 3 and small.pairs(few) or few
     end
     local c = ctx.db.collections:read(key, HASH)
     local has_expired, what = c and deadlines.count_expired(ctx.db, c) > 0, option and "both" or "keys"
-    if not count and has_expired then
+    if not wanted and has_expired then
       return random_live(ctx, c, -1, what)[1]
-    elseif not count then
+    elseif not wanted then
       return c and (members.pick(ctx, c.prefix, c.count, "keys"))
     elseif not c then
       return {}
@@ -344,7 +325,7 @@ command.command("HINCRBYFLOAT", {
     local addend = longdouble.parse(by)
     if not addend then
       return errors.NOT_FLOAT
-    elseif addend.infinite then
+    elseif not longdouble.add(addend, longdouble.parse "0") then
       return INFINITE
     end
     local old = old_value(ctx.db, key, field)

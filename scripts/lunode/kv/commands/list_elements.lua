@@ -95,28 +95,26 @@ local function clamp(count, first, last)
   return first, math.min(last < 0 and last + count or last, count - 1)
 end
 
-local function lrange(ctx, key, from, to)
-  local first, last = integer(from), integer(to)
-  local db = ctx.db
-  local reply = db.reply_packed(db.lists, db.now, key, first, last)
-  if reply then
-    db.hits = db.hits + 1
-    return reply
-  end
-  local c = db.collections:read(words(key), LIST)
-  if c == nil then
-    return {}
-  end
-  first, last = clamp(c.count, first, last)
-  return first <= last and list.reply(db, c, first, last) or {}
-end
-
 command.command("LRANGE", {
   arity = 4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list", since = "1.0.0",
   complexity = "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or "
     .. "TAIL) for large lists; and N is the number of elements in the specified range.",
-  summary = "Get a range of elements from a list",
-  views = true, run = lrange,
+  summary = "Get a range of elements from a list", views = true,
+  run = function(ctx, key, from, to)
+    local first, last = integer(from), integer(to)
+    local db = ctx.db
+    local reply = db.reply_packed(db.lists, db.now, key, first, last)
+    if reply then
+      db.hits = db.hits + 1
+      return reply
+    end
+    local c = db.collections:read(words(key), LIST)
+    if c == nil then
+      return {}
+    end
+    first, last = clamp(c.count, first, last)
+    return first <= last and list.reply(db, c, first, last) or {}
+  end,
 })
 
 -- False: it is no small list.
@@ -228,14 +226,11 @@ command.command("LINSERT", {
     .. "inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the "
     .. "right end (tail) is O(N).",
   summary = "Insert an element before or after another element in a list",
-  run = function(ctx, key, where, pivot, value)
-    local side = where:upper()
-    if side ~= "BEFORE" and side ~= "AFTER" then
-      return errors.SYNTAX
-    end
+  grammar = { "string side string string", side = grammar.choice { BEFORE = 0, AFTER = 1 } },
+  run = function(ctx, key, shift, pivot, value)
     local db = ctx.db
     local there, at = db.lists:find(db.now, key, pivot, 0)
-    local count = at and db.splice_packed(db.lists, db.now, key, side == "AFTER" and at + 1 or at, 0, value)
+    local count = at and db.splice_packed(db.lists, db.now, key, at + shift, 0, value)
     if count then
       db:wrote(key)
       ctx:notify("l", "linsert", key)
@@ -249,7 +244,7 @@ command.command("LINSERT", {
     end
     local position = list.find(db, c, pivot, 1)[1]
     if position then
-      list.insert(ctx.db, c, side == "AFTER" and position + 1 or position, value)
+      list.insert(ctx.db, c, position + shift, value)
       ctx.db.collections:changed(c)
       ctx:notify("l", "linsert", key)
       return c.count

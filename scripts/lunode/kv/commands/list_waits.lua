@@ -37,7 +37,7 @@ for name, about in pairs {
     run = function(ctx, args)
       local timeout = blocking.timeout(args[#args])
       for i = 1, #args - 1 do
-        local element = lists.pop_one(ctx, args[i], at_left)
+        local element = lists.POP[at_left](ctx, args[i])
         if element then
           return { args[i], element }
         end
@@ -94,7 +94,7 @@ command.command("BLMPOP", {
   complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
   summary = "Pop elements from a list, or block until one is available",
   run = function(ctx, args)
-    local names, at_left, count = small.mpop_options(args, 2, lists.SIDES)
+    local names, at_left, count = small.mpop_options(args, 2, lists.side)
     local timeout = blocking.timeout(args[1])
     return lists.pop_first(ctx, names, at_left, count) or blocking.wait(ctx, {
       name = "BLMPOP", type = LIST, keys = names, timeout = timeout,

@@ -2,6 +2,7 @@
 -- elements where they are.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local list = require "lunode.kv.data.list"
 local numbers = require "lunode.kv.numbers"
@@ -57,28 +58,17 @@ local PUSH_COMPLEXITY = "O(1) for each element added, so O(N) to add N elements 
   .. "multiple arguments."
 
 for name, about in pairs {
-  LPUSH = { at_left = true, summary = "Prepend one or multiple elements to a list" },
-  RPUSH = { at_left = false, summary = "Append one or multiple elements to a list" },
+  LPUSH = { true, "Prepend one or multiple elements to a list" },
+  RPUSH = { false, "Append one or multiple elements to a list" },
+  LPUSHX = { true, "Prepend an element to a list, only if the list exists" },
+  RPUSHX = { false, "Append an element to a list, only if the list exists" },
 } do
-  local at_left = about.at_left
+  local push, creates = PUSH[about[1]], not name:find "X"
   command.command(name, {
-    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
-    since = "1.0.0", complexity = PUSH_COMPLEXITY, summary = about.summary,
-    grammar = "string view ...", run = PUSH[at_left],
-  })
-end
-
-for name, about in pairs {
-  LPUSHX = { at_left = true, summary = "Prepend an element to a list, only if the list exists" },
-  RPUSHX = { at_left = false, summary = "Append an element to a list, only if the list exists" },
-} do
-  local at_left = about.at_left
-  command.command(name, {
-    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list",
-    since = "2.2.0", complexity = PUSH_COMPLEXITY, summary = about.summary,
-    grammar = "string string ...",
-    run = function(ctx, key, element, args)
-      return list.exists(ctx.db, key) and PUSH[at_left](ctx, key, element, args) or 0
+    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list", grammar = "string view ...",
+    since = creates and "1.0.0" or "2.2.0", complexity = PUSH_COMPLEXITY, summary = about[2],
+    run = creates and push or function(ctx, key, element, args)
+      return list.exists(ctx.db, key) and push(ctx, key, element, args) or 0
     end,
   })
 end
@@ -118,69 +108,50 @@ function M.pop(ctx, key, at_left, count, replied)
   return elements
 end
 
----Takes the element at an end of a list, and tells of it.
----@param ctx lunode.kv.ctx
----@param key any  a string or a view
----@param at_left boolean
----@param view? boolean  the element may be one
----@return any element  nil: there is no such list
-function M.pop_one(ctx, key, at_left, view)
-  local db = ctx.db
-  local element, left = db.pop_packed(db.lists, db.now, key, not at_left, view)
-  if element then
-    small.took(ctx, "l", POPPED[at_left], key, left)
-  elseif element == nil then
-    local c = db.collections:open(words(key), LIST)
-    if c then
-      element = list.take(db, c, at_left, view)
-      small.removed(ctx, c, "l", POPPED[at_left])
-    end
-  end
-  return element or nil
-end
+---The handlers of LPOP (true) and RPOP (false). The element may be a view, unless the reply is retained.
+---@type table<boolean, fun(ctx: lunode.kv.ctx, key: any): any>
+M.POP = {}
 
 for name, about in pairs {
   LPOP = { at_left = true, summary = "Remove and get the first elements in a list" },
   RPOP = { at_left = false, summary = "Remove and get the last elements in a list" },
 } do
-  local at_left = about.at_left
+  local at_left, event = about.at_left, POPPED[about.at_left]
   local wrong_arity = resp.error(("ERR wrong number of arguments for '%s' command"):format(name:lower()))
+  M.POP[at_left] = function(ctx, key, count, excess)
+    if count then
+      return excess and wrong_arity
+        or M.pop(ctx, words(key), at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
+    end
+    local db, view = ctx.db, not ctx.keeps
+    local element, left = db.pop_packed(db.lists, db.now, key, not at_left, view)
+    local c = element == nil and db.collections:open(words(key), LIST)
+    if element then
+      small.took(ctx, "l", event, key, left)
+    elseif c then
+      element = list.take(db, c, at_left, view)
+      small.removed(ctx, c, "l", event)
+    end
+    return element or nil
+  end
   command.command(name, {
     arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "list", since = "1.0.0",
     complexity = "O(N) where N is the number of elements returned", summary = about.summary,
-    views = true,
-    run = function(ctx, key, count, excess)
-      if not count then
-        return M.pop_one(ctx, key, at_left, not ctx.keeps)
-      end
-      return excess and wrong_arity
-        or M.pop(ctx, words(key), at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
-    end,
+    views = true, run = M.POP[at_left],
   })
 end
 
 -- ---- between lists
 
-local SIDES = { LEFT = true, RIGHT = false }
-M.SIDES = SIDES
-
----Whether a command's word says LEFT; raises where it says neither that nor RIGHT.
----@param word string?
----@return boolean at_left
-function M.side(word)
-  local at_left = SIDES[SIDES[word] ~= nil and word or word and word:upper()]
-  if at_left == nil then
-    error(errors.SYNTAX, 0)
-  end
-  return at_left
-end
+---Whether an argument is LEFT. Raises unless it is that or RIGHT.
+M.side = grammar.choice { LEFT = true, RIGHT = false }
 
 -- From a small list, perhaps to itself. The target comes first: it may be no list.
 local function move_small(ctx, source, target, from_left, to_left)
   local db = ctx.db
   local _, element = db.lists:at(db.now, source, from_left and 0 or -1)
   PUSH[to_left](ctx, target, element)
-  M.pop_one(ctx, source, from_left)
+  M.POP[from_left](ctx, source)
   return element
 end
 
@@ -217,10 +188,7 @@ local MOVE_ACCESS = { "RW access delete", "RW insert" }
 command.command("LMOVE", {
   arity = 5, flags = WRITE, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "6.2.0",
   complexity = "O(1)", summary = "Pop an element from a list, push it to another list and return it",
-  run = function(ctx, source, target, from, to)
-    local from_left, to_left = M.side(from), M.side(to)
-    return M.move(ctx, source, target, from_left, to_left)
-  end,
+  grammar = { "string string side side", side = M.side }, run = M.move,
 })
 
 command.command("RPOPLPUSH", {
@@ -254,7 +222,7 @@ command.command("LMPOP", {
   complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
   summary = "Pop elements from a list",
   run = function(ctx, args)
-    local names, at_left, count = small.mpop_options(args, 1, SIDES)
+    local names, at_left, count = small.mpop_options(args, 1, M.side)
     return M.pop_first(ctx, names, at_left, count, true) or null_array
   end,
 })

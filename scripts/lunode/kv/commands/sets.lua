@@ -1,6 +1,7 @@
 -- Commands on sets: SADD and its kin, and what is made of several sets.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local members = require "lunode.kv.data.members"
 local numbers = require "lunode.kv.numbers"
@@ -71,29 +72,22 @@ local function shrink(ctx, c, deleted, event)
 end
 
 command.command("SREM", {
-  arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "set",
+  arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "set",
   since = "1.0.0", complexity = "O(N) where N is the number of members to be removed.",
   summary = "Remove one or more members from a set",
-  run = function(ctx, args)
-    local db = ctx.db
-    local deleted = small.remove(ctx, "s", "srem", db.sets, args)
-    if deleted then
-      return deleted
-    end
-    deleted = 0
-    local c = db.collections:open(args[1], SET)
-    for i = 2, c and #args or 0 do
+  grammar = "string view ...",
+  run = small.remover(SET, "s", "srem", function(db, c, args)
+    local deleted = 0
+    for i = 2, #args do
       local existed, hash = db.members:delete(c.prefix, args[i])
       if existed then
         deleted = deleted + 1
         remembered.removed(c, args[i], hash)
       end
     end
-    if deleted > 0 then
-      shrink(ctx, c, deleted, "srem")
-    end
+    c.count = c.count - deleted
     return deleted
-  end,
+  end),
 })
 
 command.command("SMOVE", {
@@ -124,33 +118,32 @@ command.command("SMOVE", {
   end,
 })
 
-local function is_member(ctx, key, member)
-  local db = ctx.db
-  local there, is_one = db.get_packed(db.sets, db.now, key, member)
-  if there then
-    db.hits = db.hits + 1
-    return is_one and 1 or 0
-  end
-  local c = db.collections:read(words(key), SET)
-  return c and db.members:has(c.prefix, member) and 1 or 0
-end
-
 command.command("SISMEMBER", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0", complexity = "O(1)",
   summary = "Determine if a given value is a member of a set",
-  views = true, member = 2, run = is_member,
+  views = true, member = 2,
+  run = function(ctx, key, member)
+    local db = ctx.db
+    local there, is_one = db.get_packed(db.sets, db.now, key, member)
+    if there then
+      db.hits = db.hits + 1
+      return is_one and 1 or 0
+    end
+    local c = db.collections:read(words(key), SET)
+    return c and db.members:has(c.prefix, member) and 1 or 0
+  end,
 })
+
+local function one()
+  return 1
+end
 
 command.command("SMISMEMBER", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "set", since = "6.2.0",
   complexity = "O(N) where N is the number of elements being checked for membership",
   summary = "Returns the membership associated with the given elements for a set",
   run = function(ctx, args)
-    local is_one, list = members.finder(ctx.db, args[1], SET), {}
-    for i = 2, #args do
-      list[i - 1] = is_one(args[i]) and 1 or 0
-    end
-    return list
+    return members.find(ctx, args, SET, 0, one)
   end,
 })
 
@@ -162,21 +155,20 @@ command.command("SCARD", {
   end,
 })
 
-local function smembers(ctx, key)
-  local db = ctx.db
-  local reply = db.reply_packed(db.sets, db.now, key)
-  if reply then
-    db.hits = db.hits + 1
-    return reply
-  end
-  local c = db.collections:read(words(key), SET)
-  return c and members.reply(db, c, "keys", "set") or resp.set {}
-end
-
 command.command("SMEMBERS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set", since = "1.0.0",
   complexity = "O(N) where N is the set cardinality.", summary = "Get all the members in a set", tips = UNORDERED,
-  views = true, run = smembers,
+  views = true,
+  run = function(ctx, key)
+    local db = ctx.db
+    local reply = db.reply_packed(db.sets, db.now, key)
+    if reply then
+      db.hits = db.hits + 1
+      return reply
+    end
+    local c = db.collections:read(words(key), SET)
+    return c and members.reply(db, c, "keys", "set") or resp.set {}
+  end,
 })
 
 command.command("SSCAN", {
@@ -192,6 +184,8 @@ command.command("SSCAN", {
 
 -- ---- chance
 
+local parse_count = grammar.new("count", { count = members.COUNT })
+
 command.command("SRANDMEMBER", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set", since = "1.0.0", tips = RANDOM,
   complexity = "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed count.",
@@ -200,12 +194,8 @@ command.command("SRANDMEMBER", {
     if excess then
       return errors.SYNTAX
     end
-    local wanted = count and members.random_count(count)
-    local member = not count and members.pick_small(ctx, key, SET)
-    if member then
-      return member
-    end
-    local few = count and members.random_small(ctx, key, SET, wanted, false)
+    local wanted = count and parse_count(count)
+    local few = members.random_small(ctx, key, SET, wanted, false)
     if few then
       return few
     end

@@ -39,28 +39,35 @@ function M.removed(ctx, c, class, event)
   end
 end
 
----Removes the members or fields that a command names. The whole key goes with the last one.
----@param ctx lunode.kv.ctx
+---Makes the handler of HDEL, SREM or ZREM, for the grammar "string view ...". The key goes with its last member.
+---@param type integer
 ---@param class string
 ---@param event string
----@param packed lunode.packed
----@param args string[]  the key, then names
----@return integer? removed  nil: it is a large collection, or none of this type
-function M.remove(ctx, class, event, packed, args)
-  local removed, left = packed:remove(ctx.db.now, args[1], args)
-  if removed and removed > 0 then
-    M.took(ctx, class, event, args[1], left)
+---@param remove fun(db: lunode.kv.db, c: lunode.kv.collection, args: string[]): integer  from a large collection
+---@return function
+function M.remover(type, class, event, remove)
+  return function(ctx, key, name, args)
+    local db = ctx.db
+    local removed, left = db.packed[type]:remove(db.now, key, args or name)
+    local c = removed == nil and db.collections:open(key, type)
+    if c then
+      removed = remove(db, c, args or resp.list(key, name))
+      if removed > 0 then
+        M.removed(ctx, c, class, event)
+      end
+    elseif removed and removed > 0 then
+      M.took(ctx, class, event, key, left)
+    end
+    return removed or 0
   end
-  return removed == false and 0 or removed
 end
 
 ---Parses the options of SINTERCARD and ZINTERCARD.
 M.limit = grammar.new("[LIMIT limit]", { limit = grammar.range(0, nil, resp.error("ERR LIMIT can't be negative")) })
 
 local parse_pop = grammar.new("side [COUNT! count]", {
-  side = function(text, ends)
-    local chosen = ends[ends[text] ~= nil and text or text:upper()]
-    return chosen == nil and error(errors.SYNTAX, 0) or chosen
+  side = function(text, choose)
+    return choose(text)
   end,
   count = grammar.range(1, nil, resp.error("ERR count should be greater than 0")),
 })
@@ -68,7 +75,7 @@ local parse_pop = grammar.new("side [COUNT! count]", {
 ---Parses `numkeys key… end [COUNT count]` of LMPOP, ZMPOP and their blocking forms. Raises Redis's errors.
 ---@param args string[]
 ---@param first integer  the position of numkeys
----@param ends table<string, boolean>  by their names
+---@param ends fun(text: string): boolean
 ---@return string[] keys, boolean end, integer count
 function M.mpop_options(args, first, ends)
   local count = numbers.at_least(args[first], 1, errors.BAD_NUMKEYS)

@@ -3,8 +3,8 @@ local command = require "lunode.kv.command"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local elements = require "lunode.kv.data.elements"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local slot = require "lunode.slot"
@@ -34,32 +34,26 @@ end
 ---@field slot integer?     that the keys of patterns must be in
 ---@field in_script boolean?
 
-local function parse(args, read_only, on_pattern)
-  local options = { by = nil, get = {}, alpha = false, descending = false, start = 0, count = -1, store = nil }
-  local i = 2
-  while i <= #args do
-    local option, value = args[i]:upper(), args[i + 1]
-    local taken = 1
-    if option == "ASC" or option == "DESC" then
-      options.descending, taken = option == "DESC", 0
-    elseif option == "ALPHA" then
-      options.alpha, taken = true, 0
-    elseif option == "LIMIT" and args[i + 2] then
-      options.start, options.count, taken = numbers.integer(value), numbers.integer(args[i + 2]), 2
-    elseif option == "BY" and value then
-      options.by = options.by ~= false and star_of(value) and value or false
-    elseif option == "GET" and value then
-      options.get[#options.get + 1] = value
-    elseif option == "STORE" and value and not read_only then
-      options.store = value
-    else
-      error(errors.SYNTAX, 0)
-    end
-    if on_pattern and (option == "GET" or option == "BY" and star_of(value)) then
-      on_pattern(option)
-    end
-    i = i + 1 + taken
-  end
+-- The patterns go into the options, which are the parser's context.
+local TYPES = {}
+
+function TYPES.by(pattern, options)
+  options.by = options.by ~= false and star_of(pattern) and pattern or false
+  options.first_pattern = options.first_pattern or star_of(pattern) and "BY"
+end
+
+function TYPES.get(pattern, options)
+  options.get[#options.get + 1], options.first_pattern = pattern, options.first_pattern or "GET"
+end
+
+local GRAMMAR = "[ASC/DESC] [ALPHA] [LIMIT integer integer] [BY by] [GET get]"
+local PARSERS = { [true] = grammar.new(GRAMMAR, TYPES), [false] = grammar.new(GRAMMAR .. " [STORE string]", TYPES) }
+
+local function parse(args, read_only)
+  local options = { by = nil, get = {}, alpha = nil, descending = nil, start = nil, count = nil, store = nil }
+  local order, alpha, start, count, _, _, store = PARSERS[read_only](args, 2, options)
+  options.descending, options.alpha, options.store = order == "DESC", alpha ~= nil, store
+  options.start, options.count = start or 0, count or -1
   return options
 end
 
@@ -68,11 +62,9 @@ end
 ---@param read_only boolean
 ---@return "BY"|"GET"|nil
 local function pattern_option(args, read_only)
-  local first
-  pcall(parse, args, read_only, function(option)
-    first = first or option
-  end)
-  return first
+  local options = { get = {} }
+  pcall(PARSERS[read_only or false], args, 2, options)
+  return options.first_pattern
 end
 
 -- ---- patterns
@@ -182,8 +174,7 @@ local function sort(ctx, args, read_only)
   local options = parse(args, read_only)
   options.slot = ctx.node.executor:confined_slot(args[1])
   options.in_script = args.in_script and ctx:is_7_4()
-  local _, value = db:find(args[1])
-  local type = value and keys.type(value)
+  local type = db:type(args[1])
   if type and not SORTABLE[type] then
     return errors.WRONGTYPE
   end

@@ -136,7 +136,10 @@ command.command("XAUTOCLAIM", {
     .. "specified consumer.",
   grammar = {
     "string string string idle start [COUNT count] [JUSTID]", idle = integer("min-idle-time", "XAUTOCLAIM"),
-    start = ids.bound, count = grammar.range(1, MOST, BAD_COUNT),
+    count = grammar.range(1, MOST, BAD_COUNT),
+    start = function(text)
+      return ids.bound(text, false)
+    end,
   },
   run = function(ctx, key, name, consumer, idle, from, count, just_ids)
     local db, list, gone, most = ctx.db, {}, {}, count or COUNT

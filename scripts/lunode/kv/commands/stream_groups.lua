@@ -148,28 +148,26 @@ help.command("XGROUP", { group = "stream", since = "5.0.0" })
 
 -- ---- XACK
 
-local function acknowledge(ctx, args)
-  local db = ctx.db
-  local c = stream.open(db, args[1])
-  local group = c and groups.find(db, c, args[2])
-  if not group then
-    return 0
-  end
-  local acknowledged = groups.release(db, c, group, ids.parse_all(args, 3))
-  if acknowledged > 0 then
-    groups.save(db, c, group)
-    db.collections:changed(c)
-  end
-  return acknowledged
-end
-
 command.command("XACK", {
   arity = -4, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW update", group = "stream",
   since = "5.0.0", touches = false, complexity = "O(1) for each message ID processed.",
   summary = "Marks a pending message as correctly processed, effectively removing it from the pending entries list of "
     .. "the consumer group. Return value of the command is the number of messages successfully acknowledged, that is, "
     .. "the IDs we were actually able to resolve in the PEL.",
-  run = acknowledge,
+  run = function(ctx, args)
+    local db = ctx.db
+    local c = stream.open(db, args[1])
+    local group = c and groups.find(db, c, args[2])
+    if not group then
+      return 0
+    end
+    local acknowledged = groups.release(db, c, group, ids.parse_all(args, 3))
+    if acknowledged > 0 then
+      groups.save(db, c, group)
+      db.collections:changed(c)
+    end
+    return acknowledged
+  end,
 })
 
 -- ---- XPENDING

@@ -100,8 +100,7 @@ end
 
 -- The stream at a key, whatever that holds; nil: none.
 local function look(db, key)
-  local _, value = db:find(key)
-  return value and keys.type(value) == keys.STREAM and stream.read(db, key) or nil
+  return db:type(key) == keys.STREAM and stream.read(db, key) or nil
 end
 
 local function wait(ctx, read)

@@ -29,8 +29,7 @@ local KEY = { 1, 1, 1 }
 
 command.command("GET", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO access", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Get the value of a key",
-  views = true,
+  complexity = "O(1)", summary = "Get the value of a key", views = true,
   run = function(ctx, key)
     return ctx.db:get(key)
   end,
@@ -93,20 +92,18 @@ command.command("SET", {
   end,
 })
 
-local function set_new(ctx, key, text)
-  local db = ctx.db
-  if db:expiry(key) then
-    return 0
-  end
-  db:set(key, text)
-  ctx:notify("$", "set", key)
-  return 1
-end
-
 command.command("SETNX", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "OW insert", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Set the value of a key, only if the key does not exist",
-  views = true, run = set_new,
+  complexity = "O(1)", summary = "Set the value of a key, only if the key does not exist", views = true,
+  run = function(ctx, key, text)
+    local db = ctx.db
+    if db:expiry(key) then
+      return 0
+    end
+    db:set(key, text)
+    ctx:notify("$", "set", key)
+    return 1
+  end,
 })
 
 for name, entry in pairs {
@@ -115,47 +112,43 @@ for name, entry in pairs {
 } do
   local unit, since, summary = table.unpack(entry)
   local lower = name:lower()
-  local function run(ctx, key, time, text)
-    ctx.db:set_expiry(key, deadline.parse(lower, unit, time, ctx.now), text)
-    if ctx.notifies then
-      ctx:notify("$", "set", key)
-      ctx:notify("g", "expire", key)
-    end
-    return OK
-  end
   command.command(name, {
     arity = 4, flags = WRITE, keys = KEY, access = "OW update", group = "string", since = since,
-    complexity = "O(1)", summary = summary, views = true, run = run,
+    complexity = "O(1)", summary = summary, views = true,
+    run = function(ctx, key, time, text)
+      ctx.db:set_expiry(key, deadline.parse(lower, unit, time, ctx.now), text)
+      if ctx.notifies then
+        ctx:notify("$", "set", key)
+        ctx:notify("g", "expire", key)
+      end
+      return OK
+    end,
   })
-end
-
-local function get_and_set(ctx, key, text)
-  local previous = ctx.db:get(key)
-  ctx.db:set(key, text)
-  ctx:notify("$", "set", key)
-  return previous
 end
 
 command.command("GETSET", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
   complexity = "O(1)", summary = "Set the string value of a key and return its old value",
-  deprecated = { since = "6.2.0", replaced_by = "`SET` with the `!GET` argument" },
-  views = true, run = get_and_set,
+  deprecated = { since = "6.2.0", replaced_by = "`SET` with the `!GET` argument" }, views = true,
+  run = function(ctx, key, text)
+    local previous = ctx.db:get(key)
+    ctx.db:set(key, text)
+    ctx:notify("$", "set", key)
+    return previous
+  end,
 })
-
-local function get_and_delete(ctx, key)
-  local text = ctx.db:get(key)
-  if text then
-    ctx.db:delete_row(key)
-    ctx:notify("g", "del", key)
-  end
-  return text
-end
 
 command.command("GETDEL", {
   arity = 2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "string", since = "6.2.0",
-  complexity = "O(1)", summary = "Get the value of a key and delete the key",
-  views = true, run = get_and_delete,
+  complexity = "O(1)", summary = "Get the value of a key and delete the key", views = true,
+  run = function(ctx, key)
+    local text = ctx.db:get(key)
+    if text then
+      ctx.db:delete_row(key)
+      ctx:notify("g", "del", key)
+    end
+    return text
+  end,
 })
 
 local function get_and_expire(ctx, key, unit, time)
@@ -192,25 +185,24 @@ command.command("GETEX", {
 
 -- ---- several keys
 
-local function get_all(ctx, args)
-  local db = ctx.db
-  local reply = db.rows:reply(args, keys.STRING, ctx:protocol(), db.now)
-  if reply then
-    return reply
-  end
-  local values = {}
-  for i, key in ipairs(resp.list(args)) do
-    local _, value = db:find(key)
-    values[i] = value and keys.type(value) == keys.STRING and db:text(value) or null
-  end
-  return values
-end
-
 command.command("MGET", {
   arity = -2, variadic = true, flags = FAST_READ, keys = { 1, -1, 1 }, access = "RO access", group = "string",
   tips = { "request_policy:multi_shard" }, since = "1.0.0",
   complexity = "O(N) where N is the number of keys to retrieve.", summary = "Get the values of all the given keys",
-  views = true, run = get_all,
+  views = true,
+  run = function(ctx, args)
+    local db = ctx.db
+    local reply = db.rows:reply(args, keys.STRING, ctx:protocol(), db.now)
+    if reply then
+      return reply
+    end
+    local values = {}
+    for i, key in ipairs(resp.list(args)) do
+      local _, value = db:find(key)
+      values[i] = value and keys.type(value) == keys.STRING and db:text(value) or null
+    end
+    return values
+  end,
 })
 
 -- Of a list, or of a view of one.
@@ -231,17 +223,16 @@ local function set_pairs(ctx, args)
   end
 end
 
-local function set_all(ctx, args)
-  check_pairs("mset", args)
-  set_pairs(ctx, args)
-  return OK
-end
-
 command.command("MSET", {
   arity = -3, variadic = true, flags = WRITE, keys = { 1, -1, 2 }, access = "OW update", group = "string",
   tips = { "request_policy:multi_shard", "response_policy:all_succeeded" }, since = "1.0.1",
   complexity = "O(N) where N is the number of keys to set.", summary = "Set multiple keys to multiple values",
-  views = true, run = set_all,
+  views = true,
+  run = function(ctx, args)
+    check_pairs("mset", args)
+    set_pairs(ctx, args)
+    return OK
+  end,
 })
 
 command.command("MSETNX", {
@@ -265,14 +256,12 @@ command.command("MSETNX", {
 
 local length = strings.length
 
-local function length_of(ctx, key)
-  return length(strings.lookup(ctx.db, (words(key))))
-end
-
 command.command("STRLEN", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "string", since = "2.2.0",
-  complexity = "O(1)", summary = "Get the length of the value stored in a key",
-  views = true, run = length_of,
+  complexity = "O(1)", summary = "Get the length of the value stored in a key", views = true,
+  run = function(ctx, key)
+    return length(strings.lookup(ctx.db, (words(key))))
+  end,
 })
 
 command.command("APPEND", {
@@ -351,66 +340,37 @@ command.command("SETRANGE", {
 
 -- ---- counters
 
--- Of strings and of views.
-local function increment(ctx, key, by)
-  local db = ctx.db
-  local sum = db:add(key, by)
-  if sum == nil then -- it has an expiry, or there is something wrong with it
-    key = words(key)
-    local row, old = db:find(key)
-    sum = numbers.add(old and integer(db:text(old)) or 0, by)
-    if sum == nil then
-      return OVERFLOW
-    end
-    db:put(row, old, string_value(tostring(sum), old and expiry_of(old)))
-  end
-  if ctx.notifies then
-    ctx:notify("$", "incrby", key)
-  end
-  return sum
+for name, of in pairs {
+  INCR = { 2, 1, "Increment the integer value of a key by one" },
+  DECR = { 2, -1, "Decrement the integer value of a key by one" },
+  INCRBY = { 3, 1, "Increment the integer value of a key by the given amount" },
+  DECRBY = { 3, -1, "Decrement the integer value of a key by the given number" },
+} do
+  local sign = of[2]
+  command.command(name, {
+    arity = of[1], flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
+    complexity = "O(1)", summary = of[3], views = true,
+    run = function(ctx, key, amount)
+      local db, by = ctx.db, amount and sign * integer(amount) or sign
+      if amount and sign < 0 and by == math.mininteger then -- it has no negative
+        return DECREMENT_OVERFLOW
+      end
+      local sum = db:add(key, by)
+      if sum == nil then -- it has an expiry, or there is something wrong with it
+        local row, old = db:find((words(key)))
+        sum = numbers.add(old and integer(db:text(old)) or 0, by)
+        if sum == nil then
+          return OVERFLOW
+        end
+        db:put(row, old, string_value(tostring(sum), old and expiry_of(old)))
+      end
+      if ctx.notifies then
+        ctx:notify("$", "incrby", key)
+      end
+      return sum
+    end,
+  })
 end
-
-local function incr(ctx, key)
-  return increment(ctx, key, 1)
-end
-
-local function decr(ctx, key)
-  return increment(ctx, key, -1)
-end
-
-local function incrby(ctx, key, by)
-  return increment(ctx, key, integer(by))
-end
-
-command.command("INCR", {
-  arity = 2, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Increment the integer value of a key by one",
-  views = true, run = incr,
-})
-
-command.command("DECR", {
-  arity = 2, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Decrement the integer value of a key by one",
-  views = true, run = decr,
-})
-
-command.command("INCRBY", {
-  arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Increment the integer value of a key by the given amount",
-  views = true, run = incrby,
-})
-
-command.command("DECRBY", {
-  arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Decrement the integer value of a key by the given number", views = true,
-  run = function(ctx, key, by)
-    local n = integer(by)
-    if n == math.mininteger then -- it has no negative
-      return DECREMENT_OVERFLOW
-    end
-    return increment(ctx, key, -n)
-  end,
-})
 
 command.command("INCRBYFLOAT", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "2.6.0",

@@ -2,6 +2,7 @@
 -- sorted takes part, too: its members have the score 1.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local packed = require "lunode.kv.data.packed"
@@ -12,7 +13,7 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local NOT_WEIGHT = resp.error("ERR weight value is not a float")
 
-local AGGREGATES = { SUM = "sum", MIN = "min", MAX = "max" }
+local parse_aggregate = grammar.choice { SUM = "sum", MIN = "min", MAX = "max" }
 
 -- ---- the sets
 
@@ -23,8 +24,7 @@ local AGGREGATES = { SUM = "sum", MIN = "min", MAX = "max" }
 ---@field place integer             among the inputs
 
 local function open(db, key, place)
-  local _, value = db:find(key)
-  local type = value and keys.type(value)
+  local type = db:type(key)
   if type ~= nil and type ~= keys.SET and type ~= keys.ZSET then
     error(errors.WRONGTYPE, 0)
   end
@@ -91,7 +91,7 @@ local function parse_options(inputs, args, first, allowed)
       end
       i = i + #inputs
     elseif option == "AGGREGATE" and args[i + 1] then
-      aggregate = AGGREGATES[args[i + 1]:upper()] or error(errors.SYNTAX, 0)
+      aggregate = parse_aggregate(args[i + 1])
       i = i + 1
     elseif option == "WITHSCORES" then
       scores = true

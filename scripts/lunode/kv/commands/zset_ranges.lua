@@ -1,5 +1,6 @@
 -- Commands on ranges of sorted sets, by rank, by score or by member: ZRANGE and its older kin, ZCOUNT, ZREMRANGEBY….
 local command = require "lunode.kv.command"
+local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -10,7 +11,7 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local ZSET, words = keys.ZSET, resp.words
 local KEY = { 1, 1, 1 }
-local byte = string.byte
+local byte, parse_integer = string.byte, numbers.parse
 local OPEN = byte "("
 
 local NOT_FLOAT = resp.error("ERR min or max is not a float")
@@ -194,7 +195,7 @@ local function zrange(fixed_by, fixed_reverse)
     if by == "RANK" and limit and limit ~= -1 or by == "LEX" and scores then
       error(by == "RANK" and LIMIT_BY_RANK or SCORES_BY_LEX, 0)
     elseif by == "RANK" then
-      from, to = numbers.integer(min), numbers.integer(max)
+      from, to = parse_integer(min) or error(errors.NOT_INTEGER, 0), parse_integer(max) or error(errors.NOT_INTEGER, 0)
       first, last = from, to
     else
       if option then
@@ -248,7 +249,7 @@ for name, entry in pairs {
     since = since, complexity = complexity, summary = summary,
     deprecated = { since = "6.2.0", replaced_by = "`ZRANGE` with the `" .. replacement },
     grammar = (by == "RANK" and "view " or "string "):rep(3) .. "[LIMIT integer integer] [WITHSCORES]",
-    run = zrange(by, reverse),
+    views = true, run = zrange(by, reverse),
   })
 end
 

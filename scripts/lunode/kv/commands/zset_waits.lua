@@ -75,7 +75,7 @@ command.command("BZMPOP", {
     .. "sorted set, and M being the number of elements popped.",
   summary = "Remove and return members with scores in a sorted set or block until one is available",
   run = function(ctx, args)
-    local sets, highest, limit = small.mpop_options(args, 2, zsets.ENDS)
+    local sets, highest, limit = small.mpop_options(args, 2, zsets.is_highest)
     local timeout = blocking.timeout(args[1])
     return zsets.pop_first(ctx, sets, highest, limit) or blocking.wait(ctx, {
       name = "BZMPOP", type = ZSET, keys = sets, timeout = timeout,

@@ -187,29 +187,19 @@ command.command("ZINCRBY", {
 })
 
 command.command("ZREM", {
-  arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "sorted-set",
+  arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "sorted-set",
   since = "1.2.0",
   complexity = "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be "
     .. "removed.",
   summary = "Remove one or more members from a sorted set",
-  run = function(ctx, args)
-    local db = ctx.db
-    local removed = small.remove(ctx, "z", "zrem", db.zsets, args)
-    if removed then
-      return removed
-    end
-    removed = 0
-    local c = db.collections:open(args[1], ZSET)
-    for i = 2, c and #args or 0 do
-      if zset.remove(db, c, args[i]) then
-        removed = removed + 1
-      end
-    end
-    if removed > 0 then
-      small.removed(ctx, c, "z", "zrem")
+  grammar = "string view ...",
+  run = small.remover(ZSET, "z", "zrem", function(db, c, args)
+    local removed = 0
+    for i = 2, #args do
+      removed = removed + (zset.remove(db, c, args[i]) and 1 or 0)
     end
     return removed
-  end,
+  end),
 })
 
 -- ---- scores and ranks asked for
@@ -241,11 +231,7 @@ command.command("ZMSCORE", {
   since = "6.2.0", complexity = "O(N) where N is the number of members being requested.",
   summary = "Get the score associated with the given members in a sorted set",
   run = function(ctx, args)
-    local find, list = members.finder(ctx.db, args[1], ZSET), {}
-    for i = 2, #args do
-      list[i - 1] = find(args[i]) or null
-    end
-    return list
+    return members.find(ctx, args, ZSET, null)
   end,
 })
 
@@ -284,7 +270,7 @@ local function ranking(name, is_reverse)
     local rank, count = rank_of(ctx, key, member)
     rank = rank and is_reverse and count - 1 - rank or rank
     if args then
-      return rank and { rank, members.finder(ctx.db, key, ZSET)(args[2]) } or resp.null_array
+      return rank and { rank, M.score(ctx, key, args[2]) } or resp.null_array
     end
     return rank
   end
@@ -306,11 +292,7 @@ command.command("ZREVRANK", {
 -- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.
 local function score_text(stored)
   local number = type(stored) == "string" and score.decode(stored) or stored
-  local n = math.tointeger(number)
-  if n and n >= -(math.maxinteger // 2) and n <= math.maxinteger // 2 then
-    return ("%d"):format(n)
-  end
-  return ("%.17g"):format(number)
+  return (number % 1 == 0 and number > -2 ^ 62 and number < 2 ^ 62 and "%d" or "%.17g"):format(number)
 end
 
 command.command("ZSCAN", {
@@ -363,21 +345,17 @@ command.command("ZRANDMEMBER", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set", since = "6.2.0",
   tips = { "nondeterministic_output" }, complexity = "O(N) where N is the number of elements returned",
   summary = "Get one or multiple random elements from a sorted set",
-  run = function(ctx, key, count, option, excess)
-    local wanted = members.random_options(count, option, excess, "withscores")
-    local member = not count and members.pick_small(ctx, key, ZSET)
-    if member then
-      return member
-    end
-    local few = count and members.random_small(ctx, key, ZSET, wanted, option ~= nil)
+  grammar = { "string count [WITHSCORES!]", count = members.COUNT },
+  run = function(ctx, key, wanted, option)
+    local few = members.random_small(ctx, key, ZSET, wanted, option ~= nil)
     if few then
       return option and M.reply(ctx, few) or few
     end
     local c = ctx.db.collections:read(key, ZSET)
-    if c and not count and not ctx.db.writing then -- a logged command has to choose as earlier releases do
+    if c and not wanted and not ctx.db.writing then -- a logged command has to choose as earlier releases do
       local rank = ctx:random(0, c.count - 1)
       return zset.by_rank(ctx.db, c, rank, rank)[1] -- these rows are cached for ranges and ranks as well
-    elseif not count then
+    elseif not wanted then
       return c and (members.pick(ctx, zset.members(c), c.count, "keys"))
     elseif not c then
       return {}
@@ -457,7 +435,7 @@ for name, entry in pairs {
   })
 end
 
-M.ENDS = { MIN = false, MAX = true }
+M.is_highest = grammar.choice { MIN = false, MAX = true }
 
 ---Takes members from the first of the sorted sets that exists: ZMPOP's reply, or nil.
 ---@param ctx lunode.kv.ctx
@@ -481,7 +459,7 @@ command.command("ZMPOP", {
     .. "sorted set, and M being the number of elements popped.",
   summary = "Remove and return members with scores in a sorted set",
   run = function(ctx, args)
-    return M.pop_first(ctx, small.mpop_options(args, 1, M.ENDS)) or resp.null_array
+    return M.pop_first(ctx, small.mpop_options(args, 1, M.is_highest)) or resp.null_array
   end,
 })
 

@@ -25,6 +25,7 @@ local LONG_TEXT = 0x100 -- lunode.rows leaves a text of more than MAX_INLINE byt
 local HAS_DEADLINES = keys.HAS_DEADLINES
 local NOT_PLAIN = keys.HAS_EXPIRY | IS_COLLECTION | LONG_TEXT
 local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
+local MAY_CHANGE = keys.HAS_EXPIRY | IS_COLLECTION -- the stored value may not be the current one
 local PREFIX_BYTES = 256 -- that `find_prefix` reads
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
 
@@ -266,7 +267,7 @@ function methods:find(key)
   local value, err = self.store:get(row)
   if value == nil then
     check(err)
-  elseif byte(value) >= 0x10 then
+  elseif byte(value) & MAY_CHANGE ~= 0 then
     value = current(self, key, row, value)
   end
   return row, value
@@ -287,7 +288,7 @@ function methods:find_prefix(key)
       return self:find(key)
     end
     return row, value, size
-  elseif byte(value) >= 0x10 then
+  elseif byte(value) & MAY_CHANGE ~= 0 then
     value = current(self, key, row, value)
   end
   return row, value
@@ -747,6 +748,14 @@ function methods:expiry(key)
     return value ~= nil, value and expiry_of(value)
   end
   return exists, expiry
+end
+
+---The type of a key; nil if there is none.
+---@param key any  a string or a view
+---@return integer?
+function methods:type(key)
+  local head = self.rows:head(key, self.now, HAS_DEADLINES) or byte(select(2, self:find((words(key)))) or "")
+  return head and head >= 0 and head & slot.TYPE or nil
 end
 
 ---Sets when a key expires, and what it holds.

@@ -5,8 +5,8 @@ local cursors = require "lunode.kv.data.cursor"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
 local glob = require "lunode.glob"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
-local numbers = require "lunode.kv.numbers"
 local packed = require "lunode.kv.data.packed"
 local remembered = require "lunode.kv.data.member_cache"
 local resp = require "lunode.resp"
@@ -59,30 +59,38 @@ function M.reply(db, c, what, kind)
   return db.store:reply(prefix, keys.past(prefix), what, kind, c.count, #prefix + HASH_BYTES)
 end
 
----A function that finds what a key's collection has for a member, for a command that reads several: a field's value, a
----score, or true. Raises WRONGTYPE.
----@param db lunode.kv.db
----@param key string
+local function find_large(db, c, name)
+  if c.type == keys.HASH then
+    return not deadlines.has_expired(db, c, name) and db.members:get(c.prefix, name)
+  elseif c.type == keys.ZSET then
+    local bytes = db.members:get(c.prefix .. "m", name)
+    return bytes and score.decode(bytes)
+  end
+  return db.members:has(c.prefix, name)
+end
+
+---Looks up members: a field's value, a score, or true. Raises WRONGTYPE.
+---@param ctx lunode.kv.ctx
+---@param args string[]  the key, then names
 ---@param type integer
----@return fun(name: string): any  nil: it has no such member
-function M.finder(db, key, type)
-  local small = db.packed[type]
-  if small:count(db.now, key) then
-    db.hits = db.hits + 1
-    return function(name)
-      return select(2, small:get(db.now, key, name))
+---@param absent any  stands for a member that does not exist
+---@param convert? fun(found: any, ctx: lunode.kv.ctx): any
+---@return any[]
+function M.find(ctx, args, type, absent, convert)
+  local db, key, list = ctx.db, args[1], {}
+  local small, get = db.packed[type], db.get_packed
+  local is_small, found = get(small, db.now, key, args[2] or "")
+  local c = not is_small and db.collections:read(key, type)
+  db.hits = db.hits + (is_small and 1 or 0)
+  for i = 2, #args do
+    if not is_small then
+      found = c and find_large(db, c, args[i])
+    elseif i > 2 then
+      is_small, found = get(small, db.now, key, args[i])
     end
+    list[i - 1] = found and (convert and convert(found, ctx) or found) or absent
   end
-  local c = db.collections:read(key, type)
-  return function(name)
-    if type == keys.HASH then
-      return c and not deadlines.has_expired(db, c, name) and db.members:get(c.prefix, name) or nil
-    elseif type == keys.ZSET then
-      local bytes = c and db.members:get(c.prefix .. "m", name)
-      return bytes and score.decode(bytes)
-    end
-    return c and db.members:has(c.prefix, name) or nil
-  end
+  return list
 end
 
 -- ---- cursors
@@ -217,21 +225,6 @@ function M.take(ctx, c, view)
   return member
 end
 
----One member at random of a small collection.
----@param ctx lunode.kv.ctx
----@param key string
----@param type integer
----@return string? name  nil: there is no such small collection
-function M.pick_small(ctx, key, type)
-  local db = ctx.db
-  local small = db.packed[type]
-  local count = small:count(db.now, key)
-  if count then
-    db.hits = db.hits + 1
-    return select(2, small:at(db.now, key, ctx:random(0, count - 1)))
-  end
-end
-
 ---Takes a member at random out of a small set: the one that `take` would choose of a large one.
 ---@param ctx lunode.kv.ctx
 ---@param key string
@@ -257,20 +250,16 @@ end
 
 -- ---- several
 
--- Members i and j of a list change places.
-local function swap(list, i, j, width)
-  for k = 1, width do
-    local a, b = (i - 1) * width + k, (j - 1) * width + k
-    list[a], list[b] = list[b], list[a]
-  end
-end
-
 -- Cuts a list down to different members at random.
 local function sample_from(ctx, list, wanted, width)
   local count = #list // width
   wanted = math.min(wanted, count)
   for i = 1, wanted do -- Fisher and Yates; the rest of the order does not matter
-    swap(list, i, ctx:random(i, count), width)
+    local a, b = i * width, ctx:random(i, count) * width
+    list[a], list[b] = list[b], list[a]
+    if width == 2 then
+      list[a - 1], list[b - 1] = list[b - 1], list[a - 1]
+    end
   end
   for i = #list, wanted * width + 1, -1 do
     list[i] = nil
@@ -348,16 +337,8 @@ function M.draw(ctx, prefix, count, wanted, what, set)
   return list
 end
 
----The count of SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: negative means that a member may come again.
----@param text string
----@return integer
-function M.random_count(text)
-  local n = numbers.integer(text)
-  if n == math.mininteger then
-    error(NO_NEGATIVE, 0)
-  end
-  return n
-end
+---The type of the count of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER. If it is negative, a member may come again.
+M.COUNT = grammar.range(-math.maxinteger, nil, NO_NEGATIVE, errors.NOT_INTEGER)
 
 ---As `sample`, or with a negative number as `draw`.
 ---@param ctx lunode.kv.ctx
@@ -378,31 +359,20 @@ end
 ---@param ctx lunode.kv.ctx
 ---@param key string
 ---@param type integer
----@param wanted integer
+---@param wanted integer?  nil: one name, without a list
 ---@param values boolean
----@return any[]? list  nil: the caller has to open the key
+---@return any list  nil: the caller has to open the key
 function M.random_small(ctx, key, type, wanted, values)
-  local entries, width = packed.entries(ctx.db, key, type, values), values and 2 or 1
-  if entries and wanted < 0 then
-    return M.draw_from(ctx, entries, -wanted, width)
-  end
-  return entries and sample_from(ctx, entries, wanted, width)
-end
-
----The count of HRANDFIELD and ZRANDMEMBER, if they have one. Raises Redis's errors.
----@param count string?
----@param option string?
----@param excess string?  any further argument
----@param name string  of the option that adds the values; the doubled count must not overflow then
----@return integer?
-function M.random_options(count, option, excess, name)
-  local n = count and M.random_count(count)
-  if excess or option and option:lower() ~= name then
-    error(errors.SYNTAX, 0)
-  elseif option and math.abs(n) > math.maxinteger // 2 then
+  local db, width = ctx.db, values and 2 or 1
+  if not wanted then
+    local count = db.packed[type]:count(db.now, key)
+    db.hits = db.hits + (count and 1 or 0)
+    return count and select(2, db.packed[type]:at(db.now, key, ctx:random(0, count - 1)))
+  elseif values and math.abs(wanted) > math.maxinteger // 2 then
     error(OUT_OF_RANGE, 0)
   end
-  return n
+  local entries = packed.entries(db, key, type, values)
+  return entries and (wanted < 0 and M.draw_from or sample_from)(ctx, entries, math.abs(wanted), width)
 end
 
 return M

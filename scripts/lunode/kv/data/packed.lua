@@ -40,7 +40,7 @@ function M.input(db, key, type)
   local count = M.is_allowed(db) and db.packed[type]:count(db.now, key)
   if count then
     db.hits = db.hits + 1
-    return { rows = select(2, db:find(key)), known = false, count = count }
+    return { rows = select(2, db.get_row(db.rows, key, keys.STRING)), known = false, count = count }
   end
   local c = db.collections:read(key, type)
   return c and { rows = type == keys.ZSET and c.prefix .. "m" or c.prefix, known = c.count, count = c.count }

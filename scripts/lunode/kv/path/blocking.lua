@@ -80,10 +80,10 @@ end
 ---@param text string
 ---@return integer milliseconds
 function M.timeout(text)
-  local value = longdouble.parse(text)
-  if not value then
-    error(NOT_A_TIME, 0)
+  if text == "0" then
+    return 0
   end
+  local value = longdouble.parse(text) or error(NOT_A_TIME, 0)
   local milliseconds = math.ceil(longdouble.to_number(value) * 1000)
   if text:sub(1, 1) == "-" and milliseconds ~= 0 or math.type(milliseconds) == "float" then
     error(NEGATIVE_TIME, 0) -- past 64 bits Redis calls it so, too

@@ -22,7 +22,7 @@ local loop = require "lunode.loop"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
-local clock, words, xpcall = loop.time, resp.words, xpcall
+local clock, error_code, list, xpcall = loop.time, errors.code, resp.list, xpcall
 local with_traceback = errors.with_traceback
 
 local M = {}
@@ -54,15 +54,7 @@ local methods = {}
 local executor_mt = { __name = "lunode.kv.executor", __index = methods }
 
 ---A command's arguments as a list of strings.
----@param a any  a list already; or a string or a view, as are the others
----@param b any
----@param c any
----@return string[]
-function M.list(a, b, c)
-  return type(a) == "table" and a or { words(a, b, c) }
-end
-
-local list = M.list
+M.list = resp.list
 
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
@@ -112,7 +104,7 @@ local function changer(self)
       if self.recording and self.records then
         self:set { recording = false }
       end
-      if entry.returns_errors or handler == entry.run then
+      if error_code(value) then
         self:look_for_error(entry, value)
       end
       return value
@@ -255,7 +247,7 @@ end
 ---@return any reply
 function methods:run_short(entry, a, b, c)
   local reply = self:run(entry, entry.short, a, b, c)
-  if not (entry.simple or entry.write) then
+  if not (entry.simple or entry.write) and error_code(reply) then
     self:look_for_error(entry, reply)
   end
   return reply
