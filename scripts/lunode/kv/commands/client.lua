@@ -3,6 +3,7 @@ local channels = require "lunode.kv.node.channels"
 local command = require "lunode.kv.command"
 local connection = require "lunode.kv.commands.connection"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local help = require "lunode.kv.help"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -135,94 +136,33 @@ command.command("CLIENT|LIST", {
 
 -- ---- CLIENT KILL
 
--- What each filter is: from its argument to a test of a session.
-local FILTERS = {
-  ID = function(text)
-    local id = numbers.parse(text)
-    if not id or id < 1 then
-      error(resp.error("ERR client-id should be greater than 0"), 0)
-    end
-    return function(session)
-      return session.id == id
-    end
+local parse_filters = grammar.new("[SKIPME skip] [ADDR string] [LADDR string] [ID id] [TYPE type] [MAXAGE age] "
+  .. "[USER user]", {
+  skip = grammar.choice { YES = true, NO = false }, type = parse_type,
+  id = grammar.range(1, nil, resp.error("ERR client-id should be greater than 0")),
+  age = grammar.range(1, nil, resp.error("ERR maxage should be greater than 0"),
+    resp.error("ERR maxage is not an integer or out of range")),
+  user = function(name, ctx)
+    return ctx.node.acl:find(name) and name or error(errors.quoting("ERR No such user '%s'", name), 0)
   end,
-  TYPE = function(text)
-    local class = parse_type(text)
-    return function(session)
-      return class_of(session) == class
-    end
-  end,
-  ADDR = function(text)
-    return function(session)
-      return sessions.address(session.conn:peer()) == text
-    end
-  end,
-  LADDR = function(text)
-    return function(session)
-      return sessions.address(session.conn:sock()) == text
-    end
-  end,
-  MAXAGE = function(text, ctx)
-    local seconds = numbers.parse(text) or error(resp.error("ERR maxage is not an integer or out of range"), 0)
-    if seconds < 1 then
-      error(resp.error("ERR maxage should be greater than 0"), 0)
-    end
-    return function(session)
-      return (ctx.now - session.created) // 1000 >= seconds
-    end
-  end,
-  USER = function(text, ctx)
-    if not ctx.node.acl:find(text) then
-      error(errors.quoting("ERR No such user '%s'", text), 0)
-    end
-    return function(session)
-      return session.user_name == text
-    end
-  end,
-}
+})
 
-local SKIP = { yes = true, no = false }
-
--- (the tests, whether the caller is spared).
-local function parse_filters(args, ctx)
-  local tests, skip = {}, true
-  if #args % 2 ~= 0 then
-    error(errors.SYNTAX, 0)
-  end
-  for i = 1, #args, 2 do
-    local word, text = args[i]:upper(), args[i + 1]
-    if word == "SKIPME" then
-      skip = SKIP[text:lower()]
-      if skip == nil then
-        error(errors.SYNTAX, 0)
-      end
-    elseif FILTERS[word] then
-      tests[#tests + 1] = FILTERS[word](text, ctx)
-    else
-      error(errors.SYNTAX, 0)
-    end
-  end
-  return tests, skip
-end
-
-local function kill(ctx, tests, skip)
+local function kill(ctx, skip, address, own_address, id, class, age, user)
   local count = 0
   for _, session in ipairs(ctx.node:list_sessions()) do
-    local hit
-    if session == ctx.session then
-      hit = not skip
-    else
-      hit = not session.order.is_leaving -- as good as gone
+    local is_caller = session == ctx.session
+    if (is_caller and skip == false or not is_caller and not session.order.is_leaving) -- else it is as good as gone
+      and (not address or sessions.address(session.conn:peer()) == address)
+      and (not own_address or sessions.address(session.conn:sock()) == own_address)
+      and (not id or session.id == id) and (not class or class_of(session) == class)
+      and (not age or (ctx.now - session.created) // 1000 >= age) and (not user or session.user_name == user) then
+      count = count + 1
+      if is_caller then
+        session:quit() -- it gets this reply yet
+      else
+        session.conn:abort()
+      end
     end
-    for _, test in ipairs(tests) do
-      hit = hit and test(session)
-    end
-    if hit and session == ctx.session then
-      session:quit() -- it gets this reply yet
-    elseif hit then
-      session.conn:abort()
-    end
-    count = count + (hit and 1 or 0)
   end
   return count
 end
@@ -233,9 +173,9 @@ command.command("CLIENT|KILL", {
   summary = "Kill the connection of a client",
   run = function(ctx, args)
     if #args == 1 then -- as it was once: an address
-      return kill(ctx, { FILTERS.ADDR(args[1]) }, false) > 0 and resp.OK or NO_CLIENT
+      return kill(ctx, false, args[1]) > 0 and resp.OK or NO_CLIENT
     end
-    return kill(ctx, parse_filters(args, ctx))
+    return kill(ctx, parse_filters(args, 1, ctx))
   end,
 })
 

@@ -1,6 +1,7 @@
 -- CLIENT REPLY, PAUSE, UNPAUSE, NO-EVICT, NO-TOUCH, TRACKING: how the node treats connections, one or all of them.
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local loop = require "lunode.loop"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -106,13 +107,7 @@ command.command("CLIENT|UNPAUSE", {
 
 -- ---- CLIENT NO-EVICT, NO-TOUCH
 
-local function is_on(word)
-  word = word:lower()
-  if word ~= "on" and word ~= "off" then
-    error(errors.SYNTAX, 0)
-  end
-  return word == "on"
-end
+local is_on = grammar.choice { ON = true, OFF = false }
 
 command.command("CLIENT|NO-TOUCH", {
   arity = 3, gated = true, flags = FLAGS, group = "connection", since = "7.2.0", complexity = "O(1)",
@@ -136,6 +131,7 @@ command.command("CLIENT|NO-EVICT", {
 -- ---- CLIENT TRACKING, CACHING, TRACKINGINFO, GETREDIR
 
 local NO_REDIRECT = resp.error("ERR The client ID you want redirect to does not exist")
+local ONE_REDIRECT = resp.error("ERR A client can only redirect to a single other client")
 local PREFIX_NEEDS_BCAST = resp.error("ERR PREFIX option requires BCAST mode to be enabled")
 local SWITCHED = resp.error("ERR You can't switch BCAST mode on/off before disabling tracking for this client, and "
   .. "then re-enabling it with a different mode.")
@@ -165,31 +161,16 @@ local function check_prefixes(given, existing)
   end
 end
 
-local function parse_modes(node, args)
-  local modes, i = { redirect = 0, prefixes = {} }, 2
-  while i <= #args do
-    local word = args[i]:upper()
-    if word == "REDIRECT" and args[i + 1] then
-      if modes.redirect ~= 0 then
-        error(resp.error("ERR A client can only redirect to a single other client"), 0)
-      end
-      modes.redirect = numbers.integer(args[i + 1])
-      if not node:find_session(modes.redirect) then
-        error(NO_REDIRECT, 0)
-      end
-      i = i + 1
-    elseif word == "BCAST" or word == "OPTIN" or word == "OPTOUT" or word == "NOLOOP" then
-      modes[word:lower()] = true
-    elseif word == "PREFIX" and args[i + 1] then
-      modes.prefixes[#modes.prefixes + 1] = args[i + 1]
-      i = i + 1
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return modes
-end
+-- The parser's context has the node, and collects the values.
+local parse_modes = grammar.new("[BCAST] [OPTIN] [OPTOUT] [NOLOOP] [REDIRECT id] [PREFIX prefix]", {
+  id = function(text, given)
+    given.redirect = given.redirect and error(ONE_REDIRECT, 0) or numbers.integer(text)
+    return given.node:find_session(given.redirect) or error(NO_REDIRECT, 0)
+  end,
+  prefix = function(text, given)
+    given.prefixes[#given.prefixes + 1] = text
+  end,
+})
 
 local function turn_on(session, modes)
   local before = session.tracking
@@ -221,14 +202,16 @@ command.command("CLIENT|TRACKING", {
   complexity = "O(1). Some options may introduce additional complexity.",
   summary = "Enable or disable server assisted client side caching support",
   run = function(ctx, args)
-    local modes, word = parse_modes(ctx.node, args), args[1]:lower()
-    if word == "on" then
+    local given = { node = ctx.node, prefixes = {} }
+    local bcast, optin, optout, noloop = parse_modes(args, 2, given)
+    if is_on(args[1]) then
       ctx.node.acl:check_again(ctx.session, "client|tracking", {})
-      turn_on(ctx.session, modes)
-    elseif word == "off" then
-      ctx.node.tracking:stop(ctx.session)
+      turn_on(ctx.session, {
+        redirect = given.redirect or 0, prefixes = given.prefixes, bcast = bcast and true, optin = optin and true,
+        optout = optout and true, noloop = noloop and true,
+      })
     else
-      return errors.SYNTAX
+      ctx.node.tracking:stop(ctx.session)
     end
     return resp.OK
   end,

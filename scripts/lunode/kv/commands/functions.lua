@@ -204,22 +204,11 @@ end
 add_subcommand("LIST", {
   arity = -2, flags = { "noscript" }, effect = "readonly", tips = { "nondeterministic_output_order" },
   complexity = "O(N) where N is the number of functions", summary = "List information about all the functions",
-  run = function(ctx, args)
-    local with_code, pattern, i = false, nil, 1
-    while i <= #args do
-      local word = args[i]:upper()
-      if word == "WITHCODE" and not with_code then
-        with_code = true
-      elseif word == "LIBRARYNAME" and not pattern then
-        i = i + 1
-        pattern = args[i]
-        if not pattern then
-          return NO_PATTERN
-        end
-      else
-        return errors.quoting("ERR Unknown argument %s", args[i])
-      end
-      i = i + 1
+  grammar = "[WITHCODE!] [LIBRARYNAME! string] ...",
+  run = function(ctx, with_code, pattern, args, at)
+    if args then
+      return not pattern and args[at]:upper() == "LIBRARYNAME" and NO_PATTERN
+        or errors.quoting("ERR Unknown argument %s", args[at])
     end
     local list = {}
     for _, library in ipairs(function_rows.list(ctx.db)) do

@@ -33,21 +33,15 @@ command.command("DBSIZE", {
 })
 
 -- To delete in the background would only delay what the disk has to do.
-local function check_flush(option, ...)
-  local word = option and option:upper()
-  if ... or word and word ~= "ASYNC" and word ~= "SYNC" then
-    error(errors.SYNTAX, 0)
-  end
-end
+local FLUSH_MODE = "[ASYNC!|SYNC!]"
 
 command.command("FLUSHDB", {
   arity = -1, flags = { "write" }, group = "server", acl = { "keyspace", "dangerous" }, since = "1.0.0",
   complexity = "O(N) where N is the number of keys in the selected database",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
   summary = "Remove all keys from the current database",
-  touches = false,
-  run = function(ctx, ...)
-    check_flush(...)
+  touches = false, grammar = FLUSH_MODE,
+  run = function(ctx)
     ctx.db:flush()
     ctx.node.changes:tell_flushed(ctx.db.number)
     return resp.OK
@@ -59,9 +53,8 @@ command.command("FLUSHALL", {
   complexity = "O(N) where N is the total number of keys in all databases",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
   summary = "Remove all keys from all databases",
-  touches = false,
-  run = function(ctx, ...)
-    check_flush(...)
+  touches = false, grammar = FLUSH_MODE,
+  run = function(ctx)
     ctx.db:flush(true)
     for number = 0, keys.DATABASES - 1 do
       ctx.node.changes:tell_flushed(number)
@@ -70,28 +63,17 @@ command.command("FLUSHALL", {
   end,
 })
 
-local SHUTDOWN_OPTIONS = { NOSAVE = true, SAVE = true, NOW = true, FORCE = true, ABORT = true }
-
 command.command("SHUTDOWN", {
   arity = -1, flags = { "admin", "noscript", "loading", "stale", "no_multi", "allow_busy" }, group = "server",
   since = "1.0.0",
   complexity = "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise "
     .. "O(1)",
   summary = "Synchronously save the dataset to disk and then shut down the server",
-  run = function(ctx, ...)
-    local given, count = {}, 0
-    for _, option in ipairs { ... } do
-      local word = option:upper()
-      if not SHUTDOWN_OPTIONS[word] then
-        return errors.SYNTAX
-      end
-      given[word], count = true, count + 1
-    end
-    if given.SAVE and given.NOSAVE or given.ABORT and count > 1 then
-      return errors.SYNTAX
-    elseif given.ABORT then
-      return NO_SHUTDOWN
-    elseif ctx.node.lasting and not given.NOSAVE then
+  grammar = "[SAVE|NOSAVE] [NOW] [FORCE] [ABORT]",
+  run = function(ctx, save, now, force, abort)
+    if abort then
+      return (save or now or force) and errors.SYNTAX or NO_SHUTDOWN
+    elseif ctx.node.lasting and save ~= "NOSAVE" then
       return ctx.node.lasting.busy
     end
     ctx.node:close()
