@@ -30,6 +30,8 @@ file(REMOVE ${CMAKE_BINARY_DIR}/notice)
 file(GLOB LUA_SOURCES ${LUNODE_LUA_SOURCE}/l*.c)
 list(FILTER LUA_SOURCES EXCLUDE REGEX "/luac?\\.c$")
 set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "LUA_USE_LINUX;LUA_COMPAT_5_3")
+set_property(SOURCE ${LUNODE_LUA_SOURCE}/lvm.c APPEND PROPERTY COMPILE_OPTIONS
+             -iquote${LUNODE_LUA_SOURCE} -include${CMAKE_CURRENT_LIST_DIR}/count_hook.h)
 list(APPEND PROGRAM_SOURCES ${LUA_SOURCES})
 # Without these, gcc merges the interpreter's computed gotos into one indirect jump, which predicts badly.
 set(GOTOS -fno-crossjumping -fno-gcse --param=max-goto-duplication-insns=64)
