@@ -1,6 +1,5 @@
 /* lunode.service.writes: the steps of every written row: into the pending rows, into a segment of a
- * write set, and into the store. service/pending.lua and service/write_set.lua describe the data.
- */
+ * write set, and into the store. See service/pending.lua and service/write_set.lua. */
 #include "msgpack_value.h"
 #include "store_methods.h"
 
