@@ -2966,8 +2966,7 @@ function batch.next(bytes, position) end
 ---Calls `handler` with each command from `position` on, as a connection calls `on_short_message`, and encodes its
 ---results as replies. Stops after `limit` commands, 64 KiB of replies or an error, and before a command that is
 ---malformed or is not a short message according to `names`. Invalidates existing views.
----@param bytes string|string[]  a batch, or the list of a transaction (`nest`). With a list, `handler` gets each
----  command's position before its value, and the options `ahead` and `value` are ignored
+---@param bytes string|string[]  a batch; a list is for internal use
 ---@param position integer
 ---@param limit integer
 ---@param protocol integer  2 or 3
@@ -2979,7 +2978,8 @@ function batch.next(bytes, position) end
 ---@return any err  the result of `on_error` in that case
 function batch.run(bytes, position, limit, protocol, options) end
 
----Appends a command to a transaction's list, `(count name argument…)…`.
+---Appends a command to a transaction's list, `(count name argument…)…`. `run` takes such a list: it
+---then passes each command's position before its value, and ignores the options `ahead` and `value`.
 ---@param list string[]
 ---@param ... any  the name and the arguments, as for `add`
 ---@return integer bytes  of the name and the arguments, and 16 for each element that was appended

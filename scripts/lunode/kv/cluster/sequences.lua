@@ -34,7 +34,6 @@ local NOBODY = {} -- the request of another member's command
 ---@field private registered integer  command.registered when these were made
 ---@field private is_mixed boolean
 ---@field private changes integer?
----@field private reader function
 ---@field private writer function
 ---@field private options lunode.batch_run_options
 local methods = {}
@@ -45,7 +44,7 @@ local function new_writer(executor)
   local change, db = executor.change, executor.db
   return function(entry, a, b, c)
     local left = entry.left
-    executor.applying = entry
+    executor.running = entry
     executor.ordinal = executor.ordinal + 1
     if executor.groups then
       db.changed = false -- a refusal must not undo the previous command
@@ -67,10 +66,6 @@ function M.new(node, log)
   return setmetatable({
     node = node, log = log, buffer = batch.new(), session = nil, entry = nil, kinds = {}, reads = nil, writes = nil,
     registered = -1, is_mixed = false, writer = new_writer(executor), options = { on_error = executor.on_batch_error },
-    reader = function(entry, a, b, c)
-      executor.applying = entry
-      return executor:run_short(entry, a, b, c)
-    end,
   }, metatable)
 end
 
@@ -173,7 +168,7 @@ function methods:run(request, bytes, position, limit)
   end
   local options, asker, groups = self.options, request or NOBODY, executor.groups
   local session, protocol, names = asker.session, asker.protocol or 2, asker.names
-  node.ctx.session = session
+  node.ctx.session, executor.applying = session, asker.entry or NOBODY -- no earlier script counts as being applied
   if (asker.database or 0) ~= node.db.number then
     executor:select(asker.database or 0)
   end
@@ -182,9 +177,9 @@ function methods:run(request, bytes, position, limit)
     options.names, options.handler, options.value, executor.ordinal = self.writes, self.writer, nil, ordinal - 1
   elseif only and only.simple and only.left > 0 -- its handler is called directly, unless a call is to be timed
     and (not groups or groups.ownership.changes == asker.changes and groups.parts.count == 0) then -- still served
-    options.names, options.handler, options.value, executor.applying = names, only.short, node.ctx, only
+    options.names, options.handler, options.value, executor.running = names, only.short, node.ctx, only
   else
-    options.names, options.handler, options.value, only = names, self.reader, nil, nil
+    options.names, options.handler, options.value, only = names, executor.run_short, nil, nil
   end
   options.ahead = node.db.rows
   local next_position, count, replies, failed, err = batch.run(bytes, position, limit, protocol, options)
@@ -193,7 +188,7 @@ function methods:run(request, bytes, position, limit)
   end
   local reply, faulty
   if failed then
-    reply, faulty = executor:fail(assert(executor.applying), err)
+    reply, faulty = executor:fail(assert(executor.running), err)
   end
   if not names then
     executor.ordinal = ordinal + count

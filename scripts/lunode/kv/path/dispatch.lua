@@ -13,12 +13,11 @@ local resp = require "lunode.resp"
 local transactions = require "lunode.kv.path.transactions"
 
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
-local getmetatable, list, queue_short = getmetatable, executors.list, transactions.queue_short
+local list, queue_short = executors.list, transactions.queue_short
 
 local M = {}
 
 local NOTHING = resp.raw ""
-local RAW = getmetatable(resp.OK)
 local STATUSES = { [resp.OK] = "+OK\r\n", [transactions.QUEUED] = "+QUEUED\r\n" }
 local MAX_SEQUENCE = buggify.value("kv sequence bytes", 64 << 10, 50) -- bytes
 
@@ -92,18 +91,20 @@ end
 
 -- A short message that cannot run at once. The decoder has checked its name and its arity.
 local function receive_short(node, session, entry, a, b, c)
-  if not session.is_busy or session.order.state == "ready" then
-    local reply = session.only_queues and queue_short(session, entry, a, b, c)
-    if reply and not session.is_busy then
-      return reply
-    elseif reply then
+  local is_busy = session.is_busy
+  if session.only_queues and (not is_busy or session.order.state == "ready") then
+    local reply = queue_short(session, entry, a, b, c)
+    if reply and is_busy then
       return answer(node, session, reply)
-    elseif session.only_queues and entry.arrive == transactions.exec then
-      return start(node, session, select(2, transactions.exec(session)))
-    elseif session.is_plain and entry.arrive == transactions.multi then
-      node.timing:count(entry)
-      return answer(node, session, transactions.multi(session))
+    elseif reply then
+      return reply
+    elseif entry.arrive == transactions.exec then
+      local _, own, words = transactions.exec(session)
+      return (not is_busy and node.writes:runs_now(session, own) and run or start)(node, session, own, words)
     end
+  elseif entry.arrive == transactions.multi and session.is_plain and session.order.state == "ready" then
+    node.timing:count(entry)
+    return answer(node, session, transactions.multi(session))
   end
   return receive(node, session, entry.called, list(a, b, c))
 end
@@ -119,7 +120,7 @@ end
 ---@return lunode.kv.dispatcher
 function M.new(node)
   local sessions, ctx, writes = node.sessions, node.ctx, node.writes
-  local db, executor, change = node.db, node.executor, node.executor.change
+  local db, executor, change, run_short = node.db, node.executor, node.executor.change, node.executor.run_short
   local current, session -- the connection whose commands are running, and its session
   local sequences, collecting = writes.sequences, nil -- the last command of the open sequence
 
@@ -166,20 +167,14 @@ function M.new(node)
     end
     session.command = entry
     local left = entry.left
-    if left <= 0 then -- this call is timed
-      return (executor:run_short(entry, a, b, c))
+    if left <= 0 or not (write or entry.simple) then
+      return (run_short(entry, a, b, c))
     end
-    entry.left = left - 1 -- the same without the steps that it can do without
+    entry.left = left - 1 -- the same without a call
     if write then
       return (change(entry, entry.short, a, b, c))
-    elseif entry.simple then
-      return (entry.short(ctx, a, b, c))
     end
-    local reply = entry.short(ctx, a, b, c)
-    if getmetatable(reply) == RAW then
-      executor:look_for_error(entry, reply)
-    end
-    return reply
+    return (entry.short(ctx, a, b, c))
   end
 
   local buffer = sequences and sequences.buffer

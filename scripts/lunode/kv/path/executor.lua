@@ -47,6 +47,8 @@ local M = {}
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
+---@field run_short fun(entry: lunode.kv.entry, a: any, b: any, c: any): any
+---@field running lunode.kv.entry?  the last command of `run_short`
 ---@field on_batch_error fun(err: any): any  the message handler for batch.run
 ---@field run_transaction function?  made by kv.path.transactions
 ---@field transaction_bytes integer  what that transaction needs in the log, without its recording
@@ -126,6 +128,28 @@ local function changer(self)
   end
 end
 
+-- As `run` for a short message, without the steps that a call can skip if it is neither timed nor checked.
+local function short_runner(self)
+  local ctx, change = self.ctx, self.change
+  return function(entry, a, b, c)
+    local left, reply = entry.left
+    self.running = entry
+    if left <= 0 or self.groups then
+      reply = self:run(entry, entry.short, a, b, c)
+    else
+      entry.left = left - 1
+      if entry.write then
+        return change(entry, entry.short, a, b, c)
+      end
+      reply = entry.short(ctx, a, b, c)
+    end
+    if not (entry.simple or entry.write) and error_code(reply) then
+      self:look_for_error(entry, reply)
+    end
+    return reply
+  end
+end
+
 ---@param node lunode.kv.node  with its db, ctx and timing
 ---@param batch lunode.batch  the commands of this turn
 ---@param reserve fun(bytes: integer): integer, any  makes sure of room for an entry: how much there is, or why none
@@ -139,6 +163,7 @@ function M.new(node, batch, reserve)
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self.change = changer(self)
+  self.run_short = short_runner(self)
   function self.on_batch_error(err)
     if self.started then -- `fail` may put the arguments into the slow log, after their views have ended
       self.a = list(self.a, self.b, self.c)
@@ -240,17 +265,6 @@ function methods:run(entry, handler, a, b, c)
     self.node.timing:took(entry, clock() - started, list, a, b, c)
   end
   return value
-end
-
----As `run` for a short message, and counts an error that a read returns.
----@param entry lunode.kv.entry
----@return any reply
-function methods:run_short(entry, a, b, c)
-  local reply = self:run(entry, entry.short, a, b, c)
-  if not (entry.simple or entry.write) and error_code(reply) then
-    self:look_for_error(entry, reply)
-  end
-  return reply
 end
 
 ---The command that has just run made the entry larger than there was room for. Returns its reply, or a refusal: then it

@@ -107,50 +107,44 @@ local function run_one(node, session, args, at, seed)
   end
 end
 
--- Returns the function that runs a node's transactions: (their reply, whether they have changed something). In a replay
--- there is no session, and nobody wants replies, so reads are skipped.
+local function ignore() end
+
+-- Returns the function that runs a node's transactions. Each command is undone by itself, and none is in the log: all
+-- of them are one command there. In a replay there is no session, and nobody wants replies, so reads are skipped.
 local function new_runner(node)
   local ctx, db, executor = node.ctx, node.db, node.executor
-  local change, first_seed, running, changed = executor.change, nil, nil, false
-  local options = { on_error = executor.on_batch_error }
+  local change, options, first_seed, changed = executor.change, { on_error = executor.on_batch_error }, nil, false
 
   function options.handler(at, entry, a, b, c)
     if db.changed then -- by the previous command, which a failure of this one must not undo
       changed, db.changed = true, false
     end
-    running, ctx.seed = entry, first_seed and first_seed + at
     local left = entry.left
-    if not (entry.write or ctx.session) then
-      return nil
-    elseif left <= 0 or executor.groups or not (entry.write or entry.simple) then
-      return executor:run_short(entry, a, b, c)
-    end
-    entry.left = left - 1 -- the call is neither timed nor checked
-    if entry.write then
+    ctx.seed = first_seed and first_seed + at
+    if entry.write and left > 0 and not executor.groups then -- `run_short` without a call
+      executor.running, entry.left = entry, left - 1
       return change(entry, entry.short, a, b, c)
+    elseif entry.write or ctx.session then
+      return executor.run_short(entry, a, b, c)
     end
-    return entry.short(ctx, a, b, c)
   end
 
-  return function(args, seed)
-    local session, applier = ctx.session, seed and node.writes.applier
-    local replies, total, at, last, has_changed, is_faulty = { "" }, 0, 1, #args, false, false
-    M.short_commands()
-    db.changed = false
-    while at <= last do
+  local function run_each(session, args, seed)
+    local applier, replies, total, at, has_changed, is_faulty = seed and node.writes.applier, { "", nil }, 0, 1
+    while args[at] do
       if applier and not db.writing then
         applier:pause_if_late()
       end
       local count, protocol, bytes, faulty, err = 0, session and session.protocol or 2
       if not (ctx.notifies or executor.is_legacy or node.monitors.count > 0 or command.is_built_in_hidden()
           or session and (session.tracking or session.no_touch)) then
-        options.names, first_seed, changed, db.writing, db.changed = names, seed, false, false, false
+        options.names, first_seed, changed, db.writing, db.changed = names, seed, has_changed, false, false
         at, count, bytes, faulty, err = batch.run(args, at, MAX_UNPAUSED, protocol, options)
+        has_changed = changed
         if faulty then
-          err, faulty = executor:fail(running, err)
+          err, faulty = executor:fail(executor.running, err)
           bytes = bytes .. resp.encode(err, protocol)
         end
-        has_changed = has_changed or changed
       end
       if count == 0 then
         bytes, faulty = run_one(node, session, args, at, seed)
@@ -159,37 +153,38 @@ local function new_runner(node)
       replies[#replies + 1], total = bytes, total + count
       has_changed, is_faulty = has_changed or db.changed, is_faulty or faulty
     end
-    if session and is_faulty then
+    if is_faulty and session then
       session:quit()
     end
     replies[1] = HEADS[total] or ("*%d\r\n"):format(total)
     return resp.raw(#replies == 2 and replies[1] .. replies[2] or table.concat(replies)), has_changed
   end
+
+  return function(args)
+    local session, on_expired, records, writing, database = ctx.session, db.on_expired, executor.records, db.writing,
+      db.number
+    M.short_commands()
+    db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
+    executor:set_records(false)
+    ctx.in_transaction, executor.transaction_bytes, db.changed = true, args.bytes or 0, false
+    local ok, reply, has_changed = pcall(run_each, session, args, writing and executor:command_seed() or nil)
+    executor:select(database) -- the log has the transaction under the one in which it began
+    executor:set_records(records)
+    ctx.in_transaction, executor.part = false, 0
+    db.on_expired, db.writing, db.changed = on_expired, writing, has_changed or false
+    if not ok then
+      error(reply, 0)
+    elseif session and session.database ~= database then
+      node.dispatcher.interrupt()
+    end
+    return reply
+  end
 end
 
-local function ignore() end
-
--- Each command is undone by itself, and none is in the log: all of them are one command there.
 local function run(ctx, args)
-  local node, db, session = ctx.node, ctx.db, ctx.session
-  local executor, on_expired, records, writing = node.executor, db.on_expired, node.executor.records, db.writing
-  local database = db.number
-  db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
-  executor:set_records(false)
-  ctx.in_transaction, executor.transaction_bytes = true, args.bytes or 0
-  executor.run_transaction = executor.run_transaction or new_runner(node)
-  local ok, reply, changed = pcall(executor.run_transaction, args, writing and executor:command_seed() or nil)
-  executor:select(database) -- the log has the transaction under the one in which it began
-  executor:set_records(records)
-  ctx.in_transaction, executor.part = false, 0
-  db.on_expired = on_expired
-  db.writing, db.changed = writing, changed
-  if not ok then
-    error(reply, 0)
-  elseif session and session.database ~= database then
-    node.dispatcher.interrupt()
-  end
-  return reply
+  local executor = ctx.node.executor
+  executor.run_transaction = executor.run_transaction or new_runner(ctx.node)
+  return executor.run_transaction(args)
 end
 
 -- Raises where the log holds a transaction with a command that this node does not know.
