@@ -179,107 +179,6 @@ local function add_series(plan, rng, kind)
   return series.trigger
 end
 
--- ---------------------------------------------------------------- chasing the coordinator
-
-local CHASE_SHARE = 0.45 -- of the seeds
-
--- What happens to the coordinator's messages, and the kind in `options.kinds` that allows it.
-local HOLD = { kind = "hold", needs = "latency", text = "held" }
-local CUT = { kind = "one_way", needs = "split", text = "lost" }
-local BOTH = { "from", "to" }
-
--- A short fault ends before most timeouts, so it matters only together with restarts. Those of the peers show whether
--- they have stored what they told the coordinator.
-local function draw_chase(plan, rng)
-  local is_short = rng:chance(0.35)
-  local is_cut = not plan.allowed[HOLD.needs] or plan.allowed[CUT.needs] and not is_short and rng:chance(0.3)
-  return {
-    block = is_cut and CUT or HOLD, stop = rng:chance(0.75) and "kill" or "crash", faults = {},
-    longest = is_short and rng:between(0.15, 0.35) or rng:spread(0.5, 2),
-    directions = (is_short or rng:chance(0.7)) and BOTH or { rng:pick(BOTH) },
-    companion = rng:chance(is_short and 0.8 or 0.3) and "peers" or rng:pick { "peer", "self", "self", "clock", "none" },
-  }
-end
-
-local function add_companion(plan, series, entry, node, peers)
-  local rng, companion = random.new(plan.world.seed, "explore " .. entry.id), series.companion
-  local options = { id = entry.id, kind = series.stop, duration = math.min(rng:spread(0.001, 0.01), entry.duration) }
-  if companion == "clock" and plan.allowed.clock_jump then
-    options.kind, options.nodes, options.duration = "clock_jump", { node }, entry.duration
-    options.seconds = rng:spread(0.5, 60) * rng:pick { -1, -1, 1 }
-    options.text = ("the clock of %s jumps by %+.1f s"):format(node.name, options.seconds)
-  else
-    local targets = { peers = peers, peer = { rng:pick(peers) }, self = { node } }
-    local hit = plan.allowed[series.stop] and targets[companion]
-    options.nodes, options.text = hit, hit and SEVERAL[series.stop]:format(swarm.names(hit))
-  end
-  if options.text then
-    entry.text = ("%s; %s"):format(entry.text, options.text)
-    begin(plan.world, options)
-  end
-end
-
-local function release(series)
-  for _, fault in ipairs(series.faults) do
-    fault:stop()
-  end
-  series.faults = {}
-end
-
-local function move_chase(plan, series, entry, node)
-  local world, peers = plan.world, {}
-  for _, peer in ipairs(plan.nodes) do
-    peers[#peers + 1] = peer ~= node and peer or nil
-  end
-  local function text(direction)
-    return ("messages %s %s are %s"):format(direction, node.name, series.block.text)
-  end
-  entry.text = ("%s for up to %.1f ms, after it broadcasts"):format(text(table.concat(series.directions, " and ")),
-    entry.duration * 1000)
-  for i, direction in ipairs(series.directions) do
-    series.faults[i] = world:fault {
-      kind = series.block.kind, id = entry.id, text = text(direction), duration = entry.duration,
-      from = direction == "from" and { node } or peers, to = direction == "to" and { node } or peers,
-    }
-  end
-  add_companion(plan, series, entry, node, peers)
-end
-
--- Clients leave a node that fails, and so they soon all use the same one. Resets spread them out again.
-local function scatter_clients(plan, rng)
-  local entry = { at = plan.from, kind = "reset", text = "some connections to clients are reset" }
-  local is_kept = plan.allowed.reset and rng:chance(0.8) and enlist(plan, entry)
-  return function(node, at, to)
-    if is_kept and not plan.targets[to] and rng:chance(0.08) then
-      plan.world:at(at, begin, plan.world, { kind = "reset", id = entry.id, nodes = { node, to } })
-    end
-  end
-end
-
-local function add_chase(plan, rng)
-  local world, series, entries, kept = plan.world, draw_chase(plan, rng), {}, {}
-  for i = 1, math.ceil(rng:between(3, 8) * (plan.to - plan.from)) do
-    entries[i] = { at = plan.to, kind = series.block.kind, text = "a fault that waited for a broadcast in vain" }
-    kept[i] = enlist(plan, entries[i])
-  end
-  local follow = chase.new(plan, series.longest, #entries, function(number, node, duration)
-    world:at(world.now, release, series)
-    if kept[number] then
-      entries[number].at, entries[number].duration = world.now, duration
-      world:at(world.now, function()
-        move_chase(plan, series, entries[number], node)
-      end)
-    end
-  end)
-  local scatter = scatter_clients(plan, random.new(world.seed, "scatter"))
-  return function(node, at, data, to)
-    follow(node, at, data, to)
-    scatter(node, at, to)
-  end
-end
-
--- ---------------------------------------------------------------- supervision
-
 -- Restarts a node that ended itself after a disk error, as its supervisor would, once the disk works again.
 local function supervise(plan)
   local world = plan.world
@@ -381,15 +280,15 @@ function M.plan(world, options)
   end
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
   plan.allowed = collections.set_of(kinds)
-  local is_chase = #plan.nodes > 1 and (plan.allowed[HOLD.needs] or plan.allowed[CUT.needs]) and rng:chance(CHASE_SHARE)
+  local is_chase = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split) and rng:chance(0.45)
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }
-    if rng:chance(is_chase and condition.chase_share or condition.share) and enlist(plan, entry) then
+    if rng:chance(is_chase and chase.SHARES[entry.kind] or condition.share) and enlist(plan, entry) then
       condition.apply(plan, random.new(world.seed, "explore " .. entry.id), entry)
     end
   end
-  local waiting, on_send = {}, is_chase and add_chase(plan, rng) or nil
+  local waiting, on_send = {}, is_chase and chase.add(plan, rng, enlist, begin) or nil
   for _ = 1, #kinds > 0 and rng:pick(on_send and { 0, 0, 1 } or { 0, 1, 1, 2, 2, 2, 2, 3, 3, 5 }) or 0 do
     waiting[#waiting + 1] = add_series(plan, rng, rng:pick(kinds))
   end

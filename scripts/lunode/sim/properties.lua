@@ -147,17 +147,6 @@ function methods:when(match, fn)
   end)
 end
 
-local HOLD = {
-  begin = function(_, fault)
-    fault.link.is_held_by_test = true
-    fault.link:hold()
-  end,
-  finish = function(_, fault)
-    fault.link.is_held_by_test = nil
-    fault.link:release()
-  end,
-}
-
 ---Holds back the TCP data and UDP datagrams from one node to another, including those in flight. The result's `stop()`,
 ---or `world:heal()`, delivers them at once and in order. Connections can still be opened.
 ---@param from lunode.sim.node|string
@@ -166,11 +155,14 @@ local HOLD = {
 function methods:hold(from, to)
   local a, b = self:get(from), self:get(to)
   local link = self.net:link(self.net:host(a), self.net:host(b))
-  if link.is_held_by_test then
-    error(("world:hold: the messages from %s to %s are already held"):format(a.name, b.name), 2)
+  for _, fault in ipairs(self.faults) do
+    if fault.link == link then
+      error(("world:hold: the messages from %s to %s are already held"):format(a.name, b.name), 2)
+    end
   end
-  return fault_objects.begin(HOLD, self, self, self.faults, {
+  return fault_objects.begin(self.net.faults.hold, self, self.net, self.faults, {
     kind = "hold", nodes = { a, b }, names = { a.name, b.name }, text = "messages are held", link = link,
+    from = {}, to = {}, links = { link },
   })
 end
 

@@ -1,70 +1,135 @@
--- A fault that follows the coordinator: it hits the next node that broadcasts, and moves on when another node takes
--- over. That makes many short-lived leaders, each of which leaves work half done. Faults at random times rarely do so,
--- because they mostly hit followers, and last longer than an election.
---
--- This module decides when the fault moves, and to whom. It knows no protocol: a broadcast is data that a node sends to
--- two of its peers at once.
+-- A fault that follows the coordinator: it hits the next node that broadcasts (sends to two peers at once), and moves
+-- on when another node takes over. That makes many short-lived leaders, each of which leaves work half done. Faults at
+-- random times rarely do so, because they mostly hit followers, and last longer than an election.
 
+local collections = require "lunode.collections"
+local random = require "lunode.sim.random"
+local swarm = require "lunode.sim.swarm"
 local words_of = require("lunode.sim.explore.triggers").words_of
 
-local M = {}
+local M = { SHARES = { latencies = 0.3 } } -- of the conditions: slow links leave time for few changes of coordinator
 
+local BOTH = { "from", "to" }
 local NO_BROADCASTS = 1 -- seconds without one, after which any message to a peer counts
 local SAME_BROADCASTS = 3 -- after so many, a node is hit although its protocol has shown no second phase
 
----@param plan lunode.sim.plan
----@param longest number  seconds for which the fault stays with a node
----@param count integer  the most moves
----@param move fun(number: integer?, node: lunode.sim.node?, duration: number?)  without arguments, it ends the fault
----@return fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)  takes each message of plan.nodes
-function M.new(plan, longest, count, move)
-  local rng = plan.world:stream "chase"
+-- A short fault ends before most timeouts, so it matters only together with restarts. Those of the peers show whether
+-- they have stored what they told the coordinator.
+local function draw(plan, rng)
+  local is_short = rng:chance(0.35)
+  local is_cut = not plan.allowed.latency or plan.allowed.split and not is_short and rng:chance(0.3)
+  return {
+    kind = is_cut and "one_way" or "hold", stop = rng:chance(0.75) and "kill" or "crash", faults = {}, entries = {},
+    longest = is_short and rng:between(0.15, 0.35) or rng:spread(0.5, 2), kept = {},
+    directions = (is_short or rng:chance(0.7)) and BOTH or { rng:pick(BOTH) },
+    companion = rng:chance(is_short and 0.8 or 0.3) and "peers" or rng:pick { "peer", "self", "self", "clock", "none" },
+  }
+end
+
+local function companion_of(plan, series, entry, node, peers)
+  local rng = random.new(plan.world.seed, "explore " .. entry.id)
+  local fault = { kind = series.stop, id = entry.id, duration = math.min(rng:spread(0.001, 0.01), entry.duration) }
+  if series.companion == "clock" then
+    fault.kind, fault.nodes, fault.duration = "clock_jump", { node }, entry.duration
+    fault.seconds = rng:spread(0.5, 60) * rng:pick { -1, -1, 1 }
+    fault.text = ("the clock of %s jumps by %+.1f s"):format(node.name, fault.seconds)
+  elseif series.companion ~= "none" then
+    fault.nodes = ({ peers = peers, peer = { rng:pick(peers) }, self = { node } })[series.companion]
+    fault.text = (series.stop == "kill" and "%s killed" or "power cut of %s"):format(swarm.names(fault.nodes))
+  end
+  return fault.text and plan.allowed[fault.kind] and fault
+end
+
+-- Ends the fault, and starts it at `node` if there is an entry.
+local function move(plan, series, begin, entry, node)
+  for _, fault in ipairs(series.faults) do
+    fault:stop()
+  end
+  if not entry then
+    return
+  end
+  local peers, verb = table.move(plan.nodes, 1, #plan.nodes, 1, {}), series.kind == "hold" and "held" or "lost"
+  table.remove(peers, collections.index_of(peers, node))
+  for i, direction in ipairs(series.directions) do
+    series.faults[i] = plan.world:fault {
+      kind = series.kind, id = entry.id, text = ("messages %s %s are %s"):format(direction, node.name, verb),
+      duration = entry.duration, [direction] = { node }, [direction == "to" and "from" or "to"] = peers,
+    }
+  end
+  local companion = companion_of(plan, series, entry, node, peers)
+  entry.text = ("messages %s %s are %s for up to %.1f ms, after it broadcasts%s"):format(
+    table.concat(series.directions, " and "), node.name, verb, entry.duration * 1000,
+    companion and "; " .. companion.text or "")
+  return companion and begin(plan.world, companion)
+end
+
+-- Returns the function that decides from the nodes' messages when the fault moves, and to whom.
+local function follower(plan, series, begin)
+  local world, rng, count = plan.world, plan.world:stream "chase", #series.entries
   local patience, interval = rng:pick { 0.2, 0.5, 0.7 }, (plan.to - plan.from) / count
-  local moves, resumes, last_broadcast = 0, plan.from + longest * rng:float(), -math.huge
-  local subject, ends, sent_at, sent_to = nil, 0, {}, {}
-  local rounds, chosen, sends_left = {}, nil, 0
+  local moves, resumes, last_broadcast = 0, plan.from + series.longest * rng:float(), -math.huge
+  local subject, ends, sent_at, sent_to, rounds, chosen, sends_left = nil, 0, {}, {}, {}, nil, 0
 
   local function hit(node, at)
+    local entry, due = series.entries[moves + 1], plan.from + moves * interval
     rounds, chosen = {}, nil
-    if moves == count or at < plan.from + moves * interval then -- the remaining moves must last until the end
-      subject, resumes = nil, plan.from + moves * interval
-      return move()
+    if not entry or at < due then -- the remaining moves must last until the end
+      subject, resumes, entry = nil, due, nil
+    else
+      entry.at, entry.duration = at, math.min(series.longest * rng:between(0.3, 1), plan.to - at)
+      moves, subject, ends = moves + 1, node, at + entry.duration
     end
-    local duration = math.min(longest * rng:between(0.3, 1), plan.to - at)
-    moves, subject, ends = moves + 1, node, at + duration
-    move(moves, node, duration)
-  end
-
-  local function is_broadcast(node, at, to)
-    local is_second = sent_at[node] == at and sent_to[node] ~= to
-    sent_at[node], sent_to[node] = not is_second and at, to
-    last_broadcast = is_second and at or last_broadcast
-    return is_second or at > last_broadcast + NO_BROADCASTS
-  end
-
-  -- A node's first kind of broadcast asks for permission, such as votes, and the next kind uses it.
-  local function is_second_phase(node, data)
-    local words = words_of(data)
-    local round = rounds[node] or { words = words, count = 0 }
-    rounds[node], round.count = round, round.count + 1
-    return words ~= round.words or round.count > SAME_BROADCASTS
+    world:at(at, function() move(plan, series, begin, series.kept[entry] and entry, node) end)
   end
 
   return function(node, at, data, to)
-    local broadcasts = plan.targets[to] and to ~= node and is_broadcast(node, at, to)
-    if at < resumes then
-      return
-    elseif node == chosen then
+    local is_to_peer = plan.targets[to] and to ~= node
+    if is_to_peer then
+      local is_second = sent_at[node] == at and sent_to[node] ~= to
+      sent_at[node], sent_to[node], last_broadcast = not is_second and at, to, is_second and at or last_broadcast
+    end
+    local is_broadcast = is_to_peer and (not sent_at[node] or at > last_broadcast + NO_BROADCASTS)
+    if at >= resumes and node == chosen then
       sends_left = sends_left - 1
       return sends_left == 0 and hit(node, at)
-    elseif not broadcasts or node == subject and at < ends or not is_second_phase(node, data) then
+    elseif at < resumes or not is_broadcast or node == subject and at < ends then
+      return
+    end
+    -- A node's first kind of broadcast asks for permission, such as votes, and the next kind uses it.
+    local round = rounds[node] or { words = words_of(data), count = 0 }
+    rounds[node], round.count = round, round.count + 1
+    if round.count <= SAME_BROADCASTS and words_of(data) == round.words then
       return
     elseif not rng:chance(patience) then
       hit(node, at)
     elseif rng:chance(0.6) then -- a few steps later
       chosen, sends_left = node, rng:integer(1, 5)
     else -- it makes progress while its predecessor is still cut off
-      resumes, rounds, chosen = at + longest * rng:float(), {}, nil
+      resumes, rounds, chosen = at + series.longest * rng:float(), {}, nil
+    end
+  end
+end
+
+---Adds the faults to the schedule. Returns the function that takes each message of the plan's nodes.
+---@param plan lunode.sim.plan
+---@param rng lunode.sim.random
+---@param enlist fun(plan: lunode.sim.plan, entry: table): boolean
+---@param begin fun(world: lunode.sim.world, options: table)
+---@return fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)
+function M.add(plan, rng, enlist, begin)
+  local series = draw(plan, rng)
+  for i = 1, math.ceil(rng:between(3, 8) * (plan.to - plan.from)) do
+    series.entries[i] = { at = plan.to, kind = series.kind, text = "a fault that waited for a broadcast in vain" }
+    series.kept[series.entries[i]] = enlist(plan, series.entries[i])
+  end
+  -- Clients leave a node that fails, and so they soon all use the same one. Resets spread them out again.
+  local follow, scatter = follower(plan, series, begin), plan.world:stream "scatter"
+  local resets = { at = plan.from, kind = "reset", text = "some connections to clients are reset" }
+  local scatters = plan.allowed.reset and scatter:chance(0.8) and enlist(plan, resets)
+  return function(node, at, data, to)
+    follow(node, at, data, to)
+    if scatters and not plan.targets[to] and scatter:chance(0.08) then
+      plan.world:at(at, begin, plan.world, { kind = "reset", id = resets.id, nodes = { node, to } })
     end
   end
 end

@@ -9,7 +9,6 @@ local M = {}
 ---@field kind string
 ---@field text string
 ---@field share number  of the seeds that have it
----@field chase_share? number  of the seeds in which a fault follows the coordinator (default: the same)
 ---@field apply fun(plan: lunode.sim.plan, rng: lunode.sim.random, entry: lunode.sim.planned)
 
 ---@type lunode.sim.condition[]
@@ -45,7 +44,6 @@ condition("latencies", 0.85, "uneven latencies", function(plan, rng, entry)
     return delays[key] * (1 - jitter * random:float())
   end
 end)
-M.list[#M.list].chase_share = 0.3 -- slow links leave time for few changes of coordinator
 
 -- No two rates differ by more than 10 %.
 local SLOWEST, FASTEST = 0.955, 1.05

@@ -120,14 +120,18 @@ kinds.one_way = {
 kinds.hold = {
   check = kinds.one_way.check,
   begin = function(net, fault)
-    each_link(net, fault.from, fault.to, function(link)
-      link:hold()
-      fault.links[#fault.links + 1] = link
-    end)
-  end,
-  finish = function(_, fault)
+    each_link(net, fault.from, fault.to, function(link) table.insert(fault.links, link) end)
     for _, link in ipairs(fault.links) do
-      link:release()
+      link.holds, link.held = link.holds + 1, link.held or {}
+    end
+  end,
+  finish = function(net, fault)
+    for _, link in ipairs(fault.links) do
+      link.holds = link.holds - 1
+      for _, arrival in ipairs(link.holds == 0 and link.held or {}) do
+        net.world.agenda:add(arrival, net.world.now)
+      end
+      link.held = link.holds > 0 and link.held or nil
     end
   end,
 }

@@ -16,7 +16,6 @@ local M = {}
 ---@field udp {loss: number, duplicate: number, reorder: number}|false  probabilities, set by a fault
 ---@field held table[]?            the arrival events that wait for the end of all holds
 ---@field holds integer
----@field is_held_by_test true?    one of them is from world:hold
 ---@field cuts integer             how many faults cut it; 0: it carries
 ---@field bytes integer           that were sent so far
 ---@field free_at number           when what was sent before has left, under a bandwidth
@@ -149,22 +148,6 @@ end
 function methods:delay()
   local extra = self.from.net.extra_latency
   return draw(self.latency, self.rng) + (extra and extra(self, self.rng) or 0)
-end
-
----Keeps data from arriving, until each hold is released.
-function methods:hold()
-  self.holds, self.held = self.holds + 1, self.held or {}
-end
-
-function methods:release()
-  local world, held = self.from.net.world, self.held
-  self.holds = self.holds - 1
-  if self.holds == 0 and held then
-    self.held = nil
-    for _, arrival in ipairs(held) do
-      world.agenda:add(arrival, world.now)
-    end
-  end
 end
 
 ---Whether segments pass: no fault cuts it, and there is somebody to take them.
