@@ -1,5 +1,5 @@
--- A client of the kv workload that sends pipelines of short commands, which a member takes as sequences. While slots
--- move, it sends them without a pause. Each pipeline has keys of its own, so its replies must follow its order.
+-- A client of the kv workload that sends pipelines of short commands, which a member takes as sequences. It sends one
+-- whenever a handover or a lock is announced. Each pipeline has keys of its own, so its replies must follow its order.
 
 local connections = require "spec.sim.transactions_worlds"
 local outcome_of = require("spec.workloads.kv.calls").outcome_of
@@ -7,11 +7,17 @@ local outcome_of = require("spec.workloads.kv.calls").outcome_of
 local M = {}
 
 local POLL = 0.005 -- seconds
-local MAX_HURRIED = 200 -- pipelines without a pause, in one run
+local TAGS = { "w", "x", "y", "z" } -- of the lists that transactions lock
 
-local function is_moving(deployment)
-  local map = deployment.etcd and deployment:map()
-  return map and map.moves[1]
+-- A hash tag in the slots that are about to be handed over or locked.
+local function tag_in(closing)
+  for i = 1, 100 do
+    local tag = TAGS[i] or tostring(i)
+    local slot = require("lunode.slot").of(tag)
+    if closing.first <= slot and slot <= closing.last then
+      return tag
+    end
+  end
 end
 
 -- Command i appends the i-th letter. A read must see the earlier appends that were done, and may see unknown ones.
@@ -32,16 +38,18 @@ end
 
 function M.run(run, name)
   local task, rng, count = require "lunode.task", run.world:stream(name), 0
-  local hurried, connection = 0, nil
+  local deployment, connection = run.deployment, nil
   while not run.ends do
     if not connection or connection.lost or rng:chance(0.1) then
       if connection then
         connection.close()
       end
-      connection = connections.connect(rng:pick(run.deployment.places))
+      connection = connections.connect(rng:pick(deployment.places))
     end
     count = count + 1
-    local keys, commands = { ("{%s}%d"):format(rng:pick { "w", "x", "y", "z" }, count), name .. count }, {}
+    local tag = deployment.closing and tag_in(deployment.closing) or rng:pick(TAGS)
+    local keys, commands = { ("{%s}%d"):format(tag, count), name .. count }, {}
+    deployment.closing = nil
     for i = 1, rng:integer(2, 10) do
       commands[i] = rng:chance(0.6) and { "APPEND", rng:pick(keys), string.char(96 + i) } or { "GET", rng:pick(keys) }
     end
@@ -51,10 +59,9 @@ function M.run(run, name)
     connection.ask(table.unpack(commands))
     check(commands, connection.replies)
     local due = run.world.now + rng:between(0, 4 * run.pause)
-    while run.world.now < due and not (hurried < MAX_HURRIED and is_moving(run.deployment)) do
+    while run.world.now < due and not deployment.closing do
       task.sleep(POLL)
     end
-    hurried = hurried + (run.world.now < due and 1 or 0)
   end
 end
 

@@ -90,11 +90,35 @@ local function check_backups(member, node)
   end
 end
 
-local function watch_sequences(member, router)
-  local settle, world = router.settle, member.deployment.world
+-- A handover or a lock is in the log for about a millisecond before it is applied, which few pipelines would meet. So
+-- the disk becomes slow then, and the client of kv/pipelines.lua is told.
+local function watch_sequences(member, node)
+  local deployment, world, router = member.deployment, member.deployment.world, node.router
+  local log, submit, settle = node.groups.log, node.writes.submit, router.settle
+  local function announce(first, last)
+    deployment.closing = { first = first, last = last }
+    world:at(world.now, function()
+      world:fault { kind = "disk_latency", nodes = { member.id }, seconds = 0.02, duration = 0.01 }
+    end)
+  end
+  function node.groups:log(name, args, ...)
+    if name == "leave" then
+      announce(tonumber(args[4]), tonumber(args[5]))
+    end
+    return log(self, name, args, ...)
+  end
+  function node.writes:submit(request)
+    if request.entry.name == "part_lock" then
+      local slot = (">I2"):unpack(require("lunode.msgpack").decode(request.args[3])[1])
+      announce(slot, slot)
+    end
+    return submit(self, request)
+  end
   function router:settle(call, bytes, count, refusal)
     if call.payload then
-      world:sometimes("a slot is locked or moved under a sequence", refusal and refusal.code ~= "CLUSTERDOWN")
+      local is_refused = refusal and refusal.code ~= "CLUSTERDOWN"
+      world:sometimes("a sequence meets a handover", is_refused and node.groups.ownership:find "leaving")
+      world:sometimes("a sequence meets a lock", is_refused and node.groups:has_locks())
     end
     return settle(self, call, bytes, count, refusal)
   end
@@ -136,7 +160,7 @@ function M.main(member)
   node.settings["busy-reply-threshold"] = 0 -- clients wait for a long script, and never get BUSY
   check_backups(member, node)
   if node.groups then
-    watch_sequences(member, node.router)
+    watch_sequences(member, node)
   end
   member.node = node
   loop.signal("TERM", function()
