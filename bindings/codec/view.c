@@ -6,8 +6,8 @@
 /* A view's value is its generation and its place, so that one that has ended is known. */
 static _Thread_local struct {
     uintptr_t generation;
+    uintptr_t values[LN_VIEWS]; /* 0: none */
     struct {
-        uintptr_t value; /* 0: none */
         const char *data;
         size_t len;                       /* of a list, how many words */
         const struct ln_resp_span *spans; /* NULL: one word */
@@ -16,22 +16,21 @@ static _Thread_local struct {
 } views;
 
 void ln_view_end(int which) {
-    views.of[which].value = 0;
+    views.values[which] = 0;
 }
 
 void ln_views_end(void) {
-    for (int i = 0; i < LN_VIEWS; i++)
-        ln_view_end(i);
+    memset(views.values, 0, sizeof views.values);
 }
 
 static void push(lua_State *L, int which, const char *data, size_t len,
                  const struct ln_resp_span *spans) {
     views.generation++;
-    views.of[which].value = views.generation << LN_VIEW_BITS | (uintptr_t)which;
+    views.values[which] = views.generation << LN_VIEW_BITS | (uintptr_t)which;
     views.of[which].data = data;
     views.of[which].len = len;
     views.of[which].spans = spans;
-    lua_pushlightuserdata(L, (void *)views.of[which].value); /* NOLINT: a number, never followed */
+    lua_pushlightuserdata(L, (void *)views.values[which]); /* NOLINT: a number, never followed */
 }
 
 void ln_view_push(lua_State *L, int which, const char *data, size_t len) {
@@ -52,11 +51,9 @@ void ln_view_push_result(lua_State *L, const char *data, size_t len) {
 }
 
 int ln_view_place(lua_State *L, int index) {
-    if (!lua_islightuserdata(L, index))
-        return -1;
-    uintptr_t value = (uintptr_t)lua_touserdata(L, index);
+    uintptr_t value = lua_islightuserdata(L, index) ? (uintptr_t)lua_touserdata(L, index) : 0;
     unsigned which = value & ((1u << LN_VIEW_BITS) - 1);
-    return value != 0 && which < LN_VIEWS && views.of[which].value == value ? (int)which : -1;
+    return value != 0 && which < LN_VIEWS && views.values[which] == value ? (int)which : -1;
 }
 
 bool ln_view_test(lua_State *L, int index, const char **data, size_t *len) {
@@ -69,7 +66,7 @@ bool ln_view_test(lua_State *L, int index, const char **data, size_t *len) {
 }
 
 bool ln_view_is_rows(lua_State *L, int index) {
-    uintptr_t value = views.of[LN_VIEW_ROWS].value;
+    uintptr_t value = views.values[LN_VIEW_ROWS];
     return value != 0 && (uintptr_t)lua_touserdata(L, index) == value;
 }
 

@@ -27,6 +27,7 @@ local M = {}
 ---@field every integer  sampling interval in calls (kv.node.timing)
 ---@field left integer  calls until the next sample
 ---@field spent number|false  microseconds of the calls that are not accounted for yet, if all are timed
+---@field unparsed? function  `short` for a message with a second argument, which needs no parser
 ---@field form? lunode.kv.short_form  how `short` takes the arguments
 ---@field is_listed boolean  registered with kv.node.timing
 ---@field guard? fun(session: lunode.kv.session): any  called just before the command runs; returns an error to refuse
@@ -200,6 +201,7 @@ function M.new(name, options, container)
     run = options.run and list_form(options, container ~= nil),
     short = short,
     form = form,
+    unparsed = short and options.grammar and options.run or short,
     write = flags.write or options.effect == "write",
     reads = flags.readonly or options.effect == "readonly",
     touches = what_it_touches(options),

@@ -160,6 +160,7 @@ local OPERATIONS = { AND = "and", OR = "or", XOR = "xor", NOT = "not" }
 command.command("BITOP", {
   arity = -4, variadic = true, flags = WRITE, keys = { 2, -1, 1 }, access = { "OW update", "RO access" },
   group = "bitmap", since = "2.6.0", complexity = "O(N)", summary = "Perform bitwise operations between strings",
+  listed = false,
   run = function(ctx, args)
     local db, operation = ctx.db, OPERATIONS[args[1]:upper()]
     if not operation then

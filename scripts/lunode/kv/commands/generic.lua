@@ -58,8 +58,10 @@ command.command("UNLINK", {
 
 local function count_existing(ctx, key, args)
   local count = ctx.db:exists(key) and 1 or 0
-  for i = 2, args and #args or 0 do
-    count = count + (ctx.db:exists(args[i]) and 1 or 0)
+  if args then
+    for i = 2, #args do
+      count = count + (ctx.db:exists(args[i]) and 1 or 0)
+    end
   end
   return count
 end

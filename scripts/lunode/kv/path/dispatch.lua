@@ -172,7 +172,7 @@ function M.new(node)
     end
     entry.left = left - 1 -- the same without a call
     if write then
-      return (change(entry, entry.short, a, b, c))
+      return (change(entry, b and entry.unparsed or entry.short, a, b, c))
     end
     return (entry.short(ctx, a, b, c))
   end

@@ -163,6 +163,7 @@ function M.new(node, batch, reserve)
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self.change = changer(self)
+  self.run, self.run_short = methods.run, methods.run_short -- without a lookup in the metatable
   self.run_short = short_runner(self)
   function self.on_batch_error(err)
     if self.started then -- `fail` may put the arguments into the slow log, after their views have ended
