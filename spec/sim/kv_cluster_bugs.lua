@@ -31,7 +31,8 @@ return {
   {
     name = "entries are applied before they are committed",
     module = "lunode.raft.core", from = "math.min(self.commit, self.log.persisted)", to = "self.log.persisted",
-    scenario = random("alike", "NETWORK"), violation = DIVERGED, seed = 2, without_invariants = true,
+    scenario = scenarios.write_on_partitioned_leader, violation = DIVERGED, without_invariants = true,
+    full = { scenario = random("alike", "NETWORK"), violation = DIVERGED, seed = 2 },
   },
   {
     name = "the same, by the assertion in the Raft core",

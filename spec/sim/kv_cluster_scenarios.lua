@@ -48,6 +48,16 @@ function M.read_on_partitioned_follower(world)
   assert(ask(world, followers[1], "GET", "k") ~= "0", "a read returned a stale value")
 end
 
+-- The next leader has another entry at the index of that write.
+function M.write_on_partitioned_leader(world)
+  local cluster, leader, followers = start(world)
+  world:fault { kind = "split", groups = { { leader }, followers }, duration = 10 }
+  session.open(world, place(leader)):send { "SET", "k", "1" }
+  cluster:run(15)
+  cluster:agree()
+  assert(ask(world, leader, "GET", "k"), "the key is lost")
+end
+
 function M.reset_while_forwarding(world)
   local cluster, leader, followers = start(world)
   send_slowly(cluster, followers[1], followers, { "INCR", "k" })

@@ -73,9 +73,9 @@ return {
   {
     name = "a transaction is checked when it comes, and not when it runs", -- redis/redis#2515
     module = "lunode.kv.groups",
-    from = "  local position = single[entry]\n  if position and self.ownership",
+    from = "  if single[entry] == 1 and self.ownership.served[slot_of_first(a)] or entry.name",
     to = "  local applying = self.node.executor.applying\n  if applying and applying.name == \"exec\" then return end\n"
-      .. "  local position = single[entry]\n  if position and self.ownership",
+      .. "  if single[entry] == 1 and self.ownership.served[slot_of_first(a)] or entry.name",
     scenario = scenarios.transactions_during_handover, violation = LOST,
     full = { scenario = random(worlds.DISKS), violation = "^%d+ was written, and %d+ is there", seed = 2 },
   },

@@ -364,9 +364,7 @@ end
 
 local function finish(self, update)
   hand_out_writes(self, update)
-  if self.commit > self.handed then
-    hand_out_committed(self, update)
-  end
+  hand_out_committed(self, update)
   self.log:release(self.handed)
   local broken = broken_invariant(self)
   if broken then
