@@ -134,11 +134,13 @@ function methods:check(entry, a, b, c)
   end
 end
 
----Whether all keys of a short message are in one slot, and this group serves it.
+---Returns the slots that this group serves for now, and a function that finds the one slot of a short message.
 ---@param entry lunode.kv.entry
----@return boolean?
-function methods:serves(entry, a, b, c)
-  return self.ownership.served[single[entry] == 1 and slot_of_first(a) or key_slots.of(entry, a, b, c)]
+---@return table<integer, boolean> served, fun(a: any, b: any, c: any): integer|false|nil
+function methods:slots_for(entry)
+  return self.ownership.served, single[entry] == 1 and slot_of_first or function(a, b, c)
+    return key_slots.of(entry, a, b, c)
+  end
 end
 
 methods.each_command = key_slots.each

@@ -178,27 +178,30 @@ function M.new(node)
   end
 
   local buffer = sequences and sequences.buffer
-  local add, groups = buffer and buffer.add, nil
+  local add, served, slot_of = buffer and buffer.add, nil, nil -- these two on a shard, for the command `collecting`
 
   local function accepts(conn, entry)
     if conn ~= current then
       switch_to(conn)
     end
-    collecting, groups = session.is_plain and sequences:accepts(session, entry), node.groups
+    collecting = session.is_plain and sequences:accepts(session, entry)
+    if collecting and node.groups then
+      served, slot_of = node.groups:slots_for(entry)
+    end
     session.command = collecting or session.command
     return collecting
   end
 
   local function collect(conn, entry, a, b, c)
     if (entry == collecting and conn == current or accepts(conn, entry))
-      and (not groups or groups:serves(entry, a, b, c)) then
+      and (not served or served[slot_of(a, b, c)]) then
       if add(buffer, entry.log_name, a, b, c) <= MAX_SEQUENCE then
         return
       end
       buffer:undo()
     end
     seal()
-    if not (session.special or groups) and writes:runs_now(session, entry) and not entry.replicated then
+    if not (session.special or node.groups) and writes:runs_now(session, entry) and not entry.replicated then
       return on_short_message(conn, entry, a, b, c)
     end
     return receive_short(node, session, entry, a, b, c)
