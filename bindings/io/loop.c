@@ -7,6 +7,7 @@
 #include <limits.h>
 #include <malloc.h>
 #include <math.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -265,6 +266,22 @@ static int loop_time(lua_State *L) {
     return 1;
 }
 
+/* Random numbers from the kernel that are not used yet: a system call for each would cost more than
+ * a command such as SRANDMEMBER. The kernel never cuts a read of 256 bytes short. */
+static _Thread_local struct {
+    lua_Unsigned numbers[32];
+    size_t left;
+} pool;
+
+static void empty_pool(void) {
+    pool.left = 0;
+}
+
+/* A host program may fork, and its child must not repeat the parent's numbers. */
+__attribute__((constructor)) static void empty_pool_in_children(void) {
+    (void)pthread_atfork(NULL, NULL, empty_pool);
+}
+
 static int loop_random(lua_State *L) {
     lua_Integer low = luaL_checkinteger(L, 1);
     lua_Integer high = luaL_checkinteger(L, 2);
@@ -274,9 +291,10 @@ static int loop_random(lua_State *L) {
     for (unsigned shift = 1; shift < 64; shift *= 2)
         mask |= mask >> shift;
     do { /* rejection keeps it uniform */
-        if (getrandom(&draw, sizeof draw, 0) != (ssize_t)sizeof draw)
+        if (pool.left == 0 && getrandom(pool.numbers, sizeof pool.numbers, 0) < 0)
             return luaL_error(L, "cannot get random numbers from the kernel: %s", strerror(errno));
-        draw &= mask;
+        pool.left = (pool.left > 0 ? pool.left : sizeof pool.numbers / sizeof draw) - 1;
+        draw = pool.numbers[pool.left] & mask;
     } while (draw > range);
     lua_pushinteger(L, (lua_Integer)((lua_Unsigned)low + draw));
     return 1;
