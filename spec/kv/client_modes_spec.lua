@@ -267,6 +267,15 @@ describe("what takes long", function()
     node:close()
   end)
 
+  it("is in the slow log after many brief calls, all of which are counted", function()
+    for _ = 1, 300 do
+      client("DAWDLE", "0")
+    end
+    client("DAWDLE", "11")
+    assert.same({ "DAWDLE", "11" }, client("SLOWLOG", "GET", "1")[1][4])
+    assert.matches("cmdstat_dawdle:calls=301,", client("INFO", "commandstats"))
+  end)
+
   it("is in the slow log, with its words cut", function()
     client("CLIENT", "SETNAME", "me")
     client("CONFIG", "SET", "slowlog-log-slower-than", "5000")

@@ -47,8 +47,9 @@ end
 
 local HASH_BYTES = 4
 
--- Whether a collection has at most so many elements, and `check` holds for each name, and each value of a hash.
-local function all_are(db, key, value, most, check, bytes)
+-- Whether a collection has at most so many elements, and each name and each value of a hash has at most `bytes`;
+-- without `bytes`, is an integer.
+local function all_are(db, key, value, most, bytes)
   if keys.count(value) > most then
     return false
   end
@@ -60,31 +61,27 @@ local function all_are(db, key, value, most, check, bytes)
     local what = type == keys.HASH and "both" or "keys"
     strings = db.store:collect(prefix, keys.past(prefix), what, nil, #prefix + HASH_BYTES)
   end
-  for _, text in ipairs(strings) do
-    if not check(text, bytes) then
+  for i = 1, #strings do
+    if bytes and #strings[i] > bytes or not bytes and not numbers.parse(strings[i]) then
       return false
     end
   end
   return true
 end
 
-local function is_short(text, bytes)
-  return #text <= bytes
-end
-
 encodings[keys.HASH] = function(ctx, value, key)
   local most, bytes = limit(ctx, "hash-max-listpack-entries"), limit(ctx, "hash-max-listpack-value")
-  return all_are(ctx.db, key, value, most, is_short, bytes) and (keys.first_deadline(value) and "listpackex"
+  return all_are(ctx.db, key, value, most, bytes) and (keys.first_deadline(value) and "listpackex"
     or "listpack") or "hashtable"
 end
 
 encodings[keys.SET] = function(ctx, value, key)
-  return all_are(ctx.db, key, value, limit(ctx, "set-max-intset-entries"), numbers.parse) and "intset" or "hashtable"
+  return all_are(ctx.db, key, value, limit(ctx, "set-max-intset-entries")) and "intset" or "hashtable"
 end
 
 encodings[keys.ZSET] = function(ctx, value, key)
   local most, bytes = limit(ctx, "zset-max-listpack-entries"), limit(ctx, "zset-max-listpack-value")
-  return all_are(ctx.db, key, value, most, is_short, bytes) and "listpack" or "skiplist"
+  return all_are(ctx.db, key, value, most, bytes) and "listpack" or "skiplist"
 end
 
 -- A subcommand about a key: nothing where there is none.
