@@ -97,6 +97,21 @@ describe("a sequence on a shard", function()
     assert.same({ 1, "m", 2, "m", 3, "3", "m", "3", "m", 4, "m", "m", "4" }, replies)
   end)
 
+  sim_it("is retried by a follower that lags behind the handover", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 3 })
+    local g2 = moving.groups.g2
+    local leader = g2:leader()
+    local index = g2.names[1] == leader and 2 or 1
+    local client = session.open(world, g2.places[index])
+    client:call { "APPEND", HOT, "v" }
+    world:fault { kind = "disk_latency", nodes = { g2.names[index] }, seconds = 1.5, duration = 1 }
+    moving:move(10000, 10000, "g2", "g1")
+    assert(world:run_until(function() return g2:is_up(leader).groups.ownership:state(10000) == "gone" end, 10))
+    assert.equal("here", g2:is_up(g2.names[index]).groups.ownership:state(10000))
+    client:call({ "APPEND", HOT, "a" }, { "APPEND", HOT, "b" })
+    assert.same({ 1, 2, 3 }, client.replies)
+  end)
+
   sim_it("changes the versions of its slots", { seeds = 1 }, function(world)
     local _, client, node, counts = start(world, 2)
     local versions, pack = node.groups.versions, string.pack

@@ -362,6 +362,11 @@ local function may_take_replies(proposal, replies)
       return false
     end
   end
+  for _, reply in ipairs(replies) do
+    if reply:find "^%-MOVED" or reply:find "^%-TRYAGAIN" or reply:find "^%-CLUSTERDOWN" then
+      return false -- the router has to learn of a refusal, so that it can retry the command
+    end
+  end
   return #replies == proposal.commands
 end
 
