@@ -225,3 +225,23 @@ describe("a store in the simulator", function()
     assert.is_true(told.flushed > count + 2000, told.flushed)
   end)
 end)
+
+describe("a simulated disk", function()
+  it("keeps what a sync has covered although a later one is still in progress", function()
+    local world = sim.new { seed = 1 }
+    local disk = world:node("n", function() end).disk
+    world:fault { kind = "disk_latency", nodes = { "n" }, seconds = 1 }
+    world:run(0.01)
+    local journal = disk:create "file"
+    local function write_and_sync()
+      journal.records[#journal.records + 1] = "record"
+      return (disk:begin_sync(journal))
+    end
+    local first = write_and_sync()
+    world:run(first - 0.001)
+    write_and_sync()
+    assert.equal(0, disk:safe_count(journal))
+    world:run(0.002)
+    assert.equal(1, disk:safe_count(journal))
+  end)
+end)

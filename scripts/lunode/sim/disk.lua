@@ -29,6 +29,7 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@field synced integer     so many of them are on the disk
 ---@field synced_at number   since when: a sync takes time, and the power may fail meanwhile
 ---@field before integer     how many were before that sync
+---@field overlapped {at: number, count: integer}[]  earlier syncs that were still in progress when that one began
 ---@field dropped integer?    those behind so many are on no disk, and no sync brings them there
 ---@field ahead {at: number, count: integer}[]  writes that are still to come, see will_write: the records before each
 ---@field torn boolean       the power failed in the midst of a record: what is left of it follows the records
@@ -54,7 +55,9 @@ end
 ---@param name string
 ---@return lunode.sim.journal
 function methods:create(name)
-  local journal = { records = {}, synced = 0, synced_at = 0, before = 0, ahead = {}, torn = false, corrupt = {} }
+  local journal = {
+    records = {}, synced = 0, synced_at = 0, before = 0, overlapped = {}, ahead = {}, torn = false, corrupt = {},
+  }
   self.journals[name] = journal
   self.names[#self.names + 1] = name
   return journal
@@ -204,17 +207,32 @@ local function drop_unsynced(self, journal)
   end
 end
 
+-- Returns how many records the syncs that have ended cover. Those of a thread and of the loop can overlap.
+local function settle(self, journal)
+  local now, overlapped = self.node.world.now, journal.overlapped
+  for i = #overlapped, 1, -1 do
+    if overlapped[i].at <= now then
+      journal.before = math.max(journal.before, table.remove(overlapped, i).count)
+    end
+  end
+  return journal.synced_at <= now and journal.synced or journal.before
+end
+
+local function add_sync(self, journal, ends)
+  journal.before = settle(self, journal)
+  if journal.synced > journal.before then
+    table.insert(journal.overlapped, { at = journal.synced_at, count = journal.synced })
+  end
+  journal.synced, journal.synced_at = #journal.records, ends
+end
+
 ---Waits until all records are on the disk.
 ---@param journal lunode.sim.journal
 ---@return string? code
 function methods:sync(journal)
   local code = self:access "sync"
   if not code then
-    local loop = self.node.loop
-    if journal.synced_at <= self.node.world.now then
-      journal.before = journal.synced
-    end
-    journal.synced, journal.synced_at = #journal.records, loop:time()
+    add_sync(self, journal, self.node.loop:time())
   else
     drop_unsynced(self, journal)
   end
@@ -227,7 +245,7 @@ end
 function methods:renew(journal)
   journal.synced = math.min(journal.synced, journal.dropped or journal.synced)
   journal.before = math.min(journal.before, journal.synced)
-  journal.dropped = nil
+  journal.dropped, journal.overlapped = nil, {}
   return self:sync(journal)
 end
 
@@ -235,7 +253,7 @@ end
 ---@param journal lunode.sim.journal
 ---@return integer
 function methods:safe_count(journal)
-  local count = journal.synced_at <= self.node.world.now and journal.synced or journal.before
+  local count = settle(self, journal)
   return math.min(count, journal.dropped or count)
 end
 
@@ -250,10 +268,7 @@ function methods:begin_sync(journal)
     drop_unsynced(self, journal)
     return seconds, "EIO"
   end
-  if journal.synced_at <= self.node.world.now then
-    journal.before = journal.synced
-  end
-  journal.synced, journal.synced_at = #journal.records, now + seconds
+  add_sync(self, journal, now + seconds)
   return seconds
 end
 
@@ -286,8 +301,10 @@ function methods:drop(journal, count)
   journal.synced = math.max(0, journal.synced - count)
   journal.before = math.max(0, journal.before - count)
   journal.dropped = journal.dropped and math.max(0, journal.dropped - count)
-  for _, write in ipairs(journal.ahead) do
-    write.count = math.max(0, write.count - count)
+  for _, list in ipairs { journal.ahead, journal.overlapped } do
+    for _, one in ipairs(list) do
+      one.count = math.max(0, one.count - count)
+    end
   end
 end
 
@@ -315,7 +332,7 @@ function methods:restore(copy)
     local journal, count = saved.journal, #saved.records
     journal.records, journal.corrupt, journal.base, journal.view = saved.records, saved.corrupt, saved.base, nil
     journal.synced, journal.before, journal.dropped, journal.ahead, journal.torn = count, count, nil, {}, false
-    self.journals[saved.name], self.names[i] = journal, saved.name
+    self.journals[saved.name], self.names[i], journal.overlapped = journal, saved.name, {}
   end
 end
 
@@ -340,7 +357,7 @@ function methods:drop_future()
     local kept = math.max(safe, written_count(self, journal))
     if kept < #journal.records then
       journal.records = table.move(journal.records, 1, kept, 1, {})
-      journal.synced, journal.before, journal.ahead, journal.view = safe, safe, {}, nil
+      journal.synced, journal.before, journal.ahead, journal.overlapped, journal.view = safe, safe, {}, {}, nil
     end
   end
 end
@@ -362,7 +379,7 @@ function methods:cut()
     end
     journal.records[kept + 1] = remnant or nil
     journal.synced, journal.before, journal.synced_at, journal.dropped = #journal.records, #journal.records, now, nil
-    journal.ahead, journal.view = {}, nil
+    journal.ahead, journal.overlapped, journal.view = {}, {}, nil
     if kept < count then
       self.node:note("disk", ("%s: %d of %d records are lost%s"):format(name, count - kept, count,
         journal.torn and ", the next one is torn" or ""))
