@@ -67,6 +67,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(decoder, "decoder")                                                                          \
     X(file_io, "file_io")                                                                          \
     X(geo, "geo")                                                                                  \
+    X(dispatching, "dispatching")                                                                  \
     X(glob, "glob")                                                                                \
     X(gzip, "gzip")                                                                                \
     X(hash, "hash")                                                                                \

@@ -572,25 +572,6 @@ function names:find(name, count) end
 ---@return string ...
 function resp.words(...) end
 
----Returns the results of `words` as a list. If the first argument is a list, it is returned itself.
----@param ... any
----@return string[]
-function resp.list(...) end
-
----Parses `args`, which is anything that `words` accepts, from position `first` (default 1).
----@alias lunode.resp.parser fun(args: any, first: integer?, context: any): ...
-
----Makes a parser of the items that lunode.kv.grammar has compiled.
----@param items table[]
----@param syntax_error any  raised for an unexpected argument
----@return lunode.resp.parser
-function resp.grammar(items, syntax_error) end
-
----Returns the first word of an error reply, or nil for any other value.
----@param value any
----@return string? code
-function resp.error_code(value) end
-
 ---Returns the number of strings that `words` would return.
 ---@param words any  a string, a view, a list of strings or a view of one
 ---@return integer
@@ -2661,6 +2642,31 @@ function hll_registers:estimate() end
 ---@param dense boolean?  always use the dense encoding
 ---@return string? changed  the updated string; nil if it is corrupt
 function hll_registers:write(text, at, dense) end
+
+-- ---------------------------------------------------------------- lunode.dispatching
+
+---Helpers of the key-value node's dispatch.
+---@class lunode.dispatching
+local dispatching = {}
+
+---Returns the results of `resp.words` as a list. If the first argument is a list, it is returned itself.
+---@param ... any
+---@return string[]
+function dispatching.list(...) end
+
+---Parses `args`, which is anything that `resp.words` accepts, from position `first` (default 1).
+---@alias lunode.resp.parser fun(args: any, first: integer?, context: any): ...
+
+---Makes a parser of the items that lunode.kv.grammar has compiled.
+---@param items table[]
+---@param syntax_error any  raised for an unexpected argument
+---@return lunode.resp.parser
+function dispatching.grammar(items, syntax_error) end
+
+---Returns the first word of an error reply, or nil for any other value.
+---@param value any
+---@return string? code
+function dispatching.error_code(value) end
 
 -- ---------------------------------------------------------------- lunode.glob
 

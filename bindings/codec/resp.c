@@ -427,26 +427,13 @@ static int resp_split(lua_State *L) {
 
 /* ---- the module */
 
-static const luaL_Reg resp_functions[] = {{"status", resp_status},
-                                          {"error", resp_error},
-                                          {"map", resp_map},
-                                          {"set", resp_set},
-                                          {"push", resp_push},
-                                          {"verbatim", resp_verbatim},
-                                          {"encode", resp_encode},
-                                          {"reply", resp_reply},
-                                          {"command", resp_command},
-                                          {"decode", resp_decode},
-                                          {"split", resp_split},
-                                          {"names", ln_resp_names_new},
-                                          {"words", resp_words},
-                                          {"count", resp_count},
-                                          {"integer", resp_integer},
-                                          {"raw", resp_raw},
-                                          {"list", resp_list},
-                                          {"grammar", ln_resp_grammar},
-                                          {"error_code", resp_error_code},
-                                          {NULL, NULL}};
+static const luaL_Reg resp_functions[] = {
+    {"status", resp_status}, {"error", resp_error}, {"map", resp_map},
+    {"set", resp_set},       {"push", resp_push},   {"verbatim", resp_verbatim},
+    {"encode", resp_encode}, {"reply", resp_reply}, {"command", resp_command},
+    {"decode", resp_decode}, {"split", resp_split}, {"names", ln_resp_names_new},
+    {"words", resp_words},   {"count", resp_count}, {"integer", resp_integer},
+    {"raw", resp_raw},       {NULL, NULL}};
 
 static void set_tostring(lua_State *L, const char *type, lua_CFunction tostring) {
     luaL_getmetatable(L, type);
@@ -479,5 +466,17 @@ int luaopen_lunode_resp(lua_State *L) {
     lua_pushliteral(L, "OK");
     lua_call(L, 1, 1);
     lua_setfield(L, -2, "OK");
+    return 1;
+}
+
+/* What only the key-value node's dispatch needs, apart from the public module. */
+int luaopen_lunode_dispatching(lua_State *L) {
+    static const luaL_Reg functions[] = {{"list", resp_list},
+                                         {"grammar", ln_resp_grammar},
+                                         {"error_code", resp_error_code},
+                                         {NULL, NULL}};
+    luaL_newlibtable(L, functions);
+    push_state(L);
+    luaL_setfuncs(L, functions, 1);
     return 1;
 }

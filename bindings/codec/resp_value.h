@@ -47,7 +47,7 @@ void ln_resp_rows_trim(void);
 void ln_resp_encode(lua_State *L, const struct ln_resp_types *types, struct ln_buffer *out,
                     int index, int protocol);
 
-/* resp.grammar (resp_grammar.c). */
+/* dispatching.grammar (resp_grammar.c). */
 int ln_resp_grammar(lua_State *L);
 
 #endif

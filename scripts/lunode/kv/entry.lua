@@ -1,6 +1,7 @@
 -- A command in the one form in which everybody finds it: who runs one need not know how its handler was written. Made
 -- when the command is registered (kv.command), or for a command that the node gives itself. Runs nothing.
 local collections = require "lunode.collections"
+local dispatching = require "lunode.dispatching"
 local grammar = require "lunode.kv.grammar"
 local resp = require "lunode.resp"
 
@@ -143,7 +144,7 @@ local function short_form(options, flags, min)
       return run(ctx, resp.words(a, b, c))
     end, { max = SHORT, views = false }
   elseif run and (flags.write or flags.readonly) then
-    local convert = options.variadic and resp.list or resp.words
+    local convert = options.variadic and dispatching.list or resp.words
     return function(ctx, args)
       return run(ctx, convert(args))
     end, { max = LISTED, views = 1, single = 0 }

@@ -1,6 +1,7 @@
 -- The error replies that several commands share, made once. A handler refuses by raising one of them (or any
 -- resp.error): `error(errors.SYNTAX, 0)`. The dispatcher undoes what the command wrote and sends it.
 local codes = require "lunode.codes"
+local dispatching = require "lunode.dispatching"
 local logger = require "lunode.logger"
 local resp = require "lunode.resp"
 
@@ -112,7 +113,7 @@ function M.misconf(err)
 end
 
 ---The first word of an error reply, as INFO errorstats counts them; nil: the value is none.
-M.code = resp.error_code
+M.code = dispatching.error_code
 
 ---For xpcall around what runs a command.
 ---@param err any

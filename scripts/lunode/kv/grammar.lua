@@ -12,8 +12,8 @@
 --   TOKEN!         cannot be repeated
 --   ...            any other argument ends the options, and is no syntax error. If there is one, the parser also
 --                  returns all arguments as strings, and its position
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
-local resp = require "lunode.resp"
 
 local M = {}
 
@@ -79,7 +79,7 @@ function M.new(text, types)
     results = add_options(items, group, types or TYPES, results)
   end
   items[#items + 1] = text:find "%.%.%.$" and { kind = "rest" } or nil
-  return resp.grammar(items, errors.SYNTAX)
+  return dispatching.grammar(items, errors.SYNTAX)
 end
 
 return M

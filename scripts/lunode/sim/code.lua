@@ -91,6 +91,7 @@ local PURE = {
   ["lunode.http_parser"] = true, ["lunode.base64"] = true, ["lunode.runner"] = true, ["lunode.gzip"] = true,
   ["lunode.index_key"] = true, ["lunode.service.handler"] = true,
   ["lunode.service.writes"] = true, ["lunode.glob"] = true, ["lunode.longdouble"] = true,
+  ["lunode.dispatching"] = true,
   ["lunode.service.zone"] = true, -- reads the host's tzdata, but never its own zone
 }
 M.PURE = PURE

@@ -1,6 +1,7 @@
 -- Commands on hashes: HSET and its kin. A hash whose `more` is not 0 has field deadlines (kv.data.field_deadlines).
 local command = require "lunode.kv.command"
 local deadlines = require "lunode.kv.data.field_deadlines"
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local longdouble = require "lunode.longdouble"
@@ -51,7 +52,7 @@ local function set_fields(ctx, key, field, value, args, _, event)
   else
     local c = collections:create(key, HASH)
     if c.more ~= 0 and not event then
-      clear_deadlines(db, c, args or resp.list(key, field), 2)
+      clear_deadlines(db, c, args or dispatching.list(key, field), 2)
     end
     added = db.put_member(db.members, c.prefix, field, value) and 0 or 1
     for i = 4, args and #args or 0, 2 do

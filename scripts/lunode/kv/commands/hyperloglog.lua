@@ -1,6 +1,7 @@
 -- PFADD PFCOUNT PFMERGE: about how many different elements a set has. It is kept in a string, as Redis keeps it, so one
 -- can be carried over by GET and SET. The registers themselves are lunode.hll.
 local command = require "lunode.kv.command"
+local dispatching = require "lunode.dispatching"
 local hll = require "lunode.hll"
 local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
@@ -48,7 +49,7 @@ command.command("PFADD", {
       changed, created = db.rows:hll_add(args, keys.STRING)
     end
     if changed == nil then -- it has an expiry, or there is something wrong with it
-      return add(ctx, resp.list(args))
+      return add(ctx, dispatching.list(args))
     elseif changed then
       db:wrote(args, created)
     end

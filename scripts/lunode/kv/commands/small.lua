@@ -1,5 +1,6 @@
 -- What the commands on lists, sets, sorted sets and hashes share. A small collection is one row, which the boxes of
 -- kv.data.db read and write.
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
 local numbers = require "lunode.kv.numbers"
@@ -51,7 +52,7 @@ function M.remover(type, class, event, remove)
     local removed, left = db.packed[type]:remove(db.now, key, args or name)
     local c = removed == nil and db.collections:open(key, type)
     if c then
-      removed = remove(db, c, args or resp.list(key, name))
+      removed = remove(db, c, args or dispatching.list(key, name))
       if removed > 0 then
         M.removed(ctx, c, class, event)
       end

@@ -1,5 +1,6 @@
 -- Commands on streams and their entries: XADD XLEN XRANGE XREVRANGE XDEL XTRIM XSETID.
 local command = require "lunode.kv.command"
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
 local ids = require "lunode.kv.data.stream_id"
@@ -170,7 +171,7 @@ end
 local function add_usual(ctx, args)
   local key, fields, most, approximate = streams.added(args)
   if not key then
-    return add(ctx, resp.list(args))
+    return add(ctx, dispatching.list(args))
   end
   local c = stream.create(ctx.db, key)
   local trim = most and stream.length(c) >= most and {

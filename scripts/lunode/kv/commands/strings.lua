@@ -1,6 +1,7 @@
 -- Commands on strings: GET SET and their kin, counters, ranges.
 local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 local longdouble = require "lunode.longdouble"
@@ -197,7 +198,7 @@ command.command("MGET", {
       return reply
     end
     local values = {}
-    for i, key in ipairs(resp.list(args)) do
+    for i, key in ipairs(dispatching.list(args)) do
       local _, value = db:find(key)
       values[i] = value and keys.type(value) == keys.STRING and db:text(value) or null
     end

@@ -1,6 +1,7 @@
 -- Commands on single members of sorted sets: ZADD and its kin, scores, ranks, what is popped or chosen at random. What
 -- is about ranges is in zset_ranges.lua, what is made of several sets in zset_algebra.lua.
 local command = require "lunode.kv.command"
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
@@ -167,7 +168,7 @@ command.command("ZADD", {
     if bytes then
       return M.put(ctx, "zadd", key, bytes, member)
     end
-    return zadd(ctx, key, args or resp.list(key, text, member))
+    return zadd(ctx, key, args or dispatching.list(key, text, member))
   end,
 })
 

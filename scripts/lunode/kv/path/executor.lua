@@ -14,6 +14,7 @@
 -- other error is a bug: its traceback is logged, its writes are undone, the client gets "-ERR internal error" and is
 -- closed; the node lives.
 local acl = require "lunode.kv.acl"
+local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
 local key_use = require "lunode.kv.node.key_use"
@@ -22,7 +23,7 @@ local loop = require "lunode.loop"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
-local clock, error_code, list, xpcall = loop.time, errors.code, resp.list, xpcall
+local clock, error_code, list, xpcall = loop.time, errors.code, dispatching.list, xpcall
 local with_traceback = errors.with_traceback
 
 local M = {}
@@ -56,7 +57,7 @@ local methods = {}
 local executor_mt = { __name = "lunode.kv.executor", __index = methods }
 
 ---A command's arguments as a list of strings.
-M.list = resp.list
+M.list = dispatching.list
 
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
