@@ -15,9 +15,6 @@ local M = {}
 ---@param options? lunode.sim.options
 ---@return lunode.sim.world
 function M.new(options)
-  if options ~= nil and type(options) ~= "table" then
-    error("sim.new needs a table of options", 2)
-  end
   return world.new(options or {})
 end
 

@@ -35,6 +35,44 @@ describe("world:always", function()
   end)
 end)
 
+describe("a mistake in a spec", function()
+  it("shows the contents of a table that a property returns or raises", function()
+    world:always("x", function() return ticks == 0, { a = 1 } end)
+    fails("s: {a = 1}$", world.run, 2)
+    world = sim.new()
+    world:node("a", function() end)
+    world:always("x", function() error { code = "E" } end)
+    fails('s: {code = "E"}$', world.run, 1)
+  end)
+
+  it("gets an error that names it", function()
+    fails("world:explore: expected a table of options", world.explore, 5)
+    fails("world:swarm: expected a table of options", world.swarm, 5)
+    fails("world:fault: expected a table with a kind", world.fault, "crash")
+    fails("world:at: expected a time and a function", world.at, print, 0.5)
+    fails("nodes must be a list", world.fault, { kind = "crash", nodes = { clock = true } })
+    fails("nodes must be a list", world.explore, { nodes = world:get "clock" })
+    fails("args must be a list", world.node, "b", print, { env = {} })
+    fails("no kind 'recv'.* deliver ", world.when, { kind = "recv" }, print)
+    fails("malformed Lua pattern", world.when, { text = "[conn" }, print)
+    for _, name in ipairs { "explore", "swarm", "fault", "partition", "heal", "crash", "restart" } do
+      fails("properties_spec.lua:%d+: call it with a colon", function() world[name] {} end)
+    end
+  end)
+
+  it("does not include giving one node in place of a list", function()
+    for kind, state in pairs { disk_lost = "crashed", crash = "crashed", kill = "ended", pause = "paused" } do
+      for _, which in ipairs { "clock", world:get "clock" } do
+        world:fault { kind = kind, nodes = which }
+        assert.equal(state, world:get("clock").state)
+        world:heal()
+      end
+    end
+    assert.matches("clock +boot", world:trace { nodes = "clock", kinds = "boot" })
+    assert.equal("kill", world:swarm { nodes = "clock", kinds = "kill" }[1].kind)
+  end)
+end)
+
 describe("world:eventually", function()
   it("waits for the end of the faults, even if the condition held before", function()
     local last = 0

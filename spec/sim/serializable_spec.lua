@@ -109,6 +109,21 @@ describe("the checker of strict serializability", function()
     end)
   end
 
+  it("reports a chain of appends or of real time as one step, from the earliest transaction on", function()
+    local function reported(...)
+      local found = {}
+      for text in select(2, check(...)):gmatch "at %d+: ([^\n]*)" do
+        found[#found + 1] = text
+      end
+      return found
+    end
+    assert.same({ 'append("x") 9', 'append("x") 1' },
+      reported({ "x+9" }, { "x+1" }, { "x+2" }, { "x+3" }, { "x=1239" }))
+    assert.same({ 'append("x") 1, append("y") 1', 'read("x") {1, 2, 3}, read("y") {}' },
+      reported { "x+1 y+1", "x+2", "x+3", "x=123 y=" })
+    assert.same({ 'append("x") 9', 'read("x") {1}' }, reported({ "x+1" }, { "x+9" }, { "y+1" }, { "x=1" }))
+  end)
+
   it("refuses what is no list-append history", function()
     assert.error_matches(function() check { "x+1", "x+1" } end, "values must be unique")
     local h = history.new()

@@ -50,6 +50,74 @@ describe("the report of a seed", function()
     assert.not_matches("waiting tasks:", report(text:format 'error "other"'))
   end)
 
+  it("shows the transcript around the earliest transaction of a cycle", function()
+    assert.matches("ann +ok[^\n]*\n[^\n]*the violation", report [[sim_it("a", function(world)
+      local h = require("lunode.sim.history").new { world = world }
+      h:ok(h:invoke("ann", "transaction", nil, { { "append", "x", 1 } }), {})
+      world:run(1)
+      h:ok(h:invoke("bob", "transaction", nil, { { "read", "x" } }), { {} })
+      assert(h:check_transactions())
+    end)]])
+  end)
+
+  it("names the nodes that are down or keep exiting after a timeout, and no idle RPC workers", function()
+    local out = report [[sim_it("a", function(world)
+      world:node("down", function() print "no config" os.exit(3) end)
+      world:node("flaky", function() print "starts" require("lunode.loop").timer(0.5, function()
+        print "gives up" os.exit(2)
+      end) end)
+      world:node("server", function()
+        require("lunode.rpc").serve("0.0.0.0:1", { ping = function() end, hang = function()
+          return require("lunode.task").event():wait()
+        end })
+        local peer = require("lunode.rpc").peer "server:1"
+        peer:call("hang", {}, { callback = type })
+        peer:call("ping", {}, { callback = type })
+      end)
+      for _ = 1, 2 do
+        world:run(1)
+        world:restart "flaky"
+      end
+      world:eventually("done", function() end, 0.1)
+    end)]]
+    assert.matches("down: ended, life 1; exits: 1, the last with code 3\n +last output: no config\n", out)
+    assert.matches("flaky: up, life 3; exits: 2, the last with code 2\n +last output: gives up\n +waiting", out)
+    assert.equal(1, select(2, out:gsub("\n +%d+ on server:", "")), out)
+    assert.matches("1 on server:", out)
+  end)
+
+  it("fails on a property that no event has checked, and on a `when` for a node that never existed", function()
+    local out = report [[
+      sim_it("a", function(world) world:run(1) world:always("late", function() return false end) end)
+      sim_it("b", function(world) world:when({ to = "nosuch" }, print) end)
+      sim_it("c", function() error { code = "E" } end)
+      sim_it("passes", function(world)
+        local holds = true
+        world:always("checked", function() return holds end)
+        world:when({ node = "later", kind = "crash" }, error)
+        world:when({ node = "ann", kind = "failed" }, error)
+        world:node("later", function() end)
+        require("lunode.sim.history").new({ world = world }):invoke("ann", "read")
+        world:run(1)
+        holds = false
+      end)]]
+    kit.has('x_spec.lua: always "late" is violated', out)
+    kit.has("no node was ever named nosuch", out)
+    kit.has('{code = "E"}', out)
+    kit.has("1 passed, 3 failed", out)
+  end)
+
+  it("drops faults while the same property fails, whatever its reason says", function()
+    for _, property in ipairs { "always", "eventually" } do
+      kit.has("none of which is needed", report(([[sim_it("a", function(world)
+        world:node("a", function() require("lunode.loop").timer(1000, print) end)
+        world:swarm { kinds = { "kill" } }
+        world:run(30)
+        world:%s("x", function() return false, ("life "):rep(world:get("a").boot) end)
+      end)]]):format(property)))
+    end
+  end)
+
   it("shows the fields of messages", function()
     local out = report [[sim_it("a", function(world)
       world:node("voter", function()

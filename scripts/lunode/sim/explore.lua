@@ -218,7 +218,7 @@ local function check(options)
     end
   end
   for _, name in ipairs { "nodes", "kinds", "also" } do
-    if options[name] ~= nil and type(options[name]) ~= "table" then
+    if options[name] == false or fields.list("world:explore: " .. name, options[name], 4) ~= options[name] then
       error(("world:explore: %s must be a list, got %s"):format(name, tostring(options[name])), 4)
     end
   end

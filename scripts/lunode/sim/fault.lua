@@ -2,6 +2,8 @@
 -- stops it. What it does is up to its kind: those of nodes are in lunode.sim.faults, those of the network in
 -- lunode.sim.net.fault_kinds.
 
+local collections = require "lunode.collections"
+
 local M = {}
 
 ---@class lunode.sim.fault
@@ -34,12 +36,7 @@ function methods:stop()
     return
   end
   self.active = false
-  for i, other in ipairs(self.lasting) do
-    if other == self then
-      table.remove(self.lasting, i)
-      break
-    end
-  end
+  table.remove(self.lasting, assert(collections.index_of(self.lasting, self)))
   note(self, "end")
   if self.finish then
     self.finish(self.owner, self)

@@ -65,24 +65,28 @@ function M.add_doors(world, node, doors)
   end
 end
 
+local function checked(self)
+  return type(self) == "table" and self.agenda and self or error("call it with a colon: world:method(…)", 3)
+end
+
 -- ---------------------------------------------------------------- one node, at once
 
 ---Kills the process. Its host keeps running, closes the sockets and keeps the files.
 ---@param which lunode.sim.node|string
 function methods:kill(which)
-  self:get(which):stop("kill", nil, "SIGKILL")
+  checked(self):get(which):stop("kill", nil, "SIGKILL")
 end
 
 ---Cuts the host's power: nothing more is sent, and unsynced data may be lost.
 ---@param which lunode.sim.node|string
 function methods:crash(which)
-  self:get(which):stop "crash"
+  checked(self):get(which):stop "crash"
 end
 
 ---Restarts a node's process with the files that survived. A running process is killed first.
 ---@param which lunode.sim.node|string
 function methods:restart(which)
-  local node = self:get(which)
+  local node = checked(self):get(which)
   node:stop("kill", nil, "SIGKILL")
   local ok, err = node:start()
   if not ok then
@@ -93,19 +97,19 @@ end
 ---Suspends a process until `resume`, as SIGSTOP does. Its sockets stay open, and its host buffers incoming data.
 ---@param which lunode.sim.node|string
 function methods:pause(which)
-  self:get(which):pause()
+  checked(self):get(which):pause()
 end
 
 ---@param which lunode.sim.node|string
 function methods:resume(which)
-  self:get(which):resume()
+  checked(self):get(which):resume()
 end
 
 ---Moves a node's wall clock forward or back. The monotonic clock does not change.
 ---@param which lunode.sim.node|string
 ---@param seconds number
 function methods:jump_clock(which, seconds)
-  local node = self:get(which)
+  local node = checked(self):get(which)
   node:set_clock(seconds)
   node:note("clock", ("jumps %+g s"):format(seconds))
 end
@@ -114,7 +118,7 @@ end
 ---@param which lunode.sim.node|string
 ---@param drift number  seconds gained per second
 function methods:drift_clock(which, drift)
-  local node = self:get(which)
+  local node = checked(self):get(which)
   node:set_clock(0, drift)
   node:note("clock", ("drifts %+g s/s"):format(drift))
 end
@@ -256,14 +260,14 @@ local DEFAULTS = { clock_jump = { seconds = 60 }, clock_drift = { drift = 0.1 },
 ---@param kind string
 ---@return boolean
 function methods:has_fault(kind)
-  return kinds[kind] ~= nil or self.net ~= nil and self.net.faults ~= nil and self.net.faults[kind] ~= nil
+  return kinds[kind] ~= nil or self.net.faults[kind] ~= nil
 end
 
 ---@class lunode.sim.fault_options
 ---@field kind string
----@field nodes? (lunode.sim.node|string)[]  the nodes that it hits (default for node and disk faults: all). For
----  "latency", "bandwidth", "udp", "reset" and "half_open", one node means all its links, and several mean the links
----  between them
+---@field nodes? (lunode.sim.node|string)[]|lunode.sim.node|string  the nodes that it hits (default for node and disk
+---  faults: all). For "latency", "bandwidth", "udp", "reset" and "half_open", one node means all its links, and several
+---  mean the links between them
 ---@field duration? number  seconds after which it ends (default: until its `stop()` or `world:heal()`)
 ---@field groups? (lunode.sim.node|string)[][]  "split", "bridge", "flapping": the sides of the partition. A node in no
 ---  group reaches all
@@ -291,7 +295,8 @@ end
 ---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault
 function methods:fault(options)
-  local kind = kinds[options.kind]
+  local name = checked(self) and type(options) == "table" and options.kind
+  local kind = kinds[name or error('world:fault: expected a table with a kind, such as { kind = "crash" }', 2)]
   if not kind and self:has_fault(options.kind) then
     return self.net:fault(options)
   elseif not kind then
@@ -304,12 +309,10 @@ function methods:fault(options)
   end
   local fault = { ended = {}, parts = {}, nodes = {}, names = {} }
   collections.merge(fault, DEFAULTS[options.kind])
-  for _, name in ipairs { "kind", "duration", "id", "seconds", "drift" } do
-    if options[name] ~= nil then
-      fault[name] = options[name]
-    end
+  for _, field in ipairs { "kind", "duration", "id", "seconds", "drift" } do
+    fault[field] = options[field] or fault[field]
   end
-  for i, which in ipairs(options.nodes or self.nodes) do
+  for i, which in ipairs(fields.list("world:fault: nodes", options.nodes, 2) or self.nodes) do
     fault.nodes[i] = self:get(which)
     fault.names[i] = fault.nodes[i].name
   end
@@ -323,12 +326,13 @@ end
 ---@param options table
 ---@return lunode.sim.fault
 function methods:partition(options)
-  return self.net:partition(options)
+  return checked(self).net:partition(options)
 end
 
----Ends all active faults: restores links, restarts the nodes that faults stopped, and repairs disks.
+---Ends all active faults, as their `stop()` does. A node that `world:crash`, `world:kill` or `world:pause` stopped
+---stays so until `world:restart` or `world:resume`.
 function methods:heal()
-  for _, fault in ipairs { table.unpack(self.faults) } do
+  for _, fault in ipairs { table.unpack(checked(self).faults) } do
     fault:stop()
   end
   self.net:heal()
@@ -338,7 +342,7 @@ end
 ---@param options? lunode.sim.swarm_options
 ---@return lunode.sim.planned[]
 function methods:swarm(options)
-  local schedule = swarm.plan(self, options or {}) -- no tail call: errors name the caller of this
+  local schedule = swarm.plan(checked(self), options or {}) -- no tail call: errors name the caller of this
   return schedule
 end
 
@@ -347,7 +351,7 @@ end
 ---them. The faults end by themselves, and are listed in `world.schedule`.
 ---@param options? lunode.sim.explore_options
 function methods:explore(options)
-  explore.plan(self, options or {})
+  explore.plan(checked(self), options or {})
 end
 
 return M

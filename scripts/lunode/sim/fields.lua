@@ -1,5 +1,5 @@
 -- Checks the names of options: an unknown one is nearly always a typing mistake, and would be ignored without a word.
--- Does not check values.
+-- Of values, it checks only the shape of lists.
 
 local suggest = require "lunode.options.suggest"
 
@@ -21,20 +21,30 @@ end
 ---@param known table<any, true>
 ---@param level integer        of the function to blame
 function M.check(what, given, known, level)
-  local unknown = {}
-  for name in pairs(given) do
+  if type(given) ~= "table" then
+    error(("%s: expected a table of options, got a %s"):format(what, type(given)), level + 1)
+  end
+  for _, name in ipairs(suggest.names(given)) do
     if not known[name] then
-      unknown[#unknown + 1] = tostring(name)
+      local near = suggest.nearest(tostring(name), suggest.names(known))
+      error(("%s: unknown option '%s'; expected one of %s%s"):format(what, name,
+        table.concat(suggest.names(known), ", "), near and ("; did you mean %s?"):format(near) or ""), level + 1)
     end
   end
-  if #unknown == 0 then
-    return
+end
+
+---Returns an option as a list. A single name or node counts as a list of one; `ipairs` would take it for an empty one.
+---@param what string  the option, for the error
+---@param given any
+---@param level integer  of the function to blame
+---@return any[]?
+function M.list(what, given, level)
+  if type(given) == "string" or type(given) == "table" and given.address then
+    return { given }
+  elseif given and (type(given) ~= "table" or type((next(given))) == "string" and not given.n) then
+    error(what .. ' must be a list, such as { "a", "b" }', level + 1)
   end
-  table.sort(unknown)
-  local names = suggest.names(known)
-  local near = suggest.nearest(unknown[1], names)
-  error(("%s: unknown option '%s'; expected one of %s%s"):format(what, unknown[1], table.concat(names, ", "),
-    near and ("; did you mean %s?"):format(near) or ""), level + 1)
+  return given
 end
 
 return M

@@ -96,6 +96,7 @@ local function note(self, op, kind, show)
   local world = self.world
   if world then
     local fine, text = pcall(show, op)
+    world.processes[tostring(op.process)] = true
     world:record { t = world.now, kind = kind, node = tostring(op.process), text = fine and text or op.name }
   end
 end

@@ -26,6 +26,8 @@ local ENDED = setmetatable({}, { __name = "lunode.sim.ended", __tostring = funct
 ---@field loop lunode.sim.loop  of this life
 ---@field env table        the globals of this life
 ---@field exit_code integer?  set once the node has exited
+---@field last_output string?  the last line or error
+---@field last_exit {count: integer, code: integer?, output: string?}  for the report of a hang
 ---@field options lunode.sim.node_options
 ---@field member lunode.node.custom.member?  of `world:cluster`, as started in the life `member_boot`
 ---@field member_boot integer?
@@ -76,6 +78,7 @@ function M.new(world, name, source, args, options, number)
     in_main = false,
     waiting = false,
     exit_code = nil,
+    last_exit = { count = 0 },
     lines = { print = {}, stderr = {} },
     partial = { print = "", stderr = "" },
     monotonic = { origin = 0, rate = 1 },
@@ -92,6 +95,7 @@ end
 ---@param kind string
 ---@param text? string
 function methods:note(kind, text)
+  self.last_output = kind == "error" and text or self.last_output
   self.world:record { t = self.world.now, node = self.name, kind = kind, text = text }
 end
 
@@ -260,6 +264,9 @@ function methods:stop(how, exit_code, text)
   self.exit_code, self.waiting = exit_code, false
   loop:die()
   output.finish(self)
+  if how == "exit" then
+    self.last_exit = { count = self.last_exit.count + 1, code = exit_code, output = self.last_output }
+  end
   self:note(how, text or exit_code and exit_code ~= 0 and ("code %d"):format(exit_code) or nil)
   world:tell_crash(self, how)
   self.main = nil

@@ -11,7 +11,7 @@ local function take_line(node, kind, line)
     node.world.activity(node, "log", node.loop:time(), line)
   end
   local lines = node.lines[kind]
-  lines[#lines + 1] = line
+  lines[#lines + 1], node.last_output = line, line
   if #lines > KEPT then
     table.move(lines, KEPT // 2, #lines + KEPT // 2, 1)
   end

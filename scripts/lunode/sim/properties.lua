@@ -3,7 +3,9 @@
 
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
+local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"
+local values = require "lunode.sim.history.values"
 
 local M = {}
 
@@ -13,6 +15,8 @@ M.methods = methods
 
 local EVENTUALLY = 60 -- virtual seconds
 local MATCH = fields.set "kind node from to text"
+local KINDS = fields.set("accept boot clock close connect crash deliver disk error exit failed fault invoke kill lost "
+  .. "ok pause print refused resume send signal stderr unknown")
 
 local function check(what, name, fn)
   if type(name) ~= "string" or type(fn) ~= "function" then
@@ -33,8 +37,23 @@ function M.run_checks(checks)
   end
 end
 
+---Returns a reason or an error as a string; a plain table is shown with its contents.
+---@param why any
+---@return string
+function M.show(why)
+  local ok, text = pcall(values.show, why, 200)
+  return ok and type(why) == "table" and tostring(why):find "^table: " and text or tostring(why)
+end
+
 local function reason(why)
-  return why == nil and "" or ": " .. tostring(why)
+  return why == nil and "" or ": " .. M.show(why)
+end
+
+-- Runs `fn` after each event, or at the end of the test if no event follows.
+local function add_check(world, fn)
+  local steps = world.steps
+  table.insert(world.checks, fn)
+  table.insert(world.final_checks, function() return world.steps > steps or fn() end)
 end
 
 -- A function that only asserts returns nothing, which differs from returning nil.
@@ -46,12 +65,13 @@ local function verdict(ok, ...)
 end
 
 ---Checks an invariant after each event from now on. The run fails as soon as `fn` raises an error or returns false or
----nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes.
+---nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes. If no
+---event follows, `sim_it` calls it once at the end of the test.
 ---@param name string
 ---@param fn fun(): any, any
 function methods:always(name, fn)
   check("always", name, fn)
-  table.insert(self.checks, function()
+  add_check(self, function()
     local holds, why = verdict(pcall(fn))
     if not holds then
       error(("always %q is violated at %.6f s%s"):format(name, self.now, reason(why)), 0)
@@ -105,7 +125,7 @@ function methods:sometimes(name, condition)
     return
   end
   reached[name] = reached[name] or false
-  table.insert(self.checks, function()
+  add_check(self, function()
     reached[name] = reached[name] or not not condition()
     return reached[name]
   end)
@@ -121,7 +141,8 @@ local function matches(match, record)
 end
 
 ---Calls `fn(record)` once, outside of all nodes, right after the next event with a matching trace record. `kind`,
----`node`, `from` and `to` must equal the record's; `text` is a Lua pattern for its line in the transcript.
+---`node`, `from` and `to` must equal the record's; `text` is a Lua pattern for its line in the transcript. An unknown
+---kind is an error, and `sim_it` fails if a name belongs to no node or history process by the end of the test.
 ---@param match {kind: string?, node: string?, from: string?, to: string?, text: string?}
 ---@param fn fun(record: lunode.sim.record)
 function methods:when(match, fn)
@@ -132,6 +153,14 @@ function methods:when(match, fn)
   for name, value in pairs(match) do
     if type(value) ~= "string" then
       error(("world:when: %s must be a string, not a %s"):format(name, type(value)), 2)
+    elseif name == "kind" and not KINDS[value] then
+      error(("world:when: there is no kind '%s'; there are %s"):format(value, table.concat(sorted.keys(KINDS), " ")), 2)
+    elseif name == "text" and not pcall(string.find, value, value) then
+      error(("world:when: text is a malformed Lua pattern: %s"):format(value), 2)
+    elseif name ~= "kind" and name ~= "text" then
+      table.insert(self.final_checks, function()
+        return self.by_name[value] or self.processes[value] or error("world:when: no node was ever named " .. value, 0)
+      end)
     end
   end
   local seen = self.log:subscribe()

@@ -298,10 +298,10 @@ end
 function M.plan(world, options)
   check(options)
   local nodes = {}
-  for i, which in ipairs(options.nodes or world.nodes) do
+  for i, which in ipairs(fields.list("world:swarm: nodes", options.nodes, 3) or world.nodes) do
     nodes[i] = world:get(which)
   end
-  local list = choose(world, options.kinds, #nodes)
+  local list = choose(world, fields.list("world:swarm: kinds", options.kinds, 3), #nodes)
   local duration = options.duration or 30
   local from, to = world.now, world.now + duration - (options.quiet or duration / 4)
   if to < from then

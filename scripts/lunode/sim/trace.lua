@@ -5,6 +5,7 @@
 
 local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
+local fields = require "lunode.sim.fields"
 local hash = require "lunode.hash"
 local suggest = require "lunode.options.suggest"
 
@@ -225,8 +226,8 @@ end
 function methods:format(options)
   options = options or {}
   suggest.check("world:trace", options, { "kinds", "last", "nodes" }, 2)
-  local nodes = options.nodes and collections.set_of(options.nodes)
-  local kinds = options.kinds and collections.set_of(options.kinds)
+  local nodes = options.nodes and collections.set_of(fields.list("world:trace: nodes", options.nodes, 2) or {})
+  local kinds = options.kinds and collections.set_of(fields.list("world:trace: kinds", options.kinds, 2) or {})
   local wanted = {}
   for _, record in ipairs(self:records()) do
     if is_wanted(record, nodes, kinds) then

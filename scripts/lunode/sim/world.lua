@@ -109,6 +109,8 @@ function M.new(options)
     failures = {}, -- all of them: {node, t, text}
     schedule = {}, -- of the swarm
     checks = {}, -- run after each event: see lunode.sim.properties
+    final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
+    processes = {}, -- of histories, as a set of names
     reached = {}, -- the conditions of `sometimes`, by name
     timed_out_at = nil, -- when run_until last gave up
     violation = nil, -- {text, at}: where a history's check has failed
@@ -118,12 +120,7 @@ function M.new(options)
     running = false,
   }, metatable)
   faults.prepare(self)
-  local found, net = pcall(require, "lunode.sim.net")
-  if found then
-    self.net = net.new(self)
-  elseif not tostring(net):find("module 'lunode.sim.net' not found", 1, true) then
-    error(net, 0)
-  end
+  self.net = require("lunode.sim.net").new(self)
   return self
 end
 
@@ -136,6 +133,9 @@ end
 ---@param b? any
 ---@return table event
 function methods:at(time, fn, a, b)
+  if not (fn and tonumber(time)) then
+    error(("world:at: expected a time and a function, got a %s and a %s"):format(type(time), type(fn)), 2)
+  end
   local event = { fn = fn, a = a, b = b, cancelled = false }
   self.agenda:add(event, time)
   return event
@@ -199,7 +199,7 @@ function methods:doors(node)
     end,
   }
   faults.add_doors(self, node, doors)
-  return collections.merge(doors, self.net and self.net:doors(node))
+  return collections.merge(doors, self.net:doors(node))
 end
 
 -- ---------------------------------------------------------------- nodes
@@ -221,14 +221,12 @@ function methods:node(name, source, args, options)
   end
   fields.check("world:node", options or {}, NODE_OPTIONS, 2)
   local words = {}
-  for i, word in ipairs(args or {}) do
+  for i, word in ipairs(fields.list("world:node: args", args, 2) or {}) do
     words[i] = type(source) == "function" and word or tostring(word)
   end
   local node = nodes.new(self, name, source, words, options or {}, #self.nodes + 1)
   self.nodes[node.number], self.by_name[name], self.by_address[node.address] = node, node, node
-  if self.net and self.net.add then
-    self.net:add(node)
-  end
+  self.net:add(node)
   local ok, err = node:start()
   if not ok then
     error(err, 2)

@@ -37,7 +37,7 @@ function M.place(thread)
     end
     if info.currentline > 0 then
       local here = ("%s:%d"):format(info.short_src, info.currentline)
-      nearest = nearest or here
+      nearest = nearest or thread == coroutine.running() and M.file or here -- else it would be this line
       if M.file and info.source == "@" .. M.file then
         return here
       end

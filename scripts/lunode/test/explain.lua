@@ -61,6 +61,20 @@ local function stack_of(thread)
   return table.concat(frames, "\n", 1, math.min(#frames, MAX_FRAMES)), is_users
 end
 
+local function stopped_nodes(world)
+  local lines = {}
+  for _, node in ipairs(world.nodes) do
+    local exit = node.last_exit
+    local output = node.state == "up" and exit.output or node.last_output
+    if node.state ~= "up" or exit.count > 1 then
+      lines[#lines + 1] = ("  %s: %s, life %d%s%s"):format(node.name, node.state, node.boot,
+        exit.count > 0 and ("; exits: %d, the last with code %s"):format(exit.count, exit.code) or "",
+        output and "\n    last output: " .. output:match "^[^\n]*" or "")
+    end
+  end
+  return lines[1] and "nodes that are down or keep exiting:\n" .. table.concat(lines, "\n")
+end
+
 -- Tasks with the same stack are listed together, and those in the user's code first.
 local function waiting_tasks(world)
   local groups, by_stack = {}, {}
@@ -68,7 +82,8 @@ local function waiting_tasks(world)
     local is_alive = node.state == "up" or node.state == "paused"
     local scheduler = is_alive and node.env.package.loaded["lunode.task.scheduler"]
     for task in next, scheduler and scheduler.live or {} do
-      if task.state == "waiting" then
+      local parker = task.state == "waiting" and debug.getinfo(task.thread, 2, "S") -- below yield and scheduler.park
+      if task.state == "waiting" and not (parker and parker.source:find "/rpc/handlers%.lua$") then -- no idle worker
         local stack, is_users = stack_of(task.thread)
         local group = by_stack[stack] or { stack = stack, is_users = is_users, count = 0, nodes = {} }
         groups[#groups + 1], by_stack[stack] = not by_stack[stack] and group or nil, group
@@ -135,6 +150,7 @@ function M.failure(failure, drawn, name)
     failure.text, ("seed %d, virtual time %.6f s; %s"):format(failure.seed, world.now, faults(failure, drawn)),
   }
   local hangs = failure.late or world.timed_out_at == world.now and not M.violated_at(failure)
+  parts[#parts + 1] = hangs and stopped_nodes(world) or nil
   parts[#parts + 1] = hangs and waiting_tasks(world) or nil
   parts[#parts + 1] = transcript(failure)
   local command = replay_command(failure, name)

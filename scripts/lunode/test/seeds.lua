@@ -15,10 +15,12 @@ local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local explain = require "lunode.test.explain"
+local fields = require "lunode.sim.fields"
 local harness = require "lunode.test.harness"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local options_of_run = require "lunode.test.options"
+local properties = require "lunode.sim.properties"
 local shrink = require "lunode.test.shrink"
 
 local M = {}
@@ -52,7 +54,7 @@ end
 local function in_words(err)
   local meta = debug.getmetatable(err)
   local is_failure = type(meta) == "table" and meta.__type == "failure"
-  local text = diff.explain(tostring(err))
+  local text = diff.explain(properties.show(err))
   if not text:find "^[^\n]-:%d+: " then
     text = body.place() .. ": " .. text
   end
@@ -111,6 +113,8 @@ local function attempt(self, seed, keep, records, attach)
   local ok = not self.is_used or try(prepare)
   self.is_used = true
   ok = ok and try(self.fn, result.world)
+  local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
+  ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
   if try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world) then
     return result
   elseif is_pending(result.err) then
@@ -123,8 +127,10 @@ end
 -- ---------------------------------------------------------------- fewer faults
 
 -- Identifies a failure under other faults: its source lines and its message, without the node and the values.
+-- A property is identified by its name, whatever its reason says.
 local function signature(failure)
   local line, places = failure.text:match "^[^\n]*", {}
+  line = line:match '^.-always ".-" is violated' or line:match '^.-eventually ".-" did not hold' or line
   for place in line:gmatch "%.lua:%d+" do
     places[#places + 1] = place
   end
@@ -278,11 +284,7 @@ local function check(name, options, fn)
   elseif type(options) ~= "table" then
     error(("sim_it: options must be a table, got a %s"):format(type(options)), 4)
   end
-  for key in pairs(options) do
-    if key ~= "seeds" and key ~= "full" and key ~= "world" then
-      error(("sim_it: unknown option '%s'; expected one of seeds, full and world"):format(tostring(key)), 4)
-    end
-  end
+  fields.check("sim_it", options, fields.set "seeds full world", 4)
   for _, key in ipairs { "seeds", "full" } do
     local count = options[key]
     if count ~= nil and (math.type(count) ~= "integer" or count < 1) then

@@ -17,7 +17,7 @@ local show = values.show
 ---@field reads { op: lunode.sim.history.operation, list: any[], own: any[] }[]  own: what `op` had appended by then
 ---@field longest any[]
 
----@alias lunode.sim.history.node lunode.sim.history.operation|integer  a transaction, or the place of an event in time
+---@alias lunode.sim.history.node lunode.sim.history.operation|integer|string  a transaction, or a position in a chain
 ---@alias lunode.sim.history.edge { to: lunode.sim.history.node, why: string?, key: any }
 
 ---@param op lunode.sim.history.operation
@@ -100,8 +100,10 @@ end
 
 ---@param operations lunode.sim.history.operation[]
 ---@param lists lunode.sim.history.list[]
+---@param is_transitive? boolean  also reach all later writers and readers of a list, through a chain of its places.
+---  A transaction may then reach itself, so this graph can only explain a cycle
 ---@return table<lunode.sim.history.node, lunode.sim.history.edge[]> edges  from what comes first
-local function dependencies(operations, lists)
+local function dependencies(operations, lists, is_transitive)
   local edges, happened, events = {}, {}, 0
   local function add(from, to, why, key)
     if from and to and from ~= to then
@@ -122,7 +124,7 @@ local function dependencies(operations, lists)
   for place = 1, events - 1 do
     add(place, place + 1)
   end
-  for _, list in ipairs(lists) do
+  for number, list in ipairs(lists) do
     local order, seen, unseen, key = {}, {}, {}, list.key
     for i, value in ipairs(list.longest) do
       order[i], seen[value] = list.writers[value], true
@@ -130,17 +132,25 @@ local function dependencies(operations, lists)
     for _, value in ipairs(list.appended) do -- appends that no read has seen come after all that one has
       unseen[#unseen + 1] = not seen[value] and happened[list.writers[value]] and list.writers[value] or nil
     end
+    local writers, readers = number .. " writers from ", number .. " readers of "
     local function precede(op, position, why)
-      for _, writer in ipairs(order[position] and { order[position] } or unseen) do
+      local later = is_transitive and why and writers .. position or order[position]
+      for _, writer in ipairs(later and { later } or unseen) do
         add(op, writer, why, key)
       end
+    end
+    for i = 1, is_transitive and #order + 1 or 0 do
+      precede(writers .. i, i)
+      add(writers .. i, writers .. i + 1)
+      add(order[i], readers .. i, "its append to %s was read by", key)
+      add(readers .. i, readers .. i + 1)
     end
     for i, writer in ipairs(order) do
       precede(writer, i + 1, "it appended to %s earlier than")
     end
     for _, read in ipairs(list.reads) do
       local external = #read.list - #read.own
-      add(order[external], read.op, "its append to %s was read by", key)
+      add(is_transitive and readers .. external or order[external], read.op, "its append to %s was read by", key)
       precede(read.op, external + 1, "it read %s without the append of")
     end
   end
@@ -177,30 +187,44 @@ local function find_on_cycle(operations, edges)
   end
 end
 
----Describes a short cycle through a transaction.
+---Describes the shortest cycle through a transaction. If the cycle has an earlier transaction, the search restarts
+---there: a lost or late append is the earliest, and the others are often bystanders.
 ---@param start lunode.sim.history.operation
 ---@param edges table<lunode.sim.history.node, lunode.sim.history.edge[]>
 ---@return string
+---@return lunode.sim.history.operation earliest
 local function explain(start, edges)
   local queue, reached, head = { start }, {}, 1 ---@type lunode.sim.history.node[], table, integer
   while not reached[start] do
-    for _, edge in ipairs(edges[queue[head]] or {}) do
-      if not reached[edge.to] then
-        reached[edge.to], queue[#queue + 1] = { from = queue[head], edge = edge }, edge.to
+    local op = queue[head]
+    local passed = op == start and {} or reached -- the way back may lead through the places that `start` reaches
+    for _, edge in ipairs(edges[op] or {}) do
+      local nodes = { edge.to }
+      for _, node in ipairs(nodes) do
+        if type(node) ~= "table" and not passed[node] then
+          passed[node] = true
+          for _, onward in ipairs(edges[node] or {}) do
+            nodes[#nodes + 1] = onward.to
+          end
+        elseif type(node) == "table" and node ~= op and not reached[node] then
+          reached[node], queue[#queue + 1] = { op = op, edge = edge }, node
+        end
       end
     end
     head = head + 1
   end
-  local lines, node = { "  the first one" }, start ---@type string[], lunode.sim.history.node
+  local lines, op, earliest = { "  the first one" }, start, start
   repeat
-    local edge = reached[node].edge
-    node = reached[node].from
-    if type(node) == "table" then
-      table.insert(lines, 1, ("  %s\n    %s"):format(label(node),
-        edge.why and edge.why:format(show(edge.key)) or "it ended before the start of"))
-    end
-  until node == start
-  return "each of these transactions must come before the next:\n" .. table.concat(lines, "\n")
+    local edge = reached[op].edge
+    op = reached[op].op
+    earliest = op.call < earliest.call and op or earliest
+    table.insert(lines, 1, ("  %s\n    %s"):format(label(op),
+      edge.why and edge.why:format(show(edge.key)) or "it ended before the start of"))
+  until op == start
+  if earliest ~= start then
+    return explain(earliest, edges)
+  end
+  return "each of these transactions must come before the next:\n" .. table.concat(lines, "\n"), start
 end
 
 ---@param operations lunode.sim.history.operation[]  with a list of steps as their argument
@@ -214,9 +238,10 @@ function M.check(operations)
       return anomaly, op
     end
   end
-  local edges = dependencies(operations, lists)
-  local op = find_on_cycle(operations, edges)
-  return op and explain(op, edges), op
+  local op = find_on_cycle(operations, dependencies(operations, lists))
+  if op then
+    return explain(op, dependencies(operations, lists, true))
+  end
 end
 
 return M

@@ -5,16 +5,14 @@ local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
 local kinds = require "lunode.sim.net.fault_kinds"
 local links = require "lunode.sim.net.link"
+local list_of = require("lunode.sim.swarm").names
 
 local M = { kinds = kinds, methods = {} }
 local methods = M.methods
 
 local function host_list(net, given, level)
-  if type(given) == "string" or (type(given) == "table" and given.address) then
-    given = { given }
-  end
   local list = {}
-  for i, which in ipairs(given or {}) do
+  for i, which in ipairs(fields.list("net:fault: nodes", given, level + 1) or {}) do
     list[i] = net:host(which, level + 2)
   end
   return list
@@ -40,14 +38,6 @@ local function names_of(net, fault)
     end
   end
   return names
-end
-
-local function list_of(hosts)
-  local names = {}
-  for i, host in ipairs(hosts) do
-    names[i] = host.name
-  end
-  return table.concat(names, ", ")
 end
 
 -- What the trace says beside the names of the nodes: which groups are cut off from each other, or in which direction.
