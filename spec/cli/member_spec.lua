@@ -25,7 +25,7 @@ describe("lunode attach", function()
       "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address,
       "--election-timeout", "9000", -- an evaluation may run for a third of it
     }
-    local whole = "show(node, { depth = 12, items = 1000, size = 2000000 })"
+    local whole = "show(node, { depth = 12, items = 1000, size = 900000 })" -- output beyond 1 MiB is dropped
     for _, code in ipairs { whole, "node.cluster.options.secret", "node.requirepass" } do
       local exit, out, err = lunode.run { "attach", "-e", code, node.dir }
       assert.same({ 0, "" }, { exit, err })

@@ -11,6 +11,14 @@ local TAKE = [[
   return 1
 ]]
 
+-- A slow member may still run a script whose outcome its client has got from the leader.
+local function get_when_idle(member, key)
+  return wait.till(function()
+    local reply = member:ask("GET", key)
+    return not (type(reply) == "table" and reply.err and reply.err:find "^BUSY") and reply
+  end, 100, member.id .. " to end the script")
+end
+
 describe("a script in a cluster", function()
   it("that was loaded by one member runs on the others, also once the leader is killed", function()
     local c = kit.cluster { members = 3 }
@@ -60,7 +68,7 @@ describe("a script in a cluster", function()
     c:leader():ask("SET", "k", "before")
     local reply = c:follower():ask("EVAL", "redis.call('set', 'k', 'x') while true do redis.call('incr', 'n') end", "0")
     assert.matches("ended and undone", reply.err)
-    assert.equal("before", c:follower():ask("GET", "k"))
+    assert.equal("before", get_when_idle(c:follower(), "k"))
     c:agree()
   end)
 
@@ -84,7 +92,7 @@ describe("a script in a cluster", function()
       return client:reply().err:find "Script killed by user"
     end)
     for _, m in ipairs(c.members) do
-      assert.equal("before", m:ask("GET", "k"))
+      assert.equal("before", get_when_idle(m, "k"))
     end
     c:agree()
   end)
