@@ -28,7 +28,7 @@ local NOBODY = {} -- the request of another member's command
 ---@field private log lunode.kv.replicated
 ---@field private session lunode.kv.session?  whose sequence is open
 ---@field private entry lunode.kv.entry?  its first command
----@field private kinds table<lunode.kv.entry, "read"|"write"|"free">  of the commands that sequences can have
+---@field private kinds table<lunode.kv.entry|integer, any>  the commands that sequences can have: see `short_commands`
 ---@field private reads lunode.resp.names  the same by their names in the log
 ---@field private writes lunode.resp.names
 ---@field private registered integer  command.registered when these were made
