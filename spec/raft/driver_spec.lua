@@ -455,6 +455,21 @@ describe("a member whose log fails in a write that no sync waits for", function(
   end)
 end)
 
+describe("a server that waits to be added", function()
+  sim_it("stops with the disk's error if it cannot store which cluster it joins", { seeds = 2 }, function(world)
+    local cluster = kit.cluster(world, 1)
+    cluster:write("k", "v")
+    local joiner = cluster:member "n2"
+    world:run(1)
+    world:fault { kind = "disk_eio", nodes = { "n2" }, duration = 5 }
+    world:get("n1"):require("lunode.loop").defer(function()
+      cluster.state.n1.node:change({ kind = "add", id = "n2", address = "n2:7001" }, function() end)
+    end)
+    assert(world:run_until(function() return joiner.failure end, 5))
+    assert.matches("Input/output error", joiner.failure)
+  end)
+end)
+
 describe("a closed member", function()
   sim_it("is not full, and refuses entries as closed", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 1)

@@ -215,12 +215,9 @@ local function accept(self, who, fn)
   if not configs.is_id(id) then
     return fn "the id is invalid"
   elseif self.storage.group == "" and who.group ~= "" then
-    return self.storage:adopt(who.group, function(failure)
-      if failure then
-        self:fail(failure)
-      end
-      return failure and fn(failure) or accept(self, who, fn)
-    end)
+    return self.storage:adopt(who.group, self:when_durable(function()
+      accept(self, who, fn)
+    end))
   end
   local known, err = disk_of(self, id)
   if configs.decode(self.applied_config).removed[id] then
