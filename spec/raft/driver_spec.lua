@@ -461,6 +461,9 @@ describe("a server that waits to be added", function()
     cluster:write("k", "v")
     local joiner = cluster:member "n2"
     world:run(1)
+    function joiner.node.options.on_failure(failure) -- a process does not exit within this call
+      joiner.failure = failure
+    end
     world:fault { kind = "disk_eio", nodes = { "n2" }, duration = 5 }
     world:get("n1"):require("lunode.loop").defer(function()
       cluster.state.n1.node:change({ kind = "add", id = "n2", address = "n2:7001" }, function() end)
