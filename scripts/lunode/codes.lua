@@ -108,7 +108,7 @@ M.SECTIONS = {
     { "MOVED", "Another node serves the slot", fields = "slot address", is_refusal = true },
     { "TRYAGAIN", "The command cannot run yet, as during an upgrade or a slot migration", is_refusal = true },
     { "CLUSTERDOWN", "There is no leader, or the slot is not served", is_refusal = true },
-    { "MISCONF", "The log cannot be written, as on a full disk", is_refusal = true },
+    { "MISCONF", "The log cannot be written, as on a full disk, or a row cannot be read", is_refusal = true },
     { "UNKNOWN", "The command may or may not have been executed" },
   },
 }
@@ -140,6 +140,7 @@ local PHRASES = {
   unknown_service_subcommand = "^service.raft takes",
   not_a_service = "^unknown method 'service.raft'$",
   invariant = "^[^\n]-%f[%w]invariant: ",
+  store_failed = "^[^\n]-the store failed: ([^\n]*)",
   rdb_corrupt = "^it is corrupt: ",
   rdb_truncated = "^it ends in the middle",
   redis_nested_multi = "nested",

@@ -533,7 +533,7 @@ describe("a data directory that cannot be used is left as it is:", function()
       local client = node:client()
       local reply = client:call("GET", "old:" .. i)
       if type(reply) == "table" then
-        assert.same({ err = "ERR internal error; the log has its traceback" }, reply)
+        assert.matches("^MISCONF The command was not executed: .*restore", reply.err)
         client:wait_closed()
         lost = lost + 1
       else

@@ -130,6 +130,11 @@ function M.answer_for(entry, err)
   if type(err) == "userdata" and getmetatable(err) == RAW then
     return err, false
   end
+  local failure = type(err) == "string" and codes.cause(err, "store_failed")
+  if failure then
+    logger.error("command %s: %s", entry and entry.name or "?", failure)
+    return M.refusal("MISCONF", "The command was not executed: " .. failure), true
+  end
   local shown, text = pcall(tostring, err)
   logger.traceback(("command %s: %s"):format(entry and entry.name or "?",
     shown and text or "an error value that cannot be shown"))
