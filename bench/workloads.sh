@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # The kv benchmarks whose client is bench/kv_load.lua: multi, brpop, keys and cold. Sourced.
 
-cpu_of() { # NAME -> CPU nanoseconds of the server, or of all its shards
+server_cpu() { # NAME -> CPU nanoseconds of the server, or of all its shards
   if [ -e "$work/$1/pid" ]; then "$build/bench/cpu_time" "$(pid_of "$1")"; else cpu_of_groups "$1"; fi
 }
 
@@ -11,9 +11,9 @@ load_workload() { # NAME WORKLOAD OPERATIONS ARGUMENT -> ops/s, p50 us, p99 us
 
 compare_workload() { # TITLE WORKLOAD OPERATIONS ARGUMENT
   for name in $running; do
-    before=$(cpu_of "$name")
+    before=$(server_cpu "$name")
     fields=$(load_workload "$name" "$2" "$3" "$4") || lost "$name"
-    record "$1" "$name" "$3" "$(printf '%s\t%s' $(($(cpu_of "$name") - before)) "$fields")"
+    record "$1" "$name" "$3" "$(printf '%s\t%s' $(($(server_cpu "$name") - before)) "$fields")"
   done
 }
 
@@ -68,11 +68,11 @@ restart() { # NAME: lunode writes everything to its engine first
 }
 
 settle() { # NAME: waits until its flushes and compactions have ended
-  now=$(cpu_of "$1")
+  now=$(server_cpu "$1")
   for _ in $(seq 120); do
     earlier=$now
     sleep 1
-    now=$(cpu_of "$1")
+    now=$(server_cpu "$1")
     [ $((now - earlier)) -gt 20000000 ] || break
   done
 }
@@ -129,10 +129,10 @@ bench_cold() {
   done
   value=$(for i in $(seq 8); do printf 'attribute_%d=__rand_int__;' "$i"; done)
   for name in $running; do
-    start=$(cpu_of "$name")
+    start=$(server_cpu "$name")
     fields=$(measure_lived "$name" $((requests * 2)) SET string:__rand_int__ "$value") || lost "$name"
     settle "$name"
-    record SET "$name" $((requests * 2)) "$(($(cpu_of "$name") - start))$(printf '\t')$(echo "$fields" | cut -f 2-)"
+    record SET "$name" $((requests * 2)) "$(($(server_cpu "$name") - start))$(printf '\t')$(echo "$fields" | cut -f 2-)"
     echo "$(awk '/^RssAnon/ { print int($2 / 1024) }' "/proc/$(pid_of "$name")/status") MB of memory: $name" >>"$work/notes"
   done
 }
