@@ -140,7 +140,6 @@ local PHRASES = {
   unknown_service_subcommand = "^service.raft takes",
   not_a_service = "^unknown method 'service.raft'$",
   invariant = "^[^\n]-%f[%w]invariant: ",
-  store_failed = "^[^\n]-the store failed: ([^\n]*)",
   rdb_corrupt = "^it is corrupt: ",
   rdb_truncated = "^it ends in the middle",
   redis_nested_multi = "nested",

@@ -543,6 +543,8 @@ describe("a data directory that cannot be used is left as it is:", function()
       client:close()
     end
     assert.is_true(lost > 0 and kept > 0, ("%d lost, %d kept"):format(lost, kept))
+    assert.matches("^MISCONF", node:client():call("KEYS", "*").err)
+    assert.matches("^MISCONF", node:client():call("EVAL_RO", "return redis.call('KEYS', '*')", 0).err)
     assert.equal("value 7", node:client():call("GET", "new:7"))
     assert.is_truthy(node.process:stderr():find("is damaged", 1, true))
   end)

@@ -125,13 +125,14 @@ end
 ---What a command that raised is answered with, and whether that was a fault of its handler's.
 ---@param entry table?
 ---@param err any
+---@param store lunode.store_handle
 ---@return any reply, boolean faulty
-function M.answer_for(entry, err)
+function M.answer_for(entry, err, store)
   if type(err) == "userdata" and getmetatable(err) == RAW then
     return err, false
   end
-  local failure = type(err) == "string" and codes.cause(err, "store_failed")
-  if failure then
+  local _, _, failure = pcall(store.failures, store) -- it may be closed
+  if failure and type(err) == "string" and err:find(failure, 1, true) then
     logger.error("command %s: %s", entry and entry.name or "?", failure)
     return M.refusal("MISCONF", "The command was not executed: " .. failure), true
   end

@@ -206,7 +206,7 @@ function M.new(node)
       self.needs_recording = true
       return nil
     end
-    local value = errors.answer_for(entry, err)
+    local value = errors.answer_for(entry, err, db.store)
     if entry then
       executor:count_error(entry, errors.code(value) or "ERR")
       -- `opened_count` depends on this member's cache, so the other conditions must cover every write.

@@ -421,7 +421,7 @@ function methods:fail(entry, err)
     self.node.timing:took(entry, clock() - self.started, list, self.a, self.b, self.c)
   end
   self.started = nil
-  local value, faulty = errors.answer_for(entry, err)
+  local value, faulty = errors.answer_for(entry, err, self.db.store)
   self:count_error(entry, errors.code(value))
   return value, faulty
 end
