@@ -76,6 +76,7 @@ describe("lunode.meta.lua", function()
     "hash",
     "file_io",
     "geo",
+    "dispatching",
     "glob",
     "gzip",
     "hll",
