@@ -3245,6 +3245,7 @@ return {
   bits = bits,
   budget = budget,
   decoder = decoder,
+  dispatching = dispatching,
   edit = edit,
   geo = geo,
   glob = glob,
