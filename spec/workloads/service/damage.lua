@@ -141,6 +141,29 @@ function M.draw(run)
   end
 end
 
+local function has_corrupt_row(host)
+  for _, value in host.member.machine.store:scan "" do
+    if value == msgpack.encode "corrupt" then
+      return true
+    end
+  end
+end
+
+---A snapshot can give the corrupt row to half of the voters. The operator must then choose whose rows to keep.
+function M.settle_dispute(run, group)
+  local kept, others = nil, {}
+  for _, host in ipairs(run.damage == "silent" and run.deployment:members(group) or {}) do
+    if is_running(host) and has_corrupt_row(host) then
+      others[#others + 1] = host.member.driver.health.causes.disputed and host or nil
+    elseif is_running(host) then
+      kept = host
+    end
+  end
+  for _, host in ipairs(kept and others or {}) do
+    operator.change(run, "rebuild", host, kept)
+  end
+end
+
 ---Whether the documented remedy for the host is to remove it: its disk is lost, or its log is corrupt.
 function M.needs_replacement(run, host)
   return host.has_bad_disk

@@ -236,6 +236,7 @@ local function check_members(run)
       run.world:run_until(function() return report end, 15)
       expect(not report or run.damage == "silent" or not report.differences[1], "members differ in %s",
         report and report.differences[1] and report.differences[1].name)
+      damage.settle_dispute(run, group)
       return complaint or not (report and reports.is_clean(report)) and "the verification is not clean" or nil
     end)
   end

@@ -19,9 +19,9 @@ local function any_group(run)
 end
 
 ---Asks a member of the host's group for a change, as `lunode cluster` does.
-function M.change(run, kind, host)
+function M.change(run, kind, host, source)
   visit(any_member(run, host.group), function(member)
-    member.admin:change({ kind = kind, id = host.name }, function(refusal)
+    member.admin:change({ kind = kind, id = host.name, address = source and source.name }, function(refusal)
       run.world:sometimes(("the operator's %s succeeds"):format(kind), not refusal)
     end)
   end)
