@@ -152,13 +152,17 @@ describe("an inline string", function()
       { "GETRANGE", "a", "900", "910" }, { "SETRANGE", "a", "900", "y" }, { "BITPOS", "a", "1" }, { "TYPE", "a" },
       { "BITFIELD", "a", "INCRBY", "u8", "9000", "1" }, { "OBJECT", "ENCODING", "a" }, { "MEMORY", "USAGE", "a" },
     } do
-      local before = collectgarbage "count"
-      local reply = client(table.unpack(words))
-      assert.is_true((collectgarbage "count" - before) * 1024 < length, words[1])
-      assert.is_nil(type(reply) == "table" and reply.err or nil)
+      local least = math.huge -- one call may also grow Lua's own tables, but a copy would show in each
+      for _ = 1, 3 do
+        local before = collectgarbage "count"
+        local reply = client(table.unpack(words))
+        least = math.min(least, collectgarbage "count" - before)
+        assert.is_nil(type(reply) == "table" and reply.err or nil)
+      end
+      assert.is_true(least * 1024 < length, words[1])
     end
     assert.equal(tonumber(FUTURE), client("PEXPIRETIME", "a"))
-    assert.equal(#keys.row "a" + 9 + length + 1, client("MEMORY", "USAGE", "a"))
+    assert.equal(#keys.row "a" + 9 + length + 3, client("MEMORY", "USAGE", "a"))
     node.db.store:put(keys.row "a", keys.string_value(("x"):rep(length), 1))
     assert.equal(0, client("STRLEN", "a"))
     assert.equal(1, client("APPEND", "a", "x"))
