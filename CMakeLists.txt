@@ -699,13 +699,13 @@ add_custom_target(man_pages ALL DEPENDS man/lunode-kv.1)
 # LuaLS looks for a file for each module; the types are in one.
 foreach(source IN ITEMS ${BINDING_SOURCES} bindings/terminal/edit.c bindings/codec/mac.c)
   file(STRINGS ${source} opens REGEX "^int luaopen_lunode_[a-z0-9_]+\\(lua_State \\*L\\) {")
-  string(REGEX REPLACE "^int luaopen_lunode_([a-z0-9_]+).*" "\\1" name "${opens}")
-  if(name)
+  list(TRANSFORM opens REPLACE "^int luaopen_lunode_([a-z0-9_]+).*" "\\1")
+  foreach(name IN LISTS opens)
     file(STRINGS bindings/lunode.meta.lua class REGEX "^---@class lunode.${name}(_module)?$")
     string(REPLACE "@class" "@type" type "${class}")
     file(CONFIGURE OUTPUT types/lunode/${name}.lua @ONLY
          CONTENT "---@meta lunode.@name@\n\n@type@\nlocal M\n\nreturn M\n")
-  endif()
+  endforeach()
 endforeach()
 
 install(TARGETS lunode RUNTIME COMPONENT runtime)
