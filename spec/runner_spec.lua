@@ -117,6 +117,26 @@ describe("a runner", function()
     end)[4])
   end)
 
+  it("does not count the garbage that is collected while a call is suspended", function()
+    local runner, results
+    runner = runners.new(function()
+      results = { runner:call(function()
+        for _ = 1, 8 do
+          local held = { ("x"):rep(MUCH // 4) }
+          table.remove(held)
+          for _ = 1, 2100000 do end -- longer than a slice
+        end
+      end) }
+    end, frozen)
+    runner:limit(10 * MANY, MUCH, 1000)
+    collectgarbage()
+    while not runner:resume() do
+      collectgarbage()
+    end
+    runner:close()
+    assert.same({ true }, results)
+  end)
+
   it("can be dropped while it is suspended", function()
     local runner
     runner = runners.new(function() runner:call(endless) end, frozen)

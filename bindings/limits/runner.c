@@ -16,9 +16,10 @@
 #define RUNNER_TYPE "lunode.runner"
 
 enum {
-    BATCH = 100,     /* instructions between two checks; each may be a slow C call */
-    STEPS = 4,       /* library steps that count as one instruction */
-    SLICE = 2000000, /* instructions; a simulated clock stands still while code runs */
+    BATCH = 100,           /* instructions between two checks; each may be a slow C call */
+    STEPS = 4,             /* library steps that count as one instruction */
+    SLICE = 2000000,       /* instructions; a simulated clock stands still while code runs */
+    SMALL_HEAP = 24 << 20, /* bytes; see `asks_for_collection` */
 };
 static const lua_Number SLICE_SECONDS = 0.01;
 
@@ -47,7 +48,8 @@ struct runner {
     } limits, left;  /* of each call, and of the call in progress */
     int64_t resumed; /* processor time; 0 until the call has been suspended */
     const char *exceeded;
-    bool refused; /* an allocation; Lua then collects garbage and may succeed */
+    bool refused;            /* an allocation; Lua then collects garbage and may succeed */
+    lua_Integer uncollected; /* bytes allocated since a refusal; 0 for its retry */
 
     lua_Alloc alloc;
     void *alloc_data;
@@ -66,9 +68,33 @@ static struct runner *runner_of(struct ln_meter *meter) {
 
 /* ---- limits */
 
+/* Negative in a finalizer. */
+static lua_Integer heap_size(lua_State *L) {
+    return (lua_Integer)lua_gc(L, LUA_GCCOUNT) * 1024 + lua_gc(L, LUA_GCCOUNTB);
+}
+
+static void charge(struct runner *r, lua_Integer growth) {
+    r->uncollected += growth > 0 ? growth : 0;
+    lua_Integer used = r->limits.bytes - r->left.bytes + growth;
+    r->left.bytes = r->limits.bytes - (used > 0 ? used : 0); /* earlier garbage earns no credit */
+}
+
+/* Garbage moves the limit: that of earlier code offsets the call's growth when it is freed, and the
+ * call's own can fail a luaL_Buffer, which does not retry. The collector lets a small heap keep the
+ * most, and collecting that is cheap, so it is done after each eighth of the limit. */
+static bool asks_for_collection(struct runner *r, lua_Integer growth) {
+    if (r->uncollected == 0 || r->uncollected + growth <= r->limits.bytes / 8)
+        return false;
+    r->uncollected = 0;
+    lua_Integer heap = heap_size(r->thread);
+    return heap > 0 && heap < SMALL_HEAP;
+}
+
 static void *count_alloc(void *data, void *block, size_t old_size, size_t size) {
     struct runner *r = data;
     lua_Integer growth = (lua_Integer)size - (block ? (lua_Integer)old_size : 0);
+    if (!block && old_size != 0 && asks_for_collection(r, growth))
+        return NULL; /* a new object: Lua collects garbage and retries */
     /* A new coroutine starts a new batch, which it may never complete. */
     if (!block && old_size == LUA_TTHREAD && (r->left.instructions -= BATCH) < 0) {
         r->exceeded = "instructions";
@@ -76,13 +102,12 @@ static void *count_alloc(void *data, void *block, size_t old_size, size_t size) 
     }
     if (growth > r->left.bytes) {
         r->refused = true;
+        r->uncollected = 0;
         return NULL;
     }
     void *made = r->alloc(r->alloc_data, block, old_size, size);
     if (made || size == 0)
-        r->left.bytes -= growth;
-    if (r->left.bytes > r->limits.bytes) /* the garbage of earlier calls earns no credit */
-        r->left.bytes = r->limits.bytes;
+        charge(r, growth);
     return made;
 }
 
@@ -123,7 +148,10 @@ static void suspend(lua_State *L, struct runner *r) {
         return;
     }
     stop_counting(L, r);
+    lua_Integer before = heap_size(L);
     ln_fiber_suspend(r->fiber);
+    if (heap_size(L) < before) /* the call's garbage may have been collected meanwhile */
+        charge(r, heap_size(L) - before);
     start_counting(L, r);
     r->resumed = processor_time();
 }
@@ -232,7 +260,7 @@ static int runner_call(lua_State *L) {
     bool is_measured = r->measuring;
     lua_Number started = is_measured ? monotonic_time() : 0;
     r->left = r->limits;
-    r->resumed = 0;
+    r->resumed = r->uncollected = 0;
     r->exceeded = NULL;
     r->refused = false;
     r->calling = true;

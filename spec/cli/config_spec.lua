@@ -72,6 +72,13 @@ describe("a config file", function()
     refused('local s = "xxxxxxxx" while true do s = s .. s end', ":1: evaluation used too much memory")
   end)
 
+  it("is not refused for its garbage", function()
+    collectgarbage()
+    collectgarbage "stop"
+    finally(function() collectgarbage "restart" end)
+    assert(load 'local s = "xxxxxxxx" for _ = 1, 17 do s = s .. s end for i = 1, 40 do local _ = s .. i end size = #s')
+  end)
+
   it("cannot be bytecode", function()
     local _, err = load(string.dump(function() end))
     assert.equal(path .. ": attempt to load a binary chunk (mode is 't')", err)

@@ -99,6 +99,51 @@ describe("the Lua heap", function()
     assert.is_true(tonumber(ratio) < 2.3, ratio)
   end)
 
+  it("does not let the garbage of its longer pause move an operation's memory limit", function()
+    local lowest, highest, refusals = run [[
+      local LIMIT, ballast, lowest, highest, refusals = 1 << 20, ("b"):rep(2 << 20), math.huge, 0, 0
+      local function litter(count)
+        for _ = 1, count do local _ = ("x"):rep(1000 - 25) end -- 1,000 bytes with the header
+      end
+      local function call(fn)
+        local runner, ok
+        runner = require("lunode.runner").new(function() ok = runner:call(fn) end, os.clock)
+        runner:limit(1 << 40, LIMIT, 1000)
+        repeat until runner:resume()
+        runner:close()
+        return ok
+      end
+      for round = 0, 19 do
+        local kept, count = { ballast:byte(1, 10000) }, 0
+        collectgarbage()
+        litter(round * 300)
+        assert(not call(function()
+          for i = 1, #kept do kept[i], count = ("x"):rep(1000 - 25), i end
+        end))
+        lowest, highest = math.min(lowest, count * 1000 / LIMIT), math.max(highest, count * 1000 / LIMIT)
+        collectgarbage()
+        refusals = refusals + (call(function() litter(round * 100) return ("x"):rep(LIMIT // 3) end) and 0 or 1)
+      end
+      print(lowest, highest, refusals)
+    ]]:match "(%S+)\t(%S+)\t(%d+)"
+    assert.is_true(tonumber(lowest) > 0.99 and tonumber(highest) < 1.13, lowest .. " to " .. highest)
+    assert.equal("0", refusals)
+  end)
+
+  it("packs small blocks without a header, except under the sanitizers", function()
+    local is_packed = run [[
+      local texts, has_neighbours = {}, false
+      for i = 1000000, 1010000 do
+        local text = tostring(i) -- a block of 32 bytes
+        local address = tonumber(("%p"):format(text))
+        texts[address], has_neighbours = text, has_neighbours or texts[address - 32] ~= nil
+      end
+      print(has_neighbours)
+    ]]
+    local is_limited = output { "sh", "-c", "ulimit -v" } ~= "unlimited\n"
+    assert.equal(tostring(not (is_sanitized or is_limited)) .. "\n", is_packed)
+  end)
+
   it("keeps the collector's pause that a script has set", function()
     assert.equal("120\n", run [[
       collectgarbage("incremental", 120)

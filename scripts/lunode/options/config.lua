@@ -16,6 +16,7 @@ local EXAMPLE = '; expected lines such as: listen = "127.0.0.1:7000"'
 local MAX_BYTES = 1024 * 1024
 local MAX_INSTRUCTIONS = 100000
 local MAX_KILOBYTES = 16 * 1024 -- that it may take while it runs
+local MARGIN = 256 -- kilobytes that must be free after a collection, or each instruction could cause another one
 
 ---@class lunode.options.config_entry
 ---@field key any       as in the file; meant to be a string
@@ -33,7 +34,7 @@ local function run_bounded(chunk)
     instructions = instructions + 1
     if instructions > MAX_INSTRUCTIONS then
       error("evaluation took too long; check the file for an infinite loop", 2)
-    elseif collectgarbage("count") > limit then
+    elseif collectgarbage("count") > limit and collectgarbage() and collectgarbage("count") > limit - MARGIN then
       error("evaluation used too much memory", 2)
     end
   end
