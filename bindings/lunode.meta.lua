@@ -1172,7 +1172,7 @@ function handle:packed(kind, type) end
 ---@param from string      first key, inclusive
 ---@param to? string       end, exclusive (default: no end)
 ---@param what? string  "keys", "values", "both" (default), or "scores": members and scores, from keys that consist of a
----  score and a member
+---  score and a member; or "entries" of a stream, from ids and encoded fields
 ---@param kind? string  the RESP3 type: "array" (default), "set" or "map"
 ---@param known? integer  number of rows in the range, if known; if all are in memory, the disk is not read
 ---@param skip? integer  leading bytes to omit from each key (default 0)
@@ -2645,8 +2645,20 @@ function hll_registers:write(text, at, dense) end
 
 -- ---------------------------------------------------------------- lunode.dispatching
 
+---Builds a reply without tables, for either protocol version. It shares its buffer with `handle:reply` and the like,
+---so it raises if one of those is called before the reply is closed.
+---@class lunode.reply_builder
+---@field begin fun(is_map: boolean?)  begins the reply: an array, or a map
+---@field add fun(...: any)  appends values as `resp.encode` takes them, except verbatim strings
+---@field tuple fun(...: any)  appends an array of such values
+---@field entries fun(list: string[])  appends the stream entries of {id, encoded fields, …}
+---@field open fun()  appends an array, which takes the next values
+---@field close fun(): any  closes the innermost array; or the reply, and returns a view that can be encoded once
+---@field keep fun(value: any): any  returns a reply that stays valid after it is next encoded
+
 ---Helpers of the key-value node's dispatch.
 ---@class lunode.dispatching
+---@field builder lunode.reply_builder
 local dispatching = {}
 
 ---Returns the results of `resp.words` as a list. If the first argument is a list, it is returned itself.

@@ -478,5 +478,7 @@ int luaopen_lunode_dispatching(lua_State *L) {
     luaL_newlibtable(L, functions);
     push_state(L);
     luaL_setfuncs(L, functions, 1);
+    ln_resp_push_builder(L);
+    lua_setfield(L, -2, "builder");
     return 1;
 }

@@ -3,15 +3,16 @@
 #include "resp_value.h"
 #include "view.h"
 
+#include <string.h>
 #include <strings.h>
 
 enum { ARGS = 1, FIRST, CONTEXT };         /* of a parser; its results follow */
 enum { GRAMMAR = 1, ITEMS, SYNTAX_ERROR }; /* its upvalues */
 enum { MAX_ITEMS = 48, MAX_VIEWS = 2 };
 
-enum kind { STRING, VIEW, INTEGER, CALL, TOKEN, FLAG, REST };
+enum kind { STRING, VIEW, INTEGER, CALL, SIGN, EACH, ENCODED, TOKEN, FLAG, REST };
 
-/* Positional values come first. Each TOKEN or FLAG is followed by its values. */
+/* Each TOKEN or FLAG is followed by its values. Positional values come before and after these. */
 struct item {
     enum kind kind;
     int result;        /* the stack index of its value; a FLAG's value is its text */
@@ -22,7 +23,7 @@ struct item {
 };
 
 struct grammar {
-    int count, top;
+    int count, top, trailing; /* the first item after the options */
     struct item items[];
 };
 
@@ -46,15 +47,50 @@ static void push_own(lua_State *L, int i, int which) {
     lua_rawgeti(L, lua_upvalueindex(ITEMS), 2 * i + which);
 }
 
+static void add_head(luaL_Buffer *b, char type, size_t count) {
+    char head[1 + LN_RESP_INTEGER] = {type};
+    luaL_addlstring(b, head, 1 + ln_resp_format_integer((int64_t)count, head + 1));
+    luaL_addlstring(b, "\r\n", 2);
+}
+
+void ln_resp_push_encoded(lua_State *L, size_t first, size_t count) {
+    luaL_Buffer b;
+    luaL_buffinit(L, &b);
+    add_head(&b, '*', count - first);
+    for (size_t i = first, len; i < count; i++) {
+        const char *word = ln_word_at(L, ARGS, i, &len);
+        add_head(&b, '$', len);
+        luaL_addlstring(&b, word, len);
+        luaL_addlstring(&b, "\r\n", 2);
+    }
+    luaL_pushresult(&b);
+}
+
 /* Converts the next argument as item i says. */
 static void take(struct parser *p, int i) {
     lua_State *L = p->L;
     const struct item *item = &p->grammar->items[i];
     size_t len;
     const char *word = peek(p, &len);
+    if (item->kind == SIGN && (len != 1 || !memchr("=~", *word, 2) || p->at + 1 == p->list.count))
+        return;
+    for (size_t k = 1; item->kind == EACH && k <= lua_rawlen(L, CONTEXT); k++, p->at++) {
+        push_own(L, i, 1);
+        word = peek(p, &len);
+        lua_pushlstring(L, word, len);
+        lua_rawgeti(L, CONTEXT, (lua_Integer)k);
+        lua_call(L, 2, 0);
+    }
+    if (item->kind == EACH)
+        return;
     if (item->kind == CALL)
         push_own(L, i, 1);
-    if (item->kind == INTEGER) {
+    if (item->kind == ENCODED) {
+        ln_resp_push_encoded(L, p->at, p->list.count);
+        lua_pushinteger(L, (lua_Integer)(p->list.count - p->at));
+        lua_replace(L, item->result + 1);
+        p->at = p->list.count - 1;
+    } else if (item->kind == INTEGER) {
         int64_t n = 0;
         bool is_integer = ln_resp_parse_integer(word, word + len, &n);
         if (!is_integer || n < item->min || n > item->max) {
@@ -83,8 +119,16 @@ static int find_option(const struct parser *p, int first, uint64_t seen) {
     const char *word = peek(p, &len);
     for (int i = first; i < p->grammar->count; i++) {
         const struct item *item = &p->grammar->items[i];
-        if (item->token && item->len == len && strncasecmp(item->token, word, len) == 0)
-            return p->at + item->values < p->list.count && !(seen & item->excluded) ? i : -1;
+        if (!item->token || item->len != len || strncasecmp(item->token, word, len) != 0)
+            continue;
+        enum kind next = item->values > 0 ? item[1].kind : STRING;
+        size_t needed = next == EACH ? lua_rawlen(p->L, CONTEXT) : item->values - (next == SIGN);
+        if (p->at + needed >= p->list.count)
+            return -1;
+        if (!(seen & item->excluded))
+            return i;
+        push_own(p->L, i, 2); /* the error of a conflict, if it has one */
+        return lua_isnil(p->L, -1) ? (lua_pop(p->L, 1), -1) : lua_error(p->L);
     }
     return -1;
 }
@@ -93,7 +137,7 @@ static int parse(lua_State *L) {
     const struct grammar *g = lua_touserdata(L, lua_upvalueindex(GRAMMAR));
     struct parser p = {.L = L, .grammar = g};
     if (!ln_view_test_list(L, ARGS, &p.list)) {
-        if (g->items[0].kind == VIEW && lua_islightuserdata(L, ARGS)) { /* the only argument */
+        if (lua_islightuserdata(L, ARGS) && g->count > 0 && g->items[0].kind == VIEW) { /* alone */
             lua_settop(L, ARGS);
             return 1;
         }
@@ -116,9 +160,11 @@ static int parse(lua_State *L) {
         for (size_t k = 1; k <= g->items[i].values; k++)
             take(&p, i + (int)k);
     }
+    for (i = g->trailing; i < g->count && g->items[i].kind != REST && p.at < p.list.count; i++)
+        take(&p, i);
     if (p.at >= p.list.count)
         return g->top - CONTEXT;
-    if (g->items[g->count - 1].kind != REST) {
+    if (g->count == 0 || g->items[g->count - 1].kind != REST) {
         lua_pushvalue(L, lua_upvalueindex(SYNTAX_ERROR));
         return lua_error(L);
     }
@@ -136,8 +182,8 @@ static lua_Integer field(lua_State *L, const char *name, lua_Integer fallback) {
 
 /* Reads the item on top of the stack, and puts its Lua values into the list at `own`. */
 static void read_item(lua_State *L, struct grammar *g, int i, int own) {
-    static const char *const kinds[] = {"string", "view", "integer", "call",
-                                        "token",  "flag", "rest",    NULL};
+    static const char *const kinds[] = {"string",  "view",  "integer", "call", "sign", "each",
+                                        "encoded", "token", "flag",    "rest", NULL};
     struct item *item = &g->items[i];
     lua_Integer result = field(L, "result", 0), values = field(L, "values", 0);
     *item = (struct item){.result = CONTEXT + (int)result, .values = (size_t)values};
@@ -149,21 +195,24 @@ static void read_item(lua_State *L, struct grammar *g, int i, int own) {
     g->top = item->result > g->top ? item->result : g->top;
     lua_getfield(L, -1, "kind");
     item->kind = (enum kind)luaL_checkoption(L, -1, NULL, kinds);
+    g->top += item->kind == ENCODED; /* its count */
     lua_rawgeti(L, -2, 2);
     lua_rawseti(L, own, 2 * i + 2);
     lua_rawgeti(L, -2, 1);
-    if (item->kind == TOKEN || item->kind == FLAG)
+    if (item->kind == TOKEN || item->kind == FLAG) {
         item->token = luaL_checklstring(L, -1, &item->len);
+        g->trailing = i + 1 + (int)values;
+    }
     lua_rawseti(L, own, 2 * i + 1);
 }
 
 int ln_resp_grammar(lua_State *L) {
     luaL_checktype(L, 1, LUA_TTABLE);
     size_t count = lua_rawlen(L, 1);
-    luaL_argcheck(L, count > 0 && count <= MAX_ITEMS, 1, "from 1 to 48 items expected");
+    luaL_argcheck(L, count <= MAX_ITEMS, 1, "at most 48 items expected");
     lua_settop(L, 2);
     struct grammar *g = lua_newuserdatauv(L, sizeof *g + count * sizeof *g->items, 0);
-    *g = (struct grammar){.count = (int)count, .top = CONTEXT};
+    *g = (struct grammar){.count = (int)count, .top = CONTEXT, .trailing = (int)count};
     lua_createtable(L, 2 * g->count, 0);
     for (int i = 0; i < g->count; i++) {
         luaL_argcheck(L, lua_rawgeti(L, 1, i + 1) == LUA_TTABLE, 1, "a list of tables expected");

@@ -16,18 +16,29 @@ enum {
     ROWS_KEPT = 64 << 10, /* of memory, from one reply to the next */
 };
 
+/* A part of a reply whose bytes depend on the protocol, or on elements that are still to come. */
+struct mark {
+    enum { ARRAY = LN_RESP_ARRAY, MAP, SET, PUSH, NULL_VALUE, NULL_ARRAY, BOOLEAN, DOUBLE } kind;
+    size_t count;
+    double number;
+    size_t at, outer; /* in `rows`: its offset; what was open before it */
+};
+
 /* What the view LN_VIEW_ROWS stands for. */
 static _Thread_local struct {
     enum ln_resp_kind kind;
-    size_t count;
+    size_t count;              /* of the innermost open aggregate */
     struct ln_buffer elements; /* behind ROWS_HEAD others */
+    struct ln_buffer marks;
+    size_t open; /* the offset after that aggregate's mark; 0: it is the reply itself */
+    bool is_building, is_kept;
 } rows;
 
 struct encoder {
     lua_State *L;
     const struct ln_resp_types *types;
     struct ln_buffer *out;
-    int protocol;
+    int protocol;        /* 0: not known yet, and `out` is the elements of `rows` */
     const char *problem; /* why -EINVAL */
     const char *what;    /* the type it is about, or NULL */
 };
@@ -36,6 +47,35 @@ static int refuse(struct encoder *e, const char *problem, const char *what) {
     e->problem = problem;
     e->what = what;
     return -EINVAL;
+}
+
+static int put_mark(struct encoder *e, struct mark m) {
+    if (e->protocol == 0) {
+        m.at = ln_buffer_len(e->out);
+        return ln_buffer_append(&rows.marks, &m, sizeof m);
+    }
+    switch (m.kind) {
+    case ARRAY:
+        return ln_resp_put_array(e->out, m.count);
+    case MAP:
+        return ln_resp_put_map(e->out, m.count / 2, e->protocol);
+    case SET:
+        return ln_resp_put_set(e->out, m.count, e->protocol);
+    case PUSH:
+        return ln_resp_put_push(e->out, m.count, e->protocol);
+    case NULL_VALUE:
+        return ln_resp_put_null(e->out, e->protocol);
+    case NULL_ARRAY:
+        return ln_resp_put_null_array(e->out, e->protocol);
+    case BOOLEAN:
+        return ln_resp_put_boolean(e->out, m.count > 0, e->protocol);
+    default:
+        return ln_resp_put_double(e->out, m.number, e->protocol);
+    }
+}
+
+static struct mark *mark_at(size_t offset) {
+    return (void *)(rows.marks.base + offset);
 }
 
 static int encode_value(struct encoder *e, int index, int depth);
@@ -54,17 +94,15 @@ static int encode_elements(struct encoder *e, int list, lua_Unsigned count, int 
 static int encode_list(struct encoder *e, const void *kind, int depth) {
     int list = lua_gettop(e->L);
     lua_Unsigned count = lua_rawlen(e->L, list);
-    int rc = LN_OK;
-    if (kind == e->types->map && count % 2 != 0)
+    const struct ln_resp_types *t = e->types;
+    struct mark head = {kind == t->map    ? MAP
+                        : kind == t->set  ? SET
+                        : kind == t->push ? PUSH
+                                          : ARRAY,
+                        .count = count};
+    if (head.kind == MAP && count % 2 != 0)
         return refuse(e, "cannot encode a map: its last key has no value", NULL);
-    if (kind == e->types->map)
-        rc = ln_resp_put_map(e->out, count / 2, e->protocol);
-    else if (kind == e->types->set)
-        rc = ln_resp_put_set(e->out, count, e->protocol);
-    else if (kind == e->types->push)
-        rc = ln_resp_put_push(e->out, count, e->protocol);
-    else
-        rc = ln_resp_put_array(e->out, count);
+    int rc = head.kind == ARRAY ? ln_resp_put_array(e->out, count) : put_mark(e, head);
     return rc == LN_OK ? encode_elements(e, list, count, depth + 1) : rc;
 }
 
@@ -77,6 +115,8 @@ static int encode_table(struct encoder *e, int index, int depth) {
         size_t len = 0;
         lua_rawgeti(e->L, index, 1);
         const char *text = lua_tolstring(e->L, -1, &len);
+        if (e->protocol == 0)
+            return refuse(e, "cannot nest a verbatim string", NULL);
         return text ? ln_resp_put_verbatim(e->out, text, len, e->protocol)
                     : refuse(e, "cannot encode a verbatim string without text", NULL);
     }
@@ -87,17 +127,6 @@ static int encode_table(struct encoder *e, int index, int depth) {
     if (!lua_istable(e->L, -1))
         return refuse(e, "cannot encode a tagged value without its list", NULL);
     return encode_list(e, kind, depth);
-}
-
-static int put_kind(struct encoder *e, enum ln_resp_kind kind, size_t count) {
-    switch (kind) {
-    case LN_RESP_MAP:
-        return ln_resp_put_map(e->out, count / 2, e->protocol);
-    case LN_RESP_SET:
-        return ln_resp_put_set(e->out, count, e->protocol);
-    default:
-        return ln_resp_put_array(e->out, count);
-    }
 }
 
 /* The queue's bytes go in front of the elements, and all of them change hands. */
@@ -125,23 +154,29 @@ static int move_rows(struct ln_buffer *out) {
 /* What is large is not copied: hundreds of megabytes need not be there twice. */
 static int encode_rows(struct encoder *e) {
     const struct ln_buffer *b = &rows.elements;
-    size_t len = ln_buffer_len(b) - ROWS_HEAD;
-    int rc = put_kind(e, rows.kind, rows.count);
-    if (rc == LN_OK && len > ROWS_KEPT && len > ln_buffer_len(e->out))
+    size_t at = ROWS_HEAD, len = ln_buffer_len(b);
+    int rc = put_mark(e, (struct mark){(int)rows.kind, .count = rows.count});
+    for (size_t i = 0; rc == LN_OK && i < ln_buffer_len(&rows.marks); i += sizeof(struct mark)) {
+        rc = ln_buffer_append(e->out, ln_buffer_data(b) + at, mark_at(i)->at - at);
+        rc = rc == LN_OK ? put_mark(e, *mark_at(i)) : rc;
+        at = mark_at(i)->at;
+    }
+    if (rc == LN_OK && len > ROWS_KEPT && len > ln_buffer_len(e->out) && at == ROWS_HEAD &&
+        !rows.is_kept)
         rc = move_rows(e->out);
     else if (rc == LN_OK)
-        rc = ln_buffer_append(e->out, ln_buffer_data(b) + ROWS_HEAD, len);
-    ln_view_end(LN_VIEW_ROWS);
-    ln_resp_rows_trim();
+        rc = ln_buffer_append(e->out, ln_buffer_data(b) + at, len - at);
+    if (!rows.is_kept)
+        ln_resp_rows_trim();
+    rows.is_kept = false;
     return rc;
 }
 
 static int encode_userdata(struct encoder *e, int index) {
     const void *value = lua_touserdata(e->L, index);
-    if (value == e->types->null)
-        return ln_resp_put_null(e->out, e->protocol);
-    if (value == e->types->null_array)
-        return ln_resp_put_null_array(e->out, e->protocol);
+    if (value == e->types->null || value == e->types->null_array)
+        return put_mark(e,
+                        (struct mark){.kind = value == e->types->null ? NULL_VALUE : NULL_ARRAY});
     if (ln_metatable(e->L, index) == e->types->raw)
         return ln_buffer_append(e->out, value, lua_rawlen(e->L, index));
     return refuse(e, "cannot encode a ", "userdata");
@@ -159,11 +194,11 @@ static int encode_value(struct encoder *e, int index, int depth) {
     case LUA_TNUMBER:
         if (lua_isinteger(L, index))
             return ln_resp_put_integer(e->out, lua_tointeger(L, index));
-        return ln_resp_put_double(e->out, lua_tonumber(L, index), e->protocol);
+        return put_mark(e, (struct mark){DOUBLE, .number = lua_tonumber(L, index)});
     case LUA_TNIL:
-        return ln_resp_put_null(e->out, e->protocol);
+        return put_mark(e, (struct mark){.kind = NULL_VALUE});
     case LUA_TBOOLEAN:
-        return ln_resp_put_boolean(e->out, lua_toboolean(L, index), e->protocol);
+        return put_mark(e, (struct mark){BOOLEAN, .count = (size_t)lua_toboolean(L, index)});
     case LUA_TLIGHTUSERDATA: {
         const char *data = NULL;
         if (ln_view_test(L, index, &data, &len))
@@ -181,24 +216,30 @@ static int encode_value(struct encoder *e, int index, int depth) {
     }
 }
 
+static int encode_outermost(struct encoder *e, int index) {
+    if (!lua_istable(e->L, index))
+        return encode_value(e, index, 0);
+    int top = lua_gettop(e->L);
+    int rc =
+        lua_checkstack(e->L, 4 * (LN_RESP_MAX_DEPTH + 1)) ? encode_table(e, index, 0) : -ENOMEM;
+    lua_settop(e->L, top);
+    return rc;
+}
+
+static int raise_error(const struct encoder *e, int rc) {
+    return luaL_error(e->L, "%s%s", e->problem ? e->problem : ln_status_text(rc),
+                      e->what ? e->what : "");
+}
+
 void ln_resp_encode(lua_State *L, const struct ln_resp_types *types, struct ln_buffer *out,
                     int index, int protocol) {
     struct encoder e = {.L = L, .types = types, .out = out, .protocol = protocol};
-    index = lua_absindex(L, index);
     size_t len = ln_buffer_len(out);
-    int top = lua_gettop(L);
-    int rc = LN_OK;
-    if (lua_istable(L, index) && !lua_checkstack(L, 4 * (LN_RESP_MAX_DEPTH + 1)))
-        rc = -ENOMEM;
-    else
-        rc = encode_value(&e, index, 0);
-    lua_settop(L, top);
-    if (rc == LN_OK)
-        return;
-    ln_buffer_truncate(out, len);
-    if (rc == -EINVAL)
-        luaL_error(L, "%s%s", e.problem, e.what ? e.what : "");
-    luaL_error(L, "%s", ln_status_text(rc));
+    int rc = encode_outermost(&e, lua_absindex(L, index));
+    if (rc != LN_OK) {
+        ln_buffer_truncate(out, len);
+        raise_error(&e, rc);
+    }
 }
 
 /* ---- the types */
@@ -242,21 +283,112 @@ const struct ln_resp_types *ln_resp_push_types(lua_State *L) {
 void ln_resp_push_rows(lua_State *L, enum ln_resp_kind kind, size_t count) {
     rows.kind = kind;
     rows.count = count;
+    rows.is_building = rows.is_kept = false;
     ln_view_push(L, LN_VIEW_ROWS, NULL, 0);
 }
 
 void ln_resp_rows_trim(void) {
+    ln_view_end(LN_VIEW_ROWS);
+    rows.is_building = false;
     if (rows.elements.cap > ROWS_KEPT)
         ln_buffer_free(&rows.elements);
+    if (rows.marks.cap > ROWS_KEPT)
+        ln_buffer_free(&rows.marks);
 }
 
 struct ln_buffer *ln_resp_rows_begin(void) {
     struct ln_buffer *b = &rows.elements;
     char *room;
     ln_resp_rows_trim();
-    ln_buffer_truncate(b, 0);
+    b->head = b->tail = rows.marks.tail = rows.count = rows.open = 0;
     if (ln_buffer_reserve(b, ROWS_HEAD, &room) != LN_OK)
         return NULL;
     ln_buffer_commit(b, ROWS_HEAD);
     return b;
+}
+
+/* ---- dispatching.builder: rows that a handler adds. Types in lunode.meta.lua. */
+
+static struct encoder building(lua_State *L) {
+    if (!rows.is_building)
+        luaL_error(L, "no reply is being built");
+    return (struct encoder){L, lua_touserdata(L, lua_upvalueindex(1)), .out = &rows.elements};
+}
+
+static int check_built(const struct encoder *e, int rc) {
+    if (rc == LN_OK)
+        return 0;
+    ln_resp_rows_trim();
+    return raise_error(e, rc);
+}
+
+static int builder_begin(lua_State *L) {
+    rows.kind = lua_toboolean(L, 1) ? LN_RESP_MAP : LN_RESP_ARRAY;
+    rows.is_building = ln_resp_rows_begin() != NULL;
+    return rows.is_building ? 0 : luaL_error(L, "%s", ln_status_text(-ENOMEM));
+}
+
+static int add_values(lua_State *L, bool is_tuple) {
+    struct encoder e = building(L);
+    int top = lua_gettop(L), rc = is_tuple ? ln_resp_put_array(e.out, (size_t)top) : LN_OK;
+    for (int i = 1; i <= top && rc == LN_OK; i++)
+        rc = encode_outermost(&e, i);
+    rows.count += is_tuple ? 1 : (size_t)top;
+    return check_built(&e, rc);
+}
+
+static int builder_add(lua_State *L) {
+    return add_values(L, false);
+}
+
+static int builder_tuple(lua_State *L) {
+    return add_values(L, true);
+}
+
+static int builder_entries(lua_State *L) {
+    struct encoder e = building(L);
+    rows.count += ln_stream_put_entries(L, e.out);
+    return 0;
+}
+
+/* Until it is closed, an aggregate's mark has the count of the outer one. */
+static int builder_open(lua_State *L) {
+    struct encoder e = building(L);
+    check_built(&e,
+                put_mark(&e, (struct mark){ARRAY, .count = rows.count + 1, .outer = rows.open}));
+    rows.open = ln_buffer_len(&rows.marks);
+    rows.count = 0;
+    return 0;
+}
+
+static int builder_close(lua_State *L) {
+    struct encoder e = building(L);
+    if (rows.open == 0) {
+        if (rows.kind == LN_RESP_MAP && rows.count % 2 != 0)
+            return check_built(&e, refuse(&e, "the last key of a map has no value", NULL));
+        ln_resp_push_rows(L, rows.kind, rows.count);
+        return 1;
+    }
+    struct mark *m = mark_at(rows.open - sizeof *m);
+    size_t count = m->count;
+    m->count = rows.count;
+    rows.count = count;
+    rows.open = m->outer;
+    return 0;
+}
+
+static int builder_keep(lua_State *L) {
+    rows.is_kept = true;
+    lua_settop(L, 1);
+    return 1;
+}
+
+void ln_resp_push_builder(lua_State *L) {
+    static const luaL_Reg functions[] = {{"begin", builder_begin}, {"add", builder_add},
+                                         {"tuple", builder_tuple}, {"entries", builder_entries},
+                                         {"open", builder_open},   {"close", builder_close},
+                                         {"keep", builder_keep},   {NULL, NULL}};
+    luaL_newlibtable(L, functions);
+    ln_resp_push_types(L);
+    luaL_setfuncs(L, functions, 1);
 }

@@ -40,14 +40,22 @@ struct ln_buffer *ln_resp_rows_begin(void);
 /* Pushes them as a view, which is for one reply, and ends with the next rows. */
 void ln_resp_push_rows(lua_State *L, enum ln_resp_kind kind, size_t count);
 
-/* They are not wanted after all: gives back what they took. */
+/* Ends their view, and gives back what they took. */
 void ln_resp_rows_trim(void);
 
 /* Appends the value at index to out, or raises with out as it was. Runs no Lua code. */
 void ln_resp_encode(lua_State *L, const struct ln_resp_types *types, struct ln_buffer *out,
                     int index, int protocol);
 
-/* dispatching.grammar (resp_grammar.c). */
+void ln_resp_push_builder(lua_State *L);
+
+/* resp_grammar.c: dispatching.grammar; and the arguments at 1, from `first` on, as an array. */
 int ln_resp_grammar(lua_State *L);
+void ln_resp_push_encoded(lua_State *L, size_t first, size_t count);
+
+/* kv/stream.c: appends an entry; or those of the list at 1, which raises or returns their count. */
+enum { LN_STREAM_ID_BYTES = 16 };
+int ln_stream_put_entry(struct ln_buffer *out, const char *id, const char *fields, size_t len);
+size_t ln_stream_put_entries(lua_State *L, struct ln_buffer *out);
 
 #endif

@@ -49,6 +49,10 @@ static int on_row(void *arg, const struct ln_overlay_row *row) {
     if (r->rows == r->limit)
         return LN_EOF;
     r->rows++;
+    if (r->what == LN_REPLY_IDS)
+        return row->klen - start != LN_STREAM_ID_BYTES
+                   ? -EINVAL
+                   : ln_stream_put_entry(r->elements, row->key + start, row->value, row->vlen);
     return r->what == LN_REPLY_SCORES ? put_scored(r, row->key + start, row->klen - start)
                                       : put_row(r, row, start);
 }

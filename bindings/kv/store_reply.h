@@ -12,7 +12,7 @@
 #include <stdint.h>
 #include <string.h>
 
-enum ln_reply_what { LN_REPLY_KEYS, LN_REPLY_VALUES, LN_REPLY_BOTH, LN_REPLY_SCORES };
+enum ln_reply_what { LN_REPLY_KEYS, LN_REPLY_VALUES, LN_REPLY_BOTH, LN_REPLY_SCORES, LN_REPLY_IDS };
 
 struct ln_reply {
     struct ln_walk range; /* without its function */

@@ -1,12 +1,11 @@
 /* lunode.stream: ids and entries of streams, as bytes and as clients have them. Types in
  * lunode.meta.lua. */
-#include "common.h"
-#include "resp.h"
+#include "resp_value.h"
 #include "view.h"
 
 #include <string.h>
 
-enum { ID_BYTES = 16, ID_TEXT = 41 }; /* two numbers of up to 20 digits */
+enum { ID_BYTES = LN_STREAM_ID_BYTES, ID_TEXT = 41 }; /* two numbers of up to 20 digits */
 
 static uint64_t read_number(const char *bytes) {
     uint64_t number = 0;
@@ -81,7 +80,7 @@ static int stream_read(lua_State *L) {
     return 1;
 }
 
-/* ---- what XADD is sent */
+/* ---- stream.added, which is released; XADD has a grammar */
 
 struct usual {
     size_t first; /* word of the fields */
@@ -110,15 +109,6 @@ static bool read_usual(lua_State *L, size_t count, struct usual *u) {
     return count > u->first && (count - u->first) % 2 == 0 && is_word(L, at, "*");
 }
 
-static void add_head(luaL_Buffer *buffer, char type, size_t count) {
-    char *head = luaL_prepbuffsize(buffer, 24);
-    head[0] = type;
-    size_t len = 1 + format_number(count, head + 1);
-    head[len++] = '\r';
-    head[len++] = '\n';
-    luaL_addsize(buffer, len);
-}
-
 static int stream_added(lua_State *L) {
     size_t count = ln_count_words(L, 1), len;
     struct usual u;
@@ -126,16 +116,7 @@ static int stream_added(lua_State *L) {
         return 0;
     const char *key = ln_word_at(L, 1, 0, &len);
     lua_pushlstring(L, key, len);
-    luaL_Buffer buffer;
-    luaL_buffinit(L, &buffer);
-    add_head(&buffer, '*', count - u.first);
-    for (size_t i = u.first; i < count; i++) {
-        const char *word = ln_word_at(L, 1, i, &len);
-        add_head(&buffer, '$', len);
-        luaL_addlstring(&buffer, word, len);
-        luaL_addlstring(&buffer, "\r\n", 2);
-    }
-    luaL_pushresult(&buffer);
+    ln_resp_push_encoded(L, u.first, count);
     if (u.most < 0)
         return 2;
     lua_pushinteger(L, u.most);
@@ -162,38 +143,34 @@ static int stream_next(lua_State *L) {
 
 /* ---- what ranges reply */
 
-/* The string at a place of the list at 1, which keeps it. */
-static const char *string_at(lua_State *L, lua_Integer place, size_t *len) {
-    if (lua_rawgeti(L, 1, place) != LUA_TSTRING)
-        luaL_argerror(L, 1, "strings expected");
-    const char *text = lua_tolstring(L, -1, len);
-    lua_pop(L, 1);
-    return text;
+int ln_stream_put_entry(struct ln_buffer *out, const char *id, const char *fields, size_t len) {
+    char text[ID_TEXT];
+    int rc = ln_resp_put_array(out, 2);
+    rc = rc == LN_OK ? ln_resp_put_bulk(out, text, format_id(id, text)) : rc;
+    return rc == LN_OK ? ln_buffer_append(out, fields, len) : rc;
 }
 
-static void add_entry(luaL_Buffer *buffer, const char *id, const char *fields, size_t len) {
-    char text[ID_TEXT];
-    size_t text_len = format_id(id, text);
-    add_head(buffer, '*', 2);
-    add_head(buffer, '$', text_len);
-    luaL_addlstring(buffer, text, text_len);
-    luaL_addlstring(buffer, "\r\n", 2);
-    luaL_addlstring(buffer, fields, len);
+size_t ln_stream_put_entries(lua_State *L, struct ln_buffer *out) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    size_t count = lua_rawlen(L, 1) / 2, id_len, len;
+    for (size_t i = 0; i < count; i++) {
+        const char *id = ln_word_at(L, 1, 2 * i, &id_len);
+        const char *fields = ln_word_at(L, 1, 2 * i + 1, &len);
+        luaL_argcheck(L, id_len == ID_BYTES, 1, "ids of 16 bytes expected");
+        if (ln_stream_put_entry(out, id, fields, len) != LN_OK)
+            luaL_error(L, "no memory");
+    }
+    return count;
 }
 
 static int stream_encode(lua_State *L) {
-    luaL_checktype(L, 1, LUA_TTABLE);
-    lua_Integer count = (lua_Integer)lua_rawlen(L, 1) / 2;
-    size_t id_len, len;
-    luaL_Buffer buffer;
-    luaL_buffinit(L, &buffer);
-    add_head(&buffer, '*', (size_t)count);
-    for (lua_Integer i = 1; i <= count; i++) {
-        const char *id = string_at(L, 2 * i - 1, &id_len), *fields = string_at(L, 2 * i, &len);
-        luaL_argcheck(L, id_len == ID_BYTES, 1, "ids of 16 bytes expected");
-        add_entry(&buffer, id, fields, len);
-    }
-    luaL_pushresult(&buffer);
+    struct ln_buffer *out = ln_resp_rows_begin();
+    size_t start = out ? ln_buffer_len(out) : 0;
+    if (!out || ln_resp_put_array(out, lua_rawlen(L, 1) / 2) != LN_OK)
+        return luaL_error(L, "no memory");
+    (void)ln_stream_put_entries(L, out);
+    lua_pushlstring(L, ln_buffer_data(out) + start, ln_buffer_len(out) - start);
+    ln_resp_rows_trim();
     return 1;
 }
 

@@ -642,11 +642,9 @@ static int store_load(lua_State *L) {
 }
 
 static int store_reply(lua_State *L) {
-    static const char *const whats[] = {[LN_REPLY_KEYS] = "keys",
-                                        [LN_REPLY_VALUES] = "values",
-                                        [LN_REPLY_BOTH] = "both",
-                                        [LN_REPLY_SCORES] = "scores",
-                                        NULL};
+    static const char *const whats[] = {
+        [LN_REPLY_KEYS] = "keys",     [LN_REPLY_VALUES] = "values", [LN_REPLY_BOTH] = "both",
+        [LN_REPLY_SCORES] = "scores", [LN_REPLY_IDS] = "entries",   NULL};
     static const char *const kinds[] = {
         [LN_RESP_ARRAY] = "array", [LN_RESP_MAP] = "map", [LN_RESP_SET] = "set", NULL};
     struct store_box *box = check_store(L);

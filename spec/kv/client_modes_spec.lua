@@ -196,6 +196,7 @@ describe("CLIENT", function()
   it("KILL ends the connections that pass all filters", function()
     assert.equal(0, client("CLIENT", "KILL", "ID", "999"))
     assert.equal(0, client("CLIENT", "KILL", "ID", "1"))
+    assert.equal(0, client("CLIENT", "KILL", "ID", "2", "ID", "999")) -- the last repetition counts, as in Redis
     assert.equal(1, client("CLIENT", "KILL", "ID", "2", "TYPE", "normal", "ADDR", "127.0.0.1:50000", "USER", "default"))
     assert.is_true(other.conn.closed)
     assert.is_false(client.conn.closed)

@@ -64,6 +64,24 @@ describe("a grammar", function()
     assert.same({ "k", false, { "k", "1", "NX" }, 2 }, parsed(parse, "k 1 NX"))
   end)
 
+  it("takes values after the options, a sign unless it is last, and the remaining arguments encoded", function()
+    local parse = grammar.new("[MAX! sign integer] string encoded", { conflict = SMALL })
+    assert.same({ "~", 5, "id", resp.command("f", "v"), 2 }, parsed(parse, "max ~ 5 id f v"))
+    assert.same({ false, 5, "id", false, false }, parsed(parse, "MAX 5 id"))
+    assert.same({ false, false, "MAX", false, false }, parsed(parse, "MAX"))
+    assert.equal(errors.NOT_INTEGER, parsed(parse, "MAX ="))
+    assert.equal(SMALL, parsed(parse, "MAX 1 MAX x"))
+  end)
+
+  it("takes one value for each element of its context", function()
+    local parse, inputs = grammar.new("[W weight*] [X]", { weight = function(text, input)
+      input.weight = text
+    end }), { {}, {} }
+    assert.same({ nil, "X" }, { parse({ "W", "X", "2", "X" }, 1, inputs) })
+    assert.same({ { weight = "X" }, { weight = "2" } }, inputs)
+    assert.same({ false, errors.SYNTAX }, { pcall(parse, { "W", "1" }, 1, inputs) })
+  end)
+
   it("starts at a position, and gives its context to the functions of types", function()
     local parse = grammar.new("[BY name]", { name = function(text, suffix)
       return text .. suffix

@@ -1,7 +1,9 @@
 -- BITFIELD and BITFIELD_RO: a string as an array of integers of any width.
 local bit_commands = require "lunode.kv.commands.bits"
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
@@ -124,57 +126,43 @@ end
 ---@field value integer?
 ---@field overflow "WRAP"|"SAT"|"FAIL"
 
-local function parse_type(text)
-  local sign, width = text:sub(1, 1), numbers.parse(text:sub(2))
-  if sign ~= "i" and sign ~= "u" or not width or width < 1 or width > (sign == "i" and 64 or 63) then
-    error(BAD_TYPE, 0)
-  end
-  return sign == "i", width
+local WIDTHS = { i64 = -64 } -- by type; negative: signed
+for width = 1, 63 do
+  WIDTHS["i" .. width], WIDTHS["u" .. width] = -width, width
 end
 
-local ARGUMENTS = { GET = 2, SET = 3, INCRBY = 3, OVERFLOW = 1 } -- that follow
-local OVERFLOWS = { WRAP = true, SAT = true, FAIL = true }
+local parse_operation = grammar.new
+  "[GET! string string|SET! string string string|INCRBY! string string string|OVERFLOW! string] ..."
+local parse_overflow = grammar.choice({ WRAP = "WRAP", SAT = "SAT", FAIL = "FAIL" }, BAD_OVERFLOW)
 
--- The operations behind the key, and whether there are any that write.
+-- The operations after the key, and the length that the string needs for those that write, even if they fail.
 local function parse(args)
-  local list, writes, overflow, i = {}, false, "WRAP", 2
-  while i <= #args do
-    local name = args[i]:upper()
-    local following = ARGUMENTS[name]
-    if not following or i + following > #args then
-      error(errors.SYNTAX, 0)
-    elseif name == "OVERFLOW" then
-      overflow = args[i + 1]:upper()
-      if not OVERFLOWS[overflow] then
-        error(BAD_OVERFLOW, 0)
-      end
+  local list, size, overflow, at = {}, 0, "WRAP", 2
+  while args[at] do
+    local name, text, offset, value, _, following = parse_operation(args, at)
+    if name == "OVERFLOW" then
+      overflow = parse_overflow(text)
     else
-      local is_signed, width = parse_type(args[i + 1])
-      local offset = bit_commands.offset(args[i + 2], width)
-      local value = name ~= "GET" and numbers.integer(args[i + 3]) or nil
-      writes = writes or name ~= "GET"
+      local signed_width = WIDTHS[text] or error(name and BAD_TYPE or errors.SYNTAX, 0)
+      local width = math.abs(signed_width)
+      offset, value = bit_commands.offset(offset, width), value and numbers.integer(value)
+      size = value and math.max(size, (offset + width + 7) >> 3) or size
       list[#list + 1] = {
-        name = name, is_signed = is_signed, width = width, offset = offset, value = value, overflow = overflow,
+        name = name, is_signed = signed_width < 0, width = width, offset = offset, value = value, overflow = overflow,
       }
     end
-    i = i + following + 1
+    at = following
   end
-  return list, writes
+  return list, size
 end
 
 -- How a call uses its key: where it cannot be read, as if it wrote.
 local function keys_of_call(args)
-  local access, i = "RO access", 2
-  while i <= #args do
-    local name = args[i]:upper()
-    local following = ARGUMENTS[name]
-    if not following or i + following > #args or name == "SET" or name == "INCRBY" then
-      access = "RW access update"
-      break
-    end
-    i = i + following + 1
+  local name, at, _ = "GET", 2
+  while args[at] and (name == "GET" or name == "OVERFLOW") do
+    name, _, _, _, _, at = parse_operation(args, at)
   end
-  return { { at = 1, access = access } }
+  return { { at = 1, access = (name == "GET" or name == "OVERFLOW") and "RO access" or "RW access update" } }
 end
 
 local function perform(field, operation)
@@ -198,21 +186,11 @@ local function perform(field, operation)
 end
 
 local function perform_all(field, operations)
-  local replies = {}
-  for i, operation in ipairs(operations) do
-    replies[i] = perform(field, operation)
+  builder.begin()
+  for i = 1, #operations do
+    builder.add(perform(field, operations[i]))
   end
-  return replies
-end
-
--- The string becomes as long as all that may be written needs, also where nothing is.
-local function size_for(operations, size)
-  for _, operation in ipairs(operations) do
-    if operation.name ~= "GET" then
-      size = math.max(size, (operation.offset + operation.width - 1 >> 3) + 1)
-    end
-  end
-  return size
+  return builder.close()
 end
 
 local function new_field(db, value)
@@ -230,11 +208,11 @@ command.command("BITFIELD", {
   complexity = "O(1) for each subcommand specified",
   summary = "Perform arbitrary bitfield integer operations on strings",
   run = function(ctx, args)
-    local operations = parse(args)
+    local operations, size = parse(args)
     local db = ctx.db
     local row, old = strings.find(db, args[1])
     local field = new_field(db, old)
-    field.size = size_for(operations, field.size)
+    field.size = math.max(size, field.size)
     local replies = perform_all(field, operations)
     local patches = patches_of(field)
     if patches[1] then
@@ -252,8 +230,8 @@ command.command("BITFIELD_RO", {
   since = "6.0.0", complexity = "O(1) for each subcommand specified",
   summary = "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
   run = function(ctx, args)
-    local operations, writes = parse(args)
-    if writes then
+    local operations, size = parse(args)
+    if size > 0 then
       return ONLY_GET
     end
     return perform_all(new_field(ctx.db, strings.lookup(ctx.db, args[1])), operations)

@@ -3,6 +3,7 @@ local admission = require "lunode.kv.path.admission"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local info = require "lunode.kv.commands.info"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
@@ -61,21 +62,19 @@ command.command("ECHO", {
   end,
 })
 
+local parse_option = grammar.new "[AUTH! string string|SETNAME! string] ..."
+
 -- What follows HELLO's version takes effect one by one, as Redis does it.
-local function take_hello_options(session, ...)
-  local args, i = { ... }, 1
-  while i <= #args do
-    local option = args[i]:upper()
-    if option == "AUTH" and i + 2 <= #args then
-      authenticate(session, args[i + 1], args[i + 2], "hello")
-      i = i + 3
-    elseif option == "SETNAME" and i + 1 <= #args then
-      M.check_name(args[i + 1])
-      session:set_name(args[i + 1])
-      i = i + 2
+local function take_hello_options(session, args, at)
+  while args[at] do
+    local option, name, password, _, following = parse_option(args, at)
+    if option == "AUTH" then
+      authenticate(session, name, password, "hello")
     else
-      error(errors.quoting("ERR Syntax error in HELLO option '%s'", args[i]), 0)
+      M.check_name(name or error(errors.quoting("ERR Syntax error in HELLO option '%s'", args[at]), 0))
+      session:set_name(name)
     end
+    at = following
   end
 end
 
@@ -89,7 +88,7 @@ command.command("HELLO", {
       if protocol ~= 2 and protocol ~= 3 then
         return NOPROTO
       end
-      take_hello_options(session, ...)
+      take_hello_options(session, { ... }, 1)
     end
     if not session.authenticated then
       return HELLO_NOAUTH

@@ -1,5 +1,6 @@
 -- What lies around a place: GEOSEARCH GEOSEARCHSTORE, and the older GEORADIUS and its kin. What they refuse comes in
 -- Redis's order: that of the arguments.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local geo = require "lunode.geo"
@@ -112,25 +113,19 @@ end
 
 -- Three fields each: a member, its score, its distance.
 local function reply(search, found, count)
-  local list = {}
-  for i = 1, search.shows and 0 or count do
-    list[i] = found[3 * i - 2]
+  builder.begin()
+  for i = 1, 3 * count, 3 do
+    local number, distance = found[i + 1], search.WITHDIST and places.distance(found[i + 2], search.unit)
+    if search.shows then
+      local shown = { found[i], distance }
+      shown[#shown + 1] = search.WITHHASH and (math.tointeger(number) or math.floor(number))
+      shown[#shown + 1] = search.WITHCOORD and places.position(number, search.ctx)
+      builder.add(shown)
+    else
+      builder.add(found[i])
+    end
   end
-  for i = 1, search.shows and count or 0 do
-    local member, number, distance = found[3 * i - 2], found[3 * i - 1], found[3 * i]
-    local shown = { member }
-    if search.WITHDIST then
-      shown[#shown + 1] = places.distance(distance, search.unit)
-    end
-    if search.WITHHASH then
-      shown[#shown + 1] = math.tointeger(number) or math.floor(number)
-    end
-    if search.WITHCOORD then
-      shown[#shown + 1] = places.position(number, search.ctx)
-    end
-    list[i] = shown
-  end
-  return list
+  return builder.close()
 end
 
 local function store(search, found, count, event)

@@ -1,8 +1,10 @@
 -- Commands on the expiry of hash fields: HEXPIRE, HTTL, HPERSIST and their variants.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -28,18 +30,17 @@ local function define(name, arity, flags, syntax, summary, run)
   })
 end
 
--- Checks "FIELDS numfields field…" at `at`, and returns the position of the first field.
-local function find_fields(args, at, bad_count)
-  if args[at] ~= "FIELDS" and args[at]:upper() ~= "FIELDS" then
-    error(NO_FIELDS, 0)
-  end
-  local count = numbers.parse(args[at + 1])
-  if not count or count < 1 then
-    error(bad_count, 0)
-  elseif count ~= #args - at - 1 then
-    error(WRONG_COUNT, 0)
-  end
-  return at + 2
+local KEYWORD = grammar.choice({ FIELDS = true }, NO_FIELDS)
+local parse_fields = grammar.new("keyword count ...", { keyword = KEYWORD, count = grammar.range(1, nil, BAD_COUNT) })
+local parse_condition = grammar.new("[NX!|XX!|GT!|LT!] keyword count ...", {
+  keyword = KEYWORD, count = grammar.range(1, nil, BAD_EXPIRE_COUNT),
+})
+
+-- Checks what a parser has found after FIELDS, begins the reply, and returns the position of the first field.
+local function begin_fields(_, count, args, first)
+  first = args and count == #args + 1 - first and first or error(WRONG_COUNT, 0)
+  builder.begin()
+  return first
 end
 
 -- ---- setting
@@ -91,19 +92,21 @@ local function expire(ctx, name, unit, args)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
   local at = parse_deadline(name, unit, args[2], db.now)
-  local condition = args[3] ~= "FIELDS" and CONDITIONS[args[3]:upper()]
-  local first, replies, has_changed = find_fields(args, condition and 4 or 3, BAD_EXPIRE_COUNT), {}, false
+  local condition, _, count, fields, first = parse_condition(args, 3)
+  local has_changed = false
+  begin_fields(nil, count, fields, first)
   if c then
     deadlines.reclaim_named(db, c, args, first, 1)
   end
   for i = first, #args do
-    local reply = c and expire_field(db, c, args[i], at, condition) or NO_FIELD
-    replies[#replies + 1], has_changed = reply, has_changed or reply > UNCHANGED
+    local reply = c and expire_field(db, c, args[i], at, CONDITIONS[condition]) or NO_FIELD
+    builder.add(reply)
+    has_changed = has_changed or reply > UNCHANGED
   end
   if c and has_changed then
     small.removed(ctx, c, "h", at > db.now and "hexpire" or "hdel")
   end
-  return replies
+  return builder.close()
 end
 
 for name, of in pairs {
@@ -120,20 +123,21 @@ end
 define("HPERSIST", -5, { "write", "fast" }, "", "Remove the expiry of hash fields", function(ctx, args)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
-  local first, replies, has_changed = find_fields(args, 2, BAD_COUNT), {}, false
+  local first, has_changed = begin_fields(parse_fields(args, 2)), false
   if c then
     deadlines.reclaim_named(db, c, args, first, 1)
   end
   for i = first, #args do
     local exists = c and db.members:has(c.prefix, args[i])
     local reply = not exists and NO_FIELD or deadlines.clear(db, assert(c), args[i]) and CHANGED or NO_DEADLINE
-    replies[#replies + 1], has_changed = reply, has_changed or reply == CHANGED
+    builder.add(reply)
+    has_changed = has_changed or reply == CHANGED
   end
   if c and has_changed then
     db.collections:changed(c)
     ctx:notify("h", "hpersist", key)
   end
-  return replies
+  return builder.close()
 end)
 
 -- ---- reading
@@ -155,11 +159,11 @@ for name, of in pairs {
   HPEXPIRETIME = { "PXAT", "Get the expiry of hash fields as a Unix time in milliseconds" },
 } do
   define(name, -5, { "readonly", "fast" }, "", of[2], function(ctx, args)
-    local db, replies = ctx.db, {}
+    local db = ctx.db
     local c = db.collections:read(args[1], HASH)
-    for i = find_fields(args, 2, BAD_COUNT), #args do
-      replies[#replies + 1] = c and report_field(db, c, args[i], deadline.UNITS[of[1]]) or NO_FIELD
+    for i = begin_fields(parse_fields(args, 2)), #args do
+      builder.add(c and report_field(db, c, args[i], deadline.UNITS[of[1]]) or NO_FIELD)
     end
-    return replies
+    return builder.close()
   end)
 end

@@ -10,6 +10,7 @@
 -- time: of the entry; command: a hash of the words, as an id is for one command only; reply3: that of RESP3, "" where
 -- it is the same. After KEPT it is deleted, by a command in the log. An error changes nothing, so it is not remembered:
 -- the command may be tried again. In one of many groups an id has 0x00 slot:u16be in front, and moves with that slot.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local dedup = require "lunode.node.dedup"
 local errors = require "lunode.kv.errors"
@@ -65,7 +66,7 @@ local function perform(ctx, entry, own)
 end
 
 local function remember(ctx, id, sum, value)
-  local reply2, reply3 = resp.encode(value, 2), resp.encode(value, 3)
+  local reply2, reply3 = resp.encode(builder.keep(value), 2), resp.encode(builder.keep(value), 3)
   if reply2:byte() ~= 45 then -- "-": an error
     records:remember(ctx.db.put_own, ctx.db, id, ctx.now, sum, REPLIES:pack(reply2, reply3 ~= reply2 and reply3 or ""))
   end

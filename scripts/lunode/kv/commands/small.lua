@@ -88,13 +88,14 @@ function M.mpop_options(args, first, ends)
 end
 
 ---@param list table  name, value, …
----@return table  { { name, value }, … }
+---@return any reply  { { name, value }, … }
 function M.pairs(list)
-  local result = {}
+  local builder = dispatching.builder
+  builder.begin()
   for i = 1, #list, 2 do
-    result[#result + 1] = { list[i], list[i + 1] }
+    builder.tuple(list[i], list[i + 1])
   end
-  return result
+  return builder.close()
 end
 
 return M

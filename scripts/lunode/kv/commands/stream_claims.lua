@@ -1,4 +1,5 @@
 -- XCLAIM and XAUTOCLAIM: a consumer takes over what others have got and not acknowledged.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
@@ -46,7 +47,7 @@ local function create_consumer(ctx, c, group, name)
   end
 end
 
--- Gives an entry to the consumer. Returns what the reply has of it; nil: it is not to be had; false: it is gone.
+-- Gives an entry to the consumer. Returns true if it is in the reply; nil: it is not to be had; false: it is gone.
 local function claim(ctx, c, group, id, how)
   local db = ctx.db
   local owner, time, count = groups.pending(db, c, group, id)
@@ -63,7 +64,12 @@ local function claim(ctx, c, group, id, how)
   local consumer = meet(ctx, c, group, how.consumer)
   count = how.count or (count or 1) + (how.just_ids and 0 or 1)
   groups.give(db, c, group, id, consumer, owner, how.time, count)
-  return how.just_ids and ids.text(id) or resp.raw(stream.encode(id, fields))
+  if how.just_ids then
+    builder.add(ids.text(id))
+  else
+    builder.entries { id, fields }
+  end
+  return true
 end
 
 -- ---- XCLAIM
@@ -102,7 +108,7 @@ command.command("XCLAIM", {
   summary = "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the "
     .. "specified consumer.",
   run = function(ctx, args)
-    local db, list = ctx.db, {}
+    local db = ctx.db
     local c, group = open(db, args[1], args[2])
     local how, wanted = read_claim(ctx, args)
     local before = c.count
@@ -110,14 +116,15 @@ command.command("XCLAIM", {
     if how.last > group.last then
       group.last, group.dirty = how.last, true
     end
+    builder.begin()
     for i = 1, #wanted do
-      list[#list + 1] = claim(ctx, c, group, wanted[i], how) or nil
+      claim(ctx, c, group, wanted[i], how)
     end
     if group.dirty or group.changed[1] or c.count ~= before then
       groups.save(db, c, group)
       db.collections:changed(c)
     end
-    return list
+    return builder.close()
   end,
 })
 
@@ -142,28 +149,25 @@ command.command("XAUTOCLAIM", {
     end,
   },
   run = function(ctx, key, name, consumer, idle, from, count, just_ids)
-    local db, list, gone, most = ctx.db, {}, {}, count or COUNT
+    local db, gone, most = ctx.db, {}, count or COUNT
     local how = { consumer = consumer, idle = idle, time = ctx.now, just_ids = just_ids }
     local c, group = open(db, key, name)
     local attempts, following = most * ATTEMPTS, ids.ZERO
     create_consumer(ctx, c, group, how.consumer)
+    builder.begin()
     for id in groups.walk(db, c, group, from, ids.LAST, nil, most + 1) do
-      if attempts == 0 or #list + #gone == most then
+      if attempts == 0 or most == 0 then
         following = id
         break
       end
-      attempts = attempts - 1
       local claimed = claim(ctx, c, group, id, how)
-      if claimed == false then
-        gone[#gone + 1] = ids.text(id)
-      else
-        list[#list + 1] = claimed
-      end
+      attempts, most = attempts - 1, claimed == nil and most or most - 1
+      gone[#gone + 1] = claimed == false and ids.text(id) or nil
     end
     if group.changed[1] then
       groups.save(db, c, group)
       db.collections:changed(c)
     end
-    return { ids.text(following), list, gone }
+    return { ids.text(following), builder.close(), gone }
   end,
 })

@@ -1,5 +1,6 @@
 -- Commands on the consumer groups of streams: XGROUP XACK XPENDING. XREADGROUP is in stream_reads.lua, and what gives
 -- entries to other consumers in stream_claims.lua.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
@@ -174,53 +175,39 @@ command.command("XACK", {
 
 -- How many entries are pending, the first and the last one, and whose they are.
 local function summary(db, c, group)
-  local count, list = 0, {}
+  local count = 0
+  builder.begin()
   for _, consumer in ipairs(groups.consumers(db, c, group)) do
     if consumer.pending > 0 then
       count = count + consumer.pending
-      list[#list + 1] = { consumer.name, tostring(consumer.pending) }
+      builder.tuple(consumer.name, tostring(consumer.pending))
     end
   end
   if count == 0 then
     return { 0, null, null, resp.null_array }
   end
   local first = groups.walk(db, c, group, ids.ZERO, ids.LAST, nil, 1)()
-  return { count, ids.text(first), ids.text(groups.last_pending(db, c, group)), list }
+  return { count, ids.text(first), ids.text(groups.last_pending(db, c, group)), builder.close() }
 end
 
--- What follows XPENDING's group: how long entries were idle at least, a range, how many, and perhaps a consumer.
-local function read_range(args)
-  if #args < 5 or #args > 8 then
-    error(errors.SYNTAX, 0)
-  end
-  local idle, at = 0, 3
-  if args[3]:upper() == "IDLE" then
-    idle = numbers.integer(args[4])
-    if #args < 7 then
-      error(errors.SYNTAX, 0)
-    end
-    at = 5
-  end
-  local count = numbers.integer(args[at + 2])
-  local from = ids.bound(args[at], false)
-  return { idle = idle, count = count, from = from, to = ids.bound(args[at + 1], true), consumer = args[at + 3] }
-end
+local parse_range = grammar.new "[IDLE! integer] string string string string ..."
 
-local function list_pending(ctx, c, group, range)
-  local db, list = ctx.db, {}
-  if range.consumer and not groups.consumer(db, c, group, range.consumer) or range.count <= 0 then
-    return list
+local function list_pending(ctx, c, group, min_idle, from, to, most, name)
+  local db, now, tuple, text = ctx.db, ctx.now, builder.tuple, ids.text
+  if name and not groups.consumer(db, c, group, name) or most <= 0 then
+    return {}
   end
-  for id, consumer, time, count in groups.walk(db, c, group, range.from, range.to, range.consumer, range.count) do
-    local idle = ctx.now - time
-    if range.idle == 0 or idle >= range.idle then
-      list[#list + 1] = { ids.text(id), consumer, math.max(idle, 0), count }
-      if #list == range.count then
+  builder.begin()
+  for id, consumer, time, count in groups.walk(db, c, group, from, to, name, most) do
+    if min_idle == 0 or now - time >= min_idle then
+      tuple(text(id), consumer, now - time > 0 and now - time or 0, count)
+      most = most - 1
+      if most == 0 then
         break
       end
     end
   end
-  return list
+  return builder.close()
 end
 
 command.command("XPENDING", {
@@ -234,12 +221,17 @@ command.command("XPENDING", {
     .. "fetched but never acknowledged.",
   run = function(ctx, args)
     local db, key, name = ctx.db, args[1], args[2]
-    local range = args[3] and read_range(args)
+    local idle, from, to, most, consumer
+    if args[3] then
+      idle, from, to, most, consumer = parse_range(#args >= 5 and #args <= 8 and args or error(errors.SYNTAX, 0), 3)
+      most = numbers.integer(most or error(errors.SYNTAX, 0))
+      from, to = ids.bound(from, false), ids.bound(to, true)
+    end
     local c = stream.read(db, key)
     local group = c and groups.find(db, c, name)
     if not group then
       return errors.quoting("NOGROUP No such key '%s' or consumer group '%s'", key, name)
     end
-    return range and list_pending(ctx, c, group, range) or not range and summary(db, c, group)
+    return most and list_pending(ctx, c, group, idle or 0, from, to, most, consumer) or summary(db, c, group)
   end,
 })

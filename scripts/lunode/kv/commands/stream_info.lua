@@ -1,4 +1,5 @@
 -- XINFO: what is known of a stream. Redis keeps its entries in nodes of a tree, and tells how many; ours are rows.
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local groups = require "lunode.kv.data.stream_groups"
@@ -18,9 +19,11 @@ command.command("XINFO", {
 })
 
 -- The first or the last entry.
-local function edge(db, c, reverse)
+local function add_edge(name, db, c, reverse)
   local list = stream.range(db, c, ids.ZERO, ids.LAST, 1, reverse)
-  return list[1] and resp.raw(stream.encode(list[1], list[2])) or null
+  builder.add(name)
+  builder.entries(list)
+  return list[1] or builder.add(null)
 end
 
 -- How many entries a group has read.
@@ -31,11 +34,10 @@ end
 local function describe(db, c)
   local index, length = stream.index(db, c), stream.length(c)
   local nodes = (length + NODE - 1) // NODE
-  return {
-    "length", length, "radix-tree-keys", nodes, "radix-tree-nodes", nodes + 1,
+  builder.begin(true)
+  builder.add("length", length, "radix-tree-keys", nodes, "radix-tree-nodes", nodes + 1,
     "last-generated-id", ids.text(index.last), "max-deleted-entry-id", ids.text(index.deleted),
-    "entries-added", length + index.gone, "recorded-first-entry-id", ids.text(stream.first(db, c)),
-  }
+    "entries-added", length + index.gone, "recorded-first-entry-id", ids.text(stream.first(db, c)))
 end
 
 -- ---- FULL
@@ -97,18 +99,23 @@ command.command("XINFO|STREAM", {
     if not c then
       return errors.NO_SUCH_KEY
     end
-    local list = describe(db, c)
+    describe(db, c)
     if not args[2] then
-      return resp.map(table.move({
-        "groups", groups.count(db, c), "first-entry", edge(db, c), "last-entry", edge(db, c, true),
-      }, 1, 6, #list + 1, list))
+      builder.add("groups", groups.count(db, c))
+      add_edge("first-entry", db, c)
+      add_edge("last-entry", db, c, true)
+      return builder.close()
     end
     local count, all = read_count(ctx, args), {}
     for i, group in ipairs(groups.list(db, c)) do
       all[i] = full_group(ctx, c, group, count)
     end
-    local entries = stream.range(db, c, ids.ZERO, ids.LAST, count > 0 and count or nil)
-    return resp.map(table.move({ "entries", stream.reply(entries), "groups", all }, 1, 4, #list + 1, list))
+    builder.add "entries"
+    builder.open()
+    builder.entries(stream.range(db, c, ids.ZERO, ids.LAST, count > 0 and count or nil))
+    builder.close()
+    builder.add("groups", all)
+    return builder.close()
   end,
 })
 

@@ -1,6 +1,7 @@
 -- XREAD and XREADGROUP: what is new in streams, and what a consumer has got and not acknowledged. They may wait for
 -- what is new: see kv.path.blocking.
 local blocking = require "lunode.kv.path.blocking"
+local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
@@ -59,18 +60,18 @@ end
 
 -- ---- replies
 
--- Of several streams: {key, entries, key, entries, …}.
-local function reply(ctx, list)
-  if #list == 0 then
-    return nil
-  elseif ctx:protocol() == 3 then
-    return resp.map(list)
+-- Adds a stream to the reply, and opens the array of its entries. RESP3 has a map, RESP2 an array of pairs.
+local function open_stream(key, is_map)
+  if not is_map then
+    builder.open()
   end
-  local parts = {}
-  for i = 1, #list, 2 do
-    parts[#parts + 1] = { list[i], list[i + 1] }
-  end
-  return parts
+  builder.add(key)
+  builder.open()
+end
+
+local function close_stream(is_map)
+  builder.close()
+  return is_map or builder.close()
 end
 
 -- The entries behind one, as stream.range has them; nil: there are none.
@@ -134,19 +135,22 @@ command.command("XREAD", {
     .. "each stream. Can block.",
   grammar = { "[BLOCK timeout] [COUNT integer] ...", timeout = TIMEOUT },
   run = function(ctx, timeout, count, args, at)
-    local db, read, list = ctx.db, new_read(args, at, timeout, count), {}
+    local db, read, is_map, has_reply = ctx.db, new_read(args, at, timeout, count), ctx:protocol() == 3, false
     for i, key in ipairs(read.keys) do
       read.ids[i] = position(db, key, read.ids[i])
     end
+    builder.begin(is_map)
     for i, key in ipairs(read.keys) do
       local c = stream.read(db, key)
       local entries = c and entries_behind(db, c, read.ids[i], read.count)
       if entries then
-        list[#list + 1] = key
-        list[#list + 1] = stream.reply(entries)
+        open_stream(key, is_map)
+        builder.entries(entries)
+        close_stream(is_map)
+        has_reply = true
       end
     end
-    return reply(ctx, list) or read.timeout and wait(ctx, read) or null_array
+    return has_reply and builder.close() or read.timeout and wait(ctx, read) or null_array
   end,
 })
 
@@ -180,25 +184,25 @@ local function deliver(ctx, read, c, group, consumer, list)
       groups.give(db, c, group, id, consumer, groups.pending(db, c, group, id), ctx.now, 1)
     end
   end
-  return stream.reply(list)
+  builder.entries(list)
 end
 
 -- What the consumer has got and not acknowledged, from behind an id on. It is given once more.
 local function repeat_pending(ctx, read, c, group, consumer, id)
-  local db, name, list = ctx.db, read.consumer, {}
+  local db, name, given = ctx.db, read.consumer, 0
   for one, _, _, count in groups.walk(db, c, group, ids.after(id), ids.LAST, name) do
     local fields = stream.get(db, c, one)
     if fields then
       groups.give(db, c, group, one, consumer, name, ctx.now, count + 1)
-      list[#list + 1] = resp.raw(stream.encode(one, fields))
+      builder.entries { one, fields }
     else
-      list[#list + 1] = { ids.text(one), null_array }
+      builder.tuple(ids.text(one), null_array)
     end
-    if #list == read.count then
+    given = given + 1
+    if given == read.count then
       break
     end
   end
-  return list
 end
 
 local function wait_for_group(ctx, read)
@@ -235,7 +239,7 @@ command.command("XREADGROUP", {
     .. "a given consumer. Can block.",
   grammar = { "[BLOCK timeout] [COUNT integer] [GROUP string string] [NOACK] ...", timeout = TIMEOUT },
   run = function(ctx, timeout, count, name, member, unacknowledged, args, at)
-    local db, read, list = ctx.db, new_read(args, at, timeout, count, name, member, unacknowledged), {}
+    local db, read = ctx.db, new_read(args, at, timeout, count, name, member, unacknowledged)
     if not read.group then
       return MISSING_GROUP
     end
@@ -249,6 +253,8 @@ command.command("XREADGROUP", {
         read.ids[i] = id == ids.LAST and ">" or id -- as in Redis
       end
     end
+    local is_map, has_reply = ctx:protocol() == 3, false
+    builder.begin(is_map)
     for i, key in ipairs(read.keys) do
       local c, group = open_group(db, key, read.group)
       local id = read.ids[i]
@@ -260,14 +266,16 @@ command.command("XREADGROUP", {
           ctx:notify("t", "xgroup-createconsumer", key)
         end
         if is_served then
-          list[#list + 1] = key
-          list[#list + 1] = entries and deliver(ctx, read, c, group, consumer, entries)
-            or repeat_pending(ctx, read, c, group, consumer, id)
+          open_stream(key, is_map)
+          local give = entries and deliver or repeat_pending
+          give(ctx, read, c, group, consumer, entries or id)
+          close_stream(is_map)
+          has_reply = true
         end
         groups.save(db, c, group)
         db.collections:changed(c)
       end
     end
-    return reply(ctx, list) or read.timeout and wait_for_group(ctx, read) or null_array
+    return has_reply and builder.close() or read.timeout and wait_for_group(ctx, read) or null_array
   end,
 })

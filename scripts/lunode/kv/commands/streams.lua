@@ -1,15 +1,11 @@
 -- Commands on streams and their entries: XADD XLEN XRANGE XREVRANGE XDEL XTRIM XSETID.
 local command = require "lunode.kv.command"
-local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
 local ids = require "lunode.kv.data.stream_id"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local stream = require "lunode.kv.data.stream"
 local streams = require "lunode.stream"
-
-local move, unpack = table.move, table.unpack
 
 local function failure(text)
   return resp.error("ERR " .. text)
@@ -30,69 +26,34 @@ local KEY = { 1, 1, 1 }
 local GROUP, SINCE = "stream", "5.0.0"
 
 local LIMIT = 10000 -- entries that an approximate trimming deletes at most, as in Redis
-local FEW = 200 -- fields and values that are passed as arguments
 
 -- ---- how to trim
 
--- MAXLEN or MINID at `i`. Returns where it ends.
-local function read_threshold(args, i, option, trim)
-  if trim.most or trim.from then
-    error(TWO_WAYS, 0)
-  end
-  local sign = args[i + 2] and args[i + 1]
-  if sign == "~" or sign == "=" then
-    trim.approximate, i = sign == "~", i + 1
-  else
-    trim.approximate = false
-  end
-  if option == "MINID" then
-    trim.from = ids.parse(args[i + 1])
-    return i + 1
-  end
-  trim.most = numbers.integer(args[i + 1])
-  if trim.most < 0 then
-    error(NEGATIVE_LENGTH, 0)
-  end
-  return i + 1
+local TRIM = "[MAXLEN! sign length|MINID! sign id] [LIMIT limit]"
+
+local function trimming(text)
+  return {
+    text, conflict = TWO_WAYS, length = grammar.range(0, nil, NEGATIVE_LENGTH, errors.NOT_INTEGER),
+    limit = grammar.range(0, nil, NEGATIVE_LIMIT, errors.NOT_INTEGER),
+    id = function(id)
+      return ids.parse(id)
+    end,
+  }
 end
 
--- The options of XADD and XTRIM. Returns what to trim, nil for nothing; and where XADD's id is.
-local function read_options(args, adds)
-  local trim, given, creates, i = { approximate = false, limit = 0 }, false, true, 2
-  while i <= #args do
-    local option, more = args[i]:upper(), args[i + 1] ~= nil
-    if (option == "MAXLEN" or option == "MINID") and more then
-      i = read_threshold(args, i, option, trim)
-    elseif option == "LIMIT" and more then
-      i, given = i + 1, true
-      trim.limit = numbers.integer(args[i])
-      if trim.limit < 0 then
-        error(NEGATIVE_LIMIT, 0)
-      end
-    elseif adds and option == "NOMKSTREAM" then
-      creates = false
-    elseif adds then
-      break
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return trim, given, creates, i
-end
-
-local function check_trim(trim, given, adds)
-  local has_way = trim.most or trim.from
-  if trim.limit > 0 and not has_way then
+---@return lunode.kv.stream_trim?
+local function check_trim(way, sign, threshold, limit, needs_way)
+  if limit and limit > 0 and not way then
     error(LIMIT_ALONE, 0)
-  elseif not adds and not has_way then
+  elseif needs_way and not way then
     error(NO_WAY, 0)
-  elseif given and not trim.approximate then
+  elseif limit and sign ~= "~" then
     error(LIMIT_EXACT, 0)
-  elseif trim.approximate and not given then
-    trim.limit = LIMIT
   end
-  return has_way and trim or nil
+  return way and {
+    [way == "MAXLEN" and "most" or "from"] = threshold, approximate = sign == "~",
+    limit = limit or sign == "~" and LIMIT or 0,
+  }
 end
 
 local function tell_trimmed(ctx, key, deleted)
@@ -118,18 +79,23 @@ local function next_id(ctx, last, id, open)
   return id > last and id or error(XADD_SMALLER, 0)
 end
 
--- args from `first` on, encoded.
-local function encode_fields(args, first)
-  local count = #args
-  if count - first < FEW then
-    return resp.command(unpack(args, first, count))
+local function add(ctx, key, way, sign, threshold, limit, must_exist, text, fields, count)
+  local db, id, open = ctx.db, nil, false
+  if text ~= "*" then
+    id, open = ids.read(text or "")
+    id = id or error(ids.INVALID, 0)
   end
-  return resp.encode(move(args, first, count, 1, {}))
-end
-
--- Adds the entry, and trims. Returns its id as clients have it.
-local function put(ctx, c, id, fields, trim)
-  local db, key = ctx.db, c.key
+  local trim = (way or limit) and check_trim(way, sign, threshold, limit)
+  if not count or count % 2 == 1 then
+    error(XADD_ARITY, 0)
+  elseif id == ids.ZERO and not open then
+    error(XADD_ZERO, 0)
+  end
+  local c = (must_exist and stream.open or stream.create)(db, key)
+  if not c then
+    return nil
+  end
+  id = next_id(ctx, stream.index(db, c).last, id, open)
   stream.append(db, c, id, fields)
   local trimmed = trim and stream.trim(db, c, trim) or 0
   db.collections:changed(c)
@@ -140,53 +106,13 @@ local function put(ctx, c, id, fields, trim)
   return ids.text(id)
 end
 
-local function add(ctx, args)
-  local db, key, at = ctx.db, args[1], 2
-  local trim, id, open, creates = nil, nil, false, true
-  if args[2] ~= "*" then
-    local given
-    trim, given, creates, at = read_options(args, true)
-    if args[at] ~= "*" then
-      id, open = ids.read(args[at] or "")
-      if not id then
-        error(ids.INVALID, 0)
-      end
-    end
-    trim = check_trim(trim, given, true)
-  end
-  if #args - at < 2 or (#args - at) % 2 == 1 then
-    error(XADD_ARITY, 0)
-  elseif id == ids.ZERO and not open then
-    error(XADD_ZERO, 0)
-  end
-  local c = creates and stream.create(db, key) or stream.open(db, key)
-  if not c then
-    return nil
-  end
-  id = next_id(ctx, stream.index(db, c).last, id, open)
-  return put(ctx, c, id, encode_fields(args, at + 1), trim)
-end
-
--- In its usual form it needs neither a table nor a string for each word.
-local function add_usual(ctx, args)
-  local key, fields, most, approximate = streams.added(args)
-  if not key then
-    return add(ctx, dispatching.list(args))
-  end
-  local c = stream.create(ctx.db, key)
-  local trim = most and stream.length(c) >= most and {
-    most = most, approximate = approximate, limit = approximate and LIMIT or 0,
-  }
-  return put(ctx, c, next_id(ctx, stream.index(ctx.db, c).last), fields, trim)
-end
-
 command.command("XADD", {
-  arity = -5, variadic = true, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update",
+  arity = -5, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update",
   notes = "UPDATE instead of INSERT because of the optional trimming feature", group = GROUP, since = SINCE,
   tips = { "nondeterministic_output" },
   complexity = "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
   summary = "Appends a new entry to a stream",
-  views = true, run = add_usual,
+  grammar = trimming("string " .. TRIM .. " [NOMKSTREAM] string encoded"), run = add,
 })
 
 -- ---- what is there
@@ -209,10 +135,8 @@ local function range(ctx, args, first, reverse)
   local c = stream.read(ctx.db, args[1])
   if not c then
     return {}
-  elseif limit and limit <= 0 then
-    return resp.null_array
   end
-  return stream.reply(stream.range(ctx.db, c, from, to, limit, reverse))
+  return limit and limit <= 0 and resp.null_array or stream.reply(ctx.db, c, from, to, limit, reverse)
 end
 
 local ABOUT_RANGE = "O(N) with N being the number of elements %s. If N is constant (e.g. always asking for the first "
@@ -260,19 +184,19 @@ command.command("XDEL", {
 })
 
 command.command("XTRIM", {
-  arity = -4, variadic = true, flags = { "write" }, keys = KEY, access = "RW delete", group = GROUP, since = SINCE,
+  arity = -4, flags = { "write" }, keys = KEY, access = "RW delete", group = GROUP, since = SINCE,
   tips = { "nondeterministic_output" },
   complexity = "O(N), with N being the number of evicted entries. Constant times are very small however, since entries "
     .. "are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
   summary = "Trims the stream to (approximately if '~' is passed) a certain size",
-  run = function(ctx, args)
-    local trim, given = read_options(args, false)
-    trim = check_trim(trim, given, false) --[[@as lunode.kv.stream_trim]]
-    local c = stream.open(ctx.db, args[1])
+  grammar = trimming("string " .. TRIM),
+  run = function(ctx, key, way, sign, threshold, limit)
+    local trim = assert(check_trim(way, sign, threshold, limit, true))
+    local c = stream.open(ctx.db, key)
     local deleted = c and stream.trim(ctx.db, c, trim) or 0
     if deleted > 0 then
       ctx.db.collections:changed(c)
-      tell_trimmed(ctx, args[1], deleted)
+      tell_trimmed(ctx, key, deleted)
     end
     return deleted
   end,

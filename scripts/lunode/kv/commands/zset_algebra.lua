@@ -13,7 +13,13 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local NOT_WEIGHT = resp.error("ERR weight value is not a float")
 
-local parse_aggregate = grammar.choice { SUM = "sum", MIN = "min", MAX = "max" }
+local TYPES = {
+  aggregate = grammar.choice { SUM = "sum", MIN = "min", MAX = "max" },
+  weight = function(text, input)
+    input.weight = score_of(text) or error(NOT_WEIGHT, 0)
+  end,
+}
+local OPTIONS = "[AGGREGATE aggregate] [WEIGHTS weight*]"
 
 -- ---- the sets
 
@@ -78,31 +84,6 @@ local function parse_inputs(db, name, args, first)
   return inputs, first + count + 1
 end
 
--- WEIGHTS, AGGREGATE and WITHSCORES, where they are `allowed`: (aggregate, with scores).
-local function parse_options(inputs, args, first, allowed)
-  local aggregate, scores, i = "sum", false, first
-  while i <= #args do
-    local option = args[i]:upper()
-    if not allowed[option] then
-      error(errors.SYNTAX, 0)
-    elseif option == "WEIGHTS" and #args - i >= #inputs then
-      for n, input in ipairs(inputs) do
-        input.weight = score_of(args[i + n]) or error(NOT_WEIGHT, 0)
-      end
-      i = i + #inputs
-    elseif option == "AGGREGATE" and args[i + 1] then
-      aggregate = parse_aggregate(args[i + 1])
-      i = i + 1
-    elseif option == "WITHSCORES" then
-      scores = true
-    else
-      error(errors.SYNTAX, 0)
-    end
-    i = i + 1
-  end
-  return aggregate, scores
-end
-
 -- ---- commands
 
 local READ = "RO access"
@@ -114,22 +95,19 @@ local DIFF = "O(L + (N-K)log(N)) worst case where L is the total number of eleme
   .. "the first set, and K is the size of the result set."
 
 for name, entry in pairs {
-  ZUNION = { "union", "2.0.0", UNION:format("*log(M)"), UNION:format(" log(M)"), "Add", "WEIGHTS", "AGGREGATE" },
-  ZINTER = { "intersection", "2.0.0", INTER, INTER, "Intersect", "WEIGHTS", "AGGREGATE" },
-  ZDIFF = { "difference", "6.2.0", DIFF, DIFF, "Subtract" },
+  ZUNION = { "union", "2.0.0", UNION:format("*log(M)"), UNION:format(" log(M)"), "Add", OPTIONS },
+  ZINTER = { "intersection", "2.0.0", INTER, INTER, "Intersect", OPTIONS },
+  ZDIFF = { "difference", "6.2.0", DIFF, DIFF, "Subtract", "" },
 } do
-  local how, since, complexity, store_complexity, verb = table.unpack(entry)
-  local allowed, allowed_read = {}, { WITHSCORES = true }
-  for i = 6, #entry do
-    allowed[entry[i]], allowed_read[entry[i]] = true, true
-  end
+  local how, since, complexity, store_complexity, verb, options = table.unpack(entry)
+  local parse, parse_store = grammar.new("[WITHSCORES] " .. options, TYPES), grammar.new(options, TYPES)
   local lower = name:lower()
   command.command(name, {
     arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set",
     since = "6.2.0", complexity = complexity, summary = verb .. " multiple sorted sets",
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower, args, 1)
-      local aggregate, with_scores = parse_options(inputs, args, first, allowed_read)
+      local with_scores, aggregate = parse(args, first, inputs)
       local result <close> = combine(ctx.db, how, inputs, aggregate)
       return result:reply(with_scores, ctx:protocol())
     end,
@@ -140,7 +118,7 @@ for name, entry in pairs {
     summary = verb .. " multiple sorted sets and store the resulting sorted set in a new key",
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower .. "store", args, 2)
-      local result <close> = combine(ctx.db, how, inputs, (parse_options(inputs, args, first, allowed)))
+      local result <close> = combine(ctx.db, how, inputs, (parse_store(args, first, inputs)))
       return zsets.store(ctx, args[1], result, lower .. "store")
     end,
   })

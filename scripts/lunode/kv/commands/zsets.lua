@@ -337,7 +337,7 @@ end
 ---A reply of members and scores: one list, or pairs for clients of RESP3.
 ---@param ctx lunode.kv.ctx
 ---@param list table  member, score …; or pairs already
----@return table
+---@return any
 function M.reply(ctx, list)
   return ctx:protocol() == 3 and type(list[1]) ~= "table" and small.pairs(list) or list
 end

@@ -1,6 +1,7 @@
 -- What hashes, sets and sorted sets share: members in the order of their hashes, walked by cursors and chosen at
 -- random. A member is a name alone, or followed by its value (`what`: "keys" or "both").
 local buggify = require "lunode.buggify"
+local builder = require("lunode.dispatching").builder
 local cursors = require "lunode.kv.data.cursor"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
@@ -75,22 +76,23 @@ end
 ---@param type integer
 ---@param absent any  stands for a member that does not exist
 ---@param convert? fun(found: any, ctx: lunode.kv.ctx): any
----@return any[]
+---@return any reply
 function M.find(ctx, args, type, absent, convert)
-  local db, key, list = ctx.db, args[1], {}
+  local db, key = ctx.db, args[1]
   local small, get = db.packed[type], db.get_packed
   local is_small, found = get(small, db.now, key, args[2] or "")
   local c = not is_small and db.collections:read(key, type)
   db.hits = db.hits + (is_small and 1 or 0)
+  builder.begin()
   for i = 2, #args do
     if not is_small then
       found = c and find_large(db, c, args[i])
     elseif i > 2 then
       is_small, found = get(small, db.now, key, args[i])
     end
-    list[i - 1] = found and (convert and convert(found, ctx) or found) or absent
+    builder.add(found and (convert and convert(found, ctx) or found) or absent)
   end
-  return list
+  return builder.close()
 end
 
 -- ---- cursors
@@ -145,19 +147,19 @@ function M.scan(ctx, args, type, part, value)
     count, width = math.min(count, 1 << 32), no_values and 1 or width
     rows, next_hash = page(db, c.prefix .. part, cursor, count, width, width == 2 and "both" or "keys")
   end
-  local list, n, may_expire = {}, 0, c and type == keys.HASH and c.more ~= 0
+  local add, may_expire = builder.add, c and type == keys.HASH and c.more ~= 0
+  builder.begin()
   for i = 1, #rows, width do
     local name = c and rows[i]:sub(HASH_BYTES + 1) or rows[i]
     if not (may_expire and deadlines.has_expired(db, c, name)) and (not pattern or glob.match(pattern, name)) then
-      n = n + 1
-      list[n] = name
       if value and not no_values then
-        n = n + 1
-        list[n] = value(rows[i + 1])
+        add(name, value(rows[i + 1]))
+      else
+        add(name)
       end
     end
   end
-  return { tostring(next_hash), list }
+  return { tostring(next_hash), builder.close() }
 end
 
 -- ---- chance

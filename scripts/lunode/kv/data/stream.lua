@@ -14,8 +14,6 @@
 local buggify = require "lunode.buggify"
 local ids = require "lunode.kv.data.stream_id"
 local keys = require "lunode.kv.keys"
-local resp = require "lunode.resp"
-local streams = require "lunode.stream"
 
 local concat, pack, unpack = table.concat, string.pack, string.unpack
 local STREAM = keys.STREAM
@@ -128,6 +126,11 @@ function M.get(db, c, id)
   return (db.store:get(c.prefix .. ENTRY .. id))
 end
 
+local function rows_of(index, from, to)
+  local first = index.head or index.first
+  return index.start .. (from < first and first or from), index.start .. to .. "\0"
+end
+
 ---The entries of a range, both ends included: {id, fields, id, fields, …}.
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
@@ -137,27 +140,21 @@ end
 ---@param reverse? boolean
 ---@return string[]
 function M.range(db, c, from, to, limit, reverse)
-  local prefix, index = c.prefix, index_of(db, c)
-  local first = index.head or index.first
-  local start = prefix .. ENTRY .. (from < first and first or from)
-  local past = prefix .. ENTRY .. to .. "\0"
-  return start < past and db.store:collect(start, past, "both", limit, #prefix + #ENTRY, reverse) or {}
+  local start, past = rows_of(index_of(db, c), from, to)
+  return start < past and db.store:collect(start, past, "both", limit, #c.index.start, reverse) or {}
 end
 
----An entry as a reply has it.
----@param id string
----@param fields string
----@return string
-function M.encode(id, fields)
-  local text = ids.text(id)
-  return "*2\r\n$" .. #text .. "\r\n" .. text .. "\r\n" .. fields
-end
-
----What `range` gives as a reply.
----@param list string[]
----@return lunode.resp.raw
-function M.reply(list)
-  return resp.raw(streams.encode(list))
+---The same as a reply.
+---@param db lunode.kv.db
+---@param c lunode.kv.collection
+---@param from string
+---@param to string
+---@param limit? integer
+---@param reverse? boolean
+---@return any
+function M.reply(db, c, from, to, limit, reverse)
+  local start, past = rows_of(index_of(db, c), from, to)
+  return start < past and db.store:reply(start, past, "entries", nil, nil, #c.index.start, reverse, limit) or {}
 end
 
 ---The first entry's id; zero where there is none.

@@ -69,15 +69,9 @@ M.text = stream.text
 ---@return string? id
 ---@return boolean? open  it ends in "-*": its sequence is to be found
 function M.read(text, missing)
-  local dash = find(text, "-", 2, true)
-  if dash then -- most are two plain numbers
-    local milliseconds, sequence = parse_integer(sub(text, 1, dash - 1)), parse_integer(sub(text, dash + 1))
-    if milliseconds and sequence and milliseconds >= 0 and sequence >= 0 then
-      return pack(">i8i8", milliseconds, sequence), false
-    end
-  end
-  if #text > LONGEST_TEXT then
-    return nil
+  local plain = stream.read(text) -- most are two plain numbers
+  if plain or #text > LONGEST_TEXT then
+    return plain
   end
   local head, tail = match(text, "^([^%z-]*)%-?([^%z]*)")
   local milliseconds = parse_unsigned(head)
