@@ -97,6 +97,8 @@ void ln_decoder_take_option(lua_State *L, int callbacks, struct ln_decoder_optio
         o->ops = &ln_decoder_resp;
     } else if (equals(L, "msgpack")) {
         o->ops = &ln_decoder_msgpack;
+    } else if (equals(L, "lunode.calls")) {
+        o->ops = &ln_decoder_calls;
     } else {
         luaL_error(L, "option 'decoder' must be \"line\", \"resp\", \"msgpack\", {length = …} or a "
                       "function");

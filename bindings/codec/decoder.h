@@ -74,7 +74,7 @@ struct ln_decoder_ops {
 };
 
 extern const struct ln_decoder_ops ln_decoder_line, ln_decoder_frame, ln_decoder_resp,
-    ln_decoder_msgpack, ln_decoder_function;
+    ln_decoder_msgpack, ln_decoder_calls, ln_decoder_function;
 
 /* Takes the value on top of the stack, given as option `decoder`: "line", "resp", "msgpack",
  * {length = …} or a function, which it puts into the list of callbacks. Raises where it is none. */

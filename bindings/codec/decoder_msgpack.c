@@ -64,3 +64,69 @@ static bool msgpack_reply(lua_State *L, struct ln_decoder *base, struct ln_buffe
 
 const struct ln_decoder_ops ln_decoder_msgpack = {msgpack_make, msgpack_free, msgpack_next,
                                                   msgpack_reply};
+
+/* ---- "lunode.calls", which is internal: the same, except that consecutive small MessagePack-RPC
+ * requests of strings and integers are one message: a list of {msgid, name, args}, and its length.
+ */
+
+enum { MAX_CALLS = 64, MAX_BYTES = 4096, MAX_VALUES = 20, CALL_FIELDS = 8 };
+
+/* Pushes an integer or a string, and returns its type; 0 if it is incomplete or neither. */
+static int push_scalar(lua_State *L, const char **at, const char *end) {
+    struct ln_msgpack_token t;
+    size_t used = 0;
+    if (ln_msgpack_read_token(*at, (size_t)(end - *at), &t, &used) != 1)
+        return 0;
+    *at += used;
+    if (t.type == LN_MSGPACK_INTEGER)
+        lua_pushinteger(L, t.integer);
+    else if (t.type == LN_MSGPACK_STR && t.count <= (size_t)(end - *at))
+        lua_pushlstring(L, *at, t.count);
+    else
+        return 0;
+    *at += t.type == LN_MSGPACK_STR ? t.count : 0;
+    return (int)t.type;
+}
+
+/* Returns where the request ends; NULL, with garbage on the stack, leaves it to the scanner. */
+static const char *push_call(lua_State *L, const char *at, const char *end) {
+    if (end - at < 2 || *at++ != '\x94' || *at++ != 0)
+        return NULL;
+    lua_createtable(L, 0, CALL_FIELDS);
+    if (push_scalar(L, &at, end) != LN_MSGPACK_INTEGER || (uint64_t)lua_tointeger(L, -1) >> 32 ||
+        push_scalar(L, &at, end) != LN_MSGPACK_STR || at == end || (*at & 0xf0) != 0x90)
+        return NULL;
+    lua_setfield(L, -3, "name");
+    lua_setfield(L, -2, "msgid");
+    int count = *at++ & 0x0f;
+    lua_createtable(L, count, 0);
+    for (int i = 1; i <= count; lua_rawseti(L, -2, i++))
+        if (!push_scalar(L, &at, end))
+            return NULL;
+    lua_setfield(L, -2, "args");
+    return at;
+}
+
+static int calls_next(lua_State *L, struct ln_decoder *base, const char *data, size_t len,
+                      size_t *taken) {
+    const struct ln_decoder_settings *s = base->settings;
+    const char *at = data, *next = NULL, *end = data + (len < MAX_BYTES ? len : MAX_BYTES);
+    int list = lua_gettop(L) + 1, count = 0;
+    if (s->max_message >= MAX_BYTES && s->max_values >= MAX_VALUES)
+        for (; count < MAX_CALLS && (next = push_call(L, at, end)); at = next)
+            count++;
+    lua_settop(L, list + count - 1);
+    if (count == 0)
+        return msgpack_next(L, base, data, len, taken);
+    ln_msgpack_scanner_init(&((struct msgpack_decoder *)base)->scanner); /* it may have begun */
+    *taken += (size_t)(at - data);
+    lua_createtable(L, count, 0);
+    lua_insert(L, list);
+    for (int i = count; i > 0; i--)
+        lua_rawseti(L, list, i);
+    lua_pushinteger(L, count);
+    return 2;
+}
+
+const struct ln_decoder_ops ln_decoder_calls = {msgpack_make, msgpack_free, calls_next,
+                                                msgpack_reply};

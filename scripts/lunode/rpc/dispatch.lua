@@ -10,7 +10,7 @@ local msgpack = require "lunode.msgpack"
 local streams = require "lunode.rpc.streams"
 local wire = require "lunode.rpc.wire"
 
-local null, plain_request, admit_plain = msgpack.null, msgpack.plain_request, handlers.admit_plain
+local null, admit_run = msgpack.null, handlers.admit_run
 local math_type, type = math.type, type
 
 local M = {}
@@ -163,11 +163,15 @@ end
 ---The callback of connections in `wire.by_conn`. Returns nothing: that would be sent as a reply.
 ---@param conn lunode.conn
 ---@param message any
-function M.on_message(conn, message)
+---@param count? integer  from the decoder "lunode.calls": `message` is a list of requests
+function M.on_message(conn, message, count)
   local self = by_conn[conn]
-  local id, name, params = plain_request(message)
-  if id and not requests[name] then
-    admit_plain(self, id, name, params)
+  if count then
+    local at = admit_run(self, message, 1, count)
+    while at <= count do
+      on_request(self, message[at].msgid, message[at].name, message[at].args)
+      at = admit_run(self, message, at + 1, count)
+    end
     return
   end
   local kind = type(message) == "table" and message[1]

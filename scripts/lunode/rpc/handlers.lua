@@ -43,6 +43,19 @@ local is_direct = setmetatable({}, { __mode = "k" })
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.context" }
 
+---Gives decoded arguments their `n`, and replaces null, which is how nil arrives.
+---@param args table
+---@return table args
+function M.arguments(args)
+  args.n = #args
+  for i = 1, args.n do
+    if args[i] == null then
+      args[i] = nil
+    end
+  end
+  return args
+end
+
 function M.new_gate(limit)
   return {
     active = 0,
@@ -153,8 +166,7 @@ end
 -- ---------------------------------------------------------------- direct handlers
 
 ---A method for servers that answer many calls, and never wait in one.
----@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`, unless all
----  of them are strings, numbers or booleans
+---@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`
 ---@return function method
 function M.direct(fn)
   is_direct[fn] = true
@@ -166,12 +178,23 @@ end
 ---@param id integer?
 ---@param err lunode.rpc.error?
 ---@param result any
----@param is_small? boolean  the result is nil, a boolean, a number or a short string
-function M.complete(conn, id, err, result, is_small)
-  local gate = conn.gate
-  conn.active, gate.active = conn.active - 1, gate.active - 1
-  if id and not conn.closed and (err or not is_small or not conn:respond(id, result)) then
+function M.complete(conn, id, err, result)
+  if id and not conn.closed then
     answer(conn, id, err and errors.to_wire(err, conn.lunode), result)
+  end
+  M.complete_run(conn, 1)
+end
+
+---Ends several requests of direct handlers.
+---@param conn lunode.rpc.connection
+---@param count integer
+---@param is_full? boolean  their responses have filled the queue
+function M.complete_run(conn, count, is_full)
+  local gate = conn.gate
+  conn.active, gate.active = conn.active - count, gate.active - count
+  if is_full then
+    conn.full = true
+    conn:apply_pause()
   end
   if conn.queue.first or gate.waiting.first then
     pump(conn)
@@ -215,7 +238,7 @@ local function work(worker)
     task.scope = scope
     local ctx, handler, params = worker.ctx, worker.handler, worker.params
     worker.handler, worker.params = false, false
-    finish(ctx, task, xpcall(handler, scheduler.on_raise, ctx, unpack(params, 1, worker.count)))
+    finish(ctx, task, xpcall(handler, scheduler.on_raise, ctx, unpack(params, 1, params.n)))
     worker.ctx, task.values, scope.expired = false, false, false
     if task.alarmed then
       scheduler.refresh_alarm(task)
@@ -259,18 +282,12 @@ local function cancel_one(ctx, why)
 end
 
 local function start(conn, id, name, handler, params, deadline, stream)
-  local gate, count = conn.gate, #params
+  local gate = conn.gate
   conn.active = conn.active + 1
   gate.active = gate.active + 1
   gate.stats.calls = gate.stats.calls + 1
-  for i = 1, count do
-    if params[i] == null then -- is how nil arrives
-      params[i] = nil
-    end
-  end
   if not deadline then
-    params.n = count
-    return handler(conn, id, name, params)
+    return handler(conn, id, name, M.arguments(params))
   end
   local worker, running = take_idle(), current()
   local fresh = not worker
@@ -291,8 +308,7 @@ local function start(conn, id, name, handler, params, deadline, stream)
     worker = worker,
   }, metatable)
   worker.ctx, worker.handler = ctx, handler
-  worker.count = count
-  worker.params = params
+  worker.params = M.arguments(params)
   worker.scope.deadline = deadline
   if fresh then
     worker.task = scheduler.spawn(work, worker)
@@ -442,20 +458,18 @@ function M.admit(conn, id, name, params, stream)
   })
 end
 
----As `admit`, for a request whose arguments are all strings, numbers or booleans.
----@param conn lunode.rpc.connection
----@param id integer
----@param name string
----@param params any[]
-function M.admit_plain(conn, id, name, params)
-  local handler, gate = conn.methods[name], conn.gate
-  local active, total = conn.active, gate.active
-  if not is_direct[handler] or conn.queue.first or total >= gate.limit or active >= conn.concurrency or conn.full then
-    return M.admit(conn, id, name, params, false)
+---Offers requests to the `__start_run` of the methods' metatable, as many as the concurrency limits allow. That starts
+---a prefix of them as a direct handler would, and completes none before it returns.
+---@type fun(conn: lunode.rpc.connection, requests: table[], first: integer, last: integer): integer  the next request
+function M.admit_run(conn, requests, first, last)
+  local gate = conn.gate
+  if first > last or conn.queue.first or conn.full then
+    return first
   end
-  local stats = gate.stats
-  conn.active, gate.active, stats.calls = active + 1, total + 1, stats.calls + 1
-  return handler(conn, id, name, params)
+  last = math.min(last, first - 1 + conn.concurrency - conn.active, first - 1 + gate.limit - gate.active)
+  local count, stats = getmetatable(conn.methods).__start_run(conn, requests, first, last), gate.stats
+  conn.active, gate.active, stats.calls = conn.active + count, gate.active + count, stats.calls + count
+  return first + count
 end
 
 -- ---------------------------------------------------------------- handlers that must end

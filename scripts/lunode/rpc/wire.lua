@@ -94,18 +94,8 @@ end
 ---@param id integer
 ---@param result any
 function methods:respond(id, result)
-  response[2], response[3] = id, null
-  if result == nil then
-    result = null
-  end
-  response[4] = result
-  local room, err, code = write(self.conn, response, self.max_sent)
-  if code == "EMSGSIZE" then
-    return nil, too_large(self, #encode(response)), code
-  elseif not room then
-    return written(self, room, err, code)
-  end
-  return true
+  response[2], response[3], response[4] = id, null, result
+  return send(self, response)
 end
 
 ---@param id integer

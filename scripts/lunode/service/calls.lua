@@ -70,10 +70,7 @@ function M.new(member)
     origin = loop.random(math.mininteger, math.maxinteger), number = 0, done = nil, add = methods.add,
   }, metatable)
   function self.done(call)
-    if call.refusal or call.err then
-      return self:settle(call)
-    end
-    return member:finish(call)
+    return self:settle(call)
   end
   return self
 end
@@ -107,6 +104,7 @@ local function pack(call)
 end
 
 ---@param call lunode.service.call
+---@return lunode.service.call[]? waiting  the list that it has joined, unless it has ended
 function methods:add(call)
   local args, waiting = call.args, self.waiting
   local is_plain = not call.request.id
@@ -122,6 +120,7 @@ function methods:add(call)
   if count == 0 then
     self.member:wake()
   end
+  return waiting
 end
 
 local function requeue(self, call)

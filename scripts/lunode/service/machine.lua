@@ -21,6 +21,7 @@ local changes = require "lunode.service.changes"
 local codes = require "lunode.service.code"
 local deferred = require "lunode.service.deferred"
 local effects = require "lunode.raft.effects"
+local handlers = require "lunode.rpc.handlers"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.keyed"
 local loop = require "lunode.loop"
@@ -226,14 +227,7 @@ end
 ---@param at? integer
 ---@return any[] args  with `n`
 function M.arguments(bytes, at)
-  local args = assert(msgpack.decode(bytes, at, write_set.LARGE))
-  args.n = #args
-  for i = 1, args.n do
-    if args[i] == msgpack.null then -- is how nil arrives
-      args[i] = nil
-    end
-  end
-  return args
+  return handlers.arguments((assert(msgpack.decode(bytes, at, write_set.LARGE))))
 end
 
 ---A snapshot of the arguments if they contain tables, which a handler may change. `arguments` restores it.

@@ -12,6 +12,7 @@ local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.figures"
 local forwarding = require "lunode.service.forwarding"
 local gates = require "lunode.service.gate"
+local handlers = require "lunode.rpc.handlers"
 local keyed = require "lunode.service.keyed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -168,11 +169,64 @@ end
 function methods:submit(call)
   local order, caller = self.order + 1, call.request.caller
   self.active, self.order, call.order = self.active + 1, order, order
-  local queue = caller.epoch == self.epoch and not call.args.n and caller.routes[call.name]
-  if queue then
-    return queue:add(call)
+  local queue = caller.epoch == self.epoch and (call.args.n or 0) <= routing.MAX_ARGUMENTS and caller.routes[call.name]
+  if not queue then
+    return routing.start(self, call)
   end
-  return routing.start(self, call)
+  queue:add(call)
+end
+
+---Starts consecutive RPC calls of a request without an id, as long as the caller's routes are known. Their arguments
+---are a few scalars, so none ends before this returns their number.
+---@type fun(self: table, list: table[], first: integer, last: integer, request: table, reply: any, conn: any): integer
+function methods:submit_run(list, first, last, request, reply, conn)
+  local routes, order, previous, tail = request.caller.routes, self.order, nil, nil
+  for i = first, request.caller.epoch == self.epoch and last or 0 do
+    local call = list[i]
+    local queue = routes[call.name]
+    if not queue then
+      break
+    end
+    order = order + 1
+    call.request, call.reply, call.conn, call.order = request, reply, conn, order
+    if tail and queue == previous then
+      tail[#tail + 1] = call
+    else
+      previous, tail = queue, queue:add(call)
+    end
+  end
+  local count = order - self.order
+  self.active, self.order = self.active + count, order
+  return count
+end
+
+local function conclude(self, count, reply, receiver, is_full)
+  self.active, self.count.done = self.active - count, self.count.done + count
+  if self.ending and self.active == 0 then
+    self.ending:resolve()
+  end
+  local ok, err = pcall(reply, receiver, count, is_full) -- it may go on to the client's next requests
+  if not ok then
+    loop.report(tostring(err))
+  end
+end
+
+---Ends the jobs of a batch. Consecutive RPC calls that have succeeded end together; `finish` ends any other job.
+---@type fun(self: lunode.service.member, list: table[], last: integer, finish: fun(member: any, job: any))
+function methods:finish_all(list, last, finish)
+  local at = 1
+  while at <= last do
+    local job, count, is_full = list[at], 0, false
+    if job.msgid then
+      count, is_full = rpc_methods.respond(list, at, last, job.conn)
+    end
+    if count > 0 then
+      conclude(self, count, handlers.complete_run, job.conn, is_full)
+    else
+      finish(self, job)
+    end
+    at = at + (count > 0 and count or 1)
+  end
 end
 
 ---A call has its outcome, or a refusal.
@@ -193,14 +247,7 @@ function methods:finish(call)
   elseif call.err then
     count.failed = count.failed + 1
   end
-  self.active, count.done = self.active - 1, count.done + 1
-  if self.ending and self.active == 0 then
-    self.ending:resolve()
-  end
-  local ok, err = pcall(call.reply, call) -- it may go on to the client's next requests
-  if not ok then
-    loop.report(tostring(err))
-  end
+  return conclude(self, 1, call.reply, call)
 end
 
 ---Runs an operation for a client, and waits for it in a task.

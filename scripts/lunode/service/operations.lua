@@ -13,7 +13,6 @@ local users = require "lunode.service.users"
 
 local M = {}
 
-local PARKED = { is_internal = true, reply = function() end } ---@type any  takes the place of a read that waits
 local SPOILED = errors.definite("EINVAL", "the operation has to run again, and MessagePack cannot encode its arguments")
 
 -- Returns the call's key; or nil and why it cannot run here.
@@ -96,12 +95,12 @@ function M.write(call, writer)
   end
 end
 
----REQUIRES: the executor's operation is set to the committed rows.
+---The checks of a read that has tables as arguments, a shard, or a caller who was authorized under other rules.
 ---@param call lunode.service.call
 ---@param member lunode.service.member
-function M.read(call, member)
-  local machine, executor = member.machine, member.executor
-  local code, key, refusal = machine.code, nil, nil
+---@return function? handler, string? key  no handler: the call is refused
+function M.prepare_read(call, member)
+  local machine, code, key, refusal = member.machine, member.machine.code, nil, nil
   if call.packed then -- an earlier run, which waited or was aborted, may have changed the arguments
     call.args = machines.arguments(call.packed)
   elseif call.is_spoiled then
@@ -112,17 +111,11 @@ function M.read(call, member)
   end
   if call.order <= member.users_changed_at or machine.is_spread or not code then
     key, refusal = admit(member, call)
-    executor.op.prefix = machine:prefix(key)
+    member.executor.op.prefix = machine:prefix(key)
   end
-  local handler = not refusal and code and code.definition.read[call.name]
-  if not handler then
-    call.refusal = refusal or removed(call.name)
-    return
-  end
-  call.value, call.bytes, call.err = executor:run(handler, call.args)
-  if call.err and call.err.code == "EWAIT" and member.waiters:add("reads", call, key) then
-    member.reads.ready[member.reads.head] = PARKED
-  end
+  local handler = not refusal and code and code.definition.read[call.name] or nil
+  call.refusal = not handler and (refusal or removed(call.name)) or call.refusal
+  return handler, key
 end
 
 return M

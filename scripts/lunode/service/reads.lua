@@ -10,6 +10,7 @@ local queues = require "lunode.node.reads"
 
 local M = {}
 
+local PARKED = { is_internal = true, reply = function() end } ---@type any  takes the place of a read that waits
 local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; try another one")
 
 ---@class lunode.service.reads
@@ -23,6 +24,7 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.reads" }
 
 ---@param call lunode.service.call
+---@return lunode.service.call[] waiting  the list that it has joined
 function methods:add(call)
   local list = call.request.stale and self.ready or self.waiting
   local count = #list
@@ -30,6 +32,7 @@ function methods:add(call)
   if count == 0 then
     self.member:wake()
   end
+  return list
 end
 
 local function make_ready(self, list)
@@ -95,13 +98,26 @@ function methods:run()
   local machine, op, runner = member.machine, member.executor.op, member.executor.runner
   op.rows, op.is_writable, op.now, op.ids = machine.store, false, machine:now() / 1000, machine.ids
   op.prefix = machine:prefix(nil)
-  local read, head, executor, slice = operations.read, self.head, member.executor, member.executor.slices
+  local head, executor, slice, changed_at = self.head, member.executor, member.executor.slices, member.users_changed_at
+  local handlers = machine.code and not machine.is_spread and machine.code.definition.read
+  local run, between_checks, call = executor.run, executors.BETWEEN_CHECKS, ready[head]
   repeat
-    read(ready[head], member)
+    local handler, key = handlers and handlers[call.name], nil
+    if not handler or call.args.n or call.order <= changed_at then
+      handler, key = operations.prepare_read(call, member)
+    end
+    if handler then
+      local value, bytes, err = run(executor, handler, call.args)
+      call.value, call.bytes = value, bytes
+      if err then
+        call.err = err
+        ready[head] = err.code == "EWAIT" and member.waiters:add("reads", call, key) and PARKED or call
+      end
+    end
     head = head + 1
-    self.head = head
+    self.head, call = head, ready[head]
     -- After a suspension `op.now` is out of date: the next call may have arrived since.
-  until not ready[head] or executor.slices ~= slice or head % executors.BETWEEN_CHECKS == 0 and runner:is_due()
+  until not call or executor.slices ~= slice or head % between_checks == 0 and runner:is_due()
 end
 
 ---Ends the calls that have run. REQUIRES: no handler is suspended.
@@ -111,10 +127,7 @@ function methods:complete()
     return
   end
   self.ready, self.head = table.move(ready, count + 1, #ready, 1, {}), 1
-  local finish = member.finish
-  for i = 1, count do
-    finish(member, ready[i])
-  end
+  member:finish_all(ready, count, member.finish)
   if self.ready[1] then
     member:wake()
   end

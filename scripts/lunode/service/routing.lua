@@ -16,7 +16,9 @@ local users = require "lunode.service.users"
 
 local M = {}
 
-local MAX_ARGUMENTS = 500000 -- Lua's stack takes a million values
+M.MAX_ARGUMENTS = 500000 -- Lua's stack takes a million values
+local TOO_MANY = errors.definite("EINVAL",
+  ("a call can have at most %d arguments; pass a list as one argument"):format(M.MAX_ARGUMENTS))
 local CLOSING = errors.definite("ECLOSING", "this member is stopping; try another one")
 
 ---The outcome of a call, for code that waits in a task.
@@ -176,8 +178,7 @@ end
 
 local function route(member, call)
   local name, args, request = call.name, call.args, call.request
-  local refusal = (member.ending or member.closed) and CLOSING or args.n > MAX_ARGUMENTS and errors.definite("EINVAL",
-    ("a call can have at most %d arguments; pass a list as one argument"):format(MAX_ARGUMENTS))
+  local refusal = (member.ending or member.closed) and CLOSING or args.n > M.MAX_ARGUMENTS and TOO_MANY
     or access.refusal(member, request.caller, not (name == users.CHANGE and acl.is_for_anybody(args)) and name or nil,
       args)
   if refusal then
@@ -195,8 +196,8 @@ local function route(member, call)
   queue:add(call)
 end
 
-local function route_or_refuse(member, call)
-  local refusal = route(member, call)
+local function route_or_refuse(member, call, refusal)
+  refusal = refusal or route(member, call)
   if refusal then
     call.refusal, call.is_routed = refusal, true
     member:finish(call)
@@ -206,13 +207,8 @@ end
 local function wait_and_route(member, call)
   local groups = member.groups
   -- Users may be changed before there are slots.
-  call.refusal = groups and (call.name ~= users.CHANGE or groups:is_new()) and groups:wait_for_store()
-    or member.gate:wait()
-  if call.refusal then
-    call.is_routed = true
-    return member:finish(call)
-  end
-  route_or_refuse(member, call)
+  local refusal = groups and (call.name ~= users.CHANGE or groups:is_new()) and groups:wait_for_store()
+  route_or_refuse(member, call, refusal or member.gate:wait())
 end
 
 ---@param member lunode.service.member

@@ -26,6 +26,7 @@ local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
+local rows = require "lunode.service.rows"
 local task = require "lunode.task"
 local wait = require "lunode.service.wait"
 local watch_protocols = require "lunode.service.watch_protocols"
@@ -39,16 +40,6 @@ local KEEP_BIN = { bin = true, max_values = 1 << 26 }
 local NO_KEY = errors.definite("EINVAL", "service.once takes a non-empty key, an operation and its arguments")
 local NO_CALL = errors.definite("EINVAL", "expected the parameters name, arguments, id, since and stale")
 local NO_NODE = errors.definite("ENOAUTH", "nodes of other groups must identify themselves first")
-
-local function unpack_args(args)
-  args.n = #args
-  for i = 1, args.n do
-    if args[i] == msgpack.null then
-      args[i] = nil
-    end
-  end
-  return args
-end
 
 local function groups_of(member)
   return member.groups or error(errors.definite("EINVAL", "this member is in no group"), 0)
@@ -117,10 +108,14 @@ end
 -- ---------------------------------------------------------------- calls of operations: none takes a task
 
 local function reply_plain(call)
-  if call.bytes then
-    return complete(call.conn, call.msgid, call.refusal, executors.value_of(nil, call.bytes, KEEP_BIN))
-  end
-  return complete(call.conn, call.msgid, call.refusal or call.err, call.value, not call.is_routed)
+  local result = executors.value_of(call.value, call.bytes, KEEP_BIN)
+  return complete(call.conn, call.msgid, call.refusal or call.err, result)
+end
+
+---Writes the responses of consecutive calls of one connection that have succeeded. `handlers.complete_run` must follow.
+---@type fun(calls: table[], first: integer, last: integer, conn: lunode.rpc.connection): integer, boolean
+function M.respond(calls, first, last, conn)
+  return rows.respond(calls, first, last, reply_plain, conn, conn.conn, conn.max_sent)
 end
 
 local function start_once(member, conn, msgid, params, request)
@@ -128,7 +123,7 @@ local function start_once(member, conn, msgid, params, request)
   if type(key) ~= "string" or key == "" or type(name) ~= "string" then
     return complete(conn, msgid, NO_KEY)
   end
-  local count = params.n or #params
+  local count = params.n
   member:submit {
     name = name, args = table.move(params, 3, count, 1, { n = count - 2 }),
     request = member:with_key(request, name, key), reply = reply_plain, conn = conn, msgid = msgid,
@@ -147,7 +142,7 @@ local function start_identified(member, conn, msgid, params, caller)
     user = caller == access.CONSOLE and type(user) == "string" and user or nil,
   }
   local call = {
-    repeats = true, name = name, args = unpack_args(args),
+    repeats = true, name = name, args = handlers.arguments(args),
     conn = conn, msgid = msgid,
     request = type(key) == "string" and member:with_key(request, name, key) or request,
     reply = function(call)
@@ -223,13 +218,10 @@ function M.new(member)
     end
     return answer
   end
-  local function check_node(ctx)
+  list["service.copy"] = function(ctx, ...)
     if not request_of(ctx).is_node then
       error(NO_NODE, 0)
     end
-  end
-  list["service.copy"] = function(ctx, ...)
-    check_node(ctx)
     return groups_of(member):answer(...)
   end
   list["service.groups"] = function(ctx, ...)
@@ -256,19 +248,14 @@ function M.new(member)
     end
     start_identified(member, conn, msgid, params, access.CONSOLE)
   end)
-  local operation = handlers.direct(function(conn, msgid, name, params)
-    return member:submit {
-      name = name, args = params, request = requests[conn] or request_on(conn), reply = reply_plain, conn = conn,
-      msgid = msgid,
-    }
+  local operation = handlers.direct(function(conn, id, name, args)
+    member:submit { name = name, args = args, request = request_on(conn), reply = reply_plain, conn = conn, msgid = id }
   end)
-  local operations = setmetatable({}, { __index = function(known, name) -- any other name is one, or is refused as one
-    local definition = member:definition()
-    known[name] = (definition.write[name] or definition.read[name]) and operation
-    return operation
-  end })
   return setmetatable(list, {
-    __index = operations,
+    __index = function() return operation end, -- any other name is one, or is refused as one
+    __start_run = function(conn, calls, first, last)
+      return member:submit_run(calls, first, last, requests[conn] or request_on(conn), reply_plain, conn)
+    end,
     __names = function(conn)
       return member.gate.is_open and not access.refusal(member, request_on(conn).caller)
         and member:definition().operations or {}

@@ -61,17 +61,18 @@ end
 
 -- A member answers for all attempts of a call only if the client gave no id; otherwise the client does.
 local function watch_replies(ledger, node, member)
-  local submit = member.submit
-  function member.submit(_, call)
+  local finish, is_watched = member.finish, setmetatable({}, { __mode = "k" })
+  function member.finish(_, call)
     local reply = call.reply
-    if not call.request.id then
+    if not (call.is_internal or is_watched[call]) and (not call.request.id or call.request.has_own_id) then
+      is_watched[call] = true
       function call.reply(_)
         deny(ledger, node, call, call.name, call.refusal or call.err)
         deny(ledger, node, call.request.id, call.name, call.refusal or call.err)
         return reply(call)
       end
     end
-    return submit(member, call)
+    return finish(member, call)
   end
 end
 

@@ -106,15 +106,15 @@ end
 
 -- ---------------------------------------------------------------- jobs that do not commit
 
+local function end_job(member, job)
+  return (job.done or member.calls.done)(job)
+end
+
 local function end_jobs(self, jobs, refusal)
-  local default = self.member.calls.done
-  for i = 1, #jobs do
-    local job = jobs[i]
-    if refusal then
-      job.refusal, job.is_repeated = refusal, true
-    end
-    (job.done or default)(job)
+  for i = 1, refusal and #jobs or 0 do
+    jobs[i].refusal, jobs[i].is_repeated = refusal, true
   end
+  self.member:finish_all(jobs, #jobs, end_job)
 end
 
 local function take_queue(self)
@@ -436,8 +436,7 @@ end
 function methods:flush()
   local batch = self.open
   if batch then
-    local rest = take_queue(self)
-    self.open, self.queue = nil, rest
+    self.open, self.queue = nil, take_queue(self)
     if batch.has_entry then
       batch.keys, batch.history = batch.pending:seal(), batch.pending.history
       batch.next_entry, self.sending = write_set.entries(batch, batch.pending.values), batch

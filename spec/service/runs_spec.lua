@@ -1,0 +1,134 @@
+-- Consecutive MessagePack-RPC calls are decoded and answered together. Both steps must agree with the general codec.
+
+local kit = require "spec.service.kit"
+local decoders = require "lunode.decoder"
+local msgpack = require "lunode.msgpack"
+
+local array, encode, null = msgpack.array, msgpack.encode, msgpack.null
+
+-- The messages that a decoder finds in the bytes, encoded again; its error; and the length of its longest run.
+local function decode(options, bytes, step)
+  local decoder, found, longest = decoders.new(options), {}, 0
+  for at = 1, #bytes, step do
+    decoder:feed(bytes:sub(at, at + step - 1))
+    repeat
+      local kind, message, count = decoder:next()
+      if not kind and message then
+        return found, message, longest
+      end
+      for i = 1, kind and (count or 1) or 0 do
+        found[#found + 1] = encode(count and { 0, message[i].msgid, message[i].name, message[i].args } or message)
+      end
+      longest = math.max(longest, kind and count or 0)
+    until not kind
+  end
+  return found, nil, longest
+end
+
+local function compare(bytes, max_message, max_values)
+  local longest
+  for _, step in ipairs { 1, 7, #bytes } do
+    local options = { decoder = "msgpack", max_message = max_message or 1 << 20, max_values = max_values }
+    local expected, expected_err = decode(options, bytes, step)
+    options.decoder = "lunode.calls"
+    local found, err
+    found, err, longest = decode(options, bytes, step)
+    assert.same({ expected, expected_err }, { found, err })
+  end
+  return longest
+end
+
+describe("the decoder of consecutive calls", function()
+  local PLAIN = encode { 0, 7, "add", { "key", -1, 1 << 40, "" } }
+
+  it("yields the same messages as the msgpack decoder", function()
+    for _, other in ipairs {
+      { 0, 0xffffffff, "a", array {} }, { 0, 1 << 32, "a", { 1 } }, { 0, -1, "a", { 1 } }, { 0, 1.0, "a", { 1 } },
+      { 0, true, "a", { 1 } }, { false, 1, "a", { 1 } }, { 1, 1, "a", { 1 } }, { 0, 1, 2, { 1 } }, { 0, 1, "a", "b" },
+      { 0, 1, "a", { 1.5, true } }, { 0, 1, "a", { ("x"):rep(5000) } }, { 0, 1, "a", { msgpack.bin "x" } },
+      { 0, 1, "a", { null } }, { 0, 1, "a", { { 1 } } }, { 0, 1, "a", { b = 1 } }, { 0, 1, "a", { 1 }, 2 },
+      { 0, 1, "a", { msgpack.ext(1, "x") } }, { 0, 1, "a" }, { 2, "a", { 1 } }, 0,
+      { 0, 1, "a", { ("x"):rep(15):byte(1, -1) } }, { 0, 1, "a", { ("x"):rep(16):byte(1, -1) } },
+    } do
+      assert.is_true(compare(PLAIN:rep(2) .. encode(other) .. encode { 1 } .. PLAIN) >= 2)
+    end
+    assert.equal(64, compare(PLAIN:rep(100)))
+  end)
+
+  it("agrees with it on corrupt input", function()
+    for at = 1, #PLAIN do
+      for _, byte in ipairs { "\0", "\x80", "\x9f", "\xbf", "\xc0", "\xc1", "\xcf", "\xdb", "\xdd" } do
+        compare(PLAIN .. PLAIN:sub(1, at - 1) .. byte .. PLAIN:sub(at + 1) .. PLAIN)
+      end
+    end
+  end)
+
+  it("has the same limits", function()
+    assert.equal(0, compare(PLAIN:rep(2), #PLAIN - 1))
+    assert.equal(0, compare(PLAIN:rep(2), nil, 8))
+  end)
+end)
+
+describe("a pipeline of calls", function()
+  local RESULTS = [[
+    local results = { 0, -1 << 40, 0.1, 2.0, true, false, "", ("\xff"):rep(300), ("x"):rep(5000), { a = { 1 } }, {} }
+    local function result(_, i)
+      if i == 0 then
+        return nil, "no", "ENO"
+      end
+      return results[i]
+    end]]
+  local results = load(RESULTS .. " return results")()
+  local KINDS, CALLS = #results + 2, 600 -- with an error and nil; more than may run at a time
+
+  -- Returns the responses to requests that are sent in one write.
+  local function send(cluster, requests, count)
+    return cluster:spawn(function()
+      local responses, done = {}, require("lunode.task").event()
+      local conn = require("lunode.tcp_client").connect(cluster.names[1], 7000, {
+        decoder = "msgpack",
+        on_message = function(_, message)
+          responses[#responses + 1] = message
+          if #responses == count then
+            done:resolve()
+          end
+        end,
+      })
+      conn:write(table.concat(requests))
+      done:wait()
+      conn:close()
+      return responses
+    end)
+  end
+
+  local function start(world)
+    local script = kit.script("read = { get = result }, write = { put = result }", RESULTS)
+    local cluster = kit.start(world, script, { members = 1 })
+    return cluster, cluster.members[cluster:settle()]
+  end
+
+  for _, name in ipairs { "get", "put" } do
+    sim_it("gets each result of " .. name .. " in order, on its own connection", { seeds = 2 }, function(world)
+      local cluster, member = start(world)
+      local before, clients = member:metrics(), {}
+      for client = 1, 2 do
+        local requests = { encode { 2, name, { 1 } } }
+        for i = 1, CALLS do
+          requests[i + 1] = encode { 0, client * CALLS + i, name, { i % KINDS } }
+        end
+        clients[client] = send(cluster, requests, CALLS)
+      end
+      for client = 1, 2 do
+        for i, response in ipairs(cluster:wait(clients[client])) do
+          local expected = { 1, client * CALLS + i, i % KINDS == 0 and response[3] or null, results[i % KINDS], n = 4 }
+          assert.equal(encode(array(expected)), encode(response))
+          assert.equal(i % KINDS == 0, response[3] ~= null)
+        end
+      end
+      local after, stats = member:metrics(), member.servers[1]:stats()
+      assert.same({ 2 * CALLS + 2, 2 * (CALLS // KINDS), 0 },
+        { after.calls - before.calls, after.calls_failed - before.calls_failed, after.calls_active })
+      assert.same({ 2 * CALLS + 2, 0 }, { stats.calls, stats.active })
+    end)
+  end
+end)
