@@ -1388,8 +1388,9 @@ function packed:get(now, key, name) end
 ---Returns the number of entries.
 ---@param now integer
 ---@param key any
----@return integer|false|nil count
-function packed:count(now, key) end
+---@param with_value? boolean
+---@return integer|false|nil count, string? value  the value of the key's row, if it is wanted
+function packed:count(now, key, with_value) end
 
 ---Encodes a range of entries as a reply view; see `handle:reply`.
 ---@param now integer

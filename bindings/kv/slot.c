@@ -24,7 +24,7 @@ static int slot_of_first(lua_State *L) {
 static int slot_row(lua_State *L) {
     size_t kind_len, len;
     const char *kind = luaL_checklstring(L, 1, &kind_len);
-    const char *key = luaL_checklstring(L, 2, &len);
+    const char *key = ln_check_bytes(L, 2, &len);
     struct ln_slot_kind parsed;
     luaL_argcheck(L, ln_slot_kind(kind, kind_len, &parsed), 1, "one byte expected");
     luaL_Buffer buffer; /* on the stack for all but long keys */

@@ -6,7 +6,6 @@
 #include "resp_value.h"
 #include "scored.h"
 
-#include <stdlib.h>
 #include <string.h>
 
 int ln_check_bulk(lua_State *L, int status, const struct ln_detail *detail) {
@@ -43,9 +42,9 @@ enum ln_merge_how ln_check_how(lua_State *L, int index) {
     return (enum ln_merge_how)luaL_checkoption(L, index, NULL, hows);
 }
 
-static int compare_rows(const void *a, const void *b) {
-    const struct ln_overlay_row *x = a, *y = b;
-    return ln_key_compare(x->key, x->klen, y->key, y->klen);
+static bool is_before(const char *key, size_t len, const struct ln_overlay_row *row) {
+    int first = (unsigned char)key[0] - (unsigned char)row->key[0];
+    return (first != 0 ? first : ln_key_compare(key, len, row->key, row->klen)) < 0;
 }
 
 /* Gives an input the rows that a large collection would have for these members, in a userdata that
@@ -65,11 +64,14 @@ static void read_packed(lua_State *L, struct ln_merge_input *in, const char *val
     struct ln_packed_entry e;
     for (in->count = 0; in->count < count && ln_packed_next_entry(&r, type, &e); in->count++) {
         (void)ln_member_write(e.name.data, e.name.len, name);
-        rows[in->count] = (struct ln_overlay_row){
-            name, LN_HASH_BYTES + e.name.len, e.value.len ? e.value.data : "", e.value.len, false};
-        name += LN_HASH_BYTES + e.name.len;
+        size_t at = in->count, name_len = LN_HASH_BYTES + e.name.len;
+        for (; at > 0 && is_before(name, name_len, &rows[at - 1]);
+             at--) /* few: quicker than qsort */
+            rows[at] = rows[at - 1];
+        rows[at] = (struct ln_overlay_row){name, name_len, e.value.len ? e.value.data : "",
+                                           e.value.len, false};
+        name += name_len;
     }
-    qsort(rows, in->count, sizeof *rows, compare_rows);
     in->rows = rows;
 }
 
@@ -78,7 +80,7 @@ struct ln_merge_input *ln_check_sets(lua_State *L, int index, lua_Integer width,
     *count = (size_t)(luaL_len(L, index) / width);
     struct ln_merge_input *inputs = lua_newuserdatauv(L, (*count + 1) * sizeof *inputs, 1);
     memset(inputs, 0, (*count + 1) * sizeof *inputs);
-    lua_createtable(L, 0, 0); /* keeps the rows of small sets */
+    lua_createtable(L, (int)*count, 0); /* keeps the rows of small sets */
     for (size_t i = 0; i < *count; i++) {
         lua_Integer at = (lua_Integer)i * width;
         lua_rawgeti(L, index, at + 1);

@@ -141,9 +141,12 @@ static int packed_count(lua_State *L) {
     enum found found = look(L, &row);
     if (found != HERE)
         return push_not_here(L, found);
+    bool wants_value = lua_isboolean(L, 4) && lua_toboolean(L, 4);
     lua_pushinteger(L, count_of(&row));
+    if (wants_value)
+        lua_pushlstring(L, row.box->base.value.data, row.box->base.value.len);
     ln_value_release(&row.box->base.value);
-    return 1;
+    return 1 + wants_value;
 }
 
 static int packed_entries(lua_State *L) {

@@ -268,11 +268,20 @@ int ln_hll_merge(uint8_t registers[LN_HLL_REGISTERS], const struct ln_hll *hll) 
     return p == end && at == LN_HLL_REGISTERS ? LN_OK : -EINVAL;
 }
 
+/* Most registers of a small set are zero, so they are skipped in blocks. */
+enum { BLOCK = 32 };
+
+static bool is_empty(const uint8_t *block) {
+    uint64_t words[BLOCK / sizeof(uint64_t)];
+    memcpy(words, block, sizeof words);
+    return (words[0] | words[1] | words[2] | words[3]) == 0;
+}
+
 int ln_hll_raise(struct ln_hll *hll, const uint8_t registers[LN_HLL_REGISTERS], bool dense) {
     int rc = dense ? make_dense(hll) : LN_OK;
-    for (size_t i = 0; rc >= 0 && i < LN_HLL_REGISTERS; i++)
-        if (registers[i] > 0)
-            rc = raise_one(hll, i, registers[i]);
+    for (size_t at = 0; at < LN_HLL_REGISTERS; at += BLOCK)
+        for (size_t i = is_empty(registers + at) ? BLOCK : 0; rc >= 0 && i < BLOCK; i++)
+            rc = registers[at + i] > 0 ? raise_one(hll, at + i, registers[at + i]) : rc;
     ln_hll_forget(hll);
     return rc < 0 ? rc : LN_OK;
 }
@@ -310,8 +319,13 @@ static double tau(double x) {
 uint64_t ln_hll_estimate(const uint8_t registers[LN_HLL_REGISTERS]) {
     const double m = LN_HLL_REGISTERS, alpha = 0.721347520444481703680; /* 1 / (2 ln 2) */
     uint32_t counts[4][MOST_VALUES] = {{0}}; /* four: each waits less for the one before */
-    for (size_t i = 0; i < LN_HLL_REGISTERS; i++)
-        counts[i % 4][registers[i] % MOST_VALUES]++;
+    for (size_t at = 0; at < LN_HLL_REGISTERS; at += BLOCK) {
+        if (is_empty(registers + at))
+            counts[0][0] += BLOCK;
+        else
+            for (size_t i = 0; i < BLOCK; i++)
+                counts[i % 4][registers[at + i] % MOST_VALUES]++;
+    }
     for (size_t value = 0; value < MOST_VALUES; value++)
         counts[0][value] += counts[1][value] + counts[2][value] + counts[3][value];
     double z = m * tau((m - counts[0][RANKS]) / m);

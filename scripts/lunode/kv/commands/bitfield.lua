@@ -210,7 +210,7 @@ command.command("BITFIELD", {
   run = function(ctx, args)
     local operations, size = parse(args)
     local db = ctx.db
-    local row, old = strings.find(db, args[1])
+    local old, row = strings.find(db, args[1])
     local field = new_field(db, old)
     field.size = math.max(size, field.size)
     local replies = perform_all(field, operations)
@@ -234,6 +234,6 @@ command.command("BITFIELD_RO", {
     if size > 0 then
       return ONLY_GET
     end
-    return perform_all(new_field(ctx.db, strings.lookup(ctx.db, args[1])), operations)
+    return perform_all(new_field(ctx.db, (strings.find(ctx.db, args[1], true))), operations)
   end,
 })

@@ -2,6 +2,7 @@
 local bits = require "lunode.bits"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
+local grammar = require "lunode.kv.grammar"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 local strings = require "lunode.kv.data.strings"
@@ -44,7 +45,7 @@ command.command("SETBIT", {
     if bit ~= "0" and bit ~= "1" then
       return BAD_BIT
     end
-    local row, old = strings.find(db, key)
+    local old, row = strings.find(db, key)
     local stored = strings.read(db, old, offset >> 3, 1):byte()
     local byte, mask = stored or 0, 0x80 >> (offset & 7)
     local changed = bit == "1" and byte | mask or byte & ~mask
@@ -62,19 +63,13 @@ command.command("GETBIT", {
   complexity = "O(1)", summary = "Returns the bit value at offset in the string value stored at key",
   run = function(ctx, key, at)
     local offset = M.offset(at)
-    local byte = strings.read(ctx.db, strings.lookup(ctx.db, key), offset >> 3, 1):byte() or 0
+    local byte = strings.read(ctx.db, strings.find(ctx.db, key, true), offset >> 3, 1):byte() or 0
     return byte >> (7 - (offset & 7)) & 1
   end,
 })
 
 -- Whether a range counts in bits.
-local function counts_bits(unit)
-  local word = unit and unit:upper() or "BYTE"
-  if word ~= "BIT" and word ~= "BYTE" then
-    error(errors.SYNTAX, 0)
-  end
-  return word == "BIT"
-end
+local counts_bits = grammar.choice { BIT = true, BYTE = false }
 
 -- The first and the last bit of the range from `first` to `last`, which count from the end where they are negative.
 local function range(length, first, last, in_bits)
@@ -87,12 +82,16 @@ local function range(length, first, last, in_bits)
   return first <= last and first * 8 or length * 8, last * 8 + 7
 end
 
+-- Reads growing blocks, so that a search that ends early reads little.
 local function find_bit(db, value, bit, first, last)
-  for offset, block in strings.blocks(db, value, first >> 3, last // 8 + 1) do
-    local at = bits.find(block, bit, math.max(first - offset * 8, 0), math.min(last - offset * 8, #block * 8 - 1))
+  local offset, past, size = first >> 3, last // 8 + 1, 512
+  while offset < past do
+    local block, start = strings.read(db, value, offset, math.min(size, past - offset)), offset * 8
+    local at = bits.find(block, bit, first > start and first - start or 0, math.min(last - start, #block * 8 - 1))
     if at then
-      return offset * 8 + at
+      return start + at
     end
+    offset, size = offset + #block, math.min(4 * size, strings.MAX_BLOCK)
   end
 end
 
@@ -103,7 +102,7 @@ end
 
 -- Raises WRONGTYPE.
 local function is_string(db, key)
-  local value = strings.lookup(db, key)
+  local value = strings.find(db, key, true)
   return strings.length(value) and value ~= nil
 end
 
@@ -119,8 +118,8 @@ command.command("BITCOUNT", {
     end
     local first, last = from and integer(from) or 0, to and integer(to) or -1
     local is_empty = first < 0 and last < 0 and first > last
-    local in_bits = (is_7_4 or not is_empty) and counts_bits(unit)
-    local value = strings.lookup(ctx.db, key)
+    local in_bits = (is_7_4 or not is_empty) and unit and counts_bits(unit)
+    local value = strings.find(ctx.db, key, true)
     local length = strings.length(value)
     return value and not is_empty and strings.count_bits(ctx.db, value, range(length, first, last, in_bits)) or 0
   end,
@@ -140,9 +139,9 @@ command.command("BITPOS", {
       return errors.SYNTAX
     end
     local first = from and integer(from) or 0
-    local in_bits = counts_bits(unit) -- before the end: this order shows in what is refused
+    local in_bits = unit and counts_bits(unit) -- before the end: this order shows in what is refused
     local last = to and integer(to) or -1
-    local value = strings.lookup(ctx.db, key)
+    local value = strings.find(ctx.db, key, true)
     local length = strings.length(value)
     local first_bit, last_bit = range(length, first, last, in_bits)
     if value == nil then

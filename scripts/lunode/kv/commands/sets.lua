@@ -270,9 +270,10 @@ end
 -- Those at args[first … last] as the store walks over them: {prefix, count, …}; nil: the result is empty. And
 -- how many members it has at most. Raises WRONGTYPE.
 local function open_all(db, how, args, first, last)
-  local sets, all = {}, true
+  local sets, all, is_sorted = { nil, nil }, true, true
   for i = first, last do
     local set = packed.input(db, args[i], SET)
+    is_sorted = is_sorted and not (set and sets[1] and set.count < sets[#sets].count)
     sets[#sets + 1] = set
     if i == first and how == "difference" then
       all = set ~= nil
@@ -280,11 +281,12 @@ local function open_all(db, how, args, first, last)
       all = all and set ~= nil
     end
   end
-  if how == "intersection" then -- the smallest set is walked over, and the others are asked
+  if how == "intersection" and not is_sorted then -- the smallest set is walked over, and the others are asked
     table.sort(sets, is_smaller)
   end
-  local list, most = {}, 0
-  for i, set in ipairs(sets) do
+  local list, most = { nil, nil, nil, nil }, 0
+  for i = 1, #sets do
+    local set = sets[i]
     list[2 * i - 1], list[2 * i] = set.rows, set.known
     most = most + ((i == 1 or how == "union") and set.count or 0)
   end
@@ -293,7 +295,7 @@ end
 
 -- Stores a result that fits into one row, and returns its count; nil: it does not, and nothing is written.
 local function store_small(db, key, how, sets)
-  local weighted = {}
+  local weighted = { nil, nil, nil, nil, nil, nil }
   for i = 1, #sets // 2 do
     weighted[3 * i - 2], weighted[3 * i - 1], weighted[3 * i] = sets[2 * i - 1], sets[2 * i], 1
   end

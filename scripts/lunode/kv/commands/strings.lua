@@ -261,7 +261,7 @@ command.command("STRLEN", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "string", since = "2.2.0",
   complexity = "O(1)", summary = "Get the length of the value stored in a key", views = true,
   run = function(ctx, key)
-    return length(strings.lookup(ctx.db, (words(key))))
+    return length((strings.find(ctx.db, key, true)))
   end,
 })
 
@@ -273,7 +273,7 @@ command.command("APPEND", {
   summary = "Append a value to a key",
   run = function(ctx, key, text)
     local db = ctx.db
-    local row, old = strings.find(db, key)
+    local old, row = strings.find(db, key)
     local size = length(old) + #text
     if old and size > LONGEST then
       return errors.TOO_LONG
@@ -286,18 +286,15 @@ command.command("APPEND", {
 
 local function get_range(ctx, key, from, to)
   local first, last = integer(from), integer(to)
-  local _, value = strings.find(ctx.db, key)
+  local value = strings.find(ctx.db, key)
   local size = length(value)
   if first < 0 and last < 0 and first > last then
     return ""
   end
   -- both ends are clamped to the string's start, so (-100, -50) is its first byte: as Redis does
-  first = math.max(first < 0 and size + first or first, 0)
-  last = math.max(last < 0 and size + last or last, 0)
-  if first >= size then
-    return ""
-  end
-  return strings.read(ctx.db, value, first, math.min(last, size - 1) - first + 1)
+  first = first >= 0 and first or math.max(size + first, 0)
+  last = last >= 0 and last or math.max(size + last, 0)
+  return first < size and strings.read(ctx.db, value, first, (last < size and last + 1 or size) - first) or ""
 end
 
 for name, about in pairs {
@@ -326,7 +323,7 @@ command.command("SETRANGE", {
     if offset < 0 then
       return BAD_OFFSET
     end
-    local row, old = strings.find(db, key)
+    local old, row = strings.find(db, key)
     local size = length(old)
     if #text == 0 then
       return size

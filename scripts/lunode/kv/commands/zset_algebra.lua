@@ -13,6 +13,7 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local NOT_WEIGHT = resp.error("ERR weight value is not a float")
 
+local NONE = { count = 0 }
 local TYPES = {
   aggregate = grammar.choice { SUM = "sum", MIN = "min", MAX = "max" },
   weight = function(text, input)
@@ -23,38 +24,31 @@ local OPTIONS = "[AGGREGATE aggregate] [WEIGHTS weight*]"
 
 -- ---- the sets
 
----@class lunode.kv.zset_input
----@field set lunode.kv.merge_input?  nil: there is no such key
----@field count integer
+---@class lunode.kv.zset_input: lunode.kv.merge_input  without `rows` if there is no such key
 ---@field weight number
----@field place integer             among the inputs
-
-local function open(db, key, place)
-  local type = db:type(key)
-  if type ~= nil and type ~= keys.SET and type ~= keys.ZSET then
-    error(errors.WRONGTYPE, 0)
-  end
-  local set = type and packed.input(db, key, type)
-  return { set = set, count = set and set.count or 0, weight = 1.0, place = place }
-end
+---@field place integer  among the inputs
 
 local function precedes(a, b)
   return a.count < b.count or a.count == b.count and a.place < b.place
 end
 
--- ---- operations
+-- The smallest first, because sums of doubles depend on their order.
+local function sort(inputs)
+  if inputs[3] or inputs[2] and precedes(inputs[2], inputs[1]) then
+    table.sort(inputs, precedes)
+  end
+end
 
 -- What comes of them, in memory; the caller closes it.
 local function combine(db, how, inputs, aggregate)
-  local result = db.store:scored()
-  if how ~= "difference" then -- the smallest first, as sums of doubles depend on their order
-    table.sort(inputs, precedes)
+  local result, sets, n = db.store:scored(), { nil, nil, nil, nil, nil, nil }, 0
+  if how ~= "difference" then
+    sort(inputs)
   end
-  local sets = {}
-  for i, input in ipairs(inputs) do
-    local set, n = input.set, #sets
-    if set then
-      sets[n + 1], sets[n + 2], sets[n + 3] = set.rows, set.known, input.weight
+  for i = 1, #inputs do
+    local input = inputs[i]
+    if input.rows then
+      sets[n + 1], sets[n + 2], sets[n + 3], n = input.rows, input.known, input.weight, n + 3
     elseif how == "intersection" or how == "difference" and i == 1 then
       return result
     end
@@ -77,9 +71,14 @@ local function parse_inputs(db, name, args, first)
   elseif count > #args - first then
     error(errors.SYNTAX, 0)
   end
-  local inputs = {}
+  local inputs = { nil, nil }
   for i = 1, count do
-    inputs[i] = open(db, args[first + i], i)
+    local type = db:type(args[first + i])
+    if type ~= nil and type ~= keys.SET and type ~= keys.ZSET then
+      error(errors.WRONGTYPE, 0)
+    end
+    local set = type and packed.input(db, args[first + i], type) or NONE
+    inputs[i] = { rows = set.rows, known = set.known, count = set.count, weight = 1.0, place = i }
   end
   return inputs, first + count + 1
 end
@@ -130,14 +129,13 @@ command.command("ZINTERCARD", {
   summary = "Intersect multiple sorted sets and return the cardinality of the result",
   run = function(ctx, args)
     local inputs, first = parse_inputs(ctx.db, "zintercard", args, 1)
-    local limit, sets = small.limit(args, first), {}
-    table.sort(inputs, precedes)
-    for _, input in ipairs(inputs) do
-      local set, n = input.set, #sets
-      if not set then
+    local limit, sets = small.limit(args, first), { nil, nil, nil, nil }
+    sort(inputs)
+    for i = 1, #inputs do
+      if not inputs[i].rows then
         return 0
       end
-      sets[n + 1], sets[n + 2] = set.rows, set.known
+      sets[2 * i - 1], sets[2 * i] = inputs[i].rows, inputs[i].known
     end
     return ctx.db.store:combine("intersection", sets, false, limit ~= 0 and limit or nil)
   end,

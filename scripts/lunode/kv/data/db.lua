@@ -122,8 +122,8 @@ local function bind(self, store, format, replicated)
   end
   self.members = store:members()
   self.elements, self.chunks = store:elements(), store:chunks()
-  for _, name in ipairs { "get", "set", "add", "begin", "finish", "wrote", "shrank", "set_expiry", "delete_row" } do
-    self[name] = methods[name]
+  for name, method in pairs(methods) do -- in any order
+    self[name] = method
   end
   self.get_packed, self.pop_packed, self.reply_packed = self.lists.get, self.lists.pop, self.lists.reply
   bind_packed(self)
@@ -275,23 +275,19 @@ end
 
 ---Like `find`, but returns only the first 256 bytes of an inline string's value: garbage collection makes a copy in
 ---Lua's heap cost about 1 µs per KB.
----@param key string
+---@param key any  a string or a view
 ---@return string row, string? value
----@return integer? size  the length of the whole value, if `value` is only a prefix
+---@return integer? size, integer? head  of the whole value, if it is an inline string
 function methods:find_prefix(key)
   local row = make_row(self.kind, key)
   local value, size = self.store:get_part(row, 0, PREFIX_BYTES)
-  if value == nil then
-    return row, nil
-  elseif size > PREFIX_BYTES then
-    if size > MAX_INLINE or keys.type(value) ~= keys.STRING or (expiry_of(value) or self.now) < self.now then
-      return self:find(key)
-    end
-    return row, value, size
-  elseif byte(value) & MAY_CHANGE ~= 0 then
-    value = current(self, key, row, value)
+  local head = value and byte(value)
+  if (head == PLAIN or head == keys.HAS_EXPIRY and expiry_of(value) >= self.now) and size <= MAX_INLINE then
+    return row, value, size, head
+  elseif value and size > PREFIX_BYTES then
+    return self:find((words(key)))
   end
-  return row, value
+  return row, value and (head & MAY_CHANGE == 0 and value or current(self, words(key), row, value))
 end
 
 local function may_be_large(value)
@@ -305,13 +301,16 @@ end
 function methods:write_row(row, old, value)
   local store = self.store
   self.changed = true
-  local before, after = old and expiry_of(old), value and expiry_of(value)
-  if before ~= after then
-    keep_counts(self)
-    self.expires = self.expires + (after and 1 or 0) - (before and 1 or 0)
-    expiries.changed(self, row, before, after)
+  local heads = (old and byte(old) or 0) | (value and byte(value) or 0)
+  if heads & keys.HAS_EXPIRY ~= 0 then
+    local before, after = old and expiry_of(old), value and expiry_of(value)
+    if before ~= after then
+      keep_counts(self)
+      self.expires = self.expires + (after and 1 or 0) - (before and 1 or 0)
+      expiries.changed(self, row, before, after)
+    end
   end
-  if old and byte(old) >= HAS_DEADLINES or value and byte(value) >= HAS_DEADLINES then
+  if heads >= HAS_DEADLINES then
     self:index_deadline(row, old and keys.first_deadline(old), value and keys.first_deadline(value))
   end
   if self.resized and (may_be_large(old) or may_be_large(value)) then
@@ -320,7 +319,7 @@ function methods:write_row(row, old, value)
   if value then
     store:put(row, value)
     if not old then
-      count_key(self, keys.key(row))
+      count_key(self, self.on_new and keys.key(row))
     end
   elseif old then
     store:delete(row)

@@ -6,12 +6,6 @@ local keys = require "lunode.kv.keys"
 
 local M = {}
 
----@param db lunode.kv.db
----@return boolean
-function M.is_allowed(db)
-  return db.format_4 or not db.writing
-end
-
 ---The elements of a small collection, in the order of its row.
 ---@param db lunode.kv.db
 ---@param key string
@@ -19,7 +13,7 @@ end
 ---@param values? boolean  each name is followed by its value, or by its score as a number
 ---@return any[]? entries  nil: the caller has to open the key
 function M.entries(db, key, type, values)
-  local entries = M.is_allowed(db) and db.packed[type]:entries(db.now, key, values)
+  local entries = (db.format_4 or not db.writing) and db.packed[type]:entries(db.now, key, values)
   if entries then
     db.hits = db.hits + 1
   end
@@ -37,10 +31,13 @@ end
 ---@param type integer
 ---@return lunode.kv.merge_input? input  nil: there is no such key
 function M.input(db, key, type)
-  local count = M.is_allowed(db) and db.packed[type]:count(db.now, key)
+  local count, value
+  if db.format_4 or not db.writing then
+    count, value = db.packed[type]:count(db.now, key, true)
+  end
   if count then
     db.hits = db.hits + 1
-    return { rows = select(2, db.get_row(db.rows, key, keys.STRING)), known = false, count = count }
+    return { rows = value, known = false, count = count }
   end
   local c = db.collections:read(key, type)
   return c and { rows = type == keys.ZSET and c.prefix .. "m" or c.prefix, known = c.count, count = c.count }

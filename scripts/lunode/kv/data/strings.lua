@@ -8,55 +8,51 @@ local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 
 local CHUNK, MAX_INLINE = keys.STRING_CHUNK, keys.MAX_INLINE_STRING
-local is_chunked, payload_start = keys.is_chunked_string, keys.payload_start
+local is_chunked, payload_start, sub = keys.is_chunked_string, keys.payload_start, string.sub
 
 -- Chunks that a replacement deletes one by one; a much shorter string gets new chunks
 local MAX_TRIMMED = buggify.value("kv chunks trimmed", 64, 0)
-local MAX_BLOCK = 16 * CHUNK -- bytes that `blocks` reads at once
 local MAX_OPERANDS = 16 -- strings that `combine` holds at once
 
 local M = {}
 
----A reference to an inline string that was not copied out of the store. It is valid until the key is written.
+M.MAX_BLOCK = 16 * CHUNK -- bytes that a search should read at once
+
+---An inline string that was not copied out of the store, except for its first bytes. It is valid until the next `find`.
 ---@class lunode.kv.string_reference
 ---@field row string
+---@field prefix string  of the row's value
 ---@field start integer  offset of the text in the row's value
 ---@field size integer   length of the row's value
+local FOUND = { row = "", prefix = "", start = 0, size = 0 }
 
 ---@alias lunode.kv.string_value string|lunode.kv.string_reference
 
 ---Like db:find, for a command that reads or writes only a part of a string.
 ---@param db lunode.kv.db
 ---@param key string
----@return string row, lunode.kv.string_value? value
-function M.find(db, key)
-  local row, value, size = db:find_prefix(key)
-  if value and size then
-    return row, { row = row, start = payload_start(value) - 1, size = size }
-  end
-  return row, value
-end
-
----Like `find`, but counts a hit or a miss.
----@param db lunode.kv.db
----@param key string
----@return lunode.kv.string_value?
-function M.lookup(db, key)
-  local _, value = M.find(db, key)
-  if value then
+---@param counts? boolean  the lookup counts as a hit or a miss
+---@return lunode.kv.string_value? value, string row
+function M.find(db, key, counts)
+  local row, value, size, head = db:find_prefix(key)
+  if counts and value then
     db.hits = db.hits + 1
-  else
+  elseif counts then
     db:miss(key)
   end
-  return value
+  if size then
+    FOUND.row, FOUND.prefix, FOUND.start, FOUND.size = row, value, head == 0 and 1 or 9, size
+    return FOUND, row
+  end
+  return value, row
 end
 
 ---The length of a string; 0 if there is none. Raises WRONGTYPE.
 ---@param value lunode.kv.string_value?
 ---@return integer
 function M.length(value)
-  if type(value) == "table" then
-    return value.size - value.start
+  if value == FOUND then
+    return FOUND.size - FOUND.start
   end
   ---@cast value string?
   if value and keys.type(value) ~= keys.STRING then
@@ -72,13 +68,16 @@ end
 ---@param count integer
 ---@return string
 function M.read(db, value, offset, count)
-  count = math.min(count, M.length(value) - offset)
+  local left = (value == FOUND and FOUND.size - FOUND.start or M.length(value)) - offset
+  count = count < left and count or left
   if not value or count <= 0 then
     return ""
   end
   db.touched = db.touched + count
-  if type(value) == "table" then
-    return (assert(db.store:get_part(value.row, value.start + offset, count)))
+  if value == FOUND then
+    local start, prefix = FOUND.start + offset, FOUND.prefix
+    return start + count <= #prefix and sub(prefix, start + 1, start + count)
+      or assert((db.store:get_part(FOUND.row, start, count)))
   end
   ---@cast value string
   if is_chunked(value) then
@@ -86,24 +85,6 @@ function M.read(db, value, offset, count)
   end
   local start = payload_start(value) + offset
   return value:sub(start, start + count - 1)
-end
-
----Iterates over the bytes from `offset` up to `past` in growing blocks, so that a search that ends early reads little.
----@param db lunode.kv.db
----@param value lunode.kv.string_value
----@param offset integer
----@param past integer  at most the length
----@return fun(): integer?, string?  the offset of a block and its bytes
-function M.blocks(db, value, offset, past)
-  local size = 512
-  return function()
-    if offset >= past then
-      return nil
-    end
-    local start, block = offset, M.read(db, value, offset, math.min(size, past - offset))
-    offset, size = offset + #block, math.min(4 * size, MAX_BLOCK)
-    return start, block
-  end
 end
 
 ---Counts the set bits from `first` to `last`.
@@ -115,9 +96,9 @@ end
 function M.count_bits(db, value, first, last)
   local offset = first >> 3
   local length = last // 8 + 1 - offset
-  if first <= last and type(value) == "string" and is_chunked(value) then
+  if first <= last and value ~= FOUND and is_chunked(value --[[@as string]]) then
     db.touched = db.touched + length
-    return db.store:count_span(keys.element_prefix(keys.collection(value)), CHUNK, first, last)
+    return db.store:count_span(keys.element_prefix(keys.collection(value --[[@as string]])), CHUNK, first, last)
   end
   return length > 0 and bits.count(M.read(db, value, offset, length), first & 7, last - offset * 8) or 0
 end
@@ -215,14 +196,14 @@ end
 ---@param old lunode.kv.string_value?
 ---@param patches (integer|string)[]  offset, bytes, offset, bytes, …; the last one reaches furthest
 function M.write(db, row, old, patches)
-  if type(old) == "table" then
+  if old == FOUND then
     -- With several patches, several writes would change the store's digest, which members compare.
-    if #patches == 2 and old.start + patches[1] + #patches[2] <= MAX_INLINE then
+    if #patches == 2 and FOUND.start + patches[1] + #patches[2] <= MAX_INLINE then
       db:count_change()
-      db.touched = db.touched + db.store:put_part(row, old.start + patches[1], patches[2] --[[@as string]])
+      db.touched = db.touched + db.store:put_part(row, FOUND.start + patches[1], patches[2] --[[@as string]])
       return
     end
-    old = assert(db.store:get_part(row, 0, old.size))
+    old = assert(db.store:get_part(row, 0, FOUND.size))
   end
   ---@cast old string?
   local value = old or keys.string_value ""

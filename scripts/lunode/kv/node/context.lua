@@ -32,6 +32,7 @@ function M.new(node, db)
   return setmetatable({
     node = node, db = db, session = nil, now = nil, seed = nil, notifies = false, events = nil, word = nil,
     in_transaction = false, keeps = false, run_known = false, script_call = 0,
+    notify = methods.notify, protocol = methods.protocol, random = methods.random, -- without a lookup in the metatable
   }, ctx_mt)
 end
 
