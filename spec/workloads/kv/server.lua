@@ -91,7 +91,7 @@ local function check_backups(member, node)
 end
 
 -- A handover or a lock is in the log for about a millisecond before it is applied, which few pipelines would meet. So
--- the disk becomes slow then, and the client of kv/pipelines.lua is told.
+-- the disk becomes slow then, and the client of kv/pipelines.lua is notified.
 local function watch_sequences(member, node)
   local deployment, world, router = member.deployment, member.deployment.world, node.router
   local log, submit, settle = node.groups.log, node.writes.submit, router.settle
