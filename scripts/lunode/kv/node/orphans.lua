@@ -51,6 +51,11 @@ function M.start(node)
   local from = ""
   node.timers.orphans = not node.db.format_5 and loop.timer(INTERVAL, function(timer)
     if not node.lasting and (node.db.format_5 or not node.cluster) then
+      -- It has never had a collection. A search of an empty store would also leave one range of all keys in the cache,
+      -- which each write would have to update.
+      if node.db.version == 0 then
+        return timer:close()
+      end
       local found, next_row = search(node.db, from)
       if found[1] then
         node.writes:submit_own("drop_orphans", table.unpack(found)) -- the next step checks the result
