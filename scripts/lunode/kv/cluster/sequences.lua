@@ -54,7 +54,7 @@ local function new_writer(executor)
       return executor:run(entry, entry.short, a, b, c)
     end
     entry.left = left - 1
-    return change(entry, entry.short, a, b, c)
+    return change(entry, b and entry.unparsed or entry.short, a, b, c)
   end
 end
 

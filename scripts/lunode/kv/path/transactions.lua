@@ -123,7 +123,7 @@ local function new_runner(node)
     ctx.seed = first_seed and first_seed + at
     if entry.write and left > 0 and not executor.groups then -- `run_short` without a call
       executor.running, entry.left = entry, left - 1
-      return change(entry, entry.short, a, b, c)
+      return change(entry, b and entry.unparsed or entry.short, a, b, c)
     elseif entry.write or ctx.session then
       return executor.run_short(entry, a, b, c)
     end
