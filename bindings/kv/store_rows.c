@@ -297,9 +297,11 @@ struct timed {
     bool found, expires;
 };
 
-/* Where there is such a key, its value is in box->base.value. False: this is left to others, as its
- * head has one of the bits at index 4, or its time has come before the one at index 3. */
-static bool find_timed(lua_State *L, struct ln_rows *box, struct room *room, struct timed *t) {
+/* With `keeps_value`, the key's value stays in box->base.value. False: the caller must handle the
+ * key, because its head has one of the bits at index 4, or it expired before the time at index 3.
+ */
+static bool find_timed(lua_State *L, struct ln_rows *box, struct room *room, struct timed *t,
+                       bool keeps_value) {
     size_t len;
     const char *key = ln_check_bytes(L, 2, &len);
     lua_Integer now = luaL_checkinteger(L, 3), unless = luaL_checkinteger(L, 4);
@@ -311,7 +313,7 @@ static bool find_timed(lua_State *L, struct ln_rows *box, struct room *room, str
     t->head = ln_row_read_head(box->base.value.data, box->base.value.len);
     t->expires = t->head.bits & LN_ROW_HAS_EXPIRY;
     bool fits = (t->head.bits & unless) == 0 && ln_row_is_live(t->head, now);
-    if (!fits)
+    if (!fits || !keeps_value)
         ln_value_release(&box->base.value);
     return fits;
 }
@@ -327,22 +329,16 @@ static int push_timed(lua_State *L, const struct timed *t) {
 }
 
 static int rows_expiry(lua_State *L) {
-    struct ln_rows *box = check_rows(L);
     struct room room;
     struct timed t;
-    if (!find_timed(L, box, &room, &t))
-        return 0;
-    ln_value_release(&box->base.value);
-    return push_timed(L, &t);
+    return find_timed(L, check_rows(L), &room, &t, false) ? push_timed(L, &t) : 0;
 }
 
 static int rows_head(lua_State *L) {
-    struct ln_rows *box = check_rows(L);
     struct room room;
     struct timed t;
-    if (!find_timed(L, box, &room, &t))
+    if (!find_timed(L, check_rows(L), &room, &t, false))
         return 0;
-    ln_value_release(&box->base.value);
     lua_pushinteger(L, t.found ? t.head.bits : -1);
     return 1;
 }
@@ -357,7 +353,7 @@ static int rows_expire(lua_State *L) {
     const char *text = has_text ? ln_check_bytes(L, 6, &len) : NULL;
     if (len > LN_ROW_MAX_INLINE && (luaL_checkinteger(L, 4) & LONG_TEXT))
         return 0;
-    if (!find_timed(L, box, &room, &t))
+    if (!find_timed(L, box, &room, &t, true))
         return 0;
     if (!t.found && !has_text)
         return push_timed(L, &t);
@@ -381,9 +377,8 @@ static int rows_remove(lua_State *L) {
     struct ln_rows *box = check_rows(L);
     struct room room;
     struct timed t;
-    if (!find_timed(L, box, &room, &t))
+    if (!find_timed(L, box, &room, &t, false))
         return 0;
-    ln_value_release(&box->base.value);
     if (t.found)
         ln_check_written(L, ln_store_delete(*box->base.store, t.row, t.row_len));
     return push_timed(L, &t);
