@@ -4,14 +4,11 @@
 #include "thread.h"
 
 #include <assert.h>
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -354,36 +351,12 @@ int ln_store_park_leftovers(struct ln_store *s) {
     return LN_OK;
 }
 
-static void reclaim(struct ln_store *s);
-
-static void on_retry(struct ln_timer *timer) {
-    struct ln_store *s = LN_OWNER(struct ln_store, retry, timer);
-    if (s->full == LN_OK)
-        reclaim(s);
-    else
-        (void)ln_store_recover(s, NULL);
-}
-
-void ln_store_reclaim(struct ln_store *s) {
-    if (s->dir && !s->sim && s->loop && !ln_timer_active(&s->retry))
-        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
-}
-
-static void retry_later(struct ln_store *s) {
-    if (s->full == LN_OK || (s->frozen_count == 0 && s->engine))
-        return;
-    if (s->sim)
-        s->sim->request(s->sim, LN_SIM_RETRY);
-    else
-        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
-}
-
 void ln_store_failed(struct ln_store *s, int status, const struct ln_detail *detail) {
     ln_store_fail(s, &s->failure, "write to", status, detail->text);
     s->leftovers = true; /* who knows */
     if (status == -ENOSPC || status == -EDQUOT) {
         s->full = status;
-        retry_later(s);
+        ln_store_retry_later(s);
         return;
     }
     s->failed = status;
@@ -520,85 +493,4 @@ int ln_store_flush(struct ln_store *s, struct ln_store_flush *flush, struct ln_d
     s->flushes_end = &flush->next;
     ln_store_tell(s);
     return LN_OK;
-}
-
-/* ---- a full disk */
-
-/* The size of the engine's files whose names end with the suffix. */
-static uint64_t engine_bytes(const struct ln_store *s, const char *suffix) {
-    char path[4096];
-    struct stat st;
-    uint64_t bytes = 0;
-    DIR *dir =
-        snprintf(path, sizeof path, "%s/db", s->dir) < (int)sizeof path ? opendir(path) : NULL;
-    for (struct dirent *e; dir && (e = readdir(dir));) {
-        size_t n = strlen(e->d_name), end = strlen(suffix);
-        if (n > end && strcmp(e->d_name + n - end, suffix) == 0 &&
-            fstatat(dirfd(dir), e->d_name, &st, 0) == 0)
-            bytes += (uint64_t)st.st_size;
-    }
-    if (dir)
-        closedir(dir);
-    return bytes;
-}
-
-/* Opening the engine turns its logs into tables, and then the unflushed rows follow. It must not
- * fail half way, because there would be no reads. */
-static bool has_space(struct ln_store *s) {
-    struct statvfs v;
-    uint64_t need = 2 * ln_store_memory(s) + (1 << 18) + engine_bytes(s, ".log");
-    return statvfs(s->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
-}
-
-void ln_store_close_engine(struct ln_store *s) {
-    ln_store_fill_end(s);
-    ln_scan_drop_iters(s->scans);
-    ln_store_cool(s);
-    ln_snapshots_lose(s);
-    s->epoch++;
-    if (s->engine)
-        s->ops->close(s->engine);
-    s->engine = NULL;
-}
-
-/* A batch that failed has left the engine's log in a state that nobody knows. What was flushed
- * before it was synced; what failed is still here, whole, and may be written twice. So the engine
- * begins anew from the disk. */
-static int reopen(struct ln_store *s) {
-    struct ln_detail cause = {{0}};
-    ln_store_close_engine(s);
-    int rc = ln_store_open_db(s, &cause);
-    if (rc != LN_OK)
-        ln_store_fail(s, &s->failure, "open", rc, cause.text);
-    return rc;
-}
-
-/* The engine compacts only when it is written to, so deleted rows can keep a disk full. */
-static void reclaim(struct ln_store *s) {
-    uint64_t bytes = s->failed == LN_OK && !s->flusher.busy ? engine_bytes(s, "") : 0;
-    if (bytes >= (4 << 20))
-        (void)ln_store_renew(s, bytes / 4);
-    if (!s->engine) {
-        s->full = -ENOSPC;
-        (void)ln_store_recover(s, NULL);
-    }
-}
-
-int ln_store_recover(struct ln_store *s, struct ln_detail *detail) {
-    if (s->full == LN_OK || !s->dir)
-        return LN_OK;
-    if (s->sim ? !s->sim->has_space(s->sim) : !has_space(s) && !ln_store_renew(s, UINT64_MAX)) {
-        retry_later(s);
-        return ln_detail_set(detail, s->full, "%s", s->failure.text);
-    }
-    int rc = reopen(s); /* the thread is idle: it had failed */
-    if (rc != LN_OK) {
-        retry_later(s);
-        return ln_detail_set(detail, rc, "%s", s->failure.text);
-    }
-    s->full = LN_OK;
-    s->failure.text[0] = 0;
-    rc = ln_store_kick(s);
-    ln_store_tell(s);
-    return rc;
 }

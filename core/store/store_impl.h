@@ -143,7 +143,7 @@ struct ln_store {
     struct ln_job tell_job, reap_job, close_job;
     struct ln_timer retry;
     size_t reserve;                    /* bytes: see ln_store_keep_reserve */
-    uint64_t renew_index, renew_space; /* of the last ln_store_renew: else it would fail again */
+    uint64_t renew_index, renew_space; /* of the last renewal: else it would fail again */
     struct ln_layer *dying;
 
     int failed; /* what a flush or commit failed with, for good */
@@ -248,10 +248,6 @@ int ln_store_park_leftovers(struct ln_store *s);
 int ln_store_wait(struct ln_store *s, struct ln_detail *detail);
 /* What the end of a write means, whoever wrote. */
 void ln_store_failed(struct ln_store *s, int status, const struct ln_detail *detail);
-/* On a full disk: opens the engine anew, if there is space. */
-int ln_store_recover(struct ln_store *s, struct ln_detail *detail);
-/* Closes the engine, and ends what has places in it. */
-void ln_store_close_engine(struct ln_store *s);
 /* One step of the thread: a batch, a purge, or a part of the fill. False: it has no work.
  * REQUIRES, here and in the next: the lock is held, and so it is after. */
 bool ln_flusher_step(struct ln_flusher *f);
@@ -271,10 +267,11 @@ bool ln_store_over_limit(const struct ln_store *s);
 
 /* store_renew.c */
 
-/* On a full disk: puts an engine with the rows as they are now in the place of the old one, where
- * they take at most `most` bytes. True: it has all rows, and is to be opened. */
-bool ln_store_renew(struct ln_store *s, uint64_t most);
-/* While the disk has little space, keeps some for that. */
+/* On a full disk: reopens the engine, if there is space. */
+int ln_store_recover(struct ln_store *s, struct ln_detail *detail);
+/* Schedules that, if the disk is full and anything waits for it. */
+void ln_store_retry_later(struct ln_store *s);
+/* While the disk has little space, keeps some for a new engine. */
 void ln_store_keep_reserve(struct ln_store *s);
 
 /* store_fresh.c */

@@ -1,15 +1,17 @@
-/* The way out of a full disk for who deletes: what was deleted lies in the engine until a flush,
- * and that needs room. So where little is left, the engine is made anew beside the old one, with
- * the rows as they are now, and the two change places in one step. The log lets go of what that
- * holds, too. */
+/* Recovery from a full disk: the engine is reopened once there is space. Deleted rows stay in the
+ * engine until a flush, which needs space. So if few rows are left, a new engine with these rows is
+ * made beside the old one, and the two are exchanged atomically. */
+#include "store_health.h"
 #include "store_impl.h"
 
 #include "file_mode.h"
 #include "store_dir.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -94,6 +96,18 @@ static int make_engine(struct ln_store *s, const struct ln_overlay *rows) {
     return rc;
 }
 
+/* Also ends what has positions in it. */
+static void close_engine(struct ln_store *s) {
+    ln_store_fill_end(s);
+    ln_scan_drop_iters(s->scans);
+    ln_store_cool(s);
+    ln_snapshots_lose(s);
+    s->epoch++;
+    if (s->engine)
+        s->ops->close(s->engine);
+    s->engine = NULL;
+}
+
 /* The engine has all rows, and none is in memory. */
 static void forget_layers(struct ln_store *s) {
     while (s->frozen_count > 0)
@@ -128,7 +142,7 @@ static int renew(struct ln_store *s, int dir, uint64_t most) {
         rc = make_engine(s, &rows);
     ln_overlay_free(&rows);
     if (rc == LN_OK) {
-        ln_store_close_engine(s); /* it must not write to the other one's directory */
+        close_engine(s); /* it must not write to the other one's directory */
         rc = renameat2(dir, LN_STORE_NEW_ENGINE, dir, "db", RENAME_EXCHANGE) == 0 ? LN_OK : -errno;
         if (rc == LN_OK) {
             (void)fsync(dir);
@@ -139,7 +153,9 @@ static int renew(struct ln_store *s, int dir, uint64_t most) {
     return rc;
 }
 
-bool ln_store_renew(struct ln_store *s, uint64_t most) {
+/* Replaces the engine by one with the current rows, if they take at most `most` bytes. True: it
+ * has all rows, and is to be opened. */
+static bool try_renew(struct ln_store *s, uint64_t most) {
     if (!s->engine || !s->logged || s->dirty)
         return false;
     ln_store_take_back(s);
@@ -151,4 +167,96 @@ bool ln_store_renew(struct ln_store *s, uint64_t most) {
         s->reserve = make_reserve(dir);
     close(dir);
     return rc == LN_OK;
+}
+
+/* ---- recovery */
+
+/* The size of the engine's files whose names end with the suffix. */
+static uint64_t engine_bytes(const struct ln_store *s, const char *suffix) {
+    char path[4096];
+    struct stat st;
+    uint64_t bytes = 0;
+    DIR *dir =
+        snprintf(path, sizeof path, "%s/db", s->dir) < (int)sizeof path ? opendir(path) : NULL;
+    for (struct dirent *e; dir && (e = readdir(dir));) {
+        size_t n = strlen(e->d_name), end = strlen(suffix);
+        if (n > end && strcmp(e->d_name + n - end, suffix) == 0 &&
+            fstatat(dirfd(dir), e->d_name, &st, 0) == 0)
+            bytes += (uint64_t)st.st_size;
+    }
+    if (dir)
+        closedir(dir);
+    return bytes;
+}
+
+/* Opening the engine turns its logs into tables, and then the unflushed rows follow. It must not
+ * fail half way, because there would be no reads. */
+static bool has_space(struct ln_store *s) {
+    struct statvfs v;
+    uint64_t need = 2 * ln_store_memory(s) + (1 << 18) + engine_bytes(s, ".log");
+    return statvfs(s->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
+}
+
+/* A batch that failed has left the engine's log in a state that nobody knows. What was flushed
+ * before it was synced; what failed is still here, whole, and may be written twice. So the engine
+ * begins anew from the disk. */
+static int reopen(struct ln_store *s) {
+    struct ln_detail cause = {{0}};
+    close_engine(s);
+    int rc = ln_store_open_db(s, &cause);
+    if (rc != LN_OK)
+        ln_store_fail(s, &s->failure, "open", rc, cause.text);
+    return rc;
+}
+
+/* The engine compacts only when it is written to, so deleted rows can keep a disk full. */
+static void reclaim(struct ln_store *s) {
+    uint64_t bytes = s->failed == LN_OK && !s->flusher.busy ? engine_bytes(s, "") : 0;
+    if (bytes >= (4 << 20))
+        (void)try_renew(s, bytes / 4);
+    if (!s->engine) {
+        s->full = -ENOSPC;
+        (void)ln_store_recover(s, NULL);
+    }
+}
+
+static void on_retry(struct ln_timer *timer) {
+    struct ln_store *s = LN_OWNER(struct ln_store, retry, timer);
+    if (s->full == LN_OK)
+        reclaim(s);
+    else
+        (void)ln_store_recover(s, NULL);
+}
+
+void ln_store_reclaim(struct ln_store *s) {
+    if (s->dir && !s->sim && s->loop && !ln_timer_active(&s->retry))
+        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
+}
+
+void ln_store_retry_later(struct ln_store *s) {
+    if (s->full == LN_OK || (s->frozen_count == 0 && s->engine))
+        return;
+    if (s->sim)
+        s->sim->request(s->sim, LN_SIM_RETRY);
+    else
+        (void)ln_timer_start(s->loop, &s->retry, LN_STORE_RETRY, 0, on_retry);
+}
+
+int ln_store_recover(struct ln_store *s, struct ln_detail *detail) {
+    if (s->full == LN_OK || !s->dir)
+        return LN_OK;
+    if (s->sim ? !s->sim->has_space(s->sim) : !has_space(s) && !try_renew(s, UINT64_MAX)) {
+        ln_store_retry_later(s);
+        return ln_detail_set(detail, s->full, "%s", s->failure.text);
+    }
+    int rc = reopen(s); /* the thread is idle: it had failed */
+    if (rc != LN_OK) {
+        ln_store_retry_later(s);
+        return ln_detail_set(detail, rc, "%s", s->failure.text);
+    }
+    s->full = LN_OK;
+    s->failure.text[0] = 0;
+    rc = ln_store_kick(s);
+    ln_store_tell(s);
+    return rc;
 }
