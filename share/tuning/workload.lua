@@ -4,6 +4,7 @@
 local http = require "lunode.http"
 local kv = require "lunode.kv"
 local redis = require "lunode.redis"
+local rpc = require "lunode.rpc"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
 local task = require "lunode.task"
@@ -46,6 +47,12 @@ function parts.service()
     end
   end)
   client:close()
+  local peer = rpc.peer(member:address(), { timeout = TIMEOUT }) -- plain calls, as clients in other languages send them
+  concurrently(64, 60, function(key)
+    assert(peer:call("add", { key }))
+    assert(peer:call("count", { key }))
+  end)
+  peer:close()
   member:close()
 end
 
