@@ -43,11 +43,11 @@ local WRITES = {
     return run.rng:integer(1, run.rng:pick { 2, 1000 }), run.rng:integer(10, 2500), run.brief_rows
   end,
   schedule = function(run)
-    return run.rng:pick { 0, 20, 300, 1500 }, slices(run)
+    return run.rng:pick { 0, 20, 300, 1500 }, slices(run), run.rng:pick { "ok", "ok", "declines" }
   end,
   cancel = function() end,
   notify = function(run)
-    return run.rng:pick { 0, 50, 600 }
+    return run.rng:pick { 0, 50, 600 }, run.rng:pick { "ok", "ok", "declines" }
   end,
   transfer = function(run)
     return run.rng:pick { "ok", "declines", "crashes" }, run.rng:pick { "out", "none" }
@@ -174,6 +174,22 @@ function actions.pipeline(run, session, key)
   for i, outcome in ipairs(calls[1] and session.pipeline(steps) or {}) do
     run.journal:finish(calls[i], outcome[1], outcome[2])
   end
+end
+
+---Retries all work that is kept as failed. Several clients may do so at once.
+---@param call fun(name: string, args: any[], options: table): any
+function M.retry_failures(run, call)
+  local result = call("service.failures", { "LIST" }, {}) or {}
+  for _, list in ipairs(result[1] and result[1].id and { result } or result) do -- a sharded service has several
+    for _, failure in ipairs(list) do
+      run.journal.retried[failure.args[2] or ""] = true
+      run.world:sometimes("failed work is retried", call("service.failures", { "RETRY", failure.id }, {}))
+    end
+  end
+end
+
+function actions.retry(run, session)
+  return session.has_tables and M.retry_failures(run, session.call)
 end
 
 -- Creates a user, calls as that user, deletes the user, and calls again.

@@ -163,18 +163,6 @@ local function dump(client)
   return rows
 end
 
--- Work is kept as failed after too many interrupted starts.
-local function retry_failures(run, client)
-  local result = client:call("service.failures", { "LIST" }) or {}
-  for _, list in ipairs(run.deployment.is_sharded and result or { result }) do
-    for _, failure in ipairs(list) do
-      run.world:sometimes("failed work is retried", true)
-      run.journal.retried[failure.args[2] or ""] = true
-      client:call("service.failures", { "RETRY", failure.id })
-    end
-  end
-end
-
 local function first_pending(run, client)
   local result, err = client:call("service.failures", { "PENDING" })
   for _, list in ipairs(run.deployment.is_sharded and result or { result }) do
@@ -189,7 +177,9 @@ local function drain(run)
   repeat_until(run, "deferred work does not finish", function()
     local err, pending
     rows, err = with_client(run, run.deployment:members(), function(client)
-      retry_failures(run, client)
+      run.node:require("spec.workloads.service.clients").retry_failures(run, function(...)
+        return client:call(...)
+      end)
       pending = first_pending(run, client)
       return dump(client)
     end)

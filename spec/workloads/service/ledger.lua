@@ -175,14 +175,19 @@ function write.lease(ctx, key, token, slot, ttl, brief_rows)
   return result
 end
 
-function write.schedule(ctx, key, token, delay, slices)
-  ctx.store:put(key .. ".timed/" .. token, ctx:after(delay / 1000, "fire", { key, token, slices }))
+function write.schedule(ctx, key, token, delay, slices, mode)
+  ctx.store:put(key .. ".timed/" .. token, ctx:after(delay / 1000, "fire", { key, token, slices, mode }))
   return append(ctx, key, token, "schedule", delay)
 end
 
-function write.fire(ctx, key, token, slices)
+-- A call that declines is kept as failed, until it is retried or cancelled.
+function write.fire(ctx, key, token, slices, mode)
   ctx.store:delete(key .. ".timed/" .. token)
-  return append(ctx, key, token .. "!", "fire", token, slices)
+  local result = append(ctx, key, token .. "!", "fire", token, slices)
+  if mode == "declines" and result[1] % 2 == 0 then
+    return nil, "not now", "EDECLINED"
+  end
+  return result
 end
 
 function write.cancel(ctx, key, token)
@@ -194,12 +199,13 @@ function write.cancel(ctx, key, token)
   return append(ctx, key, token, "cancel", row and row:match "[^/]*$")
 end
 
-function write.notify(ctx, key, token, delay)
-  ctx:effect("deliver", { key, token, delay }, { done = "delivered", timeout = 2 })
+function write.notify(ctx, key, token, delay, mode)
+  local attempts = mode == "declines" and 1 or nil -- then it is kept as failed
+  ctx:effect("deliver", { key, token, delay, mode }, { done = "delivered", timeout = 2, attempts = attempts })
   return append(ctx, key, token, "notify", NEXT_KEY[key])
 end
 
-function write.delivered(ctx, key, token, _, position)
+function write.delivered(ctx, key, token, _, _, position)
   return append(ctx, key, token .. "!", "delivered", token .. " " .. position)
 end
 
@@ -399,12 +405,15 @@ return service.define {
   effects = {
     post = post,
     -- Runs at least once; its idempotency key makes the write to the other key take effect once.
-    deliver = function(id, key, token, delay)
+    deliver = function(id, key, token, delay, mode)
       task.sleep(delay / 1000)
       if not node then
         return nil, "the member does not serve yet"
       end
       local result, err = node:call("append", { NEXT_KEY[key], token .. "+" }, { key = id })
+      if mode == "declines" and loop.now() * 1000 % 2 < 1 then
+        return nil, "the reply is lost"
+      end
       return result and result[1], err
     end,
   },
