@@ -7,11 +7,11 @@
  * The first error of a turn can be caught, and there is time to clean up. Where the code goes on
  * all the same, each instruction raises, until it has unwound. What a hook cannot see: one long
  * call of C's (string.rep, a pattern that backtracks), and the message handler of an xpcall. */
+#include "clock.h"
 #include "lua_loop.h"
 #include "probe.h"
 
 #include <signal.h>
-#include <time.h>
 
 #define BUDGET_TYPE "lunode.budget"
 
@@ -42,18 +42,12 @@ static struct budget *push_budget(lua_State *L) {
 
 /* Processor time, not time that passes: on a busy machine code is not to blame for waiting its
  * turn. */
-static int64_t processor_time(void) {
-    struct timespec ts;
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &ts);
-    return (int64_t)ts.tv_sec * LN_SECOND + ts.tv_nsec;
-}
-
 static int64_t taken_in(struct budget *b, int64_t turn) {
     if (b->turn != turn) {
         b->turn = turn;
-        b->began = processor_time();
+        b->began = ln_clock_nanoseconds(CLOCK_THREAD_CPUTIME_ID);
     }
-    return processor_time() - b->began;
+    return ln_clock_nanoseconds(CLOCK_THREAD_CPUTIME_ID) - b->began;
 }
 
 static void on_count(lua_State *L, lua_Debug *ar) {

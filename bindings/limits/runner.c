@@ -4,6 +4,7 @@
  * The body of a runner has its own Lua thread and its own C stack. When a call under limits
  * outlasts the slice, the count hook suspends that stack, so the event loop keeps running wherever
  * the call is: in a comparator, a pattern match or a nested coroutine. */
+#include "clock.h"
 #include "common.h"
 #include "fiber.h"
 #include "loop.h"
@@ -11,7 +12,6 @@
 #include "probe.h"
 
 #include <string.h>
-#include <time.h>
 
 #define RUNNER_TYPE "lunode.runner"
 
@@ -136,9 +136,7 @@ static bool is_due(lua_State *L, const struct runner *r) {
 }
 
 static int64_t processor_time(void) {
-    struct timespec ts;
-    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &ts);
-    return (int64_t)ts.tv_sec * LN_SECOND + ts.tv_nsec;
+    return ln_clock_nanoseconds(CLOCK_THREAD_CPUTIME_ID);
 }
 
 /* Processor time is not read for the first slice of a call: that would cost every call. */
@@ -193,9 +191,7 @@ static bool is_memory_error(lua_State *L) {
 }
 
 static lua_Number monotonic_time(void) {
-    struct timespec ts;
-    (void)clock_gettime(CLOCK_MONOTONIC, &ts);
-    return (lua_Number)ts.tv_sec + (lua_Number)ts.tv_nsec / (lua_Number)LN_SECOND;
+    return (lua_Number)ln_clock_nanoseconds(CLOCK_MONOTONIC) / (lua_Number)LN_SECOND;
 }
 
 static lua_Number get_element(lua_State *L, int element) {

@@ -1,11 +1,11 @@
 #include "log_thread.h"
 
+#include "clock.h"
 #include "log_dir.h"
 #include "thread.h"
 
 #include <assert.h>
 #include <errno.h>
-#include <time.h>
 #include <unistd.h>
 
 void ln_log_thread_init(struct ln_log_thread *t, int dir_fd, struct ln_async *async) {
@@ -29,11 +29,8 @@ static void post(struct ln_log_thread *t) {
 }
 
 static int64_t clock_now(const struct ln_log_thread *t) {
-    struct timespec ts;
-    if (is_simulated(t))
-        return ln_simulated->step(t->dir_fd, LN_STEP_ELAPSED);
-    clock_gettime(CLOCK_MONOTONIC, &ts);
-    return ts.tv_sec * LN_SECOND + ts.tv_nsec;
+    return is_simulated(t) ? ln_simulated->step(t->dir_fd, LN_STEP_ELAPSED)
+                           : ln_clock_nanoseconds(CLOCK_MONOTONIC);
 }
 
 static void fail(struct ln_log_thread *t, int status, const char *doing) {

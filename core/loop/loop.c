@@ -1,25 +1,20 @@
 #include "loop_impl.h"
 
+#include "clock.h"
+
 #include <errno.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
-#include <time.h>
 #include <unistd.h>
 
 enum { EVENTS_PER_WAIT = 256, SPACE = 4 * LN_LOOP_READ, STALE = 20000000 /* nanoseconds */ };
 
 const struct ln_system *ln_simulated;
 
-static int64_t read_clock(clockid_t clock) {
-    struct timespec ts;
-    clock_gettime(clock, &ts);
-    return (int64_t)ts.tv_sec * LN_SECOND + ts.tv_nsec;
-}
-
 int64_t ln_loop_clock(const struct ln_loop *loop) {
     return ln_loop_is_simulated(loop) ? ln_simulated->clock(loop->epfd)
-                                      : read_clock(CLOCK_MONOTONIC);
+                                      : ln_clock_nanoseconds(CLOCK_MONOTONIC);
 }
 
 /* ---- open and close */
@@ -90,7 +85,8 @@ int ln_loop_close(struct ln_loop *loop) {
 int64_t ln_loop_now(const struct ln_loop *loop) {
     if (ln_loop_is_simulated(loop))
         return ln_loop_clock(loop);
-    if (read_clock(CLOCK_MONOTONIC_COARSE) - loop->now > STALE) /* `now` is only a cache */
+    if (ln_clock_nanoseconds(CLOCK_MONOTONIC_COARSE) - loop->now >
+        STALE) /* `now` is only a cache */
         ((struct ln_loop *)loop)->now = ln_loop_clock(loop);
     return loop->now;
 }

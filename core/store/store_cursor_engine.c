@@ -2,9 +2,10 @@
  * which it has only tombstones. */
 #include "store_cursor.h"
 
+#include "clock.h"
+
 #include <assert.h>
 #include <errno.h>
-#include <time.h>
 
 enum { TOMBSTONE_NS = 100, BYTE_NS = 4 }; /* an engine takes about so long to pass one */
 
@@ -92,20 +93,14 @@ static struct ln_gaps *engine_gaps(const struct ln_cursor *c) {
     return &s->engine_gaps;
 }
 
-static int64_t clock_now(void) {
-    struct timespec t;
-    (void)clock_gettime(CLOCK_MONOTONIC, &t);
-    return (int64_t)t.tv_sec * LN_SECOND + t.tv_nsec;
-}
-
 /* An engine does not report the tombstones that it passes; only the time shows them. A move that
  * was slow is therefore repeated: a read from disk is fast the second time, and they are not. */
 static int probe_gap(struct ln_cursor *c, struct ln_gaps *gaps, const char *key, size_t klen,
                      struct ln_detail *detail) {
     struct ln_overlay_row row = {0};
-    int64_t start = clock_now();
+    int64_t start = ln_clock_nanoseconds(CLOCK_MONOTONIC);
     int rc = seek_iter(c, key, klen, detail);
-    c->moved_at = clock_now();
+    c->moved_at = ln_clock_nanoseconds(CLOCK_MONOTONIC);
     int64_t time = c->moved_at - start;
     if (rc != LN_OK || time < ln_scan_slow_move)
         return rc;
@@ -128,11 +123,11 @@ int ln_cursor_move_iter(struct ln_cursor *c, const char *key, size_t klen, bool 
                           : seek_iter(c, gap->to, gap->to_len, detail);
     /* A step is timed from the end of the move before it, which saves a reading of the clock. The
      * caller's time then counts too, but a probe tells the two apart. */
-    int64_t start = gaps && !adjacent ? clock_now() : c->moved_at;
+    int64_t start = gaps && !adjacent ? ln_clock_nanoseconds(CLOCK_MONOTONIC) : c->moved_at;
     int rc = adjacent ? step_iter(c, detail) : seek_iter(c, key, klen, detail);
     if (rc != LN_OK || !gaps)
         return rc;
-    c->moved_at = clock_now();
+    c->moved_at = ln_clock_nanoseconds(CLOCK_MONOTONIC);
     struct ln_overlay_row row = {0};
     int64_t time = c->moved_at - start;
     if (time < ln_scan_slow_move)

@@ -1,4 +1,5 @@
 /* The flush: overlays set aside, the thread that writes them, and what comes of it. */
+#include "clock.h"
 #include "store_health.h"
 #include "store_impl.h"
 #include "thread.h"
@@ -9,7 +10,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
 /* ---- the thread */
@@ -19,11 +19,7 @@ static struct ln_store *store_of(struct ln_flusher *f) {
 }
 
 static int64_t clock_now(const struct ln_store *s) {
-    struct timespec t;
-    if (s->sim)
-        return ln_store_now(s);
-    (void)clock_gettime(CLOCK_MONOTONIC, &t);
-    return (int64_t)t.tv_sec * LN_SECOND + t.tv_nsec;
+    return s->sim ? ln_store_now(s) : ln_clock_nanoseconds(CLOCK_MONOTONIC);
 }
 
 /* REQUIRES, here and below: the lock is held, and so it is after. */
