@@ -117,3 +117,11 @@ void ln_check_names(lua_State *L, int index, const char *const names[]) {
             ln_unknown_option(L, lua_tostring(L, -2), names);
     }
 }
+
+void ln_new_weak_table(lua_State *L, const void *key) {
+    lua_newtable(L);
+    lua_createtable(L, 0, 1);
+    ln_set_string(L, "__mode", "v");
+    lua_setmetatable(L, -2);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, key);
+}

@@ -39,6 +39,9 @@ void *ln_check_tagged(lua_State *L, const void *tag, size_t size, const char *ty
  * unless the type exists. */
 void ln_new_type(lua_State *L, const char *name, const luaL_Reg *methods, lua_CFunction close);
 
+/* Puts a new table with weak values into the registry. */
+void ln_new_weak_table(lua_State *L, const void *key);
+
 /* Pushes a userdata of zeros for a module to keep as its functions' upvalue, and returns its
  * memory. */
 void *ln_new_state(lua_State *L, size_t size, int user_values, const char *name, lua_CFunction gc);

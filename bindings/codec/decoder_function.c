@@ -32,12 +32,8 @@ static void push_functions(lua_State *L) {
     if (lua_rawgetp(L, LUA_REGISTRYINDEX, &functions_key) == LUA_TTABLE)
         return;
     lua_pop(L, 1);
-    lua_newtable(L);
-    lua_createtable(L, 0, 1);
-    ln_set_string(L, "__mode", "v");
-    lua_setmetatable(L, -2);
-    lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &functions_key);
+    ln_new_weak_table(L, &functions_key);
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &functions_key);
 }
 
 static struct ln_decoder *function_make(lua_State *L, int callbacks,

@@ -36,13 +36,8 @@ static void push_contexts(lua_State *L) {
     if (lua_rawgetp(L, LUA_REGISTRYINDEX, &contexts_key) == LUA_TTABLE)
         return;
     lua_pop(L, 1);
-    lua_newtable(L);
-    lua_createtable(L, 0, 1);
-    lua_pushliteral(L, "v");
-    lua_setfield(L, -2, "__mode");
-    lua_setmetatable(L, -2);
-    lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &contexts_key);
+    ln_new_weak_table(L, &contexts_key);
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &contexts_key);
     lua_createtable(L, RECENT_CONTEXTS, 0);
     lua_rawsetp(L, LUA_REGISTRYINDEX, &recent_key);
     ln_new_type(L, CONTEXT_TYPE, (const luaL_Reg[]){{NULL, NULL}}, context_gc);

@@ -948,17 +948,8 @@ static const luaL_Reg store_functions[] = {
     {NULL, NULL},
 };
 
-void ln_store_new_weak_table(lua_State *L, const void *key) {
-    lua_newtable(L);
-    lua_createtable(L, 0, 1);
-    lua_pushliteral(L, "v");
-    lua_setfield(L, -2, "__mode");
-    lua_setmetatable(L, -2);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, key);
-}
-
 int luaopen_lunode_store(lua_State *L) {
-    ln_store_new_weak_table(L, &boxes_key);
+    ln_new_weak_table(L, &boxes_key);
     ln_new_type(L, STORE_TYPE, store_methods, store_close);
     luaL_getmetatable(L, STORE_TYPE);
     lua_pushcfunction(L, store_gc);

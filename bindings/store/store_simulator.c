@@ -262,7 +262,7 @@ int luaopen_lunode_sim_store_core(lua_State *L) {
     };
     luaL_requiref(L, "lunode.store", luaopen_lunode_store, 0); /* registers the handle's types */
     ln_new_type(L, VERSION_TYPE, none, version_close);
-    ln_store_new_weak_table(L, &hosts_key);
+    ln_new_weak_table(L, &hosts_key);
     luaL_newlib(L, functions);
     lua_pushnumber(L, (lua_Number)LN_STORE_RETRY / (lua_Number)LN_SECOND);
     lua_setfield(L, -2, "RETRY");

@@ -27,7 +27,4 @@ int ln_store_open_handle(lua_State *L, bool simulated);
 /* In store.c: the simulator of the first argument; NULL if that is not a simulated store. */
 struct ln_store_sim *ln_store_test_sim(lua_State *L, bool *open);
 
-/* In store.c: puts a table with weak values into the registry. */
-void ln_store_new_weak_table(lua_State *L, const void *key);
-
 #endif
