@@ -11,6 +11,14 @@ local function settled(map)
   return map
 end
 
+local function owner(map, slot)
+  for _, range in ipairs(map.slots) do
+    if slot >= range[1] and slot <= range[2] then
+      return range[3]
+    end
+  end
+end
+
 local function with_groups(count)
   local map = maps.new "shop"
   for i = 1, count do
@@ -58,7 +66,7 @@ describe("the map of groups", function()
     map = assert(maps.register(settled(map), "g2", "n1", "10.0.0.2:6380"))
     assert.same({}, map.moves)
     assert.same({ g1 = 16384, g2 = 0 }, (maps.counts(map)))
-    assert.equal("g1", maps.owner(map, 16383))
+    assert.equal("g1", owner(map, 16383))
   end)
 
   it("takes the new address of a node, and is the same map where nothing is new", function()
@@ -104,7 +112,7 @@ describe("the map of groups", function()
       { id = 3, first = 8192, last = 8193, from = "g2", to = "g1" },
       { id = 4, first = 9000, last = 9000, from = "g2", to = "g1" },
     }, plan.moves)
-    assert.same({ "g2", "g1" }, { maps.owner(plan, 9000), maps.owner(settled(plan), 9000) })
+    assert.same({ "g2", "g1" }, { owner(plan, 9000), owner(settled(plan), 9000) })
     refused("in move " .. plan.moves[1].id, maps.move(plan, { { 0, 9000 } }, "g1"))
     refused("no group g9", maps.move(map, { { 0, 10 } }, "g9"))
   end)
@@ -116,7 +124,7 @@ describe("the map of groups", function()
     assert.is_true(move.cancelled)
     assert.is_nil(plan.groups.g2.removing)
     local ended = maps.finish(plan, move.id, 16)
-    assert.same({ "g1", "g2" }, { maps.owner(ended, move.first + 15), maps.owner(ended, move.first + 16) })
+    assert.same({ "g1", "g2" }, { owner(ended, move.first + 15), owner(ended, move.first + 16) })
     assert.equal(ended, maps.finish(ended, move.id))
     refused("no slots are moving", maps.cancel(map))
     refused("no move 77", maps.cancel(map, 77))

@@ -84,24 +84,6 @@ end
 
 -- ---------------------------------------------------------------- looking
 
----@param map lunode.groups.map
----@param slot integer
----@return string? group  the owner, until a move of the slot is finished
-function M.owner(map, slot)
-  local low, high = 1, #map.slots
-  while low <= high do
-    local middle = (low + high) // 2
-    local range = map.slots[middle]
-    if slot < range[1] then
-      high = middle - 1
-    elseif slot > range[2] then
-      low = middle + 1
-    else
-      return range[3]
-    end
-  end
-end
-
 ---A group's name in etcd's keys for nodes and reports. A replacement has its own, so that the old cluster cannot
 ---overwrite them.
 ---@param map lunode.groups.map

@@ -27,8 +27,6 @@ local STATE_FORMAT = ">c16c16c16i8"
 local FEW_ROWS = buggify.value("kv entries trimmed singly", 1000, 2) -- are deleted one by one; more of them, as a range
 local NODE = 100 -- entries that go at once where trimming is approximate, as Redis's do
 
-M.ENTRY = ENTRY
-
 ---@class lunode.kv.stream_index  what is kept of a stream while its collection is: `c.index`
 ---@field first string    no entry is before it. Only commands that write change it, because it is stored
 ---@field head string?    the first entry's id, if known. Reads set it, so it must not affect what is written
