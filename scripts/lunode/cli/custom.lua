@@ -30,11 +30,7 @@ options (also --option=VALUE):
 Each option can also be set by an environment variable (LUNODE_LISTEN, LUNODE_DATA, …) or in the config file, a Lua file
 that sets values. `lunode reload DATA` reloads the script and its settings.
 
-exit codes:
-  0    clean shutdown
-  1    the node could not start, or stopped after an error; see the error message
-  2    invalid option, environment variable or config key
-  130  a second SIGINT aborted the shutdown]]
+]] .. node_options.EXIT_CODES
 
 ---@param words string[]  the command line after the script
 ---@return lunode.node.settings_source

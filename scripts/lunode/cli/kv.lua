@@ -165,11 +165,7 @@ A cluster of three nodes stays available while two of them are running (see `lun
 membership. If it lists a single member, the directory may contain a standalone node's data or a restored backup: the
 cluster starts with that data, and the other members use --join.
 
-exit codes:
-  0    clean shutdown
-  1    the node could not start, or stopped after an error; see the error message
-  2    invalid option, environment variable or config key
-  130  a second SIGINT aborted the shutdown]]):format(options.help(M.options))
+]] .. node_options.EXIT_CODES):format(options.help(M.options))
 
 -- ---------------------------------------------------------------- the start
 

@@ -160,11 +160,7 @@ examples:
   lunode run %s --data n1 --listen 10.0.0.1:7000 --id n1 --cluster-listen 10.0.0.1:7001 \
     --cluster-secret-file secret --cluster-init n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
 
-exit codes:
-  0    clean shutdown
-  1    the node could not start, or stopped after an error; see the error message
-  2    invalid option, environment variable or config key
-  130  a second SIGINT aborted the shutdown]]
+]] .. node_options.EXIT_CODES
 
 local function text_of(address)
   return address and nodes.join(address.host, address.port)

@@ -50,28 +50,32 @@ function M.setting(name, default)
   end
 end
 
+local function number(parse, malformed, low, high, get, set)
+  return {
+    get = function(node)
+      return tostring(get(node))
+    end,
+    fault = function(text)
+      local n = parse(text)
+      if not n then
+        return malformed
+      elseif n < low or n > high then
+        return ("argument must be between %d and %d inclusive"):format(low, high)
+      end
+    end,
+    set = function(node, text)
+      set(node, parse(text))
+    end,
+  }
+end
+
 ---@param low integer
 ---@param high integer
 ---@param get fun(node: lunode.kv.node): integer
 ---@param set fun(node: lunode.kv.node, n: integer)
 ---@return lunode.kv.parameter
 function M.integer(low, high, get, set)
-  return {
-    get = function(node)
-      return tostring(get(node))
-    end,
-    fault = function(text)
-      local n = numbers.parse(text)
-      if not n then
-        return "argument couldn't be parsed into an integer"
-      elseif n < low or n > high then
-        return ("argument must be between %d and %d inclusive"):format(low, high)
-      end
-    end,
-    set = function(node, text)
-      set(node, numbers.parse(text))
-    end,
-  }
+  return number(numbers.parse, "argument couldn't be parsed into an integer", low, high, get, set)
 end
 
 local YES_NO = { yes = true, no = false }
@@ -136,22 +140,7 @@ end
 ---@param set fun(node: lunode.kv.node, n: integer)
 ---@return lunode.kv.parameter
 function M.bytes(low, get, set)
-  return {
-    get = function(node)
-      return tostring(get(node))
-    end,
-    fault = function(text)
-      local n = M.parse_bytes(text)
-      if not n then
-        return "argument must be a memory value"
-      elseif n < low then
-        return ("argument must be between %d and %d inclusive"):format(low, math.maxinteger)
-      end
-    end,
-    set = function(node, text)
-      set(node, M.parse_bytes(text))
-    end,
-  }
+  return number(M.parse_bytes, "argument must be a memory value", low, math.maxinteger, get, set)
 end
 
 ---Any text for which `fault` finds nothing wrong.

@@ -9,6 +9,13 @@ local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
 
+M.EXIT_CODES = [[
+exit codes:
+  0    clean shutdown
+  1    the node could not start, or stopped after an error; see the error message
+  2    invalid option, environment variable or config key
+  130  a second SIGINT aborted the shutdown]]
+
 local LEVELS = { "debug", "info", "warn", "error" }
 local ENGINES = { "leveldb", "rocksdb", "memory" }
 local MAX_PASSWORD = 4096 -- bytes
