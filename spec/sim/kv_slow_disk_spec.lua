@@ -56,4 +56,32 @@ describe("a disk that takes seconds for a sync", function()
     assert.is_true(second.at - begun > 1)
     assert.equal("2", send_aside(world, "GET", "key").reply)
   end)
+
+  -- The transaction waits for the write before it, so it joins the log only while that write's entry is applied.
+  sim_it("with everysec: a write that follows a waiting transaction runs once", SEEDS, function(world)
+    slow_server(world, "everysec")
+    kit.ask(world, { "SET", "key", "1" })
+    world:run(3.5)
+    local replies = {}
+    local function client(name, fn)
+      world:node(name, function()
+        kit.connect(fn, function() end, { host = kit.ADDRESS, port = kit.PORT, patience = 60 })
+      end)
+      world:run(0.1)
+    end
+    client("counter", function(send)
+      send({ "INCR", "count" }, function()
+        send({ "INCR", "count" }, function(reply) replies.count = reply end)
+      end)
+    end)
+    client("transaction", function(send)
+      for _, words in ipairs { { "WATCH", "key" }, { "MULTI" }, { "INCR", "key" } } do
+        send(words, function() end)
+      end
+      send({ "EXEC" }, function(reply) replies.transaction = reply end)
+    end)
+    world:run(2 * SLOW)
+    assert.same({ count = 2, transaction = { 2 } }, replies)
+    assert.same({ "2", "2" }, send_aside(world, "MGET", "count", "key").reply)
+  end)
 end)

@@ -367,13 +367,17 @@ function methods:set_sync(sync)
   end
 end
 
+-- An entry may be applied at once. The commands that have waited for that fill the batch again, and must leave it too
+-- before others run at once and join it.
 local function close_entry(self, now)
-  if self.requests then
-    local requests = self.requests
-    self.requests = nil
-    self.replica:propose(self.batch:take(), now or self.node.ctx.now or self.node:read_clock(), requests)
-  elseif self.batch:commands() > 0 then
+  if not self.requests and self.batch:commands() > 0 then
     record(self)
+  end
+  while self.requests do
+    assert(self.state == "waiting", "commands that have run would be applied again")
+    local requests = self.requests
+    self.requests, self.node.executor.room = nil, 0
+    self.replica:propose(self.batch:take(), now or self.node.ctx.now or self.node:read_clock(), requests)
   end
 end
 
