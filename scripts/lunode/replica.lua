@@ -251,6 +251,9 @@ function methods:room(bytes)
   elseif loop.now() > self.sync_due and self.sync == "everysec" then
     self.too_slow = true
     return nil, "the disk has been syncing for seconds", "EAGAIN"
+  elseif buggify "replica waits for its log" then
+    self:try_again()
+    return nil, "the log is not ready", "EAGAIN"
   end
   local ok, err, code = self.store:room()
   if not ok then
