@@ -131,4 +131,33 @@ describe("a pipeline of calls", function()
       assert.same({ 2 * CALLS + 2, 0 }, { stats.calls, stats.active })
     end)
   end
+
+  sim_it("gets an error in place of a result above the client's max_message", { seeds = 1 }, function(world)
+    local cluster, reported = start(world), nil
+    world:get(cluster.names[1]):require("lunode.loop").on_error(function(text)
+      reported = text
+    end)
+    local small, large, err = cluster:run(function()
+      local peer <close> = require("lunode.rpc").peer(cluster.addresses[1], { max_message = 1000 })
+      assert(peer:call("get", { 1 }))
+      return peer:call("get", { 8 }), peer:call("get", { 9 })
+    end)
+    assert.same({ results[8], nil, "EMSGSIZE" }, { small, large, err.code })
+    assert.matches("the result cannot be sent", reported)
+  end)
+
+  sim_it("is paused while its client does not read the responses", { seeds = 1 }, function(world)
+    local script = kit.script 'read = { get = function() return ("x"):rep(1 << 20) end }'
+    local cluster = kit.start(world, script, { members = 1 })
+    local server = cluster.members[cluster:settle()].servers[1]
+    cluster:spawn(function()
+      local conn = require("lunode.tcp_client").connect(cluster.names[1], 7000, {})
+      conn:pause()
+      conn:write(encode({ 0, 1, "get", { 1 } }):rep(80))
+    end)
+    cluster:till("the pause", function()
+      local connection = next(server.connections)
+      return connection and connection.full and connection.paused and connection.active == 0
+    end, 5)
+  end)
 end)
