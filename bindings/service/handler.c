@@ -176,7 +176,6 @@ static int handler_run(lua_State *L) {
     lua_pushboolean(L, 0);
     set_field(L, OPERATION, UP(ctx), FALSE);
     set_field(L, OPERATION, UP(store), FALSE);
-    set_field(L, EXECUTOR, UP(args), FALSE);
     int type = lua_type(L, RESULT);
     bool is_done = GET_FIELD(L, OPERATION, failure) != LUA_TSTRING && lua_toboolean(L, OK) &&
                    lua_isnil(L, MESSAGE) &&

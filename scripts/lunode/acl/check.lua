@@ -23,7 +23,8 @@ end
 ---@param writes boolean
 ---@return boolean
 function M.may_use(selector, key, reads, writes)
-  for _, one in ipairs(selector.keys) do
+  for i = 1, #selector.keys do
+    local one = selector.keys[i]
     if (one.read or not reads) and (one.write or not writes) and glob.match(one.text, key) then
       return true
     end
@@ -42,8 +43,8 @@ local RANK = { command = 1, key = 2, channel = 3 }
 ---@return integer? at  which argument
 function M.fault(user, fault_of, what, args)
   local worst, worst_at = "command", 0
-  for _, selector in ipairs(user.selectors) do
-    local fault, at = fault_of(selector, what, args)
+  for i = 1, #user.selectors do
+    local fault, at = fault_of(user.selectors[i], what, args)
     if not fault then
       return nil
     elseif RANK[fault] > RANK[worst] or fault == worst and at > worst_at then

@@ -48,7 +48,7 @@ local EXCEEDED = {
 ---@field slices integer  counts the time slices, so a change shows that a handler has been suspended
 ---@field runner lunode.runner_object
 ---@field rejection lunode.rpc.error?  the last error that a handler gave on purpose; any other is a crash
----@field args table|false  of the handler that is running
+---@field args table|false  of the handler that is running, or has run last in this time slice
 ---@field private measuring any[]?  the arguments of `measure`
 ---@field private failures integer  of the store, before this time slice
 ---@field private body fun()
@@ -101,6 +101,7 @@ function methods:resume()
   scheduler.forbid_waiting(nil)
   contexts.enter()
   self.is_suspended = not (ok and result) -- a runner that has raised has to be aborted, too
+  self.args = self.is_suspended and self.args
   if not ok then
     error(result, 0)
   end

@@ -206,11 +206,8 @@ local function operation_of(self, name, command)
   if self.definition ~= definition then
     self.definition, self.names = definition, names_of(definition)
   end
-  if self.names[command] then
-    return self.names[command]
-  end
-  local prefix = definition.name:upper() .. "."
-  return command:sub(1, #prefix) == prefix and name:sub(#prefix + 1) or name
+  local prefix = not self.names[command] and definition.name:upper() .. "."
+  return self.names[command] or command:sub(1, #prefix) == prefix and name:sub(#prefix + 1) or name
 end
 
 -- ---------------------------------------------------------------- replies, in the order of the commands
@@ -224,7 +221,7 @@ local function send_outcome(state, call)
     end
     return resp.reply(state.conn, reply)
   elseif not call.bytes and type(call.value) ~= "table" then
-    return resp.reply(state.conn, reply_of(call.value))
+    return resp.reply(state.conn, (call.value == nil or call.value == msgpack.null) and resp.null or call.value)
   end
   local ok, reply = pcall(function()
     return resp.encode(reply_of(executors.value_of(call.value, call.bytes)), state.protocol)
@@ -269,7 +266,7 @@ local function on_reply(call)
   local calls, first = state.calls, state.first
   calls[call.position] = call
   while calls[first] do
-    if state.conn:is_open() and send_outcome(state, calls[first]) == false then
+    if send_outcome(state, calls[first]) == false then
       state.is_full = true
     end
     calls[first], first = nil, first + 1

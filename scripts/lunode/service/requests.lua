@@ -101,7 +101,8 @@ function M.find(rows, call, key, code_id)
     local row = rows:scan(prefix .. id, keyed.behind(prefix .. id))()
     scoped = row and row:sub(#prefix + 1) or id
   end
-  local result = records:find(rows, prefix .. scoped, fingerprint)
+  local own = prefix .. scoped
+  local result = records:find(rows, own, fingerprint)
   if result == nil and key then -- from before the service was sharded
     result = records:find(rows, UNSHARDED .. scoped, fingerprint)
   end
@@ -111,7 +112,7 @@ function M.find(rows, call, key, code_id)
   if result == nil and request.key then -- from before the switch to format 2
     result = records:find(rows, prefix .. id, fingerprint)
   end
-  local crash_id = request.key and prefix .. scoped .. OWNER:pack(code_id) or nil
+  local crash_id = request.key and own .. OWNER:pack(code_id) or nil
   if result == nil and crash_id then
     result = records:find(rows, crash_id, fingerprint)
   end
@@ -122,7 +123,7 @@ function M.find(rows, call, key, code_id)
       .. "so the outcome of the first attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
     return nil
   end
-  return { id = prefix .. scoped, crash_id = crash_id, fingerprint = fingerprint }
+  return { id = own, crash_id = crash_id, fingerprint = fingerprint }
 end
 
 ---Records the outcome of a call. A failure is recorded, too: a retry must not succeed after the caller was told that

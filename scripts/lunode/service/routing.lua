@@ -166,7 +166,7 @@ end
 
 -- A caller's later calls of this operation may skip the checks, unless these depend on the arguments.
 local function remember(member, caller, name, queue)
-  local definition = member:definition()
+  local definition = member.machine.code.definition
   if caller == access.CONSOLE or definition.spread or name == transaction.NAME
     or definition.keys[name] and not caller.known.selectors[1].all_keys or caller.known.selectors[2] then
     return

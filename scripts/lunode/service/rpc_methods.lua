@@ -123,9 +123,9 @@ local function start_once(member, conn, msgid, params, request)
   if type(key) ~= "string" or key == "" or type(name) ~= "string" then
     return complete(conn, msgid, NO_KEY)
   end
-  local count = params.n
+  params.n = params.n - 2 -- in place, because a new table would grow step by step
   member:submit {
-    name = name, args = table.move(params, 3, count, 1, { n = count - 2 }),
+    name = name, args = table.move(params, 3, params.n + 4, 1),
     request = member:with_key(request, name, key), reply = reply_plain, conn = conn, msgid = msgid,
   }
 end
