@@ -14,7 +14,7 @@ local MOST_WORDS, MOST_BYTES = 32, 128 -- of a command in the slow log
 local MOST_SAMPLES = 160 -- of an event
 local BUCKETS = 32 -- powers of two of microseconds
 local ONE_OF = 128 -- calls of a small command
-local BRIEF = 32e-6 -- seconds
+M.ONE_OF, M.BRIEF = ONE_OF, 32e-6 -- seconds; the executor adds such calls to `entry.spent` itself
 local CLOSE_LOOK = 10000 -- microseconds: slowlog-log-slower-than by default
 
 ---@class lunode.kv.command_stats
@@ -198,9 +198,6 @@ end
 function methods:took(entry, seconds, list, a, b, c)
   if not list then
     return took_since(self, entry, seconds)
-  elseif entry.spent and seconds < BRIEF and seconds >= 0 and entry.left > -ONE_OF then
-    entry.spent = entry.spent + seconds * 1e6
-    return
   elseif entry.spent then -- the calls before this one
     entry.left = entry.left + 1
     account(self, entry)

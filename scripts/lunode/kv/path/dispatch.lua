@@ -120,7 +120,7 @@ end
 ---@return lunode.kv.dispatcher
 function M.new(node)
   local sessions, ctx, writes = node.sessions, node.ctx, node.writes
-  local db, executor, change, run_short = node.db, node.executor, node.executor.change, node.executor.run_short
+  local db, executor, change, error_code = node.db, node.executor, node.executor.change, errors.code
   local current, session -- the connection whose commands are running, and its session
   local sequences, collecting = writes.sequences, nil -- the last command of the open sequence
 
@@ -166,15 +166,22 @@ function M.new(node)
       return receive_short(node, session, entry, a, b, c)
     end
     session.command = entry
-    local left = entry.left
-    if left <= 0 or not (write or entry.simple) then
-      return (run_short(entry, a, b, c))
+    local left, handler, reply = entry.left, b and entry.unparsed or entry.short -- `run_short` without a call
+    if left <= 0 then
+      reply = executor:run(entry, handler, a, b, c)
+    else
+      entry.left = left - 1
+      if write then
+        return (change(entry, handler, a, b, c))
+      elseif entry.simple then
+        return (handler(ctx, a, b, c))
+      end
+      reply = handler(ctx, a, b, c)
     end
-    entry.left = left - 1 -- the same without a call
-    if write then
-      return (change(entry, b and entry.unparsed or entry.short, a, b, c))
+    if not (write or entry.simple) and error_code(reply) then
+      executor:look_for_error(entry, reply)
     end
-    return (entry.short(ctx, a, b, c))
+    return reply
   end
 
   local buffer = sequences and sequences.buffer

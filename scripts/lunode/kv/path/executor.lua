@@ -22,9 +22,10 @@ local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
+local timing = require "lunode.kv.node.timing"
 
 local clock, error_code, list, xpcall = loop.time, errors.code, dispatching.list, xpcall
-local with_traceback = errors.with_traceback
+local with_traceback, BRIEF, ONE_OF = errors.with_traceback, timing.BRIEF, timing.ONE_OF
 
 local M = {}
 
@@ -263,8 +264,13 @@ function methods:run(entry, handler, a, b, c)
     ctx:tell_events()
   end
   if started then
-    self.started = nil
-    self.node.timing:took(entry, clock() - started, list, a, b, c)
+    local seconds, spent = clock() - started, entry.spent
+    self.started = false
+    if spent and seconds < BRIEF and seconds >= 0 and left > -ONE_OF then
+      entry.spent = spent + seconds * 1e6
+    else
+      self.node.timing:took(entry, seconds, list, a, b, c)
+    end
   end
   return value
 end
