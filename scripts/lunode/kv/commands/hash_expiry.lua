@@ -36,11 +36,31 @@ local parse_condition = grammar.new("[NX!|XX!|GT!|LT!] keyword count ...", {
   keyword = KEYWORD, count = grammar.range(1, nil, BAD_EXPIRE_COUNT),
 })
 
--- Checks what a parser has found after FIELDS, begins the reply, and returns the position of the first field.
-local function begin_fields(_, count, args, first)
-  first = args and count == #args + 1 - first and first or error(WRONG_COUNT, 0)
+local function report_field(db, c, field, kind)
+  local at = deadlines.get(db, c, field)
+  if not at then
+    return db.members:has(c.prefix, field) and NO_DEADLINE or NO_FIELD
+  elseif at < db.now then
+    return NO_FIELD
+  end
+  return (at - (kind.relative and db.now or 0) + kind.scale - 1) // kind.scale -- rounded up, unlike TTL
+end
+
+-- Replies with the result of `act` for each field that a parser has found, and returns the greatest of these too.
+local function each_field(db, c, act, a, b, _, count, args, first)
+  if not args or count ~= #args + 1 - first then
+    error(WRONG_COUNT, 0)
+  elseif c and act ~= report_field then
+    deadlines.reclaim_named(db, c, args, first, 1)
+  end
+  local greatest = NO_FIELD
   builder.begin()
-  return first
+  for i = first, #args do
+    local reply = c and act(db, c, args[i], a, b) or NO_FIELD
+    builder.add(reply)
+    greatest = reply > greatest and reply or greatest
+  end
+  return builder.close(), greatest
 end
 
 -- ---- setting
@@ -93,20 +113,11 @@ local function expire(ctx, name, unit, args)
   local c = db.collections:open(key, HASH)
   local at = parse_deadline(name, unit, args[2], db.now)
   local condition, _, count, fields, first = parse_condition(args, 3)
-  local has_changed = false
-  begin_fields(nil, count, fields, first)
-  if c then
-    deadlines.reclaim_named(db, c, args, first, 1)
-  end
-  for i = first, #args do
-    local reply = c and expire_field(db, c, args[i], at, CONDITIONS[condition]) or NO_FIELD
-    builder.add(reply)
-    has_changed = has_changed or reply > UNCHANGED
-  end
-  if c and has_changed then
+  local reply, greatest = each_field(db, c, expire_field, at, CONDITIONS[condition], nil, count, fields, first)
+  if c and greatest > UNCHANGED then
     small.removed(ctx, c, "h", at > db.now and "hexpire" or "hdel")
   end
-  return builder.close()
+  return reply
 end
 
 for name, of in pairs {
@@ -120,37 +131,22 @@ for name, of in pairs {
   end)
 end
 
+local function persist_field(db, c, field)
+  return not db.members:has(c.prefix, field) and NO_FIELD or deadlines.clear(db, c, field) and CHANGED or NO_DEADLINE
+end
+
 define("HPERSIST", -5, { "write", "fast" }, "", "Remove the expiry of hash fields", function(ctx, args)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
-  local first, has_changed = begin_fields(parse_fields(args, 2)), false
-  if c then
-    deadlines.reclaim_named(db, c, args, first, 1)
-  end
-  for i = first, #args do
-    local exists = c and db.members:has(c.prefix, args[i])
-    local reply = not exists and NO_FIELD or deadlines.clear(db, assert(c), args[i]) and CHANGED or NO_DEADLINE
-    builder.add(reply)
-    has_changed = has_changed or reply == CHANGED
-  end
-  if c and has_changed then
+  local reply, greatest = each_field(db, c, persist_field, nil, nil, parse_fields(args, 2))
+  if c and greatest == CHANGED then
     db.collections:changed(c)
     ctx:notify("h", "hpersist", key)
   end
-  return builder.close()
+  return reply
 end)
 
 -- ---- reading
-
-local function report_field(db, c, field, kind)
-  local at = deadlines.get(db, c, field)
-  if not at then
-    return db.members:has(c.prefix, field) and NO_DEADLINE or NO_FIELD
-  elseif at < db.now then
-    return NO_FIELD
-  end
-  return (at - (kind.relative and db.now or 0) + kind.scale - 1) // kind.scale -- rounded up, unlike TTL
-end
 
 for name, of in pairs {
   HTTL = { "EX", "Get the time to live of hash fields in seconds" },
@@ -159,11 +155,7 @@ for name, of in pairs {
   HPEXPIRETIME = { "PXAT", "Get the expiry of hash fields as a Unix time in milliseconds" },
 } do
   define(name, -5, { "readonly", "fast" }, "", of[2], function(ctx, args)
-    local db = ctx.db
-    local c = db.collections:read(args[1], HASH)
-    for i = begin_fields(parse_fields(args, 2)), #args do
-      builder.add(c and report_field(db, c, args[i], deadline.UNITS[of[1]]) or NO_FIELD)
-    end
-    return builder.close()
+    local c = ctx.db.collections:read(args[1], HASH)
+    return (each_field(ctx.db, c, report_field, deadline.UNITS[of[1]], nil, parse_fields(args, 2)))
   end)
 end

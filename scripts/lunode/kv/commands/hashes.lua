@@ -41,16 +41,14 @@ end
 -- event, and keeps the field's deadline.
 local function set_fields(ctx, key, field, value, args, _, event)
   local db = ctx.db
-  local collections, added, created = db.collections
   if args and #args % 2 == 0 then
     error(HSET_ARITY, 0)
-  elseif not collections.kept[key] or db.keeps_stale_hints then -- else it is large
-    added, _, created = db.put_packed(db.hashes, db.now, key, args or field, value)
   end
+  local added, _, created = db.put_packed(db.hashes, db.now, key, args or field, value)
   if added then
     db:wrote(key, created)
   else
-    local c = collections:create(key, HASH)
+    local c = db.collections:create(words(key), HASH)
     if c.more ~= 0 and not event then
       clear_deadlines(db, c, args or dispatching.list(key, field), 2)
     end
@@ -59,7 +57,7 @@ local function set_fields(ctx, key, field, value, args, _, event)
       added = added + (db.put_member(db.members, c.prefix, args[i], args[i + 1]) and 0 or 1)
     end
     c.count = c.count + added
-    collections:changed(c)
+    db.collections:changed(c)
   end
   if ctx.notifies then
     ctx:notify("h", event or "hset", key)
@@ -99,7 +97,7 @@ command.command("HSET", {
   complexity = "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called "
     .. "with multiple field/value pairs.",
   summary = "Set the string value of a hash field",
-  grammar = "string view view ...", member = 2, run = set_fields,
+  grammar = "view view view ...", member = 2, run = set_fields,
 })
 
 command.command("HMSET", {
@@ -107,7 +105,7 @@ command.command("HMSET", {
   complexity = "O(N) where N is the number of fields being set.",
   summary = "Set multiple hash fields to multiple values",
   deprecated = { since = "4.0.0", replaced_by = "`HSET` with multiple field-value pairs" },
-  grammar = "string view view ...", member = 2,
+  grammar = "view view view ...", member = 2,
   run = function(ctx, key, field, value, args)
     if args and #args % 2 == 0 then
       error(HMSET_ARITY, 0)

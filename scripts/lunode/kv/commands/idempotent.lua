@@ -54,7 +54,7 @@ local function inner(args, find)
   return entry, own, nil, own_name
 end
 
--- The reply is encoded more than once, so it must be none that ends with that.
+-- The reply is encoded for both protocol versions.
 local function perform(ctx, entry, own)
   local _ <close> = setmetatable({}, {
     __close = function()

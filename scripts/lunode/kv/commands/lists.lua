@@ -27,13 +27,12 @@ local M = {}
 local function pusher(at_left)
   return function(ctx, key, element, args)
     local db = ctx.db
-    local collections, count, created = db.collections
-    if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
-      count, created = db.push_packed(db.lists, db.now, key, at_left, args or element)
-    end
+    local count, created = db.push_packed(db.lists, db.now, key, at_left, args or element)
     if count then
       db:wrote(key, created)
     else
+      local collections = db.collections
+      key = words(key)
       -- Before keys format 5, the layout of a new list did not depend on an element that came as a view.
       local c = collections.kept[key] and collections:open(key, LIST)
         or list.create(db, key, (db.format_5 or args or type(element) == "string") and #words(element) or nil)
@@ -65,10 +64,10 @@ for name, about in pairs {
 } do
   local push, creates = PUSH[about[1]], not name:find "X"
   command.command(name, {
-    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list", grammar = "string view ...",
+    arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list", grammar = "view view ...",
     since = creates and "1.0.0" or "2.2.0", complexity = PUSH_COMPLEXITY, summary = about[2],
     run = creates and push or function(ctx, key, element, args)
-      return list.exists(ctx.db, key) and push(ctx, key, element, args) or 0
+      return list.exists(ctx.db, (words(key))) and push(ctx, key, element, args) or 0
     end,
   })
 end
@@ -95,20 +94,19 @@ end
 ---@param key string
 ---@param at_left boolean
 ---@param count integer
----@param replied? boolean  they are for a reply alone
----@return any  a list; or if they are for a reply, perhaps a view; nil: there is no such list
-function M.pop(ctx, key, at_left, count, replied)
+---@return any reply  nil: there is no such list
+function M.pop(ctx, key, at_left, count)
   local few = count > 0 and pop_small(ctx, key, at_left, count)
   local c = not few and ctx.db.collections:open(key, LIST)
   if not c or count == 0 then
     return few or c and {}
   end
-  local elements = list.pop(ctx.db, c, at_left, count, replied and not ctx.keeps)
+  local elements = list.pop(ctx.db, c, at_left, count)
   small.removed(ctx, c, "l", POPPED[at_left])
   return elements
 end
 
----The handlers of LPOP (true) and RPOP (false). The element may be a view, unless the reply is retained.
+---The handlers of LPOP (true) and RPOP (false). The element may be a view.
 ---@type table<boolean, fun(ctx: lunode.kv.ctx, key: any): any>
 M.POP = {}
 
@@ -121,15 +119,15 @@ for name, about in pairs {
   M.POP[at_left] = function(ctx, key, count, excess)
     if count then
       return excess and wrong_arity
-        or M.pop(ctx, words(key), at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE), true) or null_array
+        or M.pop(ctx, words(key), at_left, numbers.at_least(count, 0, errors.NOT_POSITIVE)) or null_array
     end
-    local db, view = ctx.db, not ctx.keeps
-    local element, left = db.pop_packed(db.lists, db.now, key, not at_left, view)
+    local db = ctx.db
+    local element, left = db.pop_packed(db.lists, db.now, key, not at_left, true)
     local c = element == nil and db.collections:open(words(key), LIST)
     if element then
       small.took(ctx, "l", event, key, left)
     elseif c then
-      element = list.take(db, c, at_left, view)
+      element = list.take(db, c, at_left, true)
       small.removed(ctx, c, "l", event)
     end
     return element or nil
@@ -205,11 +203,10 @@ command.command("RPOPLPUSH", {
 ---@param names string[]
 ---@param at_left boolean
 ---@param count integer
----@param replied? boolean  it is for a reply alone
 ---@return table?
-function M.pop_first(ctx, names, at_left, count, replied)
+function M.pop_first(ctx, names, at_left, count)
   for _, key in ipairs(names) do
-    local elements = M.pop(ctx, key, at_left, count, replied)
+    local elements = M.pop(ctx, key, at_left, count)
     if elements then
       return { key, elements }
     end
@@ -222,8 +219,7 @@ command.command("LMPOP", {
   complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
   summary = "Pop elements from a list",
   run = function(ctx, args)
-    local names, at_left, count = small.mpop_options(args, 1, M.side)
-    return M.pop_first(ctx, names, at_left, count, true) or null_array
+    return M.pop_first(ctx, small.mpop_options(args, 1, M.side)) or null_array
   end,
 })
 

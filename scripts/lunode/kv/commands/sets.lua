@@ -38,22 +38,19 @@ command.command("SADD", {
   complexity = "O(1) for each element added, so O(N) to add N elements when the command is called with multiple "
     .. "arguments.",
   summary = "Add one or more members to a set",
-  grammar = "string view ...", member = 2,
+  grammar = "view view ...", member = 2,
   run = function(ctx, key, member, args)
     local db = ctx.db
-    local collections, added, _, created = db.collections
-    if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
-      added, _, created = db.put_packed(db.sets, db.now, key, args or member)
-    end
+    local added, _, created = db.put_packed(db.sets, db.now, key, args or member)
     if not added then
-      local c = collections:create(key, SET)
+      local c = db.collections:create(words(key), SET)
       added = add_large(db, c, member)
       for i = 3, args and #args or 0 do
         added = added + add_large(db, c, args[i])
       end
       if added > 0 then
         c.count = c.count + added
-        collections:changed(c)
+        db.collections:changed(c)
       end
     elseif added > 0 then
       db:wrote(key, created)
@@ -216,7 +213,7 @@ local function pop_several(ctx, key, count)
   if not c or wanted == 0 then
     return resp.set {}
   elseif wanted >= c.count then
-    local reply = ctx.keeps and resp.set(members.all(db, c.prefix, "keys")) or members.reply(db, c, "keys", "set")
+    local reply = members.reply(db, c, "keys", "set")
     ctx:notify("s", "spop", key)
     db:delete(key)
     ctx:notify("g", "del", key)
@@ -231,7 +228,7 @@ local function pop_several(ctx, key, count)
   return resp.set(list)
 end
 
-local function pop(ctx, key, view)
+local function pop(ctx, key)
   local member, left = members.take_small(ctx, key)
   if member then
     small.took(ctx, "s", "spop", key, left)
@@ -241,7 +238,7 @@ local function pop(ctx, key, view)
   if not c then
     return nil
   end
-  member = members.take(ctx, c, view)
+  member = members.take(ctx, c)
   shrink(ctx, c, 1, "spop")
   return member
 end
@@ -257,7 +254,7 @@ command.command("SPOP", {
     elseif count then
       return pop_several(ctx, words(key, count))
     end
-    return pop(ctx, key, not ctx.keeps)
+    return pop(ctx, key)
   end,
 })
 

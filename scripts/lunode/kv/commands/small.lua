@@ -1,5 +1,6 @@
 -- What the commands on lists, sets, sorted sets and hashes share. A small collection is one row, which the boxes of
 -- kv.data.db read and write.
+local builder = require("lunode.dispatching").builder
 local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
@@ -90,7 +91,6 @@ end
 ---@param list table  name, value, …
 ---@return any reply  { { name, value }, … }
 function M.pairs(list)
-  local builder = dispatching.builder
   builder.begin()
   for i = 1, #list, 2 do
     builder.tuple(list[i], list[i + 1])

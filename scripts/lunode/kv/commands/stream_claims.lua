@@ -32,18 +32,10 @@ end
 ---@field just_ids string?
 ---@field force string?     also what is not pending
 
-local function meet(ctx, c, group, name)
-  local consumer, created = groups.meet(ctx.db, c, group, name)
-  if created then
-    ctx:notify("t", "xgroup-createconsumer", c.key)
-  end
-  return consumer
-end
-
 -- From keys format 5 on, the consumer is created even if it claims nothing.
 local function create_consumer(ctx, c, group, name)
   if ctx.db.format_5 and not groups.consumer(ctx.db, c, group, name) then
-    meet(ctx, c, group, name)
+    groups.meet(ctx.db, c, group, name, ctx)
   end
 end
 
@@ -61,7 +53,7 @@ local function claim(ctx, c, group, id, how)
   elseif not owner and not how.force or owner and how.idle > 0 and ctx.now - time < how.idle then
     return nil
   end
-  local consumer = meet(ctx, c, group, how.consumer)
+  local consumer = groups.meet(db, c, group, how.consumer, ctx)
   count = how.count or (count or 1) + (how.just_ids and 0 or 1)
   groups.give(db, c, group, id, consumer, owner, how.time, count)
   if how.just_ids then

@@ -171,8 +171,8 @@ end
 
 -- Gives a consumer what none of the group has got yet.
 local function deliver(ctx, read, c, group, consumer, list)
-  local db, given = ctx.db, {}
-  for i = 1, #list, 2 do
+  local db, given = ctx.db, { list[1] }
+  for i = 3, #list, 2 do
     given[#given + 1] = list[i]
   end
   local all = table.concat(given)
@@ -261,10 +261,7 @@ command.command("XREADGROUP", {
       local entries = id == ">" and entries_behind(db, c, group.last, read.count)
       local is_served = entries or id ~= ">"
       if is_served or db.format_5 and not groups.consumer(db, c, group, read.consumer) then
-        local consumer, created = groups.meet(db, c, group, read.consumer)
-        if created then
-          ctx:notify("t", "xgroup-createconsumer", key)
-        end
+        local consumer = groups.meet(db, c, group, read.consumer, ctx)
         if is_served then
           open_stream(key, is_map)
           local give = entries and deliver or repeat_pending

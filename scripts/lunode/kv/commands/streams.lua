@@ -35,7 +35,7 @@ local function trimming(text)
   return {
     text, conflict = TWO_WAYS, length = grammar.range(0, nil, NEGATIVE_LENGTH, errors.NOT_INTEGER),
     limit = grammar.range(0, nil, NEGATIVE_LIMIT, errors.NOT_INTEGER),
-    id = function(id)
+    id = function(id) -- without the context
       return ids.parse(id)
     end,
   }

@@ -96,18 +96,15 @@ end
 ---Puts one member, or all of `list`, whatever the set has become by then.
 ---@param ctx lunode.kv.ctx
 ---@param event string
----@param key string
+---@param key any  a string or a view
 ---@param bytes string  a score (lunode.score)
 ---@param member any  a string or a view
 ---@param list? string[]  the key, then scores and members
 ---@return integer added
 function M.put(ctx, event, key, bytes, member, list)
   local db = ctx.db
-  local collections, added, updated, created = db.collections
-  if not collections.kept[key] or db.keeps_stale_hints then -- else it is large
-    added, updated, created = db.put_packed(db.zsets, db.now, key, list or bytes, member)
-  end
-  local c = not added and collections:create(key, ZSET)
+  local added, updated, created = db.put_packed(db.zsets, db.now, key, list or bytes, member)
+  local c = not added and db.collections:create(words(key), ZSET)
   if c then
     added, updated = 0, 0
     for i = 2, list and #list or 2, 2 do
@@ -118,7 +115,7 @@ function M.put(ctx, event, key, bytes, member, list)
   if added + updated == 0 then
     return 0
   elseif c then
-    collections:changed(c)
+    db.collections:changed(c)
   else
     db:wrote(key, created)
   end
@@ -162,13 +159,13 @@ command.command("ZADD", {
   arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "sorted-set",
   since = "1.2.0", complexity = "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
   summary = "Add one or more members to a sorted set, or update its score if it already exists",
-  grammar = "string view view ...", member = 3,
+  grammar = "view view view ...", member = 3,
   run = function(ctx, key, text, member, args)
     local bytes = not args and read_score(text)
     if bytes then
       return M.put(ctx, "zadd", key, bytes, member)
     end
-    return zadd(ctx, key, args or dispatching.list(key, text, member))
+    return zadd(ctx, words(key), args or dispatching.list(key, text, member))
   end,
 })
 

@@ -217,12 +217,11 @@ end
 ---@param c lunode.kv.collection
 ---@param from_left boolean
 ---@param count integer
----@param replied? boolean  they are for a reply alone
----@return any  in the order in which they are taken; if they are for a reply, and many, as a view
-function M.pop(db, c, from_left, count, replied)
+---@return any reply  in the order in which they are taken
+function M.pop(db, c, from_left, count)
   count = math.min(count, c.count)
   local first = from_left and 0 or c.count - count
-  local read = replied and count > MANY and M.reply or M.range
+  local read = count > MANY and M.reply or M.range
   local list = read(db, c, first, first + count - 1, not from_left)
   M.trim(db, c, from_left and count or 0, from_left and 0 or count)
   return list

@@ -214,12 +214,11 @@ end
 ---Takes a member at random out of a set: the one that `pick` would choose. Its count is the caller's to change.
 ---@param ctx lunode.kv.ctx
 ---@param c lunode.kv.collection
----@param view? boolean  the caller takes a view, too
----@return any member
-function M.take(ctx, c, view)
+---@return any member  a string or a view
+function M.take(ctx, c)
   local db = ctx.db
   local rest = remembered.of(db, c)
-  local member = rest and pick_remembered(ctx, c, rest, view) or pick(ctx, c.prefix, c.count, "keys")[1]
+  local member = rest and pick_remembered(ctx, c, rest, true) or pick(ctx, c.prefix, c.count, "keys")[1]
   local _, hash = db.members:delete(c.prefix, member, true)
   if rest then
     rest:remove(hash, member)

@@ -213,18 +213,20 @@ end
 ---@param c lunode.kv.collection
 ---@param group lunode.kv.stream_group
 ---@param name string
----@return lunode.kv.stream_consumer consumer
----@return boolean created
-function M.meet(db, c, group, name)
+---@param ctx? lunode.kv.ctx  gets the keyspace event if the consumer is new
+---@return lunode.kv.stream_consumer
+function M.meet(db, c, group, name, ctx)
   local consumer = M.consumer(db, c, group, name)
-  local created = consumer == nil
   if not consumer then
     consumer = keep_consumer(group, new_consumer(c, group, name, 0, 0))
     count_rows(c, 1)
+    if ctx then
+      ctx:notify("t", "xgroup-createconsumer", c.key)
+    end
   end
   consumer.seen = db.now
   touch(group, consumer)
-  return consumer, created
+  return consumer
 end
 
 ---Deletes a consumer. What it has got and not acknowledged is not pending any more.

@@ -115,15 +115,7 @@ end
 ---@param id string
 ---@return string?
 function M.after(id)
-  local milliseconds, sequence = unpack(">i8i8", id)
-  sequence = sequence + 1
-  if sequence == 0 then
-    milliseconds = milliseconds + 1
-    if milliseconds == 0 then
-      return nil
-    end
-  end
-  return pack(">i8i8", milliseconds, sequence)
+  return (stream.next(id, 0))
 end
 
 ---The one before; nil before the first.

@@ -17,7 +17,7 @@ local ERROR, STATUS = ("-+"):byte(1, 2) -- how such replies begin
 ---@field notifies table<string, boolean>|false  the enabled classes of keyspace events; false if there are none
 ---@field word string?  a subcommand's name as it was sent, while it runs
 ---@field in_transaction boolean  the command runs in EXEC
----@field keeps boolean  the reply is retained, so it must not be a view
+---@field keeps boolean  the reply is stored for both protocol versions (ONCE)
 ---@field run_known false|fun(words: any, functions: boolean): any  see kv.commands.script_runner
 ---@field script_call integer  the number of the script's call that is about to run, for kv.custom; otherwise 0
 ---@field events string[]?  private: the running command's events, each with its key and database

@@ -83,7 +83,12 @@ end
 
 ---@return integer
 function methods:byte()
-  return (byte(self:take(1)))
+  local value = byte(self.text, self.at)
+  if not value then
+    return (byte(self:take(1)))
+  end
+  self.at = self.at + 1
+  return value
 end
 
 ---Reads a number of a fixed size.
