@@ -35,6 +35,16 @@ describe("the databases of a cluster", function()
     cluster:agree()
   end)
 
+  sim_it("keep a WATCH that follows a write to another database in its entry", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    for i, write in ipairs { { "MOVE", "a", 1 }, { "COPY", "a", "b", "DB", 1 }, { "SWAPDB", 1, 2 } } do
+      local replies = ask(i, { "SET", "a", "1" }, write, { "WATCH", "w" }, { "SET", "w", "1" }, { "WATCH", "other" },
+        { "MULTI" }, { "SET", "committed", "1" }, { "EXEC" }, { "EXISTS", "committed" })
+      assert.equal(0, replies[9], write[1])
+    end
+    cluster:agree()
+  end)
+
   sim_it("have their own watched keys, and their keys expire", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     local function commits_after(...)

@@ -255,6 +255,11 @@ function methods:submit(request)
   if self.node.health.refusal and committed.refuse_if_unsound(self.node, request) then
     return
   elseif request.entry.write then
+    -- After a write to another database, the entry's next command that changes no key is rolled back, in all releases.
+    -- WATCH would lose its row, so a command without effect goes first.
+    if self.filling and request.entry.log_name == "\0watch" and not self.node.groups then
+      take_write(self, { entry = log_commands.find_own "unwatch", args = { "" } })
+    end
     take_write(self, request)
   elseif proposal and proposal == self.filling then
     join(proposal, request)

@@ -67,13 +67,6 @@ function methods:read()
   self.node.changes:update()
 end
 
----The command that has run last is undone.
-function methods:rolled_back()
-  if self.changed then
-    self:read()
-  end
-end
-
 ---Has it hear of all changes, and of commands that are undone.
 ---@param node lunode.kv.node
 ---@param origin integer
@@ -82,10 +75,10 @@ function M.attach(node, origin)
   local self = M.new(node, origin)
   table.insert(node.changes.listeners, self)
   node.changes:update() -- the store may hold some that others watch
-  local rollback = node.db.rollback
-  node.db.rollback = function(db)
-    rollback(db)
-    self:rolled_back()
+  function node.db.on_rollback()
+    if self.changed then
+      self:read()
+    end
   end
   return self
 end
@@ -96,9 +89,10 @@ end
 ---@param ... any
 ---@return boolean ok, any result  as pcall
 function M.replay(node, fn, ...)
+  local on_rollback = node.db.on_rollback
   node.writes.watching = M.attach(node, 0)
   local ok, result = pcall(fn, ...)
-  node.writes.watching, node.db.rollback = nil, nil -- the method is back
+  node.writes.watching, node.db.on_rollback = nil, on_rollback
   table.remove(node.changes.listeners)
   node.changes:update()
   return ok, result

@@ -59,6 +59,7 @@ local M = {}
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
 ---@field on_fields_expired fun(key: string, is_gone: boolean)  expired fields were deleted; the key too, if `is_gone`
+---@field on_rollback fun()  a command's rows were put back
 ---@field groups lunode.kv.groups?   where it has some of the slots only
 ---@field resized table<string, true>|false  if eviction asks for them: the meta rows of keys that may be large and have
 ---  been written; `all`: keys have come or gone in bulk
@@ -173,6 +174,7 @@ function M.open(store, replicated)
     on_expired = function() end,
     on_deleted = function() end,
     on_fields_expired = function() end,
+    on_rollback = nothing,
     groups = nil,
     resized = false,
     on_new = nil,
@@ -985,6 +987,7 @@ function methods:rollback()
   databases.rollback(self, restore)
   restore(self)
   self.writing = false
+  self.on_rollback()
 end
 
 ---Calls a function as a command that writes, then undoes it and forgets all that it left in memory.
