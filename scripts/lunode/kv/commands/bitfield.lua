@@ -185,20 +185,19 @@ local function perform(field, operation)
   return sets and old or new
 end
 
-local function perform_all(field, operations)
+-- `size` is the length that the string needs.
+---@return any reply, lunode.kv.bitfield
+local function perform_all(db, value, operations, size)
+  local length = strings.length(value)
+  local field = {
+    db = db, value = value, length = length, stored = {}, changed = {}, size = math.max(length, size),
+    told = false, -- not where it only grew, as Redis has it
+  }
   builder.begin()
   for i = 1, #operations do
     builder.add(perform(field, operations[i]))
   end
-  return builder.close()
-end
-
-local function new_field(db, value)
-  local length = strings.length(value)
-  return {
-    db = db, value = value, length = length, stored = {}, changed = {}, size = length,
-    told = false, -- not where it only grew, as Redis has it
-  }
+  return builder.close(), field
 end
 
 command.command("BITFIELD", {
@@ -211,9 +210,7 @@ command.command("BITFIELD", {
     local operations, size = parse(args)
     local db = ctx.db
     local old, row = strings.find(db, args[1])
-    local field = new_field(db, old)
-    field.size = math.max(size, field.size)
-    local replies = perform_all(field, operations)
+    local replies, field = perform_all(db, old, operations, size)
     local patches = patches_of(field)
     if patches[1] then
       strings.write(db, row, old, patches)
@@ -231,9 +228,6 @@ command.command("BITFIELD_RO", {
   summary = "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
   run = function(ctx, args)
     local operations, size = parse(args)
-    if size > 0 then
-      return ONLY_GET
-    end
-    return perform_all(new_field(ctx.db, (strings.find(ctx.db, args[1], true))), operations)
+    return size > 0 and ONLY_GET or (perform_all(ctx.db, strings.find(ctx.db, args[1], true), operations, 0))
   end,
 })

@@ -49,11 +49,10 @@ command.command("SETBIT", {
     local stored = strings.read(db, old, offset >> 3, 1):byte()
     local byte, mask = stored or 0, 0x80 >> (offset & 7)
     local changed = bit == "1" and byte | mask or byte & ~mask
-    if changed == stored then
-      return byte & mask ~= 0 and 1 or 0
+    if changed ~= stored then
+      strings.write(db, row, old, { offset >> 3, string.char(changed) })
+      ctx:notify("$", "setbit", key)
     end
-    strings.write(db, row, old, { offset >> 3, string.char(changed) })
-    ctx:notify("$", "setbit", key)
     return byte & mask ~= 0 and 1 or 0
   end,
 })

@@ -58,10 +58,8 @@ command.command("UNLINK", {
 
 local function count_existing(ctx, key, args)
   local count = ctx.db:exists(key) and 1 or 0
-  if args then
-    for i = 2, #args do
-      count = count + (ctx.db:exists(args[i]) and 1 or 0)
-    end
+  for i = 2, args and #args or 0 do
+    count = count + (ctx.db:exists(args[i]) and 1 or 0)
   end
   return count
 end

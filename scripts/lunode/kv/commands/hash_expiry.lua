@@ -30,11 +30,9 @@ local function define(name, arity, flags, syntax, summary, run)
   })
 end
 
-local KEYWORD = grammar.choice({ FIELDS = true }, NO_FIELDS)
-local parse_fields = grammar.new("keyword count ...", { keyword = KEYWORD, count = grammar.range(1, nil, BAD_COUNT) })
-local parse_condition = grammar.new("[NX!|XX!|GT!|LT!] keyword count ...", {
-  keyword = KEYWORD, count = grammar.range(1, nil, BAD_EXPIRE_COUNT),
-})
+local parse_fields = grammar.new("[FIELDS! count] ...", { count = grammar.range(1, nil, BAD_COUNT) })
+local parse_expiring = grammar.new("[FIELDS! count] ...", { count = grammar.range(1, nil, BAD_EXPIRE_COUNT) })
+local parse_condition = grammar.new "[NX!|XX!|GT!|LT!] ..."
 
 local function report_field(db, c, field, kind)
   local at = deadlines.get(db, c, field)
@@ -47,9 +45,9 @@ local function report_field(db, c, field, kind)
 end
 
 -- Replies with the result of `act` for each field that a parser has found, and returns the greatest of these too.
-local function each_field(db, c, act, a, b, _, count, args, first)
+local function each_field(db, c, act, a, b, count, args, first)
   if not args or count ~= #args + 1 - first then
-    error(WRONG_COUNT, 0)
+    error(count and WRONG_COUNT or NO_FIELDS, 0)
   elseif c and act ~= report_field then
     deadlines.reclaim_named(db, c, args, first, 1)
   end
@@ -112,8 +110,8 @@ local function expire(ctx, name, unit, args)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
   local at = parse_deadline(name, unit, args[2], db.now)
-  local condition, _, count, fields, first = parse_condition(args, 3)
-  local reply, greatest = each_field(db, c, expire_field, at, CONDITIONS[condition], nil, count, fields, first)
+  local condition, _, first = parse_condition(args, 3)
+  local reply, greatest = each_field(db, c, expire_field, at, CONDITIONS[condition], parse_expiring(args, first))
   if c and greatest > UNCHANGED then
     small.removed(ctx, c, "h", at > db.now and "hexpire" or "hdel")
   end

@@ -44,13 +44,10 @@ local function claim(ctx, c, group, id, how)
   local db = ctx.db
   local owner, time, count = groups.pending(db, c, group, id)
   local fields = stream.get(db, c, id)
-  if not fields then
-    if owner then
-      groups.release(db, c, group, id)
-      return false
-    end
-    return nil
-  elseif not owner and not how.force or owner and how.idle > 0 and ctx.now - time < how.idle then
+  if owner and not fields then
+    groups.release(db, c, group, id)
+    return false
+  elseif not fields or not owner and not how.force or owner and how.idle > 0 and ctx.now - time < how.idle then
     return nil
   end
   local consumer = groups.meet(db, c, group, how.consumer, ctx)

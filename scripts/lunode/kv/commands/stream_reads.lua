@@ -60,27 +60,25 @@ end
 
 -- ---- replies
 
--- Adds a stream to the reply, and opens the array of its entries. RESP3 has a map, RESP2 an array of pairs.
-local function open_stream(key, is_map)
+-- Adds a stream to the reply, with the entries that `add` adds. RESP3 has a map, RESP2 an array of pairs.
+local function add_stream(key, is_map, add, ...)
   if not is_map then
     builder.open()
   end
   builder.add(key)
   builder.open()
-end
-
-local function close_stream(is_map)
+  add(...)
   builder.close()
-  return is_map or builder.close()
+  if not is_map then
+    builder.close()
+  end
+  return true
 end
 
 -- The entries behind one, as stream.range has them; nil: there are none.
 local function entries_behind(db, c, id, count)
-  if stream.index(db, c).last <= id then
-    return nil
-  end
-  local list = stream.range(db, c, ids.after(id), ids.LAST, count)
-  return list[1] and list
+  local list = stream.index(db, c).last > id and stream.range(db, c, ids.after(id), ids.LAST, count)
+  return list and list[1] and list or nil
 end
 
 -- ---- XREAD
@@ -143,12 +141,7 @@ command.command("XREAD", {
     for i, key in ipairs(read.keys) do
       local c = stream.read(db, key)
       local entries = c and entries_behind(db, c, read.ids[i], read.count)
-      if entries then
-        open_stream(key, is_map)
-        builder.entries(entries)
-        close_stream(is_map)
-        has_reply = true
-      end
+      has_reply = entries and add_stream(key, is_map, builder.entries, entries) or has_reply
     end
     return has_reply and builder.close() or read.timeout and wait(ctx, read) or null_array
   end,
@@ -262,13 +255,8 @@ command.command("XREADGROUP", {
       local is_served = entries or id ~= ">"
       if is_served or db.format_5 and not groups.consumer(db, c, group, read.consumer) then
         local consumer = groups.meet(db, c, group, read.consumer, ctx)
-        if is_served then
-          open_stream(key, is_map)
-          local give = entries and deliver or repeat_pending
-          give(ctx, read, c, group, consumer, entries or id)
-          close_stream(is_map)
-          has_reply = true
-        end
+        local give = entries and deliver or is_served and repeat_pending
+        has_reply = give and add_stream(key, is_map, give, ctx, read, c, group, consumer, entries or id) or has_reply
         groups.save(db, c, group)
         db.collections:changed(c)
       end

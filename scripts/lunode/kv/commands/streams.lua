@@ -56,12 +56,6 @@ local function check_trim(way, sign, threshold, limit, needs_way)
   }
 end
 
-local function tell_trimmed(ctx, key, deleted)
-  if deleted > 0 then
-    ctx:notify("t", "xtrim", key)
-  end
-end
-
 -- ---- XADD
 
 -- The id of a new entry, as it was asked for. The time is that of the command's entry in the log.
@@ -99,9 +93,9 @@ local function add(ctx, key, way, sign, threshold, limit, must_exist, text, fiel
   stream.append(db, c, id, fields)
   local trimmed = trim and stream.trim(db, c, trim) or 0
   db.collections:changed(c)
-  if ctx.notifies then
-    ctx:notify("t", "xadd", key)
-    tell_trimmed(ctx, key, trimmed)
+  ctx:notify("t", "xadd", key)
+  if trimmed > 0 then
+    ctx:notify("t", "xtrim", key)
   end
   return ids.text(id)
 end
@@ -128,15 +122,13 @@ command.command("XLEN", {
 
 local parse_count = grammar.new "[COUNT integer]"
 
--- args: key, two ends, options. first: which of them the range begins with.
-local function range(ctx, args, first, reverse)
-  local from, to = ids.bound(args[first], false), ids.bound(args[5 - first], true)
-  local limit = parse_count(args, 4)
-  local c = stream.read(ctx.db, args[1])
-  if not c then
-    return {}
+-- The arguments are a key, two ends and options. `first` is the position of the lower end.
+local function ranger(first, reverse)
+  return function(ctx, args)
+    local from, to = ids.bound(args[first], false), ids.bound(args[5 - first], true)
+    local limit, c = parse_count(args, 4), stream.read(ctx.db, args[1])
+    return c and (limit and limit <= 0 and resp.null_array or stream.reply(ctx.db, c, from, to, limit, reverse)) or {}
   end
-  return limit and limit <= 0 and resp.null_array or stream.reply(ctx.db, c, from, to, limit, reverse)
 end
 
 local ABOUT_RANGE = "O(N) with N being the number of elements %s. If N is constant (e.g. always asking for the first "
@@ -146,9 +138,7 @@ command.command("XRANGE", {
   arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = GROUP, since = SINCE,
   complexity = ABOUT_RANGE:format "being returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval",
-  run = function(ctx, args)
-    return range(ctx, args, 2, false)
-  end,
+  run = ranger(2, false),
 })
 
 command.command("XREVRANGE", {
@@ -156,9 +146,7 @@ command.command("XREVRANGE", {
   complexity = ABOUT_RANGE:format "returned",
   summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order "
     .. "(from greater to smaller IDs) compared to XRANGE",
-  run = function(ctx, args)
-    return range(ctx, args, 3, true)
-  end,
+  run = ranger(3, true),
 })
 
 -- ---- what goes
@@ -196,7 +184,7 @@ command.command("XTRIM", {
     local deleted = c and stream.trim(ctx.db, c, trim) or 0
     if deleted > 0 then
       ctx.db.collections:changed(c)
-      tell_trimmed(ctx, key, deleted)
+      ctx:notify("t", "xtrim", key)
     end
     return deleted
   end,

@@ -59,15 +59,11 @@ end
 
 -- ---- arguments
 
-local function too_few(name)
-  return resp.error(("ERR at least 1 input key is needed for '%s' command"):format(name))
-end
-
 -- The inputs whose number args[first] tells; and where the options begin.
 local function parse_inputs(db, name, args, first)
   local count = numbers.integer(args[first])
   if count < 1 then
-    error(too_few(name), 0)
+    error(errors.quoting("ERR at least 1 input key is needed for '%s' command", name), 0)
   elseif count > #args - first then
     error(errors.SYNTAX, 0)
   end

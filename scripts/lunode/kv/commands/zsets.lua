@@ -23,7 +23,7 @@ local GT_LT_NX = resp.error("ERR GT, LT, and/or NX options at the same time are 
 local ONE_PAIR = resp.error("ERR INCR option supports a single increment-element pair")
 local NAN = resp.error("ERR resulting score is not a number (NaN)")
 
-local EMPTY = resp.raw "*0\r\n"
+local EMPTY = {}
 
 local FAST_READ = { "readonly", "fast" }
 local FAST_WRITE = { "write", "denyoom", "fast" }
