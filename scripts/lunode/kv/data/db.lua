@@ -123,8 +123,8 @@ local function bind(self, store, format, replicated)
   end
   self.members = store:members()
   self.elements, self.chunks = store:elements(), store:chunks()
-  for name, method in pairs(methods) do -- in any order
-    self[name] = method
+  for name in ("get set add begin finish wrote shrank set_expiry delete_row find expiry put"):gmatch "%S+" do
+    self[name] = methods[name]
   end
   self.get_packed, self.pop_packed, self.reply_packed = self.lists.get, self.lists.pop, self.lists.reply
   bind_packed(self)
