@@ -35,8 +35,8 @@ end
 
 local function watch_writer(ledger, node, member, cluster)
   local writer = member.writer
-  local function batch_of(term, number)
-    return ("%s %d %d"):format(cluster, term, number)
+  local function batch_of(term, number) -- a restored backup has a new cluster number, and may repeat earlier terms
+    return ("%s %s %d %d"):format(cluster, member.driver.storage.group, term, number)
   end
   local execute, was_applied = writer.execute, writer.was_applied
   function writer.execute(...)
