@@ -40,7 +40,7 @@ function M.find(db, key, counts)
   elseif counts then
     db:miss(key)
   end
-  if size then
+  if value and size then
     FOUND.row, FOUND.prefix, FOUND.start, FOUND.size = row, value, head == 0 and 1 or 9, size
     return FOUND, row
   end
