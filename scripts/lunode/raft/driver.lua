@@ -391,7 +391,8 @@ function methods:fail(err)
   if self.failed or self.closed then
     return
   end
-  self.failed = tostring(err)
+  -- The traceback of an unreadable log would only hide the remedy.
+  self.failed = tostring(err):match(self.storage.read_failure and "^[^\n]*" or ".*")
   local is_corrupt = self.storage:is_corrupt()
   self:close()
   local on_failure = self.options.on_failure

@@ -462,8 +462,8 @@ function M:step_queued()
   local at = 1
   while queue[at] and not self.closed do
     local ok, err = xpcall(step_one, traceback, self, queue[at])
-    if not ok then -- the traceback of a damaged log would only hide the remedy
-      self:fail(self.storage.read_failure and tostring(err):match "^[^\n]*" or err)
+    if not ok then
+      self:fail(err)
     end
     at = at + 1
   end
