@@ -507,7 +507,14 @@ end
 ---@param why string
 function M.abandon_all(conn, why)
   list.remove(conn)
+  local item = conn.queue.first
   conn.queue = { first = false, last = false, count = 0, start = 0 }
+  while item do -- the sender of a notification need not stay, and a direct handler cannot be cancelled
+    if not (item.id or item.deadline) then
+      start(conn, nil, item.name, item.handler, item.params)
+    end
+    item = item.next
+  end
   for _, ctx in ipairs(conn.running:clear()) do
     cancel_one(ctx, why)
   end
