@@ -157,7 +157,43 @@ describe("a pipeline of calls", function()
     end)
     cluster:till("the pause", function()
       local connection = next(server.connections)
-      return connection and connection.full and connection.paused and connection.active == 0
+      return connection and connection.full and connection.paused
     end, 5)
+  end)
+
+  for port, request in pairs { [7000] = encode { 0, 1, "get", { 1 } }, [6379] = "GET\r\n" } do
+    sim_it("gets more large results than the queue of port " .. port .. " holds", { seeds = 1 }, function(world)
+      local script = kit.script 'read = { get = function() return ("x"):rep(1 << 20) end }'
+      local cluster, received = kit.start(world, script, { members = 1 }), 0
+      cluster:settle()
+      cluster:spawn(function()
+        local conn = require("lunode.tcp_client").connect(cluster.names[1], port, {
+          on_read = function(_, data)
+            received = received + #data
+          end,
+        })
+        conn:write(request:rep(200))
+      end)
+      cluster:till("all results", function()
+        return received > 200 << 20
+      end, 30)
+    end)
+  end
+
+  sim_it("of notifications runs to its end after the client has closed", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[
+      write = { add = function(ctx) ctx.store:put("n", (ctx.store:get "n" or 0) + 1) end },
+      read = { get = function(ctx) return ctx.store:get "n" end }]], { members = 1 })
+    local name = cluster:settle()
+    cluster:spawn(function()
+      require("lunode.tcp_client").connect(name, 7000, {
+        on_connect = function(conn)
+          conn:write(encode({ 2, "add", array {} }):rep(CALLS))
+          conn:close()
+        end,
+      })
+    end)
+    world:run(2)
+    assert.equal(CALLS, cluster:call(name, "get"))
   end)
 end)

@@ -308,7 +308,7 @@ function methods:lost(err, code)
   if self.closed then
     return
   end
-  self.closed = true
+  self.closed, self.full = true, false
   M.by_conn[self.conn] = nil
   code = self.code or code or "ECONNRESET"
   err = ("the connection to %s was lost: %s"):format(self.address, self.why or err or "it was closed")

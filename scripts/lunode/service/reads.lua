@@ -11,6 +11,8 @@ local queues = require "lunode.node.reads"
 local M = {}
 
 local PARKED = { is_internal = true, reply = function() end } ---@type any  takes the place of a read that waits
+local NO_CONNECTION = {}
+local BATCH_BYTES = 4 << 20 -- of results, at which they are sent before further calls run
 local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; try another one")
 
 ---@class lunode.service.reads
@@ -19,6 +21,7 @@ local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; t
 ---@field queue lunode.node.reads  of lists of calls
 ---@field ready lunode.service.call[]
 ---@field head integer  the next one of `ready`; those before it have run
+---@field stalled { connection: table, [integer]: lunode.service.call }[]  ready, but their connection is full
 ---@field resumes_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.reads" }
@@ -64,12 +67,37 @@ end
 ---@param member lunode.service.member
 ---@return lunode.service.reads
 function M.new(member)
-  local self = setmetatable({ member = member, waiting = {}, ready = {}, head = 1, resumes_at = 0 }, metatable)
+  local self = setmetatable({
+    member = member, waiting = {}, ready = {}, stalled = {}, head = 1, resumes_at = 0,
+  }, metatable)
   self.queue = queues.new(function(upto, err)
     self.queue:drain(upto, err and retry or make_ready, self, err)
     member:wake()
   end)
   return self
+end
+
+-- Further results would overflow the connection's queue, which closes it.
+local function stall(self, call, connection)
+  local list = self.stalled[#self.stalled]
+  if not (list and list.connection == connection) then
+    list = { connection = connection }
+    self.stalled[#self.stalled + 1] = list
+  end
+  list[#list + 1] = call
+end
+
+-- Stalled calls go first, because a Redis client's reads run in order.
+local function resume(self, is_closing)
+  local ready, stalled = {}, {}
+  for _, list in ipairs(self.stalled) do
+    if list.connection.full and not is_closing then
+      stalled[#stalled + 1] = list
+    else
+      table.move(list, 1, #list, #ready + 1, ready)
+    end
+  end
+  self.ready, self.stalled = table.move(self.ready, 1, #self.ready, #ready + 1, ready), stalled
 end
 
 ---Asks for a read index.
@@ -78,6 +106,9 @@ function methods:prepare()
   self.queue:expire(loop.now(), true, refuse, self, BEHIND)
   if self.member.health.refusal then
     self:close(assert(self.member:unsound()))
+  end
+  if self.stalled[1] and self.head == 1 then
+    resume(self, false)
   end
   local list = self.waiting
   if list[1] and loop.now() >= self.resumes_at then
@@ -100,10 +131,13 @@ function methods:run()
   op.prefix = machine:prefix(nil)
   local head, executor, slice, changed_at = self.head, member.executor, member.executor.slices, member.users_changed_at
   local handlers = machine.code and not machine.is_spread and machine.code.definition.read
-  local run, between_checks, call = executor.run, executors.BETWEEN_CHECKS, ready[head]
+  local run, between_checks, call, size = executor.run, executors.BETWEEN_CHECKS, ready[head], 0
   repeat
     local handler, key = handlers and handlers[call.name], nil
-    if not handler or call.args.n or call.order <= changed_at then
+    if (call.conn or call.state or NO_CONNECTION).full then
+      handler, ready[head] = nil, PARKED
+      stall(self, call, call.conn or call.state)
+    elseif not handler or call.args.n or call.order <= changed_at then
       handler, key = operations.prepare_read(call, member)
     end
     if handler then
@@ -112,10 +146,13 @@ function methods:run()
       if err then
         call.err = err
         ready[head] = err.code == "EWAIT" and member.waiters:add("reads", call, key) and PARKED or call
+      elseif bytes then
+        size = size + #bytes
+        call = size < BATCH_BYTES and call
       end
     end
     head = head + 1
-    self.head, call = head, ready[head]
+    self.head, call = head, call and ready[head]
     -- After a suspension `op.now` is out of date: the next call may have arrived since.
   until not call or executor.slices ~= slice or head % between_checks == 0 and runner:is_due()
 end
@@ -140,6 +177,7 @@ end
 
 ---@param err lunode.rpc.error
 function methods:close(err)
+  resume(self, true)
   local ready, waiting = self.ready, self.waiting
   self.ready, self.waiting, self.head = {}, {}, 1
   refuse(self, ready, err)

@@ -24,6 +24,7 @@ local users = require "lunode.service.users"
 
 local M = {}
 
+local SMALL_QUEUE = buggify.value("service Redis queued bytes", nil, 20) -- nil: the default watermarks
 local MAX_IN_PROGRESS = buggify.value("service Redis calls in progress", 256, 1, 3) -- calls of one connection
 -- Bytes of the commands that wait for those calls. Reading on shows when the client leaves.
 local MAX_HELD = buggify.value("service Redis held bytes", 1 << 20, 1, 600)
@@ -43,7 +44,7 @@ local QUEUED = resp.status "QUEUED"
 ---@field is_proceeding boolean  held commands are being taken
 ---@field is_at_gate boolean  a task waits for the member to open
 ---@field is_paused boolean
----@field is_full boolean  too many replies wait to be sent
+---@field full boolean  too many replies wait to be sent
 ---@field has_waited boolean  for the member to open
 ---@field has_ended boolean  the client sends no more
 ---@field is_abandoned boolean?  its remaining calls are dropped (abandonment.lua)
@@ -223,10 +224,11 @@ local function send_outcome(state, call)
   elseif not call.bytes and type(call.value) ~= "table" then
     return resp.reply(state.conn, (call.value == nil or call.value == msgpack.null) and resp.null or call.value)
   end
-  local ok, reply = pcall(function()
-    return resp.encode(reply_of(executors.value_of(call.value, call.bytes)), state.protocol)
-  end)
-  resp.reply(state.conn, ok and resp.raw(reply)
+  local ok, reply = pcall(reply_of, executors.value_of(call.value, call.bytes))
+  if ok then
+    ok, reply = pcall(resp.encode, reply, state.protocol) -- directly, so that the error has no position
+  end
+  return resp.reply(state.conn, ok and resp.raw(reply)
     or resp.error("ERESULT the operation succeeded, but its result cannot be encoded in this protocol: " .. reply))
 end
 
@@ -246,7 +248,7 @@ local function proceed(state)
   end
   local held, conn = state.held, state.conn
   state.is_proceeding = true
-  while held[held.first] and conn:is_open() and not state.is_full and not state.is_at_gate do
+  while held[held.first] and conn:is_open() and not state.full and not state.is_at_gate do
     local words = held[held.first]
     if not take(state, table.unpack(words)) then
       break
@@ -257,7 +259,7 @@ local function proceed(state)
   if state.has_ended and state.first == state.next and held.bytes == 0 then
     conn:close()
   elseif conn:is_open() then
-    pause(state, held.bytes >= MAX_HELD or state.is_full or state.is_at_gate)
+    pause(state, held.bytes >= MAX_HELD or state.full or state.is_at_gate)
   end
 end
 
@@ -267,12 +269,12 @@ local function on_reply(call)
   calls[call.position] = call
   while calls[first] do
     if send_outcome(state, calls[first]) == false then
-      state.is_full = true
+      state.full = true
     end
     calls[first], first = nil, first + 1
   end
   state.first = first
-  if first == state.next and (state.held.bytes > 0 or state.is_paused or state.is_full or state.has_ended) then
+  if first == state.next and (state.held.bytes > 0 or state.is_paused or state.full or state.has_ended) then
     proceed(state)
   end
 end
@@ -402,7 +404,7 @@ function take(state, word, ...)
   state.kind, state.has_waited = kind, false
   local reply = run(state, command, name, ...)
   if reply ~= nil and resp.reply(state.conn, reply) == false then
-    state.is_full = true
+    state.full = true
     pause(state, true)
   end
   return true
@@ -428,12 +430,13 @@ function M.serve(member, address, tls)
     decoder = "resp",
     tls = tls or false,
     max_bulk = 16 << 20,
+    high = SMALL_QUEUE, low = SMALL_QUEUE and 1,
     keepalive = 60,
     on_connect = function(conn)
       self.connections[conn] = {
         server = self, conn = conn, protocol = 2, request = { stale = false, caller = { from = address_of(conn) } },
         calls = {}, first = 1, next = 1, kind = nil, held = { first = 1, last = 0, bytes = 0 }, queued = nil,
-        is_paused = false, is_full = false, has_waited = false, has_ended = false, is_proceeding = false,
+        is_paused = false, full = false, has_waited = false, has_ended = false, is_proceeding = false,
         is_at_gate = false,
       }
     end,
@@ -445,7 +448,7 @@ function M.serve(member, address, tls)
     end,
     on_writable = function(conn)
       local state = self.connections[conn]
-      state.is_full = false
+      state.full = false
       proceed(state)
     end,
     on_end = function(conn)
@@ -459,7 +462,7 @@ function M.serve(member, address, tls)
     end,
     on_close = function(conn)
       member.waiting:cancel(self.connections[conn])
-      self.connections[conn] = nil
+      self.connections[conn].full, self.connections[conn] = false, nil -- its stalled reads end
     end,
   })
   if not self.listener then
