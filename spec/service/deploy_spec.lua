@@ -185,3 +185,25 @@ describe("lunode reload", function()
     assert.equal("0 ", reload())
   end)
 end)
+
+describe("a new service", function()
+  for _, members in ipairs { 1, 3 } do
+    sim_it(("of %d starts although a full disk takes a timer's entry before the code"):format(members), { seeds = 2 },
+      function(world)
+        local script = kit.script([[
+          timers = { tick = 0.1 }, write = { tick = function(ctx) ctx.store:put("ticked", true) end },
+          read = { get = function(ctx) return ctx.store:get "ticked" end }]], "--" .. ("x"):rep(1 << 14))
+        local cluster = kit.start(world, script, { members = members, entry_bytes = 200 })
+        cluster:till("a leader", function()
+          for _, member in pairs(cluster.members) do
+            if member.driver:is_leader() then
+              return true
+            end
+          end
+        end)
+        world:fault { kind = "disk_enospc", nodes = cluster.names, duration = 2 }
+        world:run(5)
+        assert.is_true(cluster:call(cluster:settle(), "get"))
+      end)
+  end
+end)

@@ -333,6 +333,7 @@ local function apply_writes(self, entry, head, body)
   if head[5] then
     apply_effects(self, head[5])
   end
+  self.has_write_sets = self.version ~= nil -- a full disk can delay a new service's code until after other writes
   self:notify("on_applied", entry.term, head[2], entry.index)
   return true
 end
