@@ -358,7 +358,7 @@ describe("a key's collection", function()
     local function take(c, turn)
       takes = takes + (c.index and 1 or 0)
       local expected = chosen.pick(context(turn), c.prefix, c.count, "keys")
-      assert.equal(expected, chosen.take(context(turn), c), turn)
+      assert.equal(expected, require("lunode.resp").words(chosen.take(context(turn), c)), turn)
       assert.is_false((db.members:has(c.prefix, expected)))
       c.count = c.count - 1
     end
