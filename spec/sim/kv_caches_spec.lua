@@ -178,6 +178,27 @@ describe("a command that is undone", function()
     local rows = cluster:is_up("n1").db.store:collect(keys.EXPIRY_START, keys.SYSTEM_START, "keys")
     assert.same({ 1, keys.row "a" }, { #rows, (select(2, keys.expiry_target(rows[1]))) })
   end)
+
+  -- ONCE is logged although its command changes nothing, so the hash stays unpacked until the end of the entry.
+  for name, undone in pairs {
+    ["by itself"] = { { "REFUSE", "HSET", "h", "a", "2" } },
+    ["in a transaction"] = { { "MULTI" }, { "REFUSE", "HSET", "h", "a", "2" }, { "EXEC" } },
+  } do
+    sim_it(name .. " leaves a standalone node's small hash in the order of its replay", { seeds = 1 }, function(world)
+      world:node("server", function()
+        prepare {}
+        assert(require("lunode.kv").start { host = kit.ADDRESS, port = kit.PORT, dir = "data" })
+      end)
+      world:run(1)
+      kit.ask(world, { "HSET", "h", "a", "1", "b", "1", "c", "1", "d", "1", "e", "1", "f", "1" })
+      kit.ask(world, { "ONCE", "id", "HPERSIST", "h", "FIELDS", "1", "a" }, table.unpack(undone))
+      local before = kit.ask(world, { "HKEYS", "h" })[1]
+      world:kill "server"
+      world:restart "server"
+      world:run(1)
+      assert.same({ 6, before }, { #before, kit.ask(world, { "HKEYS", "h" })[1] })
+    end)
+  end
 end)
 
 describe("data of keys format 4", function()

@@ -60,13 +60,14 @@ local lent = 0 -- the version of the last lent rows: all databases share their r
 ---@field was_count integer
 ---@field was_more integer
 ---@field was_dirty boolean
+---@field was_packed string?
 ---@field is_used boolean   since `mark_used`
 ---@field born integer      the command that made it, or loaded it and may have made it: a rollback drops it
 local function new(born, stored, key, type, expiry, home, version, count, more)
   return {
     key = key, type = type, expiry = expiry, home = home, version = version, count = count, more = more,
     prefix = keys.element_prefix(home, version), index = nil, ranks = nil,
-    row = nil, packed = nil,
+    row = nil, packed = nil, was_packed = nil,
     stored = stored, stored_count = count, stored_more = more, dirty = false,
     command = -1, was_count = 0, was_more = 0, was_dirty = false, born = born, is_used = false,
   }
@@ -129,6 +130,7 @@ end
 -- What a rollback returns to.
 local function remember(self, c)
   c.command, c.was_count, c.was_more, c.was_dirty, c.is_used = self.command, c.count, c.more, c.dirty, true
+  c.was_packed = c.packed
   local n = self.opened_count + 1
   self.opened[n], self.opened_count = c, n
 end
@@ -479,6 +481,12 @@ function methods:rollback()
     if c.born < self.command then
       c.stored = true
       self.kept[c.key] = c
+      -- A logged command leaves a small collection in the order of its rows, in all releases. Others leave no trace.
+      if self.db.is_unlogged then
+        c.packed = c.was_packed
+      elseif c.was_packed ~= c.packed then
+        self.db.is_reordered = true
+      end
       -- A member that did not have it cached writes nothing for it, so this one must not either.
       c.dirty = c.was_dirty or not self.db.format_5
       if c.dirty then

@@ -56,6 +56,8 @@ local M = {}
 ---@field zsets lunode.packed
 ---@field hashes lunode.packed
 ---@field writing boolean  a command that writes is running
+---@field is_unlogged boolean  that command will be in no log if it is undone
+---@field is_reordered boolean  another one was undone, and has changed the order of a small collection
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
 ---@field on_fields_expired fun(key: string, is_gone: boolean)  expired fields were deleted; the key too, if `is_gone`
@@ -171,6 +173,8 @@ function M.open(store, replicated)
     expired_fields = 0,
     changes = 0,
     writing = false,
+    is_unlogged = false,
+    is_reordered = false,
     on_expired = function() end,
     on_deleted = function() end,
     on_fields_expired = function() end,

@@ -164,6 +164,7 @@ function M.new(node, batch, reserve)
     is_legacy = false, recording = false, part = 0, transaction_bytes = 0,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
+  self:set_records(true)
   self.change = changer(self)
   self.run, self.run_short = methods.run, methods.run_short -- without a lookup in the metatable
   self.run_short = short_runner(self)
@@ -186,7 +187,7 @@ end
 
 ---@param records boolean
 function methods:set_records(records)
-  self.records = records
+  self.records, self.db.is_unlogged = records, records
   self.does_more = not records or self.watched or self.db.number > 0 or self.recording ~= false or self.ctx.as ~= nil
 end
 

@@ -166,12 +166,12 @@ local function new_runner(node)
     M.short_commands()
     db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
     executor:set_records(false)
-    ctx.in_transaction, executor.transaction_bytes, db.changed = true, args.bytes or 0, false
+    ctx.in_transaction, executor.transaction_bytes, db.changed, db.is_reordered = true, args.bytes or 0, false, false
     local ok, reply, has_changed = pcall(run_each, session, args, writing and executor:command_seed() or nil)
     executor:select(database) -- the log has the transaction under the one in which it began
     executor:set_records(records)
     ctx.in_transaction, executor.part = false, 0
-    db.on_expired, db.writing, db.changed = on_expired, writing, has_changed or false
+    db.on_expired, db.writing, db.changed = on_expired, writing, has_changed or records and db.is_reordered
     if not ok then
       error(reply, 0)
     elseif session and session.database ~= database then
