@@ -35,10 +35,14 @@ end
 
 local function watch_writer(ledger, node, member, cluster)
   local writer = member.writer
-  local function batch_of(term, number) -- a restored backup has a new cluster number, and may repeat earlier terms
-    return ("%s %s %d %d"):format(cluster, member.driver.storage.group, term, number)
+  local function batch_of(term, number)
+    return ("%s %d %d"):format(cluster, term, number)
   end
-  local execute, was_applied = writer.execute, writer.was_applied
+  local run, execute, was_applied = writer.run, writer.execute, writer.was_applied
+  function writer.run(_) -- a restored backup may repeat the name of a batch that its original never applied
+    ledger.batches[batch_of(writer.term, writer.number + 1)] = nil
+    return run(writer)
+  end
   function writer.execute(...)
     local value, bytes, err = execute(...)
     local call, batch = writer.queue[writer.head], batch_of(writer.open.term, writer.open.number)
