@@ -24,6 +24,8 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority o
 ---@field request lunode.service.request
 ---@field reply fun(call: any)
 ---@field order integer  counts the calls of this member
+---@field conn? table  its RPC connection
+---@field state? table  its Redis connection
 ---@field value? any  the result, if it is small and no table
 ---@field bytes? string  else the result as MessagePack
 ---@field err? lunode.rpc.error  the outcome is a failure, and a retry with the same id gets it again

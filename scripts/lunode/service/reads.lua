@@ -148,13 +148,12 @@ function methods:run()
         ready[head] = err.code == "EWAIT" and member.waiters:add("reads", call, key) and PARKED or call
       elseif bytes then
         size = size + #bytes
-        call = size < BATCH_BYTES and call
       end
     end
     head = head + 1
-    self.head, call = head, call and ready[head]
+    self.head, call = head, ready[head]
     -- After a suspension `op.now` is out of date: the next call may have arrived since.
-  until not call or executor.slices ~= slice or head % between_checks == 0 and runner:is_due()
+  until not call or size >= BATCH_BYTES or executor.slices ~= slice or head % between_checks == 0 and runner:is_due()
 end
 
 ---Ends the calls that have run. REQUIRES: no handler is suspended.
