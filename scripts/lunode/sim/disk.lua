@@ -32,11 +32,9 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@field overlapped {at: number, count: integer}[]  earlier syncs that were still in progress when that one began
 ---@field dropped integer?    those behind so many are on no disk, and no sync brings them there
 ---@field ahead {at: number, count: integer}[]  writes that are still to come, see will_write: the records before each
----@field torn boolean       the power failed in the midst of a record: what is left of it follows the records
 ---@field corrupt table<any, true>  the rows or records that fail their checksum
 ---@field holder any         who has it open, where only one may
 ---@field released fun()?    hears that the process has ended
----@field lost fun(kept: integer)?  hears of a power cut, and how many records it has left
 
 ---@param node lunode.sim.node
 ---@return lunode.sim.disk
@@ -55,9 +53,7 @@ end
 ---@param name string
 ---@return lunode.sim.journal
 function methods:create(name)
-  local journal = {
-    records = {}, synced = 0, synced_at = 0, before = 0, overlapped = {}, ahead = {}, torn = false, corrupt = {},
-  }
+  local journal = { records = {}, synced = 0, synced_at = 0, before = 0, overlapped = {}, ahead = {}, corrupt = {} }
   self.journals[name] = journal
   self.names[#self.names + 1] = name
   return journal
@@ -331,7 +327,7 @@ function methods:restore(copy)
   for i, saved in ipairs(copy) do
     local journal, count = saved.journal, #saved.records
     journal.records, journal.corrupt, journal.base, journal.view = saved.records, saved.corrupt, saved.base, nil
-    journal.synced, journal.before, journal.dropped, journal.ahead, journal.torn = count, count, nil, {}, false
+    journal.synced, journal.before, journal.dropped, journal.ahead = count, count, nil, {}
     self.journals[saved.name], self.names[i], journal.overlapped = journal, saved.name, {}
   end
 end
@@ -371,9 +367,8 @@ function methods:cut()
     local count = #journal.records
     local most = math.max(safe, math.min(journal.dropped or count, written_count(self, journal)))
     local kept = safe + self.rng:integer(0, most - safe)
-    journal.torn = kept < count and (torn ~= nil or self.rng:chance(0.5))
-    local remnant = journal.torn and journal.base and kept < most
-      and directories.tear(journal.records[kept + 1], self.rng)
+    local is_torn = kept < count and (torn ~= nil or self.rng:chance(0.5))
+    local remnant = is_torn and journal.base and kept < most and directories.tear(journal.records[kept + 1], self.rng)
     for i = count, kept + 1, -1 do
       journal.records[i] = nil
     end
@@ -382,7 +377,7 @@ function methods:cut()
     journal.ahead, journal.overlapped, journal.view = {}, {}, nil
     if kept < count then
       self.node:note("disk", ("%s: %d of %d records are lost%s"):format(name, count - kept, count,
-        journal.torn and ", the next one is torn" or ""))
+        is_torn and ", the next one is torn" or ""))
     end
   end
 end

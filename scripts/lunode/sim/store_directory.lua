@@ -38,7 +38,6 @@ local metatable = { __index = methods, __name = "lunode.sim.store_directory" }
 function methods:load(disk)
   local journal = self.journal
   local code = journal.dropped and disk:renew(journal) -- engines write what they recover into new files
-  journal.torn = false -- the torn record is cut off
   return journal.records[#journal.records], code
 end
 

@@ -144,7 +144,7 @@ local function flap(net, fault)
   else
     split(net, fault)
   end
-  fault.next_flap = net.world:at(net.world.now + fault.period, flap, net, fault)
+  net.world:at(net.world.now + fault.period, flap, net, fault)
 end
 
 kinds.flapping = {
