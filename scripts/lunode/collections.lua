@@ -13,6 +13,24 @@ function M.merge(target, source)
   return target
 end
 
+---Compares two values, and tables by their contents. The tables must have no cycles.
+---@param one any
+---@param other any
+---@return boolean
+function M.equal(one, other)
+  if type(one) ~= "table" or type(other) ~= "table" then
+    return one == other
+  end
+  for _, map in ipairs { one, other } do
+    for key in next, map do -- the result does not depend on the order
+      if not M.equal(one[key], other[key]) then
+        return false
+      end
+    end
+  end
+  return true
+end
+
 ---@param list any[]
 ---@return table<any, true>
 function M.set_of(list)

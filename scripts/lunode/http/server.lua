@@ -1,6 +1,7 @@
 -- Serves HTTP/1.1: a task for each connection, which reads a request, has it answered, and reads the next one. So
 -- requests that come together are answered in order, and one that is not answered yet holds back those behind it.
 
+local collections = require "lunode.collections"
 local cors = require "lunode.http.cors"
 local endpoint = require "lunode.task.endpoint"
 local guards = require "lunode.http.guard"
@@ -390,20 +391,6 @@ local function each_connection(self)
   end))
 end
 
-local function is_same_tls(one, other)
-  if type(one) ~= "table" or type(other) ~= "table" then
-    return one == other
-  end
-  for _, options_of_one in ipairs { one, other } do
-    for name in next, options_of_one do -- the result does not depend on the order
-      if not is_same_tls(one[name], other[name]) then
-        return false
-      end
-    end
-  end
-  return true
-end
-
 ---Gives the idle connections to the server that has taken the listening socket. Closing them instead would fail each
 ---request that is already on its way. They stay if the TLS options differ, because the new ones may be stricter.
 ---@param successor lunode.http.server
@@ -411,7 +398,7 @@ end
 ---@return lunode.task[] tasks  of those connections
 function methods:hand_over(successor, seconds)
   local tasks = {}
-  if self.closing or not is_same_tls(self.options.tls, successor.options.tls) then
+  if self.closing or not collections.equal(self.options.tls, successor.options.tls) then
     return tasks
   end
   self.successor = successor

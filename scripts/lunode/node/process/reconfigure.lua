@@ -79,23 +79,6 @@ function M.new(kind, node, words, settings, watched)
   }, metatable)
 end
 
-local function is_same(one, other)
-  if type(one) ~= "table" or type(other) ~= "table" then
-    return one == other
-  end
-  for key, value in next, one do
-    if not is_same(value, other[key]) then
-      return false
-    end
-  end
-  for key in next, other do
-    if one[key] == nil then
-      return false
-    end
-  end
-  return true
-end
-
 -- Runs a step that returns or raises the reason why it has changed nothing. Returns whether it has succeeded.
 local function attempt(self, name, message, step, ...)
   local _, err = pcall(step, ...)
@@ -123,7 +106,7 @@ local function apply_options(self, read)
   local settings, of_certificates = self.settings, collections.set_of(self.certificates and certificates.KEYS or {})
   for _, option in ipairs(self.kind.options) do
     local key = option.setting or options.config_key(option.name)
-    if not (option.type or INDIRECT[key] or of_certificates[key] or is_same(settings[key], read[key]))
+    if not (option.type or INDIRECT[key] or of_certificates[key] or collections.equal(settings[key], read[key]))
       and change(self, key, CHANGES[key] or self.kind.changes[key], self.node, read[key], read) then
       settings[key] = read[key]
     end
