@@ -197,9 +197,9 @@ static bool has_space(struct ln_store *s) {
     return statvfs(s->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
 }
 
-/* A batch that failed has left the engine's log in a state that nobody knows. What was flushed
- * before it was synced; what failed is still here, whole, and may be written twice. So the engine
- * begins anew from the disk. */
+/* After a failed batch, the state of the engine's log is unknown, so the engine is reopened from
+ * disk. No data is lost: earlier batches were synced, and the failed batch is still complete in
+ * memory and is safe to write again. */
 static int reopen(struct ln_store *s) {
     struct ln_detail cause = {{0}};
     close_engine(s);

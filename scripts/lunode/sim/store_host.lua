@@ -1,5 +1,5 @@
 -- The environment of one open C store in a simulated world: its loop, its flush thread and its disk. The store calls
--- these methods through bindings/store_simulator.c; core/store/store_sim.h has the contract.
+-- these methods through bindings/store/store_simulator.c; core/store/store_sim.h has the contract.
 
 local directories = require "lunode.sim.store_directory"
 

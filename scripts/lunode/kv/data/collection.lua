@@ -90,7 +90,7 @@ function M.new(db)
     dirty_count = 0,
     opened = {}, -- by the command that writes and runs, for writing
     opened_count = 0,
-    remembered = {}, -- sets some of whose members are: see remembered.lua
+    remembered = {}, -- sets some of whose members are: see member_cache.lua
     remembered_bytes = 0, -- what they take, about
     command = 0, -- its number; db.begin counts it
     young = {}, -- keys of collections that were made or opened in this entry and may be small
