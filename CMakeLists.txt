@@ -402,6 +402,7 @@ set(BINDING_SOURCES
     bindings/script/pattern.c
     bindings/script/script.c
     bindings/service/handler.c
+    bindings/service/replies.c
     bindings/service/writes.c
     bindings/sim/sim_agenda.c
     bindings/sim/sim_keys.c

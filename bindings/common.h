@@ -96,6 +96,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(score, "score")                                                                              \
     X(script, "script")                                                                            \
     X(service_handler, "service.handler")                                                          \
+    X(service_replies, "service.replies")                                                          \
     X(service_writes, "service.writes")                                                            \
     X(sim_agenda, "sim.agenda")                                                                    \
     X(sim_keys, "sim.keys")                                                                        \

@@ -99,10 +99,19 @@ void ln_decoder_take_option(lua_State *L, int callbacks, struct ln_decoder_optio
         o->ops = &ln_decoder_msgpack;
     } else if (equals(L, "lunode.calls")) {
         o->ops = &ln_decoder_calls;
+    } else if (equals(L, "lunode.commands")) {
+        o->ops = &ln_decoder_commands;
     } else {
         luaL_error(L, "option 'decoder' must be \"line\", \"resp\", \"msgpack\", {length = …} or a "
                       "function");
     }
+}
+
+void ln_decoder_gather(lua_State *L, int count, int fields) {
+    lua_createtable(L, count, fields);
+    lua_insert(L, -count - 1);
+    for (int i = count; i > 0; i--)
+        lua_rawseti(L, -i - 1, i);
 }
 
 /* ---- what on_message returns, where it is bytes: a string, or nothing */

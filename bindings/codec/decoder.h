@@ -74,7 +74,13 @@ struct ln_decoder_ops {
 };
 
 extern const struct ln_decoder_ops ln_decoder_line, ln_decoder_frame, ln_decoder_resp,
-    ln_decoder_msgpack, ln_decoder_calls, ln_decoder_function;
+    ln_decoder_msgpack, ln_decoder_calls, ln_decoder_commands, ln_decoder_function;
+
+/* The calls of one message, and the fields that each has by the time a service answers it. */
+enum { LN_MAX_CALLS = 64, LN_CALL_FIELDS = 8 };
+
+/* Replaces the values on top of the stack with a list of them, which has room for other fields. */
+void ln_decoder_gather(lua_State *L, int count, int fields);
 
 /* Takes the value on top of the stack, given as option `decoder`: "line", "resp", "msgpack",
  * {length = …} or a function, which it puts into the list of callbacks. Raises where it is none. */

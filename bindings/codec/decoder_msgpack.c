@@ -14,6 +14,7 @@ struct msgpack_decoder {
     struct ln_decoder base;
     struct ln_msgpack_scanner scanner;
     const struct ln_msgpack_types *types;
+    bool has_begun; /* the scanner is inside of a message */
 };
 
 static struct ln_decoder *msgpack_make(lua_State *L, int callbacks,
@@ -42,6 +43,7 @@ static int msgpack_next(lua_State *L, struct ln_decoder *base, const char *data,
         d->scanner.limits.max_bytes = base->settings->max_message;
     d->scanner.limits.max_values = base->settings->max_values;
     int rc = ln_msgpack_scan(&d->scanner, data, len, &size);
+    d->has_begun = rc == 0 && len > 0;
     if (rc < 0)
         base->error = d->scanner.error;
     if (rc <= 0)
@@ -66,10 +68,10 @@ const struct ln_decoder_ops ln_decoder_msgpack = {msgpack_make, msgpack_free, ms
                                                   msgpack_reply};
 
 /* ---- "lunode.calls", which is internal: the same, except that consecutive small MessagePack-RPC
- * requests of strings and integers are one message: a list of {msgid, name, args}, and its length.
- */
+ * requests are one message: a list of lunode.rpc.request, and its length. Methods whose names start
+ * with "$" belong to the connection, and are ordinary messages. */
 
-enum { MAX_CALLS = 64, MAX_BYTES = 4096, MAX_VALUES = 20, CALL_FIELDS = 8 };
+enum { MAX_BYTES = 4096, MAX_COLLISIONS = MAX_BYTES * MAX_BYTES };
 
 /* Pushes an integer or a string, and returns its type; 0 if it is incomplete or neither. */
 static int push_scalar(lua_State *L, const char **at, const char *end) {
@@ -88,42 +90,71 @@ static int push_scalar(lua_State *L, const char **at, const char *end) {
     return (int)t.type;
 }
 
+/* Pushes the short array at `args` as a list with `n`, in which a null is nil. */
+static const char *push_any_arguments(lua_State *L, const struct msgpack_decoder *d,
+                                      const char *request, const char *args, const char *end) {
+    struct ln_msgpack_scanner scanner;
+    const char *error = NULL;
+    size_t size = 0;
+    ln_msgpack_scanner_init(&scanner);
+    if (ln_msgpack_scan(&scanner, request, (size_t)(end - request), &size) != 1 ||
+        !ln_msgpack_push(L, args, (size_t)(request + size - args), false, MAX_COLLISIONS, &error))
+        return NULL;
+    int count = *args & 0x0f;
+    for (int i = 1; i <= count; i++) {
+        if (lua_rawgeti(L, -1, i) == LUA_TUSERDATA && lua_touserdata(L, -1) == d->types->null) {
+            lua_pushnil(L);
+            lua_rawseti(L, -3, i);
+        }
+        lua_pop(L, 1);
+    }
+    lua_pushinteger(L, count);
+    lua_setfield(L, -2, "n");
+    return request + size;
+}
+
 /* Returns where the request ends; NULL, with garbage on the stack, leaves it to the scanner. */
-static const char *push_call(lua_State *L, const char *at, const char *end) {
+static const char *push_call(lua_State *L, const struct msgpack_decoder *d, const char *request,
+                             const char *end) {
+    const char *at = request;
     if (end - at < 2 || *at++ != '\x94' || *at++ != 0)
         return NULL;
-    lua_createtable(L, 0, CALL_FIELDS);
+    lua_createtable(L, 0, LN_CALL_FIELDS);
+    int call = lua_gettop(L);
     if (push_scalar(L, &at, end) != LN_MSGPACK_INTEGER || (uint64_t)lua_tointeger(L, -1) >> 32 ||
-        push_scalar(L, &at, end) != LN_MSGPACK_STR || at == end || (*at & 0xf0) != 0x90)
+        push_scalar(L, &at, end) != LN_MSGPACK_STR || *lua_tostring(L, -1) == '$' || at == end ||
+        (*at & 0xf0) != 0x90)
         return NULL;
-    lua_setfield(L, -3, "name");
-    lua_setfield(L, -2, "msgid");
-    int count = *at++ & 0x0f;
+    lua_setfield(L, call, "name");
+    lua_setfield(L, call, "msgid");
+    const char *args = at++;
+    int count = *args & 0x0f, done = 0;
     lua_createtable(L, count, 0);
-    for (int i = 1; i <= count; lua_rawseti(L, -2, i++))
-        if (!push_scalar(L, &at, end))
-            return NULL;
-    lua_setfield(L, -2, "args");
+    while (done < count && push_scalar(L, &at, end))
+        lua_rawseti(L, -2, ++done);
+    if (done < count) {
+        lua_settop(L, call);
+        at = push_any_arguments(L, d, request, args, end);
+    }
+    if (at)
+        lua_setfield(L, call, "args");
     return at;
 }
 
 static int calls_next(lua_State *L, struct ln_decoder *base, const char *data, size_t len,
                       size_t *taken) {
+    const struct msgpack_decoder *d = (struct msgpack_decoder *)base;
     const struct ln_decoder_settings *s = base->settings;
     const char *at = data, *next = NULL, *end = data + (len < MAX_BYTES ? len : MAX_BYTES);
-    int list = lua_gettop(L) + 1, count = 0;
-    if (s->max_message >= MAX_BYTES && s->max_values >= MAX_VALUES)
-        for (; count < MAX_CALLS && (next = push_call(L, at, end)); at = next)
+    int top = lua_gettop(L), count = 0;
+    if (!d->has_begun && s->max_message >= MAX_BYTES && s->max_values >= MAX_BYTES)
+        for (; count < LN_MAX_CALLS && (next = push_call(L, d, at, end)); at = next)
             count++;
-    lua_settop(L, list + count - 1);
+    lua_settop(L, top + count);
     if (count == 0)
         return msgpack_next(L, base, data, len, taken);
-    ln_msgpack_scanner_init(&((struct msgpack_decoder *)base)->scanner); /* it may have begun */
     *taken += (size_t)(at - data);
-    lua_createtable(L, count, 0);
-    lua_insert(L, list);
-    for (int i = count; i > 0; i--)
-        lua_rawseti(L, list, i);
+    ln_decoder_gather(L, count, 0);
     lua_pushinteger(L, count);
     return 2;
 }

@@ -147,3 +147,40 @@ static bool resp_reply(lua_State *L, struct ln_decoder *base, struct ln_buffer *
 }
 
 const struct ln_decoder_ops ln_decoder_resp = {resp_make, resp_free, resp_next, resp_reply};
+
+/* ---- "lunode.commands", which is internal: consecutive commands are one message, a list of
+ * {name, args} whose field `bytes` estimates its memory. */
+
+enum { WORD_OVERHEAD = 64 };
+
+static int commands_next(lua_State *L, struct ln_decoder *base, const char *data, size_t len,
+                         size_t *taken) {
+    struct ln_resp_reader *r = &((struct resp_decoder *)base)->reader;
+    size_t at = 0, words = 0;
+    int count = 0, rc = 1;
+    r->limits = base->settings->resp;
+    r->limits.max_args = LN_DECODER_MAX_VALUES;
+    while (count < LN_MAX_CALLS && rc == 1) {
+        size_t n = 0;
+        rc = ln_resp_read_command(r, data + at, len - at, &n);
+        at += n;
+        *taken += n;
+        if (rc == 1) {
+            lua_createtable(L, 0, LN_CALL_FIELDS);
+            push_long(L, r);
+            lua_setfield(L, -3, "args");
+            lua_setfield(L, -2, "name");
+            words += r->argc;
+            count++;
+        }
+    }
+    base->error = r->error;
+    if (count == 0) /* else the reader repeats an error in the next call */
+        return rc;
+    ln_decoder_gather(L, count, 2);
+    lua_pushinteger(L, (lua_Integer)(at + words * WORD_OVERHEAD));
+    lua_setfield(L, -2, "bytes");
+    return 1;
+}
+
+const struct ln_decoder_ops ln_decoder_commands = {resp_make, resp_free, commands_next, resp_reply};

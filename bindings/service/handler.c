@@ -1,17 +1,16 @@
 /* lunode.service.handler: the steps of every call around a service's handler: a new ctx, the call
- * under limits, ctx.store's get, put and delete, and the reply. Errors, expiry and migrations are
+ * under limits, and ctx.store's get, put and delete. Errors, expiry and migrations are
  * policy, which the hooks from service/rows.lua and service/executor.lua supply.
  *
  * `bind` makes a set of functions with its own state, because simulated nodes share this module. */
-#include "conn.h"
+#include "common.h"
 #include "meter.h"
 
 /* The upvalues: the state, the hooks, and from `ctx` on field names, as C strings are slower. */
 #define UPVALUES(X)                                                                                \
     X(of_ctx), X(of_store), X(encode), X(decode), X(prefix_of), X(check_write), X(resolve),        \
         X(prepare), X(ctx), X(store), X(prefix), X(rows), X(is_writable), X(failure), X(get),      \
-        X(put), X(args), X(runner), X(call), X(n), X(reply), X(conn), X(refusal), X(err),          \
-        X(msgid), X(bytes), X(value)
+        X(put), X(args), X(runner), X(call), X(n)
 #define AS_INDEX(name) UP_##name
 #define AS_TEXT(name)  #name
 enum { UP_state = 1, UPVALUES(AS_INDEX), UP_END };
@@ -193,58 +192,16 @@ static int handler_run(lua_State *L) {
     return 3;
 }
 
-/* Appends [1, msgid, nil, result] for the call at an index, unless it has failed. */
-static bool put_response(lua_State *L, struct ln_buffer *out, int call) {
-    size_t len = 0;
-    if (GET_FIELD(L, call, refusal) || GET_FIELD(L, call, err) || !GET_FIELD(L, call, msgid) ||
-        ln_buffer_append(out, "\x94\x01", 2) || ln_msgpack_put_integer(out, lua_tointeger(L, -1)) ||
-        ln_msgpack_put_nil(out))
-        return false;
-    bool is_encoded = GET_FIELD(L, call, bytes) == LUA_TSTRING;
-    int type = is_encoded ? LUA_TSTRING : GET_FIELD(L, call, value);
-    const char *text = type == LUA_TSTRING ? lua_tolstring(L, -1, &len) : NULL;
-    if (text)
-        return !(is_encoded ? ln_buffer_append(out, text, len)
-                            : ln_msgpack_put_str(out, text, len));
-    if (type == LUA_TNUMBER)
-        return !(lua_isinteger(L, -1) ? ln_msgpack_put_integer(out, lua_tointeger(L, -1))
-                                      : ln_msgpack_put_float(out, lua_tonumber(L, -1)));
-    return type == LUA_TBOOLEAN ? !ln_msgpack_put_boolean(out, lua_toboolean(L, -1))
-                                : type == LUA_TNIL && !ln_msgpack_put_nil(out);
-}
-
-/* Writes the responses of calls from FIRST on, while they have succeeded and have this REPLY
- * function and CONN. Returns their number, and whether the socket's queue is full. */
-static int handler_respond(lua_State *L) {
-    enum { LIST = 1, FIRST, LAST, REPLY, CONN, SOCKET, MAX_SENT, CALL };
-    lua_Integer first = luaL_checkinteger(L, FIRST), last = luaL_checkinteger(L, LAST), at = first;
-    size_t max = (size_t)luaL_checkinteger(L, MAX_SENT);
-    const struct ln_conn *socket = ln_conn_test(L, SOCKET);
-    struct ln_buffer *out = socket && socket->stream ? ln_stream_out(socket->stream) : NULL;
-    int status = LN_OK;
-    for (; out && at <= last && status == LN_OK; at++, lua_settop(L, MAX_SENT)) {
-        size_t start = ln_buffer_len(out);
-        if (lua_geti(L, LIST, at) != LUA_TTABLE || !GET_FIELD(L, CALL, reply) ||
-            !lua_rawequal(L, -1, REPLY) || !GET_FIELD(L, CALL, conn) ||
-            !lua_rawequal(L, -1, CONN) || !put_response(L, out, CALL) ||
-            ln_buffer_len(out) - start > max) {
-            ln_buffer_truncate(out, start);
-            break;
-        }
-        status = ln_stream_wrote(socket->stream);
-    }
-    lua_pushinteger(L, at - first);
-    lua_pushboolean(L, status == LN_STREAM_FULL);
-    return 2;
-}
-
 static int handler_bind(lua_State *L) {
     static const char *const names[] = {NULL, NULL, UPVALUES(AS_TEXT)};
     static const luaL_Reg functions[] = {
-        {"enter", handler_enter},     {"begin", handler_begin},
-        {"run", handler_run},         {"get", store_get},
-        {"put", store_put},           {"delete", store_delete},
-        {"respond", handler_respond}, {NULL, NULL},
+        {"enter", handler_enter},
+        {"begin", handler_begin},
+        {"run", handler_run},
+        {"get", store_get},
+        {"put", store_put},
+        {"delete", store_delete},
+        {NULL, NULL},
     };
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkstack(L, UP_END + 1, NULL);

@@ -226,9 +226,10 @@ local function lost_reply_and_redirects(world)
     return is_ready and member.writer.flight[1] and member.writer.flight[1].has_entry
   end)
   world:fault { kind = "reset", nodes = { call.node, "g1-1" } }
-  function member.submit(_, retry)
+  function member.submit(_, calls, first, _, _, reply)
+    local retry = calls[first]
     retry.moved = { name = "g1", addresses = { "g1-1:7000" }, at = 1, slot = require("lunode.slot").of "a" }
-    retry:reply()
+    reply(calls, first, first)
   end
   local _, err = cluster:wait(call)
   assert.matches("the groups disagree", err.message)

@@ -1,4 +1,4 @@
--- Consecutive MessagePack-RPC calls are decoded and answered together. Both steps must agree with the general codec.
+-- Consecutive calls of a connection are decoded and answered together. Both steps must agree with the general codec.
 
 local kit = require "spec.service.kit"
 local decoders = require "lunode.decoder"
@@ -17,7 +17,8 @@ local function decode(options, bytes, step)
         return found, message, longest
       end
       for i = 1, kind and (count or 1) or 0 do
-        found[#found + 1] = encode(count and { 0, message[i].msgid, message[i].name, message[i].args } or message)
+        local call = count and message[i]
+        found[#found + 1] = encode(call and { 0, call.msgid, call.name, array(call.args) } or message)
       end
       longest = math.max(longest, kind and count or 0)
     until not kind
@@ -47,7 +48,8 @@ describe("the decoder of consecutive calls", function()
       { 0, true, "a", { 1 } }, { false, 1, "a", { 1 } }, { 1, 1, "a", { 1 } }, { 0, 1, 2, { 1 } }, { 0, 1, "a", "b" },
       { 0, 1, "a", { 1.5, true } }, { 0, 1, "a", { ("x"):rep(5000) } }, { 0, 1, "a", { msgpack.bin "x" } },
       { 0, 1, "a", { null } }, { 0, 1, "a", { { 1 } } }, { 0, 1, "a", { b = 1 } }, { 0, 1, "a", { 1 }, 2 },
-      { 0, 1, "a", { msgpack.ext(1, "x") } }, { 0, 1, "a" }, { 2, "a", { 1 } }, 0,
+      { 0, 1, "a", { msgpack.ext(1, "x") } }, { 0, 1, "$/a", { 1 } }, { 0, 1, "a", { 1, null, 2, null } },
+      { 0, 1, "a", { { null }, { [1.5] = { "b" } } } }, { 0, 1, "a" }, { 2, "a", { 1 } }, 0,
       { 0, 1, "a", { ("x"):rep(15):byte(1, -1) } }, { 0, 1, "a", { ("x"):rep(16):byte(1, -1) } },
     } do
       assert.is_true(compare(PLAIN:rep(2) .. encode(other) .. encode { 1 } .. PLAIN) >= 2)
@@ -64,8 +66,48 @@ describe("the decoder of consecutive calls", function()
   end)
 
   it("has the same limits", function()
+    for depth = 29, 34 do
+      compare(PLAIN .. "\x94\0\1\xa1a" .. ("\x91"):rep(depth) .. "\1" .. PLAIN)
+    end
     assert.equal(0, compare(PLAIN:rep(2), #PLAIN - 1))
     assert.equal(0, compare(PLAIN:rep(2), nil, 8))
+  end)
+end)
+
+describe("the decoder of consecutive commands", function()
+  local function commands_in(name, bytes, step)
+    local decoder, found = decoders.new { decoder = name, max_bulk = 20 }, {}
+    for at = 1, #bytes, step do
+      decoder:feed(bytes:sub(at, at + step - 1))
+      repeat
+        local message = { decoder:next() }
+        if not message[1] and message[2] then
+          return found, message[2]
+        elseif type(message[2]) == "table" then
+          for _, call in ipairs(message[2]) do
+            found[#found + 1] = { call.name, table.unpack(call.args) }
+          end
+        elseif message[1] then
+          found[#found + 1] = { table.unpack(message, 2) }
+        end
+      until not message[1]
+    end
+    return found
+  end
+
+  it("yields the same commands and errors as the resp decoder", function()
+    local PLAIN = "*3\r\n$3\r\nadd\r\n$1\r\nk\r\n$0\r\n\r\n"
+    for _, other in ipairs {
+      "", "\r\n*0\r\n*-1\r\n", 'get "a b" c\r\nping\n', 'get "a\r\n', "*1\r\n$21\r\n", "*1\r\n:1\r\n", "*4097\r\n",
+      "*4096\r\n" .. ("$1\r\na\r\n"):rep(4096), PLAIN:rep(150),
+    } do
+      local bytes = PLAIN:rep(2) .. other .. PLAIN .. PLAIN:sub(1, -5)
+      for _, step in ipairs { 1, 40, #bytes } do
+        local expected = { commands_in("resp", bytes, step) }
+        assert.is_true(#expected[1] >= 2)
+        assert.same(expected, { commands_in("lunode.commands", bytes, step) })
+      end
+    end
   end)
 end)
 
@@ -161,9 +203,13 @@ describe("a pipeline of calls", function()
     end, 5)
   end)
 
-  for port, request in pairs { [7000] = encode { 0, 1, "get", { 1 } }, [6379] = "GET\r\n" } do
-    sim_it("gets more large results than the queue of port " .. port .. " holds", { seeds = 1 }, function(world)
-      local script = kit.script 'read = { get = function() return ("x"):rep(1 << 20) end }'
+  for _, case in ipairs {
+    { 7000, "read", encode { 0, 1, "get", { 1 } } }, { 7000, "write", encode { 0, 1, "get", { 1 } } },
+    { 6379, "read", "GET\r\n" }, { 6379, "write", "GET\r\n" },
+  } do
+    local port, kind, request = table.unpack(case)
+    sim_it(("gets more large %s results than port %d queues"):format(kind, port), { seeds = 1 }, function(world)
+      local script = kit.script(kind .. ' = { get = function() return ("x"):rep(1 << 20) end }')
       local cluster, received = kit.start(world, script, { members = 1 }), 0
       cluster:settle()
       cluster:spawn(function()
@@ -172,10 +218,10 @@ describe("a pipeline of calls", function()
             received = received + #data
           end,
         })
-        conn:write(request:rep(200))
+        conn:write(request:rep(160))
       end)
       cluster:till("all results", function()
-        return received > 200 << 20
+        return received > 160 << 20
       end, 30)
     end)
   end

@@ -10,7 +10,7 @@ local msgpack = require "lunode.msgpack"
 local streams = require "lunode.rpc.streams"
 local wire = require "lunode.rpc.wire"
 
-local null, admit_run = msgpack.null, handlers.admit_run
+local null = msgpack.null
 local math_type, type = math.type, type
 
 local M = {}
@@ -27,6 +27,10 @@ end
 
 local function is_params(params)
   return type(params) == "table" and getmetatable(params) == nil and (params[1] ~= nil or next(params) == nil)
+end
+
+local function admit(self, id, name, params, stream)
+  handlers.admit(self, { { msgid = id, name = name, args = handlers.arguments(params), stream = stream } }, 1)
 end
 
 local function on_response(self, id, err, result)
@@ -92,7 +96,7 @@ requests["$/open"] = function(self, id, params)
   end
   local stream = streams.new(self, id, false, self.options.window, self.options.handler_timeout)
   stream:on_credit(window)
-  handlers.admit(self, id, name, args, stream)
+  admit(self, id, name, args, stream)
 end
 
 local function on_request(self, id, name, params)
@@ -105,7 +109,7 @@ local function on_request(self, id, name, params)
   if own then
     return own(self, id, params)
   end
-  handlers.admit(self, id, name, params, false)
+  admit(self, id, name, params)
 end
 
 -- ---- notifications of our own
@@ -157,7 +161,7 @@ local function on_notification(self, name, params)
     end
     return
   end
-  handlers.admit(self, nil, name, params, false)
+  admit(self, nil, name, params)
 end
 
 ---The callback of connections in `wire.by_conn`. Returns nothing: that would be sent as a reply.
@@ -167,11 +171,7 @@ end
 function M.on_message(conn, message, count)
   local self = by_conn[conn]
   if count then
-    local at = admit_run(self, message, 1, count)
-    while at <= count do
-      on_request(self, message[at].msgid, message[at].name, message[at].args)
-      at = admit_run(self, message, at + 1, count)
-    end
+    handlers.admit(self, message, count)
     return
   end
   local kind = type(message) == "table" and message[1]

@@ -43,6 +43,13 @@ local is_direct = setmetatable({}, { __mode = "k" })
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.context" }
 
+---A request or a notification. A direct handler may keep it, and add fields.
+---@class lunode.rpc.request
+---@field msgid integer?  nil: a notification
+---@field name string
+---@field args table  with `n`; without it, all are strings or integers
+---@field stream lunode.rpc.stream?
+
 ---Gives decoded arguments their `n`, and replaces null, which is how nil arrives.
 ---@param args table
 ---@return table args
@@ -165,8 +172,8 @@ end
 
 -- ---------------------------------------------------------------- direct handlers
 
----A method for servers that answer many calls, and never wait in one.
----@param fn fun(conn: lunode.rpc.connection, id: integer?, name: string, params: any[])  `params` has `n`
+---A method for servers that answer many calls, and never wait in one. It takes consecutive requests together.
+---@param fn fun(conn: lunode.rpc.connection, requests: lunode.rpc.request[], first: integer, last: integer)
 ---@return function method
 function M.direct(fn)
   is_direct[fn] = true
@@ -182,14 +189,14 @@ function M.complete(conn, id, err, result)
   if id and not conn.closed then
     answer(conn, id, err and errors.to_wire(err, conn.lunode), result)
   end
-  M.complete_run(conn, 1)
+  M.release(conn, 1)
 end
 
----Ends several requests of direct handlers.
+---Instead of `complete`: a direct handler has written the responses of some requests itself.
 ---@param conn lunode.rpc.connection
 ---@param count integer
----@param is_full? boolean  their responses have filled the queue
-function M.complete_run(conn, count, is_full)
+---@param is_full? boolean  they have filled the queue
+function M.release(conn, count, is_full)
   local gate = conn.gate
   conn.active, gate.active = conn.active - count, gate.active - count
   if is_full then
@@ -281,14 +288,15 @@ local function cancel_one(ctx, why)
   interrupt(ctx, why, "ECANCELED")
 end
 
-local function start(conn, id, name, handler, params, deadline, stream)
-  local gate = conn.gate
-  conn.active = conn.active + 1
-  gate.active = gate.active + 1
-  gate.stats.calls = gate.stats.calls + 1
+-- Without a deadline the handler is direct; any other takes one request.
+local function start(conn, handler, deadline, requests, first, last)
+  local gate, count = conn.gate, last - first + 1
+  conn.active, gate.active, gate.stats.calls = conn.active + count, gate.active + count, gate.stats.calls + count
   if not deadline then
-    return handler(conn, id, name, M.arguments(params))
+    return handler(conn, requests, first, last)
   end
+  local request = requests[first]
+  local id = request.msgid
   local worker, running = take_idle(), current()
   local fresh = not worker
   if fresh then
@@ -303,12 +311,11 @@ local function start(conn, id, name, handler, params, deadline, stream)
     peer = conn.address,
     deadline = deadline,
     cancelled = false,
-    stream = stream,
+    stream = request.stream or false,
     key = false,
     worker = worker,
   }, metatable)
-  worker.ctx, worker.handler = ctx, handler
-  worker.params = M.arguments(params)
+  worker.ctx, worker.handler, worker.params = ctx, handler, request.args
   worker.scope.deadline = deadline
   if fresh then
     worker.task = scheduler.spawn(work, worker)
@@ -357,7 +364,7 @@ local function start_next(conn)
     conn.crowded = false
     conn:apply_pause()
   end
-  start(conn, item.id, item.name, item.handler, item.params, item.deadline, item.stream)
+  start(conn, item.handler, item.deadline, item, 1, 1)
 end
 
 -- Starts what has waited, one connection after the other.
@@ -420,25 +427,19 @@ local function deadline_of(conn, id, stream)
   return now() + conn.handler_time
 end
 
----Runs the handler of a request now, or when its turn comes.
----@param conn lunode.rpc.connection
----@param id integer?  nil: a notification
----@param name string
----@param params any[]
----@param stream lunode.rpc.stream|false
-function M.admit(conn, id, name, params, stream)
-  local handler = conn.methods[name]
-  if handler == nil then
-    if id then
-      return conn:refuse(id, "ENOMETHOD", ("unknown method '%s'"):format(name))
-    end
-    conn.gate.stats.dropped = conn.gate.stats.dropped + 1
+-- Takes the first request, and those after it that the same direct handler may start now. Returns the last one started.
+local function admit(conn, requests, first, last)
+  local request, gate, served = requests[first], conn.gate, conn.methods
+  local id, name, stream = request.msgid, request.name, request.stream
+  local handler, deadline = served[name], false
+  if handler == nil and not id then
+    gate.stats.dropped = gate.stats.dropped + 1
     return
+  elseif handler == nil then
+    return conn:refuse(id, "ENOMETHOD", ("unknown method '%s'"):format(name))
   elseif id and conn.running.entries[id] then
     return conn:refuse(id, "EINVAL", "the msgid is in use")
-  end
-  local deadline = false
-  if not is_direct[handler] then
+  elseif not is_direct[handler] then
     deadline = deadline_of(conn, id, stream)
     if conn.nested and id then
       nested.note_request(conn, id)
@@ -446,30 +447,37 @@ function M.admit(conn, id, name, params, stream)
   elseif stream then
     return conn:refuse(id, "EINVAL", name .. " does not accept a stream")
   end
-  if not conn.queue.first and conn.gate.active < conn.gate.limit and has_room(conn) then
-    if stream then
-      conn.incoming[id] = stream
-    end
-    return start(conn, id, name, handler, params, deadline, stream)
+  if conn.queue.first or gate.active >= gate.limit or not has_room(conn) then
+    return enqueue(conn, {
+      request, id = id, handler = handler, deadline = deadline, stream = stream,
+      list = false, next = false, prev = false,
+    })
+  elseif stream then
+    conn.incoming[id] = stream
   end
-  enqueue(conn, {
-    id = id, name = name, handler = handler, params = params, deadline = deadline, stream = stream,
-    list = false, next = false, prev = false,
-  })
+  local taken = first
+  if first < last and not deadline then
+    for i = first + 1, math.min(last, first - 1 + math.min(conn.concurrency - conn.active, gate.limit - gate.active)) do
+      local other = requests[i].name
+      if other ~= name and served[other] ~= handler then
+        break
+      end
+      taken = i
+    end
+  end
+  start(conn, handler, deadline, requests, first, taken)
+  return taken
 end
 
----Offers requests to the `__start_run` of the methods' metatable, as many as the concurrency limits allow. That starts
----a prefix of them as a direct handler would, and completes none before it returns.
----@type fun(conn: lunode.rpc.connection, requests: table[], first: integer, last: integer): integer  the next request
-function M.admit_run(conn, requests, first, last)
-  local gate = conn.gate
-  if first > last or conn.queue.first or conn.full then
-    return first
-  end
-  last = math.min(last, first - 1 + conn.concurrency - conn.active, first - 1 + gate.limit - gate.active)
-  local count, stats = getmetatable(conn.methods).__start_run(conn, requests, first, last), gate.stats
-  conn.active, gate.active, stats.calls = conn.active + count, gate.active + count, stats.calls + count
-  return first + count
+---Runs the handlers of requests now, or when their turn comes.
+---@param conn lunode.rpc.connection
+---@param requests lunode.rpc.request[]
+---@param count integer
+function M.admit(conn, requests, count)
+  local at = 1
+  repeat
+    at = (admit(conn, requests, at, count) or at) + 1
+  until at > count or not conn.conn:is_open()
 end
 
 -- ---------------------------------------------------------------- handlers that must end
@@ -511,7 +519,7 @@ function M.abandon_all(conn, why)
   conn.queue = { first = false, last = false, count = 0, start = 0 }
   while item do -- the sender of a notification need not stay, and a direct handler cannot be cancelled
     if not (item.id or item.deadline) then
-      start(conn, nil, item.name, item.handler, item.params)
+      start(conn, item.handler, false, item, 1, 1)
     end
     item = item.next
   end

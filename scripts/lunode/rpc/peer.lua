@@ -205,7 +205,7 @@ function connect(self)
   end
   self.conn = tcp_client.connect(self.host, self.port, {
     connect_timeout = set.connect_timeout,
-    decoder = "msgpack",
+    decoder = "lunode.calls",
     max_message = set.max_message,
     high = set.max_queued,
     low = math.max(set.max_queued // 4, 1),
@@ -214,11 +214,11 @@ function connect(self)
     on_connect = function(conn, err, code)
       on_connect(self, conn, err, code)
     end,
-    on_message = function(conn, message)
+    on_message = function(conn, message, count)
       if self.attempts > 0 then
         self.attempts = 0 -- of use
       end
-      dispatch.on_message(conn, message)
+      dispatch.on_message(conn, message, count)
     end,
     on_bad_message = dispatch.on_bad_message,
     on_writable = dispatch.on_writable,

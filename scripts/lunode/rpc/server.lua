@@ -44,7 +44,7 @@ local metatable = { __index = methods, __name = "lunode.rpc.server" }
 local function callbacks_of(self)
   local given, connections = self.settings.options, self.connections
   return {
-    decoder = (getmetatable(self.settings.methods) or {}).__start_run and "lunode.calls" or "msgpack",
+    decoder = "lunode.calls",
     max_message = given.max_message,
     max_connections = given.max_connections,
     mode = given.mode,

@@ -49,10 +49,10 @@ function methods:is_catching_up()
   return self.catches_up ~= nil
 end
 
----@param call table  a lunode.service.call; with `conn` and `msgid` over RPC, with `state` over the Redis protocol
+---@param call lunode.service.call
 ---@return lunode.rpc.error? refusal
 function methods:refusal(call)
-  local state = call.state
+  local state = call.position and call.conn
   if call.order > self.late_order then
     return nil
   elseif state and (state.has_ended or not state.conn:is_open()) then

@@ -17,15 +17,19 @@ M.BACKOFF = 0.05 -- seconds until the next attempt, unless something changes bef
 local MAX_PACKED = (16 << 20) - 4096 -- bytes of arguments: they have to fit into a message, and into an entry
 local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority of the members is not reachable")
 
+---Answers consecutive calls of one connection. If there are several, all have succeeded.
+---@alias lunode.service.reply fun(calls: table[], first: integer, last: integer)
+
 ---A call of an operation. It ends with a result, an error or a refusal.
 ---@class lunode.service.call: lunode.service.job
 ---@field name string
 ---@field args table  with `n`; without it, all are strings, numbers or booleans
 ---@field request lunode.service.request
----@field reply fun(call: any)
+---@field reply lunode.service.reply
 ---@field order integer  counts the calls of this member
----@field conn? table  its RPC connection
----@field state? table  its Redis connection
+---@field conn? table  its lunode.rpc.connection or lunode.service.redis_client
+---@field msgid? integer  over RPC
+---@field position? integer  over the Redis protocol: its place among the replies
 ---@field value? any  the result, if it is small and no table
 ---@field bytes? string  else the result as MessagePack
 ---@field err? lunode.rpc.error  the outcome is a failure, and a retry with the same id gets it again
@@ -60,21 +64,16 @@ end
 ---@field resumes_at number
 ---@field origin integer  makes this member's ids unique
 ---@field number integer
----@field done fun(call: lunode.service.call)  for the writer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.calls" }
 
 ---@param member lunode.service.member
 ---@return lunode.service.calls
 function M.new(member)
-  local self = setmetatable({
+  return setmetatable({
     member = member, waiting = {}, is_unsorted = false, resumes_at = 0,
-    origin = loop.random(math.mininteger, math.maxinteger), number = 0, done = nil, add = methods.add,
+    origin = loop.random(math.mininteger, math.maxinteger), number = 0, add = methods.add,
   }, metatable)
-  function self.done(call)
-    return self:settle(call)
-  end
-  return self
 end
 
 ---The same request with an id.
@@ -151,6 +150,16 @@ function methods:settle(call)
     call.err = errors.definite(err.code, err.message) -- of this attempt; the client knows of earlier ones
   end
   member:finish(call)
+end
+
+---Ends an attempt of a call, or any other job of the writer.
+---@param member lunode.service.member
+---@param job any
+function M.end_job(member, job)
+  if job.done then
+    return job:done()
+  end
+  return member.calls:settle(job)
 end
 
 local function by_order(a, b)

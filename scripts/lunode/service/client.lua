@@ -104,11 +104,14 @@ end
 
 local function target_of(self, addresses)
   local peers = {}
-  local served = { ["service.changes"] = handlers.direct(function(conn, msgid, _, params)
-    if self.pushed[params[1]] then
-      self.pushed[params[1]](params[2])
+  local served = { ["service.changes"] = handlers.direct(function(conn, requests, first, last)
+    for i = first, last do
+      local params = requests[i].args
+      if self.pushed[params[1]] then
+        self.pushed[params[1]](params[2])
+      end
+      handlers.complete(conn, requests[i].msgid)
     end
-    handlers.complete(conn, msgid)
   end) }
   for i, address in ipairs(addresses) do
     peers[i] = rpc.peer(address, { max_backoff = 0.5, tls = self.tls, max_in_flight = MAX_IN_FLIGHT, methods = served })

@@ -22,6 +22,8 @@ local M = {}
 M.BETWEEN_CHECKS = buggify.value("service handlers between checks", 8, 1)
 
 local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between members
+---Bytes that a connection may have to queue. Reads wait while it is full, but all its writes in progress may commit.
+M.MAX_UNSENT = (64 << 20) + 256 * (MAX_RESULT + 4096)
 local SMALL_RESULT = 256 << 10
 local MAX_TEXT = 4096 -- bytes of an error's message, and of its other fields
 local ENVELOPE = 2 -- arrays around a result in a reply

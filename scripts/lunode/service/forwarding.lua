@@ -10,6 +10,7 @@
 
 local access = require "lunode.service.access"
 local buggify = require "lunode.buggify"
+local calls = require "lunode.service.calls"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.machine"
@@ -172,9 +173,8 @@ function methods:flush()
     self.unsent = {}
   end
   while answered[1] and (answered[1].index <= applied or member.closed or loop.now() >= answered[1].deadline) do
-    for _, call in ipairs(table.remove(answered, 1).calls) do
-      member.calls:settle(call)
-    end
+    local list = table.remove(answered, 1).calls
+    member:finish_all(list, #list, calls.end_job)
   end
 end
 

@@ -9,10 +9,10 @@ local check_wait = require("lunode.task.scheduler").check_wait
 local codes = require "lunode.service.code"
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.executor"
 local figures = require "lunode.service.figures"
 local forwarding = require "lunode.service.forwarding"
 local gates = require "lunode.service.gate"
-local handlers = require "lunode.rpc.handlers"
 local keyed = require "lunode.service.keyed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -51,6 +51,7 @@ local GRACE = 5 -- seconds that what is under way has at the end
 local LOOK = 0.5 -- seconds between two looks at what the members have in their files
 local WATCH = 0.3 -- seconds between two looks at the script's file
 local NOT_SPREAD = "%s does not define how it is sharded: its definition needs `sharded = true` and `keys`"
+local NO_ROUTES = {}
 local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of one connection, and of all
 
 ---@class lunode.service.options
@@ -164,68 +165,67 @@ function methods:with_key(request, name, key)
   }, { __index = request })
 end
 
----Starts a client's call. `call:reply()` follows exactly once, possibly before this returns.
----@param call lunode.service.call
-function methods:submit(call)
-  local order, caller = self.order + 1, call.request.caller
-  self.active, self.order, call.order = self.active + 1, order, order
-  local queue = caller.epoch == self.epoch and (call.args.n or 0) <= routing.MAX_ARGUMENTS and caller.routes[call.name]
-  if not queue then
-    return routing.start(self, call)
-  end
-  queue:add(call)
-end
-
----Starts consecutive RPC calls of a request without an id, as long as the caller's routes are known. Their arguments
----are a few scalars, so none ends before this returns their number.
----@type fun(self: table, list: table[], first: integer, last: integer, request: table, reply: any, conn: any): integer
-function methods:submit_run(list, first, last, request, reply, conn)
-  local routes, order, previous, tail = request.caller.routes, self.order, nil, nil
-  for i = first, request.caller.epoch == self.epoch and last or 0 do
+---Starts consecutive calls of a client, of whatever protocol. Each is passed to `reply` exactly once, possibly before
+---this returns.
+---@param list lunode.service.call[]  with `name` and `args`
+---@param first integer
+---@param last integer
+---@param request lunode.service.request  with an id, it is for one call only
+---@param reply lunode.service.reply
+---@param conn? table
+function methods:submit(list, first, last, request, reply, conn)
+  local caller, order, previous, tail = request.caller, self.order - first + 1, nil, nil
+  self.active, self.order = self.active + last - first + 1, order + last
+  local routes = caller.epoch == self.epoch and caller.routes or NO_ROUTES
+  for i = first, last do
     local call = list[i]
-    local queue = routes[call.name]
-    if not queue then
-      break
-    end
-    order = order + 1
-    call.request, call.reply, call.conn, call.order = request, reply, conn, order
-    if tail and queue == previous then
+    call.request, call.reply, call.conn, call.order = request, reply, conn, order + i
+    local queue, count = routes[call.name], call.args.n
+    if tail and queue == previous and not count then
       tail[#tail + 1] = call
-    else
+    elseif queue and (count or 0) <= routing.MAX_ARGUMENTS then
       previous, tail = queue, queue:add(call)
+    else
+      routing.start(self, call)
+      routes, tail = caller.epoch == self.epoch and caller.routes or NO_ROUTES, nil
     end
   end
-  local count = order - self.order
-  self.active, self.order = self.active + count, order
-  return count
 end
 
-local function conclude(self, count, reply, receiver, is_full)
+local function deliver(self, list, first, last)
+  local count = last - first + 1
   self.active, self.count.done = self.active - count, self.count.done + count
   if self.ending and self.active == 0 then
     self.ending:resolve()
   end
-  local ok, err = pcall(reply, receiver, count, is_full) -- it may go on to the client's next requests
+  local ok, err = pcall(list[first].reply, list, first, last) -- it may go on to the client's next requests
   if not ok then
     loop.report(tostring(err))
   end
 end
 
----Ends the jobs of a batch. Consecutive RPC calls that have succeeded end together; `finish` ends any other job.
----@type fun(self: lunode.service.member, list: table[], last: integer, finish: fun(member: any, job: any))
-function methods:finish_all(list, last, finish)
-  local at = 1
-  while at <= last do
-    local job, count, is_full = list[at], 0, false
-    if job.msgid then
-      count, is_full = rpc_methods.respond(list, at, last, job.conn)
+---Ends jobs in order. Consecutive calls of a connection that have succeeded are answered together.
+---@param list table[]
+---@param last integer
+---@param settle fun(member: lunode.service.member, job: any)  decides about any other job
+function methods:finish_all(list, last, settle)
+  local first = 1
+  while first <= last do
+    local job, stop = list[first], first - 1
+    local reply, conn = not job.is_internal and job.reply, job.conn
+    for i = first, reply and last or 0 do
+      local call = list[i]
+      if call.reply ~= reply or call.conn ~= conn or call.refusal or call.err then
+        break
+      end
+      stop = i
     end
-    if count > 0 then
-      conclude(self, count, handlers.complete_run, job.conn, is_full)
+    if stop < first then
+      settle(self, job)
     else
-      finish(self, job)
+      deliver(self, list, first, stop)
     end
-    at = at + (count > 0 and count or 1)
+    first = (stop < first and first or stop) + 1
   end
 end
 
@@ -234,7 +234,7 @@ end
 function methods:finish(call)
   local refusal, count = call.refusal, self.count
   if call.is_internal then
-    return call:reply()
+    return call.reply({ call }, 1, 1)
   elseif refusal and refusal.code == keyed.MOVED and not call.is_routed then
     return routing.follow(self, call)
   elseif refusal and refusal.code == "EWAIT" then
@@ -247,7 +247,7 @@ function methods:finish(call)
   elseif call.err then
     count.failed = count.failed + 1
   end
-  return conclude(self, 1, call.reply, call)
+  return deliver(self, { call }, 1, 1)
 end
 
 ---Runs an operation for a client, and waits for it in a task.
@@ -259,10 +259,10 @@ end
 function methods:invoke(name, args, request)
   check_wait()
   local done = task.event()
-  local call = { name = name, args = args, request = request, reply = function()
+  local call = { name = name, args = args }
+  self:submit({ call }, 1, 1, request, function()
     done:resolve()
-  end }
-  self:submit(call)
+  end)
   local ok, interrupt = pcall(done.wait, done)
   if not ok then
     waiting.abandon(call)
@@ -496,6 +496,9 @@ local function open_servers(self, options)
   end
   local err, code = add(rpc.serve(options.listen, rpc_methods.new(self), {
     concurrency = CALLS.concurrency, total_concurrency = CALLS.total_concurrency, tls = options.tls,
+    on_connect = function(connection)
+      connection.conn:set { cap = executors.MAX_UNSENT }
+    end,
   }))
   self.bound = not err and self.servers[1]:address() or nil
   if not err and options.redis_listen then

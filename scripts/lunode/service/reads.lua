@@ -134,9 +134,9 @@ function methods:run()
   local run, between_checks, call, size = executor.run, executors.BETWEEN_CHECKS, ready[head], 0
   repeat
     local handler, key = handlers and handlers[call.name], nil
-    if (call.conn or call.state or NO_CONNECTION).full then
+    if (call.conn or NO_CONNECTION).full then
       handler, ready[head] = nil, PARKED
-      stall(self, call, call.conn or call.state)
+      stall(self, call, call.conn)
     elseif not handler or call.args.n or call.order <= changed_at then
       handler, key = operations.prepare_read(call, member)
     end

@@ -14,6 +14,7 @@ local executors = require "lunode.service.executor"
 local figures = require "lunode.service.figures"
 local gates = require "lunode.service.gate"
 local msgpack = require "lunode.msgpack"
+local replies = require "lunode.service.replies" --[[@as table<string, function>]]
 local resp = require "lunode.resp"
 local routing = require "lunode.service.routing"
 local suggest = require "lunode.options.suggest"
@@ -28,19 +29,22 @@ local SMALL_QUEUE = buggify.value("service Redis queued bytes", nil, 20) -- nil:
 local MAX_IN_PROGRESS = buggify.value("service Redis calls in progress", 256, 1, 3) -- calls of one connection
 -- Bytes of the commands that wait for those calls. Reading on shows when the client leaves.
 local MAX_HELD = buggify.value("service Redis held bytes", 1 << 20, 1, 600)
-local HELD_OVERHEAD = 64 -- bytes for each of their words
 local MAX_QUEUED = 16 << 20 -- bytes of a transaction's commands
 local QUEUED = resp.status "QUEUED"
+local NONE = {}
 
 ---@class lunode.service.redis_client
 ---@field protocol integer
 ---@field request lunode.service.request  what all that it asks for has in common
 ---@field conn lunode.conn
----@field calls table<integer, lunode.service.call>  in progress, or waiting for the replies before them
----@field first integer  of `calls`
+---@field ended table<integer, lunode.service.call>  by position: they wait for the replies before them
+---@field first integer  the position of the oldest call without a reply
 ---@field next integer
----@field kind string?  of those calls, as routing.order_of has it
----@field held table  the commands that wait for them: a queue from `first` to `last`, of `bytes` in total
+---@field kind string?  of the calls in progress, as routing.order_of has it
+---@field held table|false  the oldest list of commands that have not all started; `following` is the next such list
+---@field taken integer  the commands of `held` that have
+---@field newest table|false  the last of those lists
+---@field held_bytes integer  of all of them
 ---@field is_proceeding boolean  held commands are being taken
 ---@field is_at_gate boolean  a task waits for the member to open
 ---@field is_paused boolean
@@ -213,6 +217,7 @@ end
 
 -- ---------------------------------------------------------------- replies, in the order of the commands
 
+-- For a failure, or a result that has to be converted.
 local function send_outcome(state, call)
   local err = call.refusal or call.err
   if err then
@@ -221,8 +226,6 @@ local function send_outcome(state, call)
       reply = resp.error(("EXECABORT no operation of the transaction took effect: %s %s"):format(err.code, err.message))
     end
     return resp.reply(state.conn, reply)
-  elseif not call.bytes and type(call.value) ~= "table" then
-    return resp.reply(state.conn, (call.value == nil or call.value == msgpack.null) and resp.null or call.value)
   end
   local ok, reply = pcall(reply_of, executors.value_of(call.value, call.bytes))
   if ok then
@@ -234,62 +237,78 @@ end
 
 local take
 
-local function pause(state, is_wanted)
-  if state.is_paused ~= is_wanted then
-    state.is_paused = is_wanted
-    state.conn[is_wanted and "pause" or "resume"](state.conn)
-  end
-end
-
--- Takes the commands that have waited, as far as they may run now, and reads on.
+-- Takes the commands that have arrived, as far as they may run now, and reads on.
 local function proceed(state)
   if state.is_proceeding then
     return
   end
-  local held, conn = state.held, state.conn
+  local conn = state.conn
   state.is_proceeding = true
-  while held[held.first] and conn:is_open() and not state.full and not state.is_at_gate do
-    local words = held[held.first]
-    if not take(state, table.unpack(words)) then
+  while state.held and not state.full and not state.is_at_gate and conn:is_open() do
+    local held = state.held
+    local last = take(state, held, state.taken + 1)
+    if not last then
       break
+    elseif last < #held then
+      state.taken = last
+    else
+      state.held, state.taken, state.held_bytes = held.following or false, 0, state.held_bytes - held.bytes
+      state.newest = state.held and state.newest
     end
-    held[held.first], held.first, held.bytes = nil, held.first + 1, held.bytes - words.bytes
   end
   state.is_proceeding = false
-  if state.has_ended and state.first == state.next and held.bytes == 0 then
+  local is_blocked = state.held_bytes >= MAX_HELD or state.full or state.is_at_gate
+  if state.has_ended and state.first == state.next and not state.held then
     conn:close()
-  elseif conn:is_open() then
-    pause(state, held.bytes >= MAX_HELD or state.full or state.is_at_gate)
+  elseif state.is_paused ~= is_blocked and conn:is_open() then
+    state.is_paused = is_blocked
+    conn[is_blocked and "pause" or "resume"](conn)
   end
 end
 
-local function on_reply(call)
-  local state = call.state
-  local calls, first = state.calls, state.first
-  calls[call.position] = call
-  while calls[first] do
-    if send_outcome(state, calls[first]) == false then
-      state.full = true
-    end
-    calls[first], first = nil, first + 1
+local function on_reply(calls, first, last)
+  local state = calls[first].conn
+  local ended, at = state.ended, state.first
+  for i = first, last do
+    local call = calls[i]
+    ended[call.position] = call
   end
-  state.first = first
-  if first == state.next and (state.held.bytes > 0 or state.is_paused or state.full or state.has_ended) then
-    proceed(state)
+  while ended[at] do
+    local count, is_full = replies.resp(state.conn, ended, at, state.next - 1)
+    if count == 0 then
+      count, is_full = 1, send_outcome(state, ended[at]) == false
+    end
+    at, state.full = at + count, state.full or is_full
+  end
+  table.move(NONE, state.first, at - 1, state.first, ended)
+  state.first = at
+  if at == state.next then
+    state.first, state.next = 1, 1 -- keeps `ended` an array
+    if state.held or state.is_paused or state.full or state.has_ended then
+      proceed(state)
+    end
   end
 end
 
 -- ---------------------------------------------------------------- commands
 
-local function submit(state, name, args, request)
-  local position = state.next
-  state.next = position + 1
-  if state.is_abandoned then
-    return on_reply { name = name, refusal = abandonment.REFUSAL, state = state, position = position }
+local function submit(state, calls, first, last, request)
+  local offset = state.next - first
+  state.next = last + offset + 1
+  for i = first, last do
+    calls[i].position = i + offset
   end
-  state.server.member:submit {
-    name = name, args = args, request = request, reply = on_reply, state = state, position = position,
-  }
+  if not state.is_abandoned then
+    return state.server.member:submit(calls, first, last, request, on_reply, state)
+  end
+  for i = first, last do
+    calls[i].conn, calls[i].refusal = state, abandonment.REFUSAL
+  end
+  on_reply(calls, first, last)
+end
+
+local function submit_one(state, name, args, request)
+  submit(state, { { name = name, args = args } }, 1, 1, request)
 end
 
 -- Operations of the same names come first.
@@ -318,7 +337,7 @@ function framing.ONCE(state, key, name, ...)
     return resp.error "ERR ONCE takes a non-empty key, an operation and its arguments"
   end
   name = operation_of(state.server, name, name:upper())
-  submit(state, name, table.pack(...), state.server.member:with_key(state.request, name, key))
+  submit_one(state, name, table.pack(...), state.server.member:with_key(state.request, name, key))
 end
 
 local function refusal_of(state, command)
@@ -336,7 +355,7 @@ local function enqueue(state, command, name, ...)
     elseif queued.is_refused then
       return resp.error "EXECABORT Transaction discarded because of previous errors."
     end
-    return submit(state, transaction.NAME, table.move(queued, 1, #queued, 1, { n = #queued }), state.request)
+    return submit_one(state, transaction.NAME, table.move(queued, 1, #queued, 1, { n = #queued }), state.request)
   end
   local refusal = queued.is_unchecked and refusal_of(state)
   if refusal then
@@ -360,7 +379,7 @@ local function run(state, command, name, ...)
   if state.queued and command ~= "QUIT" then
     return enqueue(state, command, name, ...)
   elseif not fn then
-    return submit(state, name, { ... }, state.request)
+    return submit_one(state, name, { ... }, state.request)
   end
   local refusal = refusal_of(state, command)
   if refusal == gates.CLOSED and fn == framing.MULTI then -- if it were refused, the commands after it would run singly
@@ -374,24 +393,36 @@ local function run(state, command, name, ...)
   return fn(state, ...)
 end
 
-local function hold(state, ...)
-  local held, words = state.held, { ... }
-  words.bytes = 0
-  for _, word in ipairs(words) do
-    words.bytes = words.bytes + #word + HELD_OVERHEAD
-  end
-  held.last, held.bytes = held.last + 1, held.bytes + words.bytes
-  held[held.last] = words
-  proceed(state)
+-- Returns a command in upper case, its operation, and the kind of that if it may be in progress with others.
+local function classify(state, word)
+  local command = word:upper()
+  local name = operation_of(state.server, word, command)
+  return command, name, not own[command] and not state.queued and routing.order_of(state.server.member, name)
 end
 
--- Returns false if the command has to wait.
-function take(state, word, ...)
-  local self, command = state.server, word:upper()
-  local name = operation_of(self, word, command)
-  local kind = not own[command] and not state.queued and routing.order_of(self.member, name)
+-- Starts a call, and those of the same kind that follow it.
+local function submit_alike(state, calls, first, name)
+  local word, last = calls[first].name, first
+  for i = first, math.min(#calls, first - 1 + MAX_IN_PROGRESS - (state.next - state.first)) do
+    local call = calls[i]
+    if call.name ~= word then
+      local _, other, kind = classify(state, call.name)
+      if kind ~= state.kind then
+        break
+      end
+      word, name = call.name, other
+    end
+    call.name, last = name, i
+  end
+  submit(state, calls, first, last, state.request)
+  return last
+end
+
+-- Takes one or more commands, and returns the last of them; nil if the first has to wait.
+function take(state, calls, first)
+  local self, command, name, kind = state.server, classify(state, calls[first].name)
   if state.first < state.next and not (kind and kind == state.kind and state.next - state.first < MAX_IN_PROGRESS) then
-    return false
+    return nil
   elseif not self.member.gate.is_open and not state.has_waited then
     state.is_at_gate = true
     task.spawn(function()
@@ -399,15 +430,17 @@ function take(state, word, ...)
       state.has_waited, state.is_at_gate = true, false
       proceed(state)
     end)
-    return false
+    return nil
   end
   state.kind, state.has_waited = kind, false
-  local reply = run(state, command, name, ...)
+  if kind then
+    return submit_alike(state, calls, first, name)
+  end
+  local reply = run(state, command, name, table.unpack(calls[first].args))
   if reply ~= nil and resp.reply(state.conn, reply) == false then
     state.full = true
-    pause(state, true)
   end
-  return true
+  return first
 end
 
 local function address_of(conn)
@@ -427,24 +460,26 @@ function M.serve(member, address, tls)
   local host, port = endpoints.address(address, "service.start")
   local err, code
   self.listener, err, code = tcp_server.listen(host, port, {
-    decoder = "resp",
+    decoder = "lunode.commands",
     tls = tls or false,
     max_bulk = 16 << 20,
-    high = SMALL_QUEUE, low = SMALL_QUEUE and 1,
+    high = SMALL_QUEUE, low = SMALL_QUEUE and 1, cap = executors.MAX_UNSENT,
     keepalive = 60,
     on_connect = function(conn)
       self.connections[conn] = {
         server = self, conn = conn, protocol = 2, request = { stale = false, caller = { from = address_of(conn) } },
-        calls = {}, first = 1, next = 1, kind = nil, held = { first = 1, last = 0, bytes = 0 }, queued = nil,
+        ended = {}, first = 1, next = 1, kind = nil, held = false, taken = 0, newest = false, held_bytes = 0,
         is_paused = false, full = false, has_waited = false, has_ended = false, is_proceeding = false,
-        is_at_gate = false,
+        is_at_gate = false, queued = nil,
       }
     end,
-    on_message = function(conn, ...)
+    on_message = function(conn, calls)
       local state = self.connections[conn]
-      if state.held.bytes > 0 or not take(state, ...) then
-        hold(state, ...)
+      if state.held then
+        state.newest.following = calls
       end
+      state.held, state.newest, state.held_bytes = state.held or calls, calls, state.held_bytes + calls.bytes
+      proceed(state)
     end,
     on_writable = function(conn)
       local state = self.connections[conn]

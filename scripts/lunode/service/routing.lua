@@ -58,8 +58,8 @@ function M.run_here(member, queue, name, args, request)
   member.order = member.order + 1
   queue:add {
     name = name, args = args, request = request, order = member.order, is_internal = true,
-    reply = function(call)
-      done:resolve(call)
+    reply = function(calls)
+      done:resolve(calls[1])
     end,
   }
   return M.outcome_of(member, done:wait())

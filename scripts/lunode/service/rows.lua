@@ -177,7 +177,7 @@ local native = bind {
   of_ctx = M.context_metatable, of_store = M.metatable, encode = encode, decode = decode, prefix_of = prefix_of,
   check_write = check_write, resolve = resolve, prepare = prepare,
 }
-M.begin, M.run, M.respond = native.begin, native.run, native.respond -- `begin` returns a new ctx, and ends the last one
+M.begin, M.run = native.begin, native.run -- `begin` returns a new ctx, and ends the last one
 
 ---@param operation lunode.service.operation
 function M.enter(operation)

@@ -26,7 +26,7 @@ local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.executor"
 local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
-local rows = require "lunode.service.rows"
+local replies = require "lunode.service.replies" --[[@as table<string, function>]]
 local task = require "lunode.task"
 local wait = require "lunode.service.wait"
 local watch_protocols = require "lunode.service.watch_protocols"
@@ -107,51 +107,48 @@ end
 
 -- ---------------------------------------------------------------- calls of operations: none takes a task
 
-local function reply_plain(call)
-  local result = executors.value_of(call.value, call.bytes, KEEP_BIN)
-  return complete(call.conn, call.msgid, call.refusal or call.err, result)
-end
-
----Writes the responses of consecutive calls of one connection that have succeeded. `handlers.complete_run` must follow.
----@type fun(calls: table[], first: integer, last: integer, conn: lunode.rpc.connection): integer, boolean
-function M.respond(calls, first, last, conn)
-  return rows.respond(calls, first, last, reply_plain, conn, conn.conn, conn.max_sent)
-end
-
-local function start_once(member, conn, msgid, params, request)
-  local key, name = params[1], params[2]
-  if type(key) ~= "string" or key == "" or type(name) ~= "string" then
-    return complete(conn, msgid, NO_KEY)
+-- With `index`, each response is that of service.call.
+local function respond(calls, first, last, index)
+  local conn = calls[first].conn
+  while first <= last do
+    local count, is_full = replies.rpc(conn.conn, calls, first, last, conn.max_sent, index)
+    if count > 0 then
+      handlers.release(conn, count, is_full)
+    else
+      local call = calls[first]
+      local result = executors.value_of(call.value, call.bytes, KEEP_BIN)
+      complete(conn, call.msgid, call.refusal or not index and call.err or nil, index and msgpack.array {
+        n = call.moved and 4 or 3, call.mark or index, result, call.err and errors.to_wire(call.err, true), call.moved,
+      } or result)
+    end
+    first = first + (count > 0 and count or 1)
   end
-  params.n = params.n - 2 -- in place, because a new table would grow step by step
-  member:submit {
-    name = name, args = table.move(params, 3, params.n + 4, 1),
-    request = member:with_key(request, name, key), reply = reply_plain, conn = conn, msgid = msgid,
-  }
 end
 
-local function start_identified(member, conn, msgid, params, caller)
-  local name, args, id, since, stale, follows, key, user, seconds, checked = table.unpack(params, 1, 10)
+local function start_once(member, conn, call, request)
+  local params = call.args
+  local key, name, count = params[1], params[2], params.n or #params
+  if type(key) ~= "string" or key == "" or type(name) ~= "string" then
+    return complete(conn, call.msgid, NO_KEY)
+  end
+  table.move(params, 3, count + 2, 1) -- in place, because a new table would grow step by step
+  call.name, params.n = name, params.n and count - 2
+  member:submit({ call }, 1, 1, member:with_key(request, name, key), respond, conn)
+end
+
+local function start_identified(member, conn, call, caller, reply)
+  local name, args, id, since, stale, follows, key, user, seconds, checked = table.unpack(call.args, 1, 10)
   if type(name) ~= "string" or type(args) ~= "table" or type(id) ~= "string" or #id ~= 16
     or math.type(since) ~= "integer" then
-    return complete(conn, msgid, NO_CALL)
+    return complete(conn, call.msgid, NO_CALL)
   end
   user = key == nil and UNKNOWN_OWNER or user
   local request = {
     id = id, since = since, stale = stale == true, follows = follows == true, caller = caller, alone = follows == false,
     user = caller == access.CONSOLE and type(user) == "string" and user or nil,
   }
-  local call = {
-    repeats = true, name = name, args = handlers.arguments(args),
-    conn = conn, msgid = msgid,
-    request = type(key) == "string" and member:with_key(request, name, key) or request,
-    reply = function(call)
-      complete(conn, msgid, call.refusal, msgpack.array {
-        n = call.moved and 4 or 3, call.mark or member.machine:mark(member.driver.applied),
-        executors.value_of(call.value, call.bytes, KEEP_BIN), call.err and errors.to_wire(call.err, true), call.moved,
-      })
-    end,
-  }
+  call.name, call.args, call.repeats, call.reply, call.conn = name, handlers.arguments(args), true, reply, conn
+  call.request = type(key) == "string" and member:with_key(request, name, key) or request
   if caller == access.CONSOLE and type(checked) == "table" and member.gate.is_open then
     -- The wait ends when this group revokes the permission. If its users differ already, the other group decides.
     local own = access.as_checked(checked[1], checked[2])
@@ -160,7 +157,16 @@ local function start_identified(member, conn, msgid, params, caller)
   if type(seconds) == "number" and seconds == seconds then
     member.waiting:begin(call, wait.new(seconds))
   end
-  member:submit(call)
+  member:submit({ call }, 1, 1, call.request, call.reply, conn)
+end
+
+-- A direct handler for requests that are started singly.
+local function each(start)
+  return handlers.direct(function(conn, calls, first, last)
+    for i = first, last do
+      start(conn, calls[i])
+    end
+  end)
 end
 
 ---@param member lunode.service.member
@@ -233,29 +239,29 @@ function M.new(member)
     check(ctx, (...) ~= "STATUS" and "service.raft" or nil, (...) == "STATUS")
     return look_after(member, ctx.peer, ...)
   end
-  list["service.once"] = handlers.direct(function(conn, msgid, _, params)
-    start_once(member, conn, msgid, params, request_on(conn))
+  local function respond_with_index(calls, first, last)
+    return respond(calls, first, last, member.machine:mark(member.driver.applied))
+  end
+  list["service.once"] = each(function(conn, call)
+    start_once(member, conn, call, request_on(conn))
   end)
-  list["service.call"] = handlers.direct(function(conn, msgid, _, params)
-    start_identified(member, conn, msgid, params, request_on(conn).caller)
+  list["service.call"] = each(function(conn, call)
+    start_identified(member, conn, call, request_on(conn).caller, respond_with_index)
   end)
-  list["service.watch"] = handlers.direct(function(conn, msgid, _, params)
-    watch_protocols.start_rpc(member, conn, msgid, params, request_on(conn))
+  list["service.watch"] = each(function(conn, call)
+    watch_protocols.start_rpc(member, conn, call.msgid, call.args, request_on(conn))
   end)
-  list["service.pass"] = handlers.direct(function(conn, msgid, _, params)
+  list["service.pass"] = each(function(conn, call)
     if not request_on(conn).is_node then
-      return complete(conn, msgid, NO_NODE)
+      return complete(conn, call.msgid, NO_NODE)
     end
-    start_identified(member, conn, msgid, params, access.CONSOLE)
+    start_identified(member, conn, call, access.CONSOLE, respond_with_index)
   end)
-  local operation = handlers.direct(function(conn, id, name, args)
-    member:submit { name = name, args = args, request = request_on(conn), reply = reply_plain, conn = conn, msgid = id }
+  local operation = handlers.direct(function(conn, calls, first, last)
+    member:submit(calls, first, last, requests[conn] or request_on(conn), respond, conn)
   end)
   return setmetatable(list, {
     __index = function() return operation end, -- any other name is one, or is refused as one
-    __start_run = function(conn, calls, first, last)
-      return member:submit_run(calls, first, last, requests[conn] or request_on(conn), reply_plain, conn)
-    end,
     __names = function(conn)
       return member.gate.is_open and not access.refusal(member, request_on(conn).caller)
         and member:definition().operations or {}

@@ -70,10 +70,10 @@ local function watch_replies(ledger, node, member)
     local reply = call.reply
     if not (call.is_internal or is_watched[call]) and (not call.request.id or call.request.has_own_id) then
       is_watched[call] = true
-      function call.reply(_)
+      function call.reply(...)
         deny(ledger, node, call, call.name, call.refusal or call.err)
         deny(ledger, node, call.request.id, call.name, call.refusal or call.err)
-        return reply(call)
+        return reply(...)
       end
     end
     return finish(member, call)

@@ -6,6 +6,7 @@
 -- a new job, the queue is as the others left it, and they stay parked.
 
 local buggify = require "lunode.buggify"
+local calls = require "lunode.service.calls"
 local errors = require "lunode.rpc.errors"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
@@ -232,7 +233,7 @@ local function park(self, map, call, prefix, key)
     if map == self.reads then
       return member:finish(call)
     end
-    return (call.done or member.calls.done)(call)
+    return calls.end_job(member, call)
   end
 end
 

@@ -67,17 +67,18 @@ function methods:recheck()
 end
 
 ---Gives a client's call its deadline. It no longer counts against the concurrency limits of an RPC server.
----@param call table  a lunode.service.call; with `conn` and `msgid` over RPC, with `state` over the Redis protocol
+---@param call lunode.service.call
 ---@param deadline lunode.service.wait
 function methods:begin(call, deadline)
   self.number = self.number + 1
-  local number, reply, state, ticket = self.number, call.reply, call.state, nil
+  local number, reply, state, ticket = self.number, call.reply, call.position and call.conn, nil
+  local conn = not state and call.conn
   call.request, deadline.call = setmetatable({ wait = deadline }, { __index = call.request }), call
   own(self, self.member, number, deadline)
   if state then
     own(self, state, number, deadline)
   end
-  function call.reply(_)
+  function call.reply(...)
     own(self, self.member, number, nil)
     local revoked, refusal = deadline.revoked, call.refusal
     if revoked and refusal and refusal.code == wait.CANCELLED.code then
@@ -86,15 +87,15 @@ function methods:begin(call, deadline)
     if state then
       own(self, state, number, nil)
     elseif ticket then
-      handlers.unpark(call.conn, ticket)
+      handlers.unpark(conn, ticket)
     end
-    return reply(call)
+    return reply(...)
   end
-  if call.is_abandoned or self.member.ending or call.conn and call.conn.closed
+  if call.is_abandoned or self.member.ending or conn and conn.closed
     or state and (state.has_ended or not state.conn:is_open()) then
     deadline:cancel()
-  elseif call.conn then
-    ticket = handlers.park(call.conn, call.msgid, deadline)
+  elseif conn then
+    ticket = handlers.park(conn, call.msgid, deadline)
   end
 end
 

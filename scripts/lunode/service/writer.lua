@@ -6,6 +6,7 @@
 -- A job ends exactly once. If it has a definite refusal, none of its writes is in the log or ever will be.
 
 local buggify = require "lunode.buggify"
+local calls = require "lunode.service.calls"
 local errors = require "lunode.rpc.errors"
 local history = require "lunode.service.history"
 local executors = require "lunode.service.executor"
@@ -106,15 +107,11 @@ end
 
 -- ---------------------------------------------------------------- jobs that do not commit
 
-local function end_job(member, job)
-  return (job.done or member.calls.done)(job)
-end
-
 local function end_jobs(self, jobs, refusal)
   for i = 1, refusal and #jobs or 0 do
     jobs[i].refusal, jobs[i].is_repeated = refusal, true
   end
-  self.member:finish_all(jobs, #jobs, end_job)
+  self.member:finish_all(jobs, #jobs, calls.end_job)
 end
 
 local function take_queue(self)
