@@ -13,8 +13,6 @@
 
 #include <signal.h>
 
-#define BUDGET_TYPE "lunode.budget"
-
 enum { COUNT = 50000 }; /* instructions: less than a millisecond */
 
 struct budget {

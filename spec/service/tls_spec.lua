@@ -27,6 +27,9 @@ describe("a service with --tls-clients yes", function()
       "--http-listen", http, "--http", page, "--tls-http", "yes", "--tls-clients", "yes", "--tls-cert-file", pem,
       "--id", "n1", "--cluster-listen", member, "--cluster-init", "n1=" .. member,
     }
+    wait.till(function()
+      return run { "curl", "-s", "--cacert", pem, "https://" .. page .. "/readyz" } == "ok\n"
+    end, 30, "the node")
   end)
   teardown(function()
     node:kill "TERM"

@@ -4,6 +4,7 @@
 local abandonment = require "lunode.service.abandonment"
 local access = require "lunode.service.access"
 local admin = require "lunode.raft.admin"
+local buggify = require "lunode.buggify"
 local calls = require "lunode.service.calls"
 local check_wait = require("lunode.task.scheduler").check_wait
 local codes = require "lunode.service.code"
@@ -52,7 +53,10 @@ local LOOK = 0.5 -- seconds between two looks at what the members have in their 
 local WATCH = 0.3 -- seconds between two looks at the script's file
 local NOT_SPREAD = "%s does not define how it is sharded: its definition needs `sharded = true` and `keys`"
 local NO_ROUTES = {}
-local CALLS = { concurrency = 256, total_concurrency = 4096 } -- at a time: of one connection, and of all
+local CONCURRENCY = buggify.value("service RPC calls in progress", 256, 2, 4) -- of one connection
+local TOTAL_CONCURRENCY = 4096
+local SMALL_QUEUE = buggify.value("service RPC queued calls", nil, 4) -- nil: the default
+local SMALL_OUTPUT = buggify.value("service RPC queued bytes", nil, 200)
 
 ---@class lunode.service.options
 ---@field dir string  data directory; created if its parent exists
@@ -495,7 +499,8 @@ local function open_servers(self, options)
     return err, code
   end
   local err, code = add(rpc.serve(options.listen, rpc_methods.new(self), {
-    concurrency = CALLS.concurrency, total_concurrency = CALLS.total_concurrency, tls = options.tls,
+    concurrency = CONCURRENCY, total_concurrency = TOTAL_CONCURRENCY, tls = options.tls,
+    queue = SMALL_QUEUE, max_queued = SMALL_OUTPUT,
     on_connect = function(connection)
       connection.conn:set { cap = executors.MAX_UNSENT }
     end,

@@ -167,12 +167,25 @@ end
 function actions.pipeline(run, session, key)
   local calls, steps = {}, {}
   for i = 1, session.pipeline and run.rng:integer(2, 8) or 0 do
-    calls[i] = run.rng:chance(0.2) and begin_read(run, session, key, "peek") or begin_write(run, session, key, "append")
+    calls[i] = run.rng:chance(0.2) and begin_read(run, session, key, "peek")
+      or begin_write(run, session, key, run.rng:pick { "append", "append", "append", "push", "refuse" })
     steps[i] = step_of(calls[i])
   end
   table.insert(run.journal.pipelines, calls)
   for i, outcome in ipairs(calls[1] and session.pipeline(steps) or {}) do
     run.journal:finish(calls[i], outcome[1], outcome[2])
+  end
+end
+
+-- Concurrent calls on one connection, which a member admits and answers together, or has to queue.
+function actions.burst(run, session)
+  local tasks = {}
+  for i = 1, session.is_multiplexed and run.rng:integer(2, 10) or 0 do
+    local name = run.rng:pick { "append", "append", "append", "peek", "peek", "push", "pop", "refuse", "transaction" }
+    tasks[i] = task.spawn(actions[name], run, session, run.rng:pick(run.keys))
+  end
+  for _, one in ipairs(tasks) do
+    one:join()
   end
 end
 

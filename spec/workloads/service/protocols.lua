@@ -34,7 +34,7 @@ function M.client(hosts, timeout, user)
   end
   local client = service.connect(addresses, { timeout = timeout, user = user, password = user })
   return add_transaction {
-    has_tables = true, has_stale = true, client = client,
+    has_tables = true, has_stale = true, is_multiplexed = true, client = client,
     call = function(name, args, options)
       return client:call(name, args, options)
     end,
@@ -47,7 +47,7 @@ end
 function M.rpc(hosts, timeout, user)
   local peer = rpc.peer(hosts[1] .. ":7000")
   return add_transaction {
-    has_tables = true,
+    has_tables = true, is_multiplexed = true,
     call = function(name, args, options)
       if options.key then
         name, args = "service.once", { options.key, name, table.unpack(args) }
