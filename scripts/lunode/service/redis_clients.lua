@@ -31,7 +31,6 @@ local MAX_IN_PROGRESS = buggify.value("service Redis calls in progress", 256, 1,
 local MAX_HELD = buggify.value("service Redis held bytes", 1 << 20, 1, 600)
 local MAX_QUEUED = 16 << 20 -- bytes of a transaction's commands
 local QUEUED = resp.status "QUEUED"
-local NONE = {}
 
 ---@class lunode.service.redis_client
 ---@field protocol integer
@@ -280,7 +279,9 @@ local function on_reply(calls, first, last)
     end
     at, state.full = at + count, state.full or is_full
   end
-  table.move(NONE, state.first, at - 1, state.first, ended)
+  for i = state.first, at - 1 do
+    ended[i] = nil
+  end
   state.first = at
   if at == state.next then
     state.first, state.next = 1, 1 -- keeps `ended` an array
