@@ -1437,13 +1437,14 @@ function packed:find(now, key, name, from) end
 ---@param to string
 ---@return integer|false|nil first  number of entries before `from`
 ---@return integer? past  number of entries before `to`
+---@return integer? count  number of all entries
 function packed:ranks(now, key, from, to) end
 
 ---Adds set members, fields and their values, or scores (lunode.score) and their members. Creates the row if needed.
 ---Like the other write methods, it changes and returns nothing if the result would be too large to pack.
 ---@param now integer
 ---@param key any
----@param ... any  strings, or one list whose first element is skipped
+---@param ... any  strings, or one list whose first element is skipped. Outside a list, a score may be a number
 ---@return integer? added
 ---@return integer? changed
 ---@return boolean? created  true if the key did not exist
@@ -1555,10 +1556,11 @@ function rows:reply(list, head, protocol, now) end
 ---@param key string
 ---@param head integer  0 to 255
 ---@param by integer
+---@param now? integer  milliseconds since the epoch. If given, the header may have an expiry time that has not passed
 ---@return integer? sum  nothing, without a change, if the header differs, the value is not an integer, or the sum
 ---  exceeds 64 bits
 ---@return boolean? created
-function rows:add(key, head, by) end
+function rows:add(key, head, by, now) end
 
 ---Adds elements to the HyperLogLog (lunode.hll) that follows the header of a key's value. Creates the row if needed.
 ---@param list any  the key and then the elements: a list of strings, or a view of one
@@ -2316,7 +2318,7 @@ function slot.row(kind, key) end
 local score = {}
 
 ---Parses a double as C's strtod does, but allows no leading spaces or trailing characters.
----@param text string
+---@param text any  a string or a view
 ---@return number? value  nil if the string is malformed, NaN or out of range
 function score.parse(text) end
 
@@ -2325,6 +2327,12 @@ function score.parse(text) end
 ---@param text string
 ---@return number? value  nil if the string is malformed or NaN
 function score.bound(text) end
+
+---Parses a `bound`, which "(" makes exclusive, and encodes the first key in the range, or the first key past it.
+---@param text any  a string or a view
+---@param is_max boolean
+---@return string? bytes  nil if the string is malformed or NaN
+function score.edge(text, is_max) end
 
 ---@param value number
 ---@return string bytes

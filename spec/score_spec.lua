@@ -21,7 +21,8 @@ describe("lunode.score", function()
     for text, number in pairs {
       ["1"] = 1.0, ["-1.5e3"] = -1500.0, ["+.5"] = 0.5, ["0x10"] = 16.0, ["0x.8p1"] = 1.0, inf = math.huge,
       ["-Infinity"] = -math.huge, ["1e-320"] = 1e-320, ["0xffffffffffffffffff"] = 2.0 ^ 72 - 1,
-      ["9007199254740993"] = 9007199254740992.0,
+      ["9007199254740993"] = 9007199254740992.0, ["9007199254740995"] = 9007199254740996.0, ["007"] = 7.0,
+      [("9"):rep(18)] = 1e18, [("9"):rep(19)] = 1e19, ["1" .. ("0"):rep(100)] = 1e100,
     } do
       assert.equal(number, score.parse(text), text)
       assert.equal(score.encode(number), score.read(text), text)
@@ -42,6 +43,19 @@ describe("lunode.score", function()
     assert.equal(math.huge, score.bound("1e400"))
     assert.is_nil(score.bound("nan"))
     assert.is_nil(score.bound("1 "))
+  end)
+
+  it("encodes the first key in a range, and the first key past it", function()
+    for _, text in ipairs { "", "1", "-1", "-0", "255.5", "inf", "-inf", "1.9999999999999998", "1\0x", "1e400" } do
+      local at = score.encode(score.bound(text))
+      local past = (">i8"):pack((">i8"):unpack(at) + 1)
+      assert.same({ at, past, past, at }, {
+        score.edge(text, false), score.edge(text, true), score.edge("(" .. text, false), score.edge("(" .. text, true),
+      })
+    end
+    for _, text in ipairs { "((1", "(nan", "1(", "x" } do
+      assert.is_nil(score.edge(text, false))
+    end
   end)
 
   it("parts scores from what follows them", function()

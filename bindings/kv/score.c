@@ -15,63 +15,87 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* All of the text, without spaces before it; no NaN, and nothing past the range of a double. */
-static bool parse(const char *text, size_t len, double *out) {
-    char *end;
+enum { MAX_DIGITS = 18 }; /* that always fit into 64 bits */
+
+/* As strtod, but `text` need not end with a NUL. Returns the number of bytes read.
+ * Most scores are integers, for which strtod is ten times slower. */
+static size_t read_double(lua_State *L, const char *text, size_t len, double *out) {
+    char small[64], *end;
+    int64_t n = 0;
+    size_t at = 0;
+    while (len <= MAX_DIGITS && at < len && text[at] >= '0' && text[at] <= '9')
+        n = n * 10 + (text[at++] - '0');
+    *out = (double)n;
     errno = 0;
-    double value = strtod(text, &end);
-    if (len == 0 || isspace((unsigned char)*text) || end != text + len || isnan(value) ||
-        (errno == ERANGE && (isinf(value) || value == 0)))
-        return false;
-    *out = value;
-    return true;
+    if (at == len)
+        return len;
+    char *copy = len < sizeof small ? small : lua_newuserdatauv(L, len + 1, 0);
+    memcpy(copy, text, len);
+    copy[len] = 0;
+    errno = 0;
+    *out = strtod(copy, &end);
+    return (size_t)(end - copy);
+}
+
+/* All of the argument, without spaces before it; no NaN, and nothing past the range of a double. */
+static bool parse(lua_State *L, double *out) {
+    size_t len;
+    const char *text = lua_isstring(L, 1) ? lua_tolstring(L, 1, &len) : ln_check_bytes(L, 1, &len);
+    return len > 0 && read_double(L, text, len, out) == len && !isspace((unsigned char)*text) &&
+           !isnan(*out) && !(errno == ERANGE && (isinf(*out) || *out == 0));
+}
+
+static bool parse_bound(lua_State *L, const char *text, size_t len, double *out) {
+    size_t used = read_double(L, text, len, out);
+    return (used == len || text[used] == 0) && !isnan(*out);
+}
+
+static int push_encoded(lua_State *L, double score, bool is_past) {
+    char bytes[LN_SCORE_BYTES];
+    ln_score_encode(score, bytes);
+    for (int i = LN_SCORE_BYTES - 1; is_past && i >= 0; i--) {
+        bytes[i] = (char)((unsigned char)bytes[i] + 1);
+        is_past = bytes[i] == 0;
+    }
+    lua_pushlstring(L, bytes, sizeof bytes);
+    return 1;
 }
 
 static int score_parse(lua_State *L) {
-    size_t len;
-    const char *text = luaL_checklstring(L, 1, &len);
     double value;
-    if (!parse(text, len, &value))
+    if (!parse(L, &value))
         return 0;
     lua_pushnumber(L, value);
     return 1;
 }
 
 static int score_bound(lua_State *L) {
-    const char *text = luaL_checkstring(L, 1);
-    char *end;
-    double value = strtod(text, &end);
-    if (*end || isnan(value))
+    size_t len;
+    const char *text = luaL_checklstring(L, 1, &len);
+    double value;
+    if (!parse_bound(L, text, len, &value))
         return 0;
     lua_pushnumber(L, value);
     return 1;
 }
 
-/* A view's bytes are copied: what strtod reads has to end. */
-static int score_read(lua_State *L) {
+static int score_edge(lua_State *L) {
     size_t len;
     const char *text = ln_check_bytes(L, 1, &len);
+    bool is_open = len > 0 && *text == '(', is_max = lua_toboolean(L, 2);
     double value;
-    char bytes[LN_SCORE_BYTES], small[64];
-    if (lua_type(L, 1) != LUA_TSTRING && len < sizeof small) {
-        memcpy(small, text, len);
-        small[len] = 0;
-        text = small;
-    } else if (lua_type(L, 1) != LUA_TSTRING) {
-        text = lua_pushlstring(L, text, len);
-    }
-    if (!parse(text, len, &value))
-        return 0;
-    ln_score_encode(value, bytes);
-    lua_pushlstring(L, bytes, sizeof bytes);
-    return 1;
+    return parse_bound(L, text + is_open, len - is_open, &value)
+               ? push_encoded(L, value, is_open != is_max)
+               : 0;
+}
+
+static int score_read(lua_State *L) {
+    double value;
+    return parse(L, &value) ? push_encoded(L, value, false) : 0;
 }
 
 static int score_encode(lua_State *L) {
-    char bytes[LN_SCORE_BYTES];
-    ln_score_encode(luaL_checknumber(L, 1), bytes);
-    lua_pushlstring(L, bytes, sizeof bytes);
-    return 1;
+    return push_encoded(L, luaL_checknumber(L, 1), false);
 }
 
 static const char *check_scored(lua_State *L, int index, size_t *len) {
@@ -191,9 +215,11 @@ static int score_order(lua_State *L) {
 }
 
 static const luaL_Reg score_functions[] = {
-    {"parse", score_parse},     {"bound", score_bound},   {"read", score_read},
-    {"encode", score_encode},   {"decode", score_decode}, {"split", score_split},
-    {"weights", score_weights}, {"order", score_order},   {NULL, NULL},
+    {"parse", score_parse},     {"bound", score_bound},
+    {"read", score_read},       {"encode", score_encode},
+    {"decode", score_decode},   {"split", score_split},
+    {"weights", score_weights}, {"order", score_order},
+    {"edge", score_edge},       {NULL, NULL},
 };
 
 int luaopen_lunode_score(lua_State *L) {

@@ -365,10 +365,11 @@ static int packed_ranks(lua_State *L) {
         return push_not_here(L, found);
     luaL_argcheck(L, row.box->type == LN_PACKED_ZSET, 1, "sorted sets have ranks");
     lua_Integer first = count_before(&row, from, from_len), past = count_before(&row, to, to_len);
-    ln_value_release(&row.box->base.value);
     lua_pushinteger(L, first);
     lua_pushinteger(L, past);
-    return 2;
+    lua_pushinteger(L, count_of(&row));
+    ln_value_release(&row.box->base.value);
+    return 3;
 }
 
 /* ---- changes */
@@ -416,11 +417,17 @@ static void write(lua_State *L, const struct row *row, enum found found,
 static enum ln_packed_change put_scored_member(lua_State *L, struct ln_packed *p, char *name,
                                                const struct words *w, size_t i) {
     size_t score_len, len;
-    const char *score = word(L, w, i, &score_len), *member = word(L, w, i + 1, &len);
-    luaL_argcheck(L, score_len == LN_SCORE_BYTES, w->index, "a score of 8 bytes expected");
+    int index = w->index + (int)i;
+    const char *member = word(L, w, i + 1, &len);
+    if (w->skip == 0 && lua_type(L, index) == LUA_TNUMBER) { /* a string would cost a cache miss */
+        ln_score_encode(lua_tonumber(L, index), name);
+    } else {
+        const char *score = word(L, w, i, &score_len);
+        luaL_argcheck(L, score_len == LN_SCORE_BYTES, w->index, "a score of 8 bytes expected");
+        memcpy(name, score, LN_SCORE_BYTES);
+    }
     if (len > LN_PACKED_BYTES - LN_SCORE_BYTES)
         return LN_PACKED_FULL;
-    memcpy(name, score, LN_SCORE_BYTES);
     if (len > 0)
         memcpy(name + LN_SCORE_BYTES, member, len);
     return ln_packed_put(p, name, LN_SCORE_BYTES + len, NULL, 0);

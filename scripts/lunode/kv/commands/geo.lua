@@ -82,7 +82,7 @@ local function add(ctx, args)
   for i = first, #args, 3 do
     list[#list + 1], list[#list + 2] = encode(geo.encode(M.place(args[i], args[i + 1]))), args[i + 2]
   end
-  return first == 2 and zsets.put(ctx, "zadd", list[1], list[2], list[3], list) or ZADD.run(ctx, list)
+  return first == 2 and zsets.put(ctx, "zadd", list[1], nil, nil, list) or ZADD.run(ctx, list)
 end
 
 command.command("GEOADD", {

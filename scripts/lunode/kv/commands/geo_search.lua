@@ -137,7 +137,7 @@ local function store(search, found, count, event)
   end
   if count > 0 then
     ctx.db:make_way(key)
-    zsets.put(ctx, event, key, words[2], words[3], words)
+    zsets.put(ctx, event, key, nil, nil, words)
   elseif ctx.db:delete(key) then
     ctx:notify("g", "del", key)
   end

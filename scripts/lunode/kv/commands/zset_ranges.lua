@@ -11,8 +11,7 @@ local zsets = require "lunode.kv.commands.zsets"
 
 local ZSET, words = keys.ZSET, resp.words
 local KEY = { 1, 1, 1 }
-local byte, parse_integer = string.byte, numbers.parse
-local OPEN = byte "("
+local edge, parse_integer = score.edge, numbers.parse
 
 local NOT_FLOAT = resp.error("ERR min or max is not a float")
 local NOT_LEX = resp.error("ERR min or max not valid string range item")
@@ -21,17 +20,6 @@ local LIMIT_BY_RANK = resp.error("ERR syntax error, LIMIT is only supported in c
 local SCORES_BY_LEX = resp.error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
 
 -- ---- the ends of a range
-
--- The first key in a range that begins, or the first past one that ends, with this score.
-local function score_end(text, is_max)
-  local exclusive = byte(text) == OPEN
-  local number = score.bound(exclusive and text:sub(2) or text)
-  if not number then
-    error(NOT_FLOAT, 0)
-  end
-  local bytes = score.encode(number)
-  return exclusive ~= is_max and zset.past_score(bytes) or bytes
-end
 
 local LEAST, MOST = 1, 2 -- before all members, past all members
 local PAST_ALL = ("\xFF"):rep(9) -- a key behind all others
@@ -71,8 +59,10 @@ local function parse_range(by, min, max, reverse)
   elseif reverse then
     min, max = max, min
   end
-  local parse = by == "SCORE" and score_end or lex_end
-  return parse(min, false), parse(max, true)
+  if by == "SCORE" then
+    return edge(min, false) or error(NOT_FLOAT, 0), edge(max, true) or error(NOT_FLOAT, 0)
+  end
+  return lex_end(words(min), false), lex_end(words(max), true)
 end
 
 -- The member at a rank and its encoded score; without `c`, of a small set.
@@ -153,19 +143,26 @@ end
 
 -- The positions of the first and the last member that are wanted of a small set, in that direction; nil: it is none.
 local function small_range(db, key, by, from, to, reverse, offset, limit)
-  local count = db.zsets:count(db.now, key)
-  if not count then
-    return nil
-  elseif by == "RANK" then
-    local first, last = clamp(from, to, count)
-    return first or 1, last or 0
+  if by ~= "SCORE" then
+    local count = db.zsets:count(db.now, key)
+    if not count then
+      return nil
+    elseif by == "RANK" then
+      local first, last = clamp(from, to, count)
+      return first or 1, last or 0
+    end
+    from, to = keys_of(db, key, nil, by, from, to, reverse)
   end
-  local first, past = db.zsets:ranks(db.now, key, keys_of(db, key, nil, by, from, to, reverse))
-  past = math.max(first, past)
+  local first, past, count = db.zsets:ranks(db.now, key, from, to)
+  if not first then
+    return nil
+  elseif past < first then
+    past = first
+  end
   if reverse then
     first, past = count - past, count - first
   end
-  first = offset >= 0 and first + math.min(offset, count) or past
+  first = offset >= 0 and first + (offset < count and offset or count) or past
   return first, (limit >= 0 and limit < past - first and first + limit or past) - 1
 end
 
@@ -198,9 +195,6 @@ local function zrange(fixed_by, fixed_reverse)
       from, to = parse_integer(min) or error(errors.NOT_INTEGER, 0), parse_integer(max) or error(errors.NOT_INTEGER, 0)
       first, last = from, to
     else
-      if option then
-        key, min, max = words(key, min, max)
-      end
       from, to = parse_range(by, min, max, reverse)
       first, last = small_range(db, key, by, from, to, reverse, offset or 0, limit or -1)
       if first and first > last then
@@ -248,8 +242,7 @@ for name, entry in pairs {
     arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
     since = since, complexity = complexity, summary = summary,
     deprecated = { since = "6.2.0", replaced_by = "`ZRANGE` with the `" .. replacement },
-    grammar = (by == "RANK" and "view " or "string "):rep(3) .. "[LIMIT integer integer] [WITHSCORES]",
-    views = true, run = zrange(by, reverse),
+    grammar = "view view view [LIMIT integer integer] [WITHSCORES]", run = zrange(by, reverse),
   })
 end
 
@@ -284,7 +277,7 @@ for name, entry in pairs {
   local since, by, summary = table.unpack(entry)
   command.command(name, {
     arity = 4, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "sorted-set", since = since,
-    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary,
+    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary, views = true,
     run = function(ctx, key, min, max)
       local db, from, to = ctx.db, parse_range(by, min, max)
       local first, last = small_range(db, key, by, from, to, false, 0, -1)
@@ -292,8 +285,8 @@ for name, entry in pairs {
         db.hits = db.hits + 1
         return last - first + 1
       end
-      local c = db.collections:read(key, ZSET)
-      return c and zset.count_range(db, c, keys_of(db, key, c, by, from, to)) or 0
+      local c = db.collections:read(words(key), ZSET)
+      return c and zset.count_range(db, c, keys_of(db, c.key, c, by, from, to)) or 0
     end,
   })
 end

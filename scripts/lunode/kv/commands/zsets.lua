@@ -13,7 +13,7 @@ local score = require "lunode.score"
 local small = require "lunode.kv.commands.small"
 local zset = require "lunode.kv.data.zset"
 
-local null, words, read_score = resp.null, resp.words, score.read
+local null, words, parse_score = resp.null, resp.words, score.parse
 local ZSET = keys.ZSET
 
 local M = {}
@@ -43,17 +43,16 @@ local function score_of(db, set, member)
 end
 
 local function put(db, set, member, number)
-  local bytes = score.encode(number)
   local added, _, created
   if not set.c then
-    added, _, created = db.put_packed(db.zsets, db.now, set.key, bytes, member)
+    added, _, created = db.put_packed(db.zsets, db.now, set.key, number, member)
   end
   if added then
     db:wrote(set.key, created)
     return
   end
   set.c = set.c or db.collections:create(set.key, ZSET)
-  zset.put(db, set.c, member, bytes)
+  zset.put(db, set.c, member, score.encode(number))
 end
 
 -- A member under the options' conditions: (added, updated, its score; nil: nothing was done).
@@ -97,18 +96,19 @@ end
 ---@param ctx lunode.kv.ctx
 ---@param event string
 ---@param key any  a string or a view
----@param bytes string  a score (lunode.score)
+---@param number number?  its score
 ---@param member any  a string or a view
----@param list? string[]  the key, then scores and members
+---@param list? string[]  the key, then encoded scores (lunode.score) and members
 ---@return integer added
-function M.put(ctx, event, key, bytes, member, list)
+function M.put(ctx, event, key, number, member, list)
   local db = ctx.db
-  local added, updated, created = db.put_packed(db.zsets, db.now, key, list or bytes, member)
+  local added, updated, created = db.put_packed(db.zsets, db.now, key, list or number, member)
   local c = not added and db.collections:create(words(key), ZSET)
   if c then
     added, updated = 0, 0
     for i = 2, list and #list or 2, 2 do
-      local is_new, has_moved = zset.put(db, c, list and list[i + 1] or member, list and list[i] or bytes)
+      local bytes = list and list[i] or score.encode(number --[[@as number]])
+      local is_new, has_moved = zset.put(db, c, list and list[i + 1] or member, bytes)
       added, updated = added + (is_new and 1 or 0), updated + (has_moved and 1 or 0)
     end
   end
@@ -135,12 +135,12 @@ local function zadd(ctx, key, args)
   elseif incr and #args > first + 1 then
     error(ONE_PAIR, 0)
   end
-  local list, read = { key }, first == 2 and read_score or score.parse
+  local list, read = { key }, first == 2 and score.read or parse_score
   for i = first, #args, 2 do
     list[i - first + 2], list[i - first + 3] = read(args[i]) or error(errors.NOT_FLOAT, 0), args[i + 1]
   end
   if first == 2 then
-    return M.put(ctx, "zadd", key, list[2], list[3], list)
+    return M.put(ctx, "zadd", key, nil, nil, list)
   end
   local set, options = open_set(ctx.db, key), { nx = nx, xx = xx, gt = gt, lt = lt, incr = incr }
   local added, updated, result = 0, 0, nil
@@ -161,9 +161,9 @@ command.command("ZADD", {
   summary = "Add one or more members to a sorted set, or update its score if it already exists",
   grammar = "view view view ...", member = 3,
   run = function(ctx, key, text, member, args)
-    local bytes = not args and read_score(text)
-    if bytes then
-      return M.put(ctx, "zadd", key, bytes, member)
+    local number = not args and parse_score(text)
+    if number then
+      return M.put(ctx, "zadd", key, number, member)
     end
     return zadd(ctx, words(key), args or dispatching.list(key, text, member))
   end,
@@ -247,8 +247,12 @@ local function rank_of(ctx, key, member)
   local there, number = db.get_packed(db.zsets, db.now, key, member)
   if there then
     db.hits = db.hits + 1
-    local entry = number and score.encode(number) .. words(member)
-    return entry and db.zsets:ranks(db.now, key, entry, entry), db.zsets:count(db.now, key)
+    if not number then
+      return nil
+    end
+    local entry = score.encode(number) .. words(member)
+    local rank, _, count = db.zsets:ranks(db.now, key, entry, entry)
+    return rank, count
   end
   local c = db.collections:read(key, ZSET)
   return c and zset.rank(db, c, member), c and c.count

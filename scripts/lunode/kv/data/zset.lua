@@ -9,7 +9,7 @@ local ranks = require "lunode.kv.data.zset_ranks"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 
-local pack, unpack, sub = string.pack, string.unpack, string.sub
+local sub = string.sub
 local min, max = math.min, math.max
 local words = resp.words
 local decode = score.decode
@@ -21,13 +21,6 @@ local SCORE_BYTES = 8
 local MOST_AHEAD = buggify.value("kv pop read-ahead", 64, 2) -- members that are read ahead of the pops that take them
 -- So many members are deleted one by one; all of a larger set, with one mark
 local FEW = buggify.value("kv members removed singly", 256, 4)
-
----The first key past all those that begin with this score.
----@param bytes string
----@return string
-function M.past_score(bytes)
-  return pack(">i8", unpack(">i8", bytes) + 1)
-end
 
 -- ---- the set
 
