@@ -80,23 +80,23 @@ bool ln_view_test_list(lua_State *L, int index, struct ln_view_list *list) {
 
 size_t ln_count_words(lua_State *L, int index) {
     size_t len;
+    if (lua_istable(L, index))
+        return lua_rawlen(L, index);
     int which = ln_view_place(L, index);
     if (which >= 0 && views.of[which].spans)
         return views.of[which].len;
-    if (lua_istable(L, index))
-        return lua_rawlen(L, index);
     (void)ln_check_bytes(L, index, &len);
     return 1;
 }
 
 const char *ln_word_at(lua_State *L, int index, size_t i, size_t *len) {
-    int which = ln_view_place(L, index);
-    if (which >= 0 && views.of[which].spans) {
+    if (!lua_istable(L, index)) {
+        int which = ln_view_place(L, index);
+        if (which < 0 || !views.of[which].spans)
+            return ln_check_bytes(L, index, len);
         *len = views.of[which].spans[i].len;
         return views.of[which].data + views.of[which].spans[i].off;
     }
-    if (!lua_istable(L, index))
-        return ln_check_bytes(L, index, len);
     if (lua_rawgeti(L, index, (lua_Integer)i + 1) != LUA_TSTRING)
         luaL_argerror(L, index, "a list of strings expected");
     const char *text = lua_tolstring(L, -1, len);

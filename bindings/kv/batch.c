@@ -203,9 +203,10 @@ static int batch_nest(lua_State *L) {
     size_t bytes = 0, len = 0;
     int top = lua_gettop(L);
     for (int i = 2; i <= top && !lua_isnil(L, i); i++) {
-        bool is_list = lua_istable(L, i);
-        for (size_t k = 0, count = ln_count_words(L, i); k < count; k++, bytes += len) {
-            const char *word = ln_word_at(L, i, k, &len);
+        const char *word = NULL;
+        bool is_view = ln_view_test(L, i, &word, &len), is_list = !is_view && lua_istable(L, i);
+        for (size_t k = 0, count = is_view ? 1 : ln_count_words(L, i); k < count; k++) {
+            word = is_view ? word : ln_word_at(L, i, k, &len);
             if (is_list)
                 lua_rawgeti(L, i, (lua_Integer)k + 1);
             else if (lua_isstring(L, i))
@@ -213,6 +214,7 @@ static int batch_nest(lua_State *L) {
             else
                 lua_pushlstring(L, word, len);
             lua_rawseti(L, 1, ++at);
+            bytes += len;
         }
     }
     char text[24], *digit = text + sizeof text; /* snprintf would cost as much as all the rest */

@@ -100,7 +100,7 @@ function M.new(node, driver, patience)
   writes.prepare(node, self.batch, function()
     return 0, DOWN -- never asked: nothing is recorded here
   end)
-  node.executor:set { records = false }
+  node.executor:set_records(false)
   self.proposals = proposals.new(driver, origin, log_commands.knows, function(proposal, reply)
     self:give_up(proposal, reply)
   end)

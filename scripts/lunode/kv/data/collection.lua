@@ -482,7 +482,7 @@ function methods:rollback()
       c.stored = true
       self.kept[c.key] = c
       -- A logged command leaves a small collection in the order of its rows, in all releases. Others leave no trace.
-      if self.db.is_unlogged then
+      if self.db.records then
         c.packed = c.was_packed
       elseif c.was_packed ~= c.packed then
         self.db.is_reordered = true

@@ -56,7 +56,8 @@ local M = {}
 ---@field zsets lunode.packed
 ---@field hashes lunode.packed
 ---@field writing boolean  a command that writes is running
----@field is_unlogged boolean  that command will be in no log if it is undone
+---@field records boolean  that command joins this turn's log entry, unless it is undone. False in a transaction, which
+---  is one command itself, and while committed entries are applied. Set by the executor
 ---@field is_reordered boolean  another one was undone, and has changed the order of a small collection
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
@@ -173,7 +174,7 @@ function M.open(store, replicated)
     expired_fields = 0,
     changes = 0,
     writing = false,
-    is_unlogged = false,
+    records = false,
     is_reordered = false,
     on_expired = function() end,
     on_deleted = function() end,

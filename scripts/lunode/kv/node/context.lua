@@ -20,8 +20,8 @@ local ERROR, STATUS = ("-+"):byte(1, 2) -- how such replies begin
 ---@field keeps boolean  the reply is stored for both protocol versions (ONCE)
 ---@field run_known false|fun(words: any, functions: boolean): any  see kv.commands.script_runner
 ---@field script_call integer  the number of the script's call that is about to run, for kv.custom; otherwise 0
----@field events string[]?  private: the running command's events, each with its key and database
----@field seed integer?  private: the running write command's seed; nil until it is needed
+---@field events string[]|false|nil  private: the running command's events, each with its key and database
+---@field seed integer|false|nil  private: the running write command's seed; unset until it is needed
 local methods = {}
 local ctx_mt = { __name = "lunode.kv.ctx", __index = methods }
 
@@ -30,7 +30,7 @@ local ctx_mt = { __name = "lunode.kv.ctx", __index = methods }
 ---@return lunode.kv.ctx
 function M.new(node, db)
   return setmetatable({
-    node = node, db = db, session = nil, now = nil, seed = nil, notifies = false, events = nil, word = nil,
+    node = node, db = db, session = nil, now = nil, seed = false, notifies = false, events = false, word = nil,
     in_transaction = false, keeps = false, run_known = false, script_call = 0,
     notify = methods.notify, protocol = methods.protocol, random = methods.random, -- without a lookup in the metatable
   }, ctx_mt)
@@ -197,7 +197,7 @@ end
 ---Sends the queued notifications when the command has finished.
 function methods:tell_events()
   local events = self.events
-  self.events = nil
+  self.events = false
   notify.tell(self.node, events)
 end
 

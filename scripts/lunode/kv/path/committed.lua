@@ -195,7 +195,7 @@ end
 function M.apply(node, entry, requests)
   local ctx, db, executor = node.ctx, node.db, node.executor
   local bytes, position = entry.bytes or entry.payload, entry.at or 1
-  local records = executor.records
+  local records = db.records
   requests = requests or {}
   ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed
   executor:set_records(false)

@@ -5,7 +5,7 @@
 -- A short command skips steps: its arguments become no list, its handler is the short form, and of `run` it needs only
 -- `change`, or the call.
 --
---   change    runs a command that writes as a unit, which becomes a part of the entry of this turn where it `records`
+--   change    runs a command that writes as a unit, which becomes a part of the entry of this turn if `db.records`
 --   run       runs any command, counts it, and takes its time
 --   perform   the same for arguments as a list, with what only such commands need
 --   execute   the same, protected, for those who have no connection that takes what it returns or raises
@@ -36,12 +36,10 @@ local M = {}
 ---@field db lunode.kv.db
 ---@field batch lunode.batch_builder  the commands of this turn
 ---@field reserve fun(bytes: integer): integer, any
----@field records boolean   a command that runs becomes a part of this turn's entry. Not in a transaction, which is one
----   command itself, nor while committed entries are applied
----@field recorded boolean  the one that ran last is in the entry
+---@field recorded boolean  the command that ran last is in this turn's entry
 ---@field room integer      bytes of the entry that the log has room for
 ---@field watched boolean   somebody listens for changes: see kv.path.changes
----@field does_more boolean  one of these two, or the database, asks for more than that a command joins the entry
+---@field does_more boolean  `db.records`, `watched` or the database needs more than that a command joins the entry
 ---@field groups lunode.kv.groups|false  says whether a command's keys are here
 ---@field seed integer      of the entry whose commands run
 ---@field ordinal integer?  the command's place in the entry that is applied
@@ -64,17 +62,17 @@ M.list = dispatching.list
 -- add it to the entry.
 local function settle(self, entry, value, a, b, c)
   local bytes, logged, first = 0, entry, a
-  if self.records and self.ctx.as then
+  if self.db.records and self.ctx.as then
     logged, first = acl.encode(entry, a)
   end
-  if self.records and self.recording then
+  if self.db.records and self.recording then
     bytes = self.batch:add_list(log_commands.name_in(self.db.number, recordings.NAME),
       recordings.wrap(logged, list(first, b, c), self.recording:encode()))
     self:set { recording = false }
-  elseif self.records then
+  elseif self.db.records then
     bytes = self.batch:add(log_commands.name_in(self.db.number, logged.log_name), first, b, c)
   end
-  self.recorded, self.db.writing, self.ctx.seed = self.records, false, nil -- not before: what raises is undone
+  self.recorded, self.db.writing, self.ctx.seed = self.db.records, false, false -- not before: what raises is undone
   if bytes > self.room then
     value = self:make_room(bytes, value)
   end
@@ -104,8 +102,8 @@ local function changer(self)
       error(select(2, db.store:failures()), 0)
     elseif not db.changed then
       db:finish()
-      ctx.seed, self.recorded = nil, false
-      if self.recording and self.records then
+      ctx.seed, self.recorded = false, false
+      if self.recording and db.records then
         self:set { recording = false }
       end
       if error_code(value) then
@@ -113,15 +111,17 @@ local function changer(self)
       end
       return value
     elseif self.does_more then
-      if self.records or self.watched then
+      if db.records or self.watched then
         return settle(self, entry, value, a, b, c)
       end
-      self.recorded, db.writing, ctx.seed = false, false, nil
+      self.recorded = false
+      db.writing = false
+      ctx.seed = false
       return value
     end
     local bytes = add(batch, entry.log_name, a, b, c)
     db.writing = false -- not before: what raises up to here is undone
-    ctx.seed = nil
+    ctx.seed = false
     self.recorded = true
     if bytes > self.room then
       return self:make_room(bytes, value)
@@ -159,7 +159,7 @@ end
 function M.new(node, batch, reserve)
   local self = setmetatable({
     node = node, ctx = node.ctx, db = node.db, batch = batch, reserve = reserve,
-    records = true, recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
+    recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
     is_legacy = false, recording = false, part = 0, transaction_bytes = 0,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
@@ -177,17 +177,17 @@ function M.new(node, batch, reserve)
   return self
 end
 
----@param options {records: boolean?, watched: boolean?, recording: lunode.kv.recording|false|nil}
+---@param options {watched: boolean?, recording: lunode.kv.recording|false|nil}
 function methods:set(options)
   for name, value in pairs(options) do
     self[name] = value
   end
-  self:set_records(self.records)
+  self:set_records(self.db.records)
 end
 
 ---@param records boolean
 function methods:set_records(records)
-  self.records, self.db.is_unlogged = records, records
+  self.db.records = records
   self.does_more = not records or self.watched or self.db.number > 0 or self.recording ~= false or self.ctx.as ~= nil
 end
 
@@ -329,7 +329,7 @@ function methods:perform(entry, args)
   end
   local _ <close> = session and session.no_touch and preserve_use(self.db, entry, args)
   local _ <close> = args.user and act_as(self, args.user)
-  local failures = entry.write and self.records and self.db.store:failures()
+  local failures = entry.write and self.db.records and self.db.store:failures()
   local value = self:run(entry, entry.run, args)
   if not entry.write then
     self:look_for_error(entry, value)
@@ -410,7 +410,7 @@ function methods:undo()
     self.db:rollback()
   end
   self.recorded, self.db.changed = false, false
-  self.ctx.seed, self.ctx.events = nil, nil
+  self.ctx.seed, self.ctx.events = false, false
 end
 
 ---Undoes a command that has raised.
@@ -421,7 +421,7 @@ function methods:fail(entry, err)
   if entry and entry.write then
     self:undo()
   end
-  if self.recording and self.records and (not self.node.lasting or entry and entry.lasts) then
+  if self.recording and self.db.records and (not self.node.lasting or entry and entry.lasts) then
     self:set { recording = false }
   end
   if entry and self.started then

@@ -25,8 +25,8 @@ local DISCARD_WITHOUT = resp.error("ERR DISCARD without MULTI")
 local EXECABORT = resp.error("EXECABORT Transaction discarded because of previous errors.")
 local QUEUED = resp.status("QUEUED")
 
-local MOST_BYTES = 512 << 20 -- that one transaction may queue: half of what an entry of the log may have
-local MAX_UNPAUSED = 16 -- short commands that run before a member checks the time
+local MOST_BYTES <const> = 512 << 20 -- that one transaction may queue: half of what an entry of the log may have
+local MAX_UNPAUSED <const> = 16 -- short commands that run before a member checks the time
 
 local M = { QUEUED = QUEUED }
 
@@ -117,7 +117,8 @@ local function new_runner(node)
 
   function options.handler(at, entry, a, b, c)
     if db.changed then -- by the previous command, which a failure of this one must not undo
-      changed, db.changed = true, false
+      changed = true
+      db.changed = false
     end
     local left = entry.left
     ctx.seed = first_seed and first_seed + at
@@ -161,7 +162,7 @@ local function new_runner(node)
   end
 
   return function(args)
-    local session, on_expired, records, writing, database = ctx.session, db.on_expired, executor.records, db.writing,
+    local session, on_expired, records, writing, database = ctx.session, db.on_expired, db.records, db.writing,
       db.number
     M.short_commands()
     db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
@@ -226,13 +227,9 @@ log_commands.add("exec", run, {
 
 -- ---- queueing
 
-local function append(session, multi, name, a, b, c)
-  local bytes = multi.bytes + nest(multi.words, name, a, b, c)
-  multi.count, multi.bytes = multi.count + 1, bytes
-  if bytes > MOST_BYTES then
-    logger.warn("closed a connection whose transaction had grown to %d bytes", bytes)
-    session.conn:abort()
-  end
+local function overflow(session, bytes)
+  logger.warn("closed a connection whose transaction had grown to %d bytes", bytes)
+  session.conn:abort()
   return QUEUED
 end
 
@@ -270,7 +267,9 @@ function M.queue(session, entry, name, args)
   end
   multi.read = multi.read or entry.reads
   multi.words.nests = multi.words.nests or recordings.may_be_needed(entry) or nil
-  return append(session, multi, command.is_renamed(entry) and entry.log_name or name, args) -- MONITOR shows the name
+  name = command.is_renamed(entry) and entry.log_name or name -- MONITOR shows the name
+  multi.count, multi.bytes = multi.count + 1, multi.bytes + nest(multi.words, name, args)
+  return multi.bytes <= MOST_BYTES and QUEUED or overflow(session, multi.bytes)
 end
 
 ---Queues a short message, unless it needs `queue`. REQUIRES: `session.only_queues`.
@@ -283,8 +282,10 @@ end
 function M.queue_short(session, entry, a, b, c)
   local kind, multi = kinds[entry], session.multi -- `kinds` is empty until the first transaction has run
   if kind and not (multi.log and entry.write and multi.log:log_refusal(entry)) then
+    local bytes = multi.bytes + nest(multi.words, entry.log_name, a, b, c)
+    multi.count, multi.bytes = multi.count + 1, bytes
     multi[kind] = true
-    return append(session, multi, entry.log_name, a, b, c)
+    return bytes <= MOST_BYTES and QUEUED or overflow(session, bytes)
   end
 end
 

@@ -110,7 +110,7 @@ end
 
 ---Not if the log has the script already.
 function methods:may_slice(session)
-  return session ~= nil and session.conn ~= nil and session.command.lasts ~= nil and self.node.executor.records
+  return session ~= nil and session.conn ~= nil and session.command.lasts ~= nil and self.node.db.records
     and self.state ~= "waiting"
 end
 
@@ -325,7 +325,7 @@ methods.submit_own = methods.internal
 ---A command that reads has met a key whose time has come.
 ---@param row string
 function methods:delete_expired(row)
-  if self.node.executor.records and self:ready() then -- else the background deletes it
+  if self.node.db.records and self:ready() then -- else the background deletes it
     self:internal("expire_row", row)
   end
 end
