@@ -256,11 +256,10 @@ static int rows_reply(lua_State *L) {
     return 1;
 }
 
-/* The integer that a value spells behind its head, plus `by`. */
-static bool sum_of(const struct ln_value *value, int head, int64_t by, int64_t *sum) {
+/* The integer that a value spells from `start` on, plus `by`. */
+static bool sum_of(const struct ln_value *value, size_t start, int64_t by, int64_t *sum) {
     int64_t n;
-    return head_of(value) == head &&
-           ln_resp_parse_integer(value->data + 1, value->data + value->len, &n) &&
+    return start > 0 && ln_resp_parse_integer(value->data + start, value->data + value->len, &n) &&
            !__builtin_add_overflow(n, by, sum);
 }
 
@@ -268,20 +267,23 @@ static int rows_add(lua_State *L) {
     struct ln_rows *box = check_rows(L);
     size_t len;
     struct room room;
-    char text[1 + LN_RESP_INTEGER];
+    char text[LN_ROW_MAX_HEAD + LN_RESP_INTEGER];
     const char *key = ln_check_bytes(L, 2, &len);
     int head = check_head(L, 3);
-    int64_t by = luaL_checkinteger(L, 4), sum = by;
+    int64_t by = luaL_checkinteger(L, 4), sum = by, now = luaL_optinteger(L, 5, LUA_MAXINTEGER);
     char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
     size_t row_len = ln_row_of_key(box->kind, key, len, row);
     bool found = look(L, box, row, row_len);
-    bool fits = !found || sum_of(&box->base.value, head, by, &sum);
+    size_t start = found ? text_start(&box->base.value, head, now) : 1;
+    bool fits = !found || sum_of(&box->base.value, start, by, &sum);
+    text[0] = (char)head;
+    if (found && fits)
+        memcpy(text, box->base.value.data, start);
     ln_value_release(&box->base.value);
     if (!fits)
         return 0;
-    text[0] = (char)head;
     ln_write_row(L, *box->base.store, found, row, row_len, text,
-                 1 + ln_resp_format_integer(sum, text + 1));
+                 start + ln_resp_format_integer(sum, text + start));
     lua_pushinteger(L, sum);
     lua_pushboolean(L, !found);
     return 2;

@@ -770,6 +770,11 @@ local function contract(world, engine)
     plain:put(long, 0, "9223372036854775806")
     assert.equal(math.maxinteger, (plain:add(long, 0, 1)))
     assert.equal(0, select("#", plain:add(long, 0, 1)))
+    plain:expire("timed", 0, 0, 100, "9")
+    assert.equal(0, select("#", plain:add("timed", 0, 1)))
+    assert.equal(0, select("#", plain:add("timed", 0, 1, 101)))
+    assert.same({ 10, false }, { plain:add("timed", 0, 1, 100) })
+    assert.same({ "10", true, 100 }, { plain:get("timed", 0, 100), plain:expiry("timed", 100, 0) })
   end)
 
   -- The same as lists of strings.

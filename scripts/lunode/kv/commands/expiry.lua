@@ -5,7 +5,6 @@ local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
-local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
 local words = resp.words
@@ -13,25 +12,28 @@ local words = resp.words
 local NX_CONFLICT = resp.error("ERR NX and XX, GT or LT options at the same time are not compatible")
 local GT_LT_CONFLICT = resp.error("ERR GT and LT options at the same time are not compatible")
 
-local function expire(ctx, name, unit, key, text, nx, xx, gt, lt, args, unknown)
-  if args then
-    error(errors.quoting("ERR Unsupported option %s", args[unknown]), 0)
-  elseif nx and (xx or gt or lt) or gt and lt then
-    error(nx and NX_CONFLICT or GT_LT_CONFLICT, 0)
-  end
-  local db, at = ctx.db, deadline.at(name, unit, numbers.integer(text), ctx.now)
-  if nx or xx or gt or lt then
-    local exists, current = db:expiry(key) -- without an expiry, a key lives longer than any other
-    if not exists or current and (nx or gt and at <= current or lt and at >= current) or not current and (xx or gt) then
-      return 0
+local function expiring(name, unit)
+  return function(ctx, key, text, nx, xx, gt, lt, args, unknown)
+    local db, now, has_condition = ctx.db, ctx.now, nx or xx or gt or lt
+    if args then
+      error(errors.quoting("ERR Unsupported option %s", args[unknown]), 0)
+    elseif has_condition and (nx and (xx or gt or lt) or gt and lt) then
+      error(nx and NX_CONFLICT or GT_LT_CONFLICT, 0)
     end
+    local at = deadline.parse(name, unit, text, now, true)
+    if has_condition then
+      local exists, old = db:expiry(key) -- without an expiry, a key lives longer than any other
+      if not exists or old and (nx or gt and at <= old or lt and at >= old) or not old and (xx or gt) then
+        return 0
+      end
+    end
+    if not (at > now and db:set_expiry(key, at) or at <= now and db:delete((words(key)))) then
+      return 0
+    elseif ctx.notifies then
+      ctx:notify("g", at > now and "expire" or "del", key)
+    end
+    return 1
   end
-  local lives = at > ctx.now
-  local existed = lives and db:set_expiry(key, at) or not lives and db:delete((words(key)))
-  if existed and ctx.notifies then
-    ctx:notify("g", lives and "expire" or "del", key)
-  end
-  return existed and 1 or 0
 end
 
 for name, entry in pairs {
@@ -41,14 +43,10 @@ for name, entry in pairs {
   PEXPIREAT = { "PXAT", "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds" },
 } do
   local unit, since, summary = table.unpack(entry)
-  local lower = name:lower()
   command.command(name, {
     arity = -3, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
     since = since, complexity = "O(1)", summary = summary,
-    grammar = "view view [NX] [XX] [GT] [LT] ...",
-    run = function(ctx, key, text, nx, xx, gt, lt, args, unknown)
-      return expire(ctx, lower, unit, key, text, nx, xx, gt, lt, args, unknown)
-    end,
+    grammar = "view view [NX] [XX] [GT] [LT] ...", run = expiring(name:lower(), unit),
   })
 end
 

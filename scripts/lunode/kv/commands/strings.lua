@@ -308,7 +308,7 @@ for name, about in pairs {
       .. "returned length, but because creating a substring from an existing string is very cheap, it can be "
       .. "considered O(1) for small strings.",
     summary = "Get a substring of the string stored at a key",
-    run = get_range,
+    views = true, run = get_range,
   })
 end
 
@@ -354,7 +354,7 @@ for name, of in pairs {
         return DECREMENT_OVERFLOW
       end
       local sum = db:add(key, by)
-      if sum == nil then -- it has an expiry, or there is something wrong with it
+      if sum == nil then -- it has expired, or there is something wrong with it
         local row, old = db:find((words(key)))
         sum = numbers.add(old and integer(db:text(old)) or 0, by)
         if sum == nil then

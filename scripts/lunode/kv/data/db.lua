@@ -669,15 +669,15 @@ function methods:set_list(list)
   end
 end
 
----Adds to the integer that the string at `key` spells, where it has no expiry, or there is none.
+---Adds to the integer that the string at `key` spells, and keeps its expiry. A missing key counts as 0.
 ---@param key any  a string or a view
 ---@param by integer
----@return integer? sum  nil where it is anything else, or past 64 bits: nothing has changed
+---@return integer? sum  nil, without a change, if it is no integer, has expired, or the sum exceeds 64 bits
 function methods:add(key, by)
   if not self.writing then
     return nil
   end
-  local sum, created = self.add_row(self.rows, key, PLAIN, by)
+  local sum, created = self.add_row(self.rows, key, PLAIN, by, self.now)
   if sum then
     self.changed, self.changes = true, self.changes + 1
     if created then

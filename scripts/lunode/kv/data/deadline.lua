@@ -1,6 +1,9 @@
 -- When a key is to expire, from what a command says: relative or absolute, seconds or milliseconds.
+local errors = require "lunode.kv.errors"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+
+local integer = numbers.parse
 
 local M = {}
 
@@ -19,35 +22,23 @@ for _, name in ipairs { "set", "setex", "psetex", "getex", "expire", "pexpire", 
   invalid[name] = resp.error(("ERR invalid expire time in '%s' command"):format(name))
 end
 
----Milliseconds since the epoch, possibly in the past. Raises where it does not fit into 64 bits.
+---Returns milliseconds since the epoch. Raises if they do not fit into 64 bits.
 ---@param command string  for the error's text
 ---@param unit "EX"|"PX"|"EXAT"|"PXAT"
----@param n integer
+---@param text any  a string or a view
 ---@param now integer
+---@param is_signed? boolean  the argument may be zero or negative, as EXPIRE's may and SET's may not
 ---@return integer
-function M.at(command, unit, n, now)
-  local kind = M.UNITS[unit]
+function M.parse(command, unit, text, now, is_signed)
+  local n, kind = integer(text) or error(errors.NOT_INTEGER, 0), M.UNITS[unit]
   local scale, start = kind.scale, kind.relative and now or 0
-  if n < SOON and n > -SOON then
+  if n > 0 and n < SOON then
     return n * scale + start
-  elseif n > math.maxinteger // scale or n < -(math.maxinteger // scale) - (scale == 1 and 1 or 0) then
+  elseif n <= 0 and not is_signed
+    or n > math.maxinteger // scale or n < -(math.maxinteger // scale) - (scale == 1 and 1 or 0) then
     error(invalid[command], 0)
   end
   return numbers.add(n * scale, start) or error(invalid[command], 0)
-end
-
----As `at`, from an argument that must be above zero: SET and its kin.
----@param command string
----@param unit "EX"|"PX"|"EXAT"|"PXAT"
----@param text string
----@param now integer
----@return integer
-function M.parse(command, unit, text, now)
-  local n = numbers.integer(text)
-  if n <= 0 then
-    error(invalid[command], 0)
-  end
-  return M.at(command, unit, n, now)
 end
 
 return M
