@@ -156,7 +156,8 @@ enum { WORD_OVERHEAD = 64 };
 static int commands_next(lua_State *L, struct ln_decoder *base, const char *data, size_t len,
                          size_t *taken) {
     struct ln_resp_reader *r = &((struct resp_decoder *)base)->reader;
-    size_t at = 0, words = 0;
+    size_t at = 0;
+    lua_Integer words = 0;
     int count = 0, rc = 1;
     r->limits = base->settings->resp;
     r->limits.max_args = LN_DECODER_MAX_VALUES;
@@ -178,7 +179,7 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
     if (count == 0) /* else the reader repeats an error in the next call */
         return rc;
     ln_decoder_gather(L, count, 2);
-    lua_pushinteger(L, (lua_Integer)(at + words * WORD_OVERHEAD));
+    lua_pushinteger(L, (lua_Integer)at + words * WORD_OVERHEAD);
     lua_setfield(L, -2, "bytes");
     return 1;
 }

@@ -72,7 +72,6 @@ end
 function methods:begin(call, deadline)
   self.number = self.number + 1
   local number, reply, state, ticket = self.number, call.reply, call.position and call.conn, nil
-  local conn = not state and call.conn
   call.request, deadline.call = setmetatable({ wait = deadline }, { __index = call.request }), call
   own(self, self.member, number, deadline)
   if state then
@@ -87,15 +86,15 @@ function methods:begin(call, deadline)
     if state then
       own(self, state, number, nil)
     elseif ticket then
-      handlers.unpark(conn, ticket)
+      handlers.unpark(call.conn, ticket)
     end
     return reply(...)
   end
-  if call.is_abandoned or self.member.ending or conn and conn.closed
+  if call.is_abandoned or self.member.ending or call.conn and call.conn.closed
     or state and (state.has_ended or not state.conn:is_open()) then
     deadline:cancel()
-  elseif conn then
-    ticket = handlers.park(conn, call.msgid, deadline)
+  elseif call.conn and not state then
+    ticket = handlers.park(call.conn, call.msgid, deadline)
   end
 end
 
