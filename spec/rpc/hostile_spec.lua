@@ -127,6 +127,27 @@ describe("a server", function()
     assert.equal(1, #raw.got)
   end)
 
+  it("cancels each handler of a lost connection, also if queued requests had the same msgid", function()
+    local go, started = task.event(), 0
+    local server, address = kit.serve({
+      first = function() go:wait() end,
+      wait = function()
+        started = started + 1
+        task.event():wait()
+      end,
+    }, { concurrency = 2 })
+    local raw = kit.raw(address)
+    for i, name in ipairs { "first", "first", "wait", "wait" } do
+      raw.send(array { 0, math.min(i, 3), name, array {} })
+    end
+    raw.send(array { 0, 4, "$/ping", array {} })
+    raw.response(4)
+    go:resolve()
+    wait.till(function() return started == 2 end, 20, "both handlers")
+    raw.conn:abort()
+    wait.till(function() return server:stats().active == 0 end, 20, "their end")
+  end)
+
   it("survives random bytes, and random messages", function()
     local server, address = kit.serve(METHODS)
     local random = prng.new(7)

@@ -133,6 +133,15 @@ local function describe(ctx, task, err)
   return ok and value or "the handler failed"
 end
 
+-- The msgid; or a negative number for a notification, or if a caller has used the msgid twice.
+local function key_in(conn, entries, id)
+  if id and not entries[id] then
+    return id
+  end
+  conn.notices = conn.notices - 1
+  return conn.notices
+end
+
 local pump
 
 local function finish(ctx, task, ok, result, message, code)
@@ -216,10 +225,7 @@ end
 function M.park(conn, id, holder)
   local gate = conn.gate
   conn.parked = conn.parked or {}
-  if not id or conn.parked[id] then
-    conn.notices = conn.notices - 1
-    id = conn.notices
-  end
+  id = key_in(conn, conn.parked, id)
   conn.parked[id], conn.active, gate.active = holder, conn.active - 1, gate.active - 1
   if conn.queue.first or gate.waiting.first then
     loop.defer(function()
@@ -328,10 +334,7 @@ local function start(conn, handler, deadline, requests, first, last)
     scheduler.wake_now(worker.task, true)
   end
   if ctx.worker then -- it waits
-    if not id then
-      conn.notices = conn.notices - 1
-    end
-    ctx.key = id or conn.notices
+    ctx.key = key_in(conn, conn.running.entries, id)
     if conn.closed then -- by the handler itself
       return cancel_one(ctx, "the connection is closed")
     end
