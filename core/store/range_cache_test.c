@@ -184,6 +184,25 @@ static void a_drained_queue_leaves_one_page(void **state) {
     ln_store_close(s);
 }
 
+static void fresh_rows_are_cached_only_after_several_scans(void **state) {
+    (void)state;
+    struct ln_store_options options = LN_STORE_OPTIONS_DEFAULT;
+    options.cache = 64 << 20;
+    struct ln_store *s = open_with(&options, NULL);
+    ln_store_fresh(s, "a", 1);
+    write_row(s, 0, 4);
+    for (unsigned i = 0; i < 20; i++) {
+        struct ln_scan *sc = scan_between(s, 0, 1, false);
+        struct ln_overlay_row row;
+        assert_int_equal(ln_scan_next(sc, NULL, &row), LN_OK);
+        assert_int_equal(ln_scan_next(sc, NULL, &row), LN_EOF);
+        ln_scan_close(sc);
+        assert_true(i > 3 || s->ranges.bytes == 0);
+    }
+    assert_true(s->ranges.bytes > 0);
+    ln_store_close(s);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void) {
@@ -194,6 +213,7 @@ int main(void) {
         TEST(rows_that_were_scanned_are_read_without_the_engine),
         TEST(pages_that_are_only_written_leave_the_cache),
         TEST(a_drained_queue_leaves_one_page),
+        TEST(fresh_rows_are_cached_only_after_several_scans),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -38,6 +38,19 @@ bool ln_store_is_fresh(const struct ln_store *s, const void *key, size_t klen) {
     return false;
 }
 
+/* Lent rows, and many fresh ones, are gone after a few scans. Their pages would stay behind empty,
+ * and lengthen the search that every write makes in the cache. */
+bool ln_store_bypasses_cache(struct ln_store *s, const void *key, size_t klen) {
+    enum { FEW_SCANS = 8 };
+    for (struct ln_fresh *f = s->fresh; f < s->fresh + s->fresh_count; f++) {
+        if (f->scans < FEW_SCANS && begins(key, klen, f)) {
+            f->scans++;
+            return true;
+        }
+    }
+    return s->lent.len > 0 && begins(key, klen, &s->lent);
+}
+
 /* Whether `to` is the end of what has the prefix, or lies before it. */
 static bool ends_within(const struct ln_fresh *f, const char *to, size_t to_len) {
     char past[sizeof f->prefix];

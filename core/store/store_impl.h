@@ -69,6 +69,7 @@ struct ln_flusher {
 
 struct ln_fresh {
     uint64_t number; /* of the layer that was the active one */
+    unsigned scans;  /* that bypassed the range cache */
     size_t len;
     char prefix[16];
 };
@@ -279,6 +280,8 @@ void ln_store_keep_reserve(struct ln_store *s);
 /* Memory has the layers up to this number no more. */
 void ln_store_stale(struct ln_store *s, uint64_t number);
 bool ln_store_is_fresh(const struct ln_store *s, const void *key, size_t klen);
+/* Whether a scan at this key should bypass the range cache. Counts the scan. */
+bool ln_store_bypasses_cache(struct ln_store *s, const void *key, size_t klen);
 /* REQUIRES: from < to. */
 bool ln_store_range_is_fresh(const struct ln_store *s, const char *from, size_t from_len,
                              const char *to, size_t to_len);

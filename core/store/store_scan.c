@@ -213,13 +213,6 @@ static void cut(struct ln_scan *scan, struct ln_overlay_row *row) {
         ln_cut_to_head(row, scan->head);
 }
 
-/* Rows that are lent are gone before another scan could use a page of them. */
-static bool is_lent(const struct ln_scan *scan) {
-    const struct ln_fresh *lent = &scan->cursor.store->lent;
-    return lent->len > 0 && scan->at.has_key && scan->at.len >= lent->len &&
-           memcmp(scan->at.key.data, lent->prefix, lent->len) == 0;
-}
-
 /* Reads rows from the position towards `limit`, and offers them to the cache as a page. The page
  * ends before a row that is too large or cannot be read: the scan reports a failure only if it gets
  * that far. */
@@ -277,7 +270,9 @@ static int find_page(struct ln_scan *scan, struct ln_detail *detail) {
         ln_range_cache_hit(page);
         return LN_OK;
     }
-    if (!is_lent(scan) && ln_range_cache_begin(scan->cache))
+    bool bypasses = scan->at.has_key &&
+                    ln_store_bypasses_cache(scan->cursor.store, scan->at.key.data, scan->at.len);
+    if (!bypasses && ln_range_cache_begin(scan->cache))
         rc = read_ahead(scan, limit, detail);
     if (rc == LN_OK && !enter(scan, &limit))
         scan->uncached = UNCACHED_ROWS;

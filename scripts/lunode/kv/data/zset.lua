@@ -286,7 +286,7 @@ end
 function M.remove_range(db, c, from, to)
   local z = view(c)
   local first, past = rows_between(z, from, to)
-  local found = db.store:count(first, past, FEW + 1)
+  local found = c.count > FEW and db.store:count(first, past, FEW + 1) or c.count -- at most
   if found > FEW and M.count_range(db, c, from, to) == c.count then
     return clear(db, c)
   end
