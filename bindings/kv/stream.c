@@ -3,37 +3,37 @@
 #include "resp_value.h"
 #include "view.h"
 
+#include <endian.h>
 #include <string.h>
 
 enum { ID_BYTES = LN_STREAM_ID_BYTES, ID_TEXT = 41 }; /* two numbers of up to 20 digits */
 
 static uint64_t read_number(const char *bytes) {
-    uint64_t number = 0;
-    for (int i = 0; i < 8; i++)
-        number = number << 8 | (unsigned char)bytes[i];
-    return number;
+    uint64_t number;
+    memcpy(&number, bytes, sizeof number);
+    return be64toh(number);
 }
 
 static void write_number(char *bytes, uint64_t number) {
-    for (int i = 8; i-- > 0; number >>= 8)
-        bytes[i] = (char)(number & 0xFF);
+    number = htobe64(number);
+    memcpy(bytes, &number, sizeof number);
 }
 
-static size_t format_number(uint64_t number, char *to) {
-    char digits[20];
-    size_t len = 0;
+/* Writes the digits in front of `end`, and returns where they begin. */
+static char *format_number(uint64_t number, char *end) {
     do
-        digits[len++] = (char)('0' + number % 10);
+        *--end = (char)('0' + number % 10);
     while ((number /= 10) > 0);
-    for (size_t i = 0; i < len; i++)
-        to[i] = digits[len - 1 - i];
-    return len;
+    return end;
 }
 
-static size_t format_id(const char *id, char text[ID_TEXT]) {
-    size_t len = format_number(read_number(id), text);
-    text[len++] = '-';
-    return len + format_number(read_number(id + 8), text + len);
+/* Writes the id at the end of `text`, and returns where it begins. */
+static const char *format_id(const char *id, char text[ID_TEXT], size_t *len) {
+    char *at = format_number(read_number(id + 8), text + ID_TEXT);
+    *--at = '-';
+    at = format_number(read_number(id), at);
+    *len = (size_t)(text + ID_TEXT - at);
+    return at;
 }
 
 static const char *check_id(lua_State *L, int index) {
@@ -45,8 +45,9 @@ static const char *check_id(lua_State *L, int index) {
 
 static int stream_text(lua_State *L) {
     char text[ID_TEXT];
-    size_t len = format_id(check_id(L, 1), text);
-    lua_pushlstring(L, text, len);
+    size_t len;
+    const char *start = format_id(check_id(L, 1), text, &len);
+    lua_pushlstring(L, start, len);
     return 1;
 }
 
@@ -145,8 +146,10 @@ static int stream_next(lua_State *L) {
 
 int ln_stream_put_entry(struct ln_buffer *out, const char *id, const char *fields, size_t len) {
     char text[ID_TEXT];
+    size_t text_len;
+    const char *start = format_id(id, text, &text_len);
     int rc = ln_resp_put_array(out, 2);
-    rc = rc == LN_OK ? ln_resp_put_bulk(out, text, format_id(id, text)) : rc;
+    rc = rc == LN_OK ? ln_resp_put_bulk(out, start, text_len) : rc;
     return rc == LN_OK ? ln_buffer_append(out, fields, len) : rc;
 }
 

@@ -66,8 +66,8 @@ local function next_id(ctx, last, id, open)
   if not id then
     return streams.next(last, ctx.now)
   end
-  local milliseconds, sequence = ids.parts(last)
-  if open and ids.parts(id) == milliseconds then
+  if open and ids.parts(id) == ids.parts(last) then
+    local milliseconds, sequence = ids.parts(last)
     id = ids.of(milliseconds, sequence + 1)
   end
   return id > last and id or error(XADD_SMALLER, 0)
@@ -93,7 +93,9 @@ local function add(ctx, key, way, sign, threshold, limit, must_exist, text, fiel
   stream.append(db, c, id, fields)
   local trimmed = trim and stream.trim(db, c, trim) or 0
   db.collections:changed(c)
-  ctx:notify("t", "xadd", key)
+  if ctx.notifies then
+    ctx:notify("t", "xadd", key)
+  end
   if trimmed > 0 then
     ctx:notify("t", "xtrim", key)
   end

@@ -112,7 +112,7 @@ end
 ---@param id string
 ---@param fields string  encoded
 function M.append(db, c, id, fields)
-  db.store:put_all(index_of(db, c).start, id, ids.BYTES, fields)
+  db.store:put_all((c.index or index_of(db, c)).start, id, ids.BYTES, fields)
   c.count, c.index.last = c.count + 1, id
 end
 
