@@ -41,7 +41,7 @@ bool ln_store_is_fresh(const struct ln_store *s, const void *key, size_t klen) {
 /* Lent rows, and many fresh ones, are gone after a few scans. Their pages would stay behind empty,
  * and lengthen the search that every write makes in the cache. */
 bool ln_store_bypasses_cache(struct ln_store *s, const void *key, size_t klen) {
-    enum { FEW_SCANS = 8 };
+    enum { FEW_SCANS = 4 };
     for (struct ln_fresh *f = s->fresh; f < s->fresh + s->fresh_count; f++) {
         if (f->scans < FEW_SCANS && begins(key, klen, f)) {
             f->scans++;
