@@ -52,7 +52,7 @@ local function clamp(first, last, count)
   end
 end
 
--- The ends of a range `by` "RANK", "SCORE" or "LEX". Raises if they are none.
+-- The ends of a range `by` "RANK", "SCORE" or "LEX". Raises if they are none. Those of "LEX" are no views.
 local function parse_range(by, min, max, reverse)
   if by == "RANK" then
     return numbers.integer(min), numbers.integer(max)
@@ -62,7 +62,7 @@ local function parse_range(by, min, max, reverse)
   if by == "SCORE" then
     return edge(min, false) or error(NOT_FLOAT, 0), edge(max, true) or error(NOT_FLOAT, 0)
   end
-  return lex_end(words(min), false), lex_end(words(max), true)
+  return lex_end(min, false), lex_end(max, true)
 end
 
 -- The member at a rank and its encoded score; without `c`, of a small set.
@@ -195,6 +195,9 @@ local function zrange(fixed_by, fixed_reverse)
       from, to = parse_integer(min) or error(errors.NOT_INTEGER, 0), parse_integer(max) or error(errors.NOT_INTEGER, 0)
       first, last = from, to
     else
+      if option == "BYLEX" then
+        min, max = words(min, max)
+      end
       from, to = parse_range(by, min, max, reverse)
       first, last = small_range(db, key, by, from, to, reverse, offset or 0, limit or -1)
       if first and first > last then
@@ -242,7 +245,8 @@ for name, entry in pairs {
     arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
     since = since, complexity = complexity, summary = summary,
     deprecated = { since = "6.2.0", replaced_by = "`ZRANGE` with the `" .. replacement },
-    grammar = "view view view [LIMIT integer integer] [WITHSCORES]", run = zrange(by, reverse),
+    grammar = (by == "LEX" and "string " or "view "):rep(3) .. "[LIMIT integer integer] [WITHSCORES]",
+    views = true, run = zrange(by, reverse),
   })
 end
 
@@ -277,7 +281,8 @@ for name, entry in pairs {
   local since, by, summary = table.unpack(entry)
   command.command(name, {
     arity = 4, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "sorted-set", since = since,
-    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary, views = true,
+    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary,
+    views = by == "SCORE",
     run = function(ctx, key, min, max)
       local db, from, to = ctx.db, parse_range(by, min, max)
       local first, last = small_range(db, key, by, from, to, false, 0, -1)
