@@ -207,6 +207,7 @@ end
 ---@param is_full? boolean  they have filled the queue
 function M.release(conn, count, is_full)
   local gate = conn.gate
+  assert(count <= conn.active, "a request ends once, on its own connection")
   conn.active, gate.active = conn.active - count, gate.active - count
   if is_full then
     conn.full = true

@@ -179,13 +179,16 @@ end
 
 -- Concurrent calls on one connection, which a member admits and answers together, or has to queue.
 function actions.burst(run, session)
-  local tasks = {}
-  for i = 1, session.is_multiplexed and run.rng:integer(2, 10) or 0 do
-    local name = run.rng:pick { "append", "append", "append", "peek", "peek", "push", "pop", "refuse", "transaction" }
-    tasks[i] = task.spawn(actions[name], run, session, run.rng:pick(run.keys))
-  end
-  for _, one in ipairs(tasks) do
-    one:join()
+  local names = { "append", "peek", run.rng:pick { "append", "push", "pop", "refuse", "transaction" } }
+  local shared = setmetatable({ has_tables = run.rng:chance(0.5) }, { __index = session })
+  for _ = 1, session.is_multiplexed and 2 or 0 do -- the first call of each operation is checked singly
+    local tasks = {}
+    for i = 1, run.rng:integer(2, 8) do
+      tasks[i] = task.spawn(actions[run.rng:pick(names)], run, shared, run.rng:pick(run.keys))
+    end
+    for _, one in ipairs(tasks) do
+      one:join()
+    end
   end
 end
 

@@ -202,6 +202,15 @@ local function check_watchers(run)
   end)
 end
 
+-- A call that never ends looks like a timeout to its client, but keeps its share of the member's concurrency.
+local function check_idle(run)
+  for _, host in ipairs(run.deployment:members()) do
+    expect(run.world:run_until(function()
+      return host.member and host.member.active == 0 and host.member.servers[1]:stats().active == 0
+    end, PATIENCE), "%s has a call that never ends", host.name)
+  end
+end
+
 -- ---------------------------------------------------------------- the stores
 
 local function check_store(what, store)
@@ -280,6 +289,7 @@ function M.check(run)
   local entries = drain(run)
   run.journal:check(entries)
   check_watchers(run)
+  check_idle(run)
   check_members(run)
   if run.backup and not run.backup.host.has_bad_disk then
     for _, watcher in ipairs(run.watchers) do
