@@ -78,7 +78,8 @@ local NOTES = {
   save = "blocks only the calling client",
   slaveof = "replication uses Raft; see `lunode cluster`",
   ["slowlog|get"] = "one in 128 calls of a fast command is timed, unless `slowlog-log-slower-than` is below 10 ms or "
-    .. "the latency monitor is on; other commands are always timed. Names are in upper case",
+    .. "the latency monitor is on. So it is for SET, SETEX, PSETEX, DEL, HGETALL, HKEYS, HVALS, LRANGE, SMEMBERS, the "
+    .. "ZRANGE family, GEODIST, PFCOUNT and scripts; other commands are always timed. Names are in upper case",
   ["script|debug"] = "there is no debugger",
   ["function|kill"] = "see SCRIPT KILL",
   ["script|kill"] = "also kills a script that has written, and rolls it back; from a plain client, it reaches all "

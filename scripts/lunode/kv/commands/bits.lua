@@ -39,16 +39,16 @@ end
 
 command.command("SETBIT", {
   arity = 4, flags = WRITE, keys = KEY, access = "RW access update", group = "bitmap", since = "2.2.0",
-  complexity = "O(1)", summary = "Sets or clears the bit at offset in the string value stored at key", views = true,
-  run = function(ctx, key, at, text)
-    local db, offset, bit = ctx.db, M.offset(at), numbers.parse(text)
-    if bit ~= 0 and bit ~= 1 then
+  complexity = "O(1)", summary = "Sets or clears the bit at offset in the string value stored at key",
+  run = function(ctx, key, at, bit)
+    local db, offset = ctx.db, M.offset(at)
+    if bit ~= "0" and bit ~= "1" then
       return BAD_BIT
     end
     local old, row = strings.find(db, key)
     local stored = strings.read(db, old, offset >> 3, 1):byte()
     local byte, mask = stored or 0, 0x80 >> (offset & 7)
-    local changed = bit == 1 and byte | mask or byte & ~mask
+    local changed = bit == "1" and byte | mask or byte & ~mask
     if changed ~= stored then
       strings.write(db, row, old, { offset >> 3, string.char(changed) })
       ctx:notify("$", "setbit", key)

@@ -308,7 +308,7 @@ for name, about in pairs {
       .. "returned length, but because creating a substring from an existing string is very cheap, it can be "
       .. "considered O(1) for small strings.",
     summary = "Get a substring of the string stored at a key",
-    views = true, run = get_range,
+    run = get_range,
   })
 end
 
