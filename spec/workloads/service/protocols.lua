@@ -45,7 +45,8 @@ function M.client(hosts, timeout, user)
 end
 
 function M.rpc(hosts, timeout, user)
-  local peer = rpc.peer(hosts[1] .. ":7000")
+  -- A call with another timeout than its peer's follows a notification, so it is never admitted with earlier calls.
+  local peer = rpc.peer(hosts[1] .. ":7000", { timeout = loop.random(1, 4) > 1 and timeout or nil })
   return add_transaction {
     has_tables = true, is_multiplexed = true,
     call = function(name, args, options)
