@@ -149,7 +149,8 @@ static bool resp_reply(lua_State *L, struct ln_decoder *base, struct ln_buffer *
 const struct ln_decoder_ops ln_decoder_resp = {resp_make, resp_free, resp_next, resp_reply};
 
 /* ---- "lunode.commands", which is internal: consecutive commands are one message, a list of
- * {name, args} whose field `bytes` estimates its memory. */
+ * {name, args} whose field `bytes` estimates its memory. A protocol error is the last command,
+ * {problem}, so that it is answered in its turn. */
 
 enum { WORD_OVERHEAD = 64 };
 
@@ -157,6 +158,10 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
                          size_t *taken) {
     struct ln_resp_reader *r = &((struct resp_decoder *)base)->reader;
     size_t at = 0;
+    if (base->error) {
+        *taken += len;
+        return 0;
+    }
     lua_Integer words = 0;
     int count = 0, rc = 1;
     r->limits = base->settings->resp;
@@ -175,8 +180,14 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
             count++;
         }
     }
-    base->error = r->error;
-    if (count == 0) /* else the reader repeats an error in the next call */
+    if (rc == -EPROTO) {
+        base->error = r->error;
+        lua_createtable(L, 0, 1);
+        lua_pushstring(L, r->error);
+        lua_setfield(L, -2, "problem");
+        count++;
+    }
+    if (count == 0) /* else the reader repeats a failure in the next call */
         return rc;
     ln_decoder_gather(L, count, 2);
     lua_pushinteger(L, (lua_Integer)at + words * WORD_OVERHEAD);

@@ -396,6 +396,9 @@ end
 
 -- Returns a command in upper case, its operation, and the kind of that if it may be in progress with others.
 local function classify(state, word)
+  if not word then -- a protocol error
+    return nil
+  end
   local command = word:upper()
   local name = operation_of(state.server, word, command)
   return command, name, not own[command] and not state.queued and routing.order_of(state.server.member, name)
@@ -421,9 +424,13 @@ end
 
 -- Takes one or more commands, and returns the last of them; nil if the first has to wait.
 function take(state, calls, first)
-  local self, command, name, kind = state.server, classify(state, calls[first].name)
+  local self, problem, command, name, kind = state.server, calls[first].problem, classify(state, calls[first].name)
   if state.first < state.next and not (kind and kind == state.kind and state.next - state.first < MAX_IN_PROGRESS) then
     return nil
+  elseif problem then
+    resp.reply(state.conn, resp.error("ERR Protocol error: " .. problem))
+    state.conn:close()
+    return first
   elseif not self.member.gate.is_open and not state.has_waited then
     state.is_at_gate = true
     task.spawn(function()
@@ -492,9 +499,6 @@ function M.serve(member, address, tls)
       state.has_ended, state.is_abandoned = true, member.abandonment:is_catching_up()
       member.waiting:cancel(state)
       proceed(state)
-    end,
-    on_bad_message = function(conn, problem)
-      resp.reply(conn, resp.error("ERR Protocol error: " .. problem))
     end,
     on_close = function(conn)
       member.waiting:cancel(self.connections[conn])
