@@ -148,6 +148,25 @@ describe("a server", function()
     wait.till(function() return server:stats().active == 0 end, 20, "their end")
   end)
 
+  it("starts no queued request after a handler has closed its connection", function()
+    local go, started = task.event(), 0
+    local _, address = kit.serve({
+      close = function(ctx)
+        go:wait()
+        ctx.conn:close()
+      end,
+      count = function() started = started + 1 end,
+    }, { concurrency = 1 })
+    local raw = kit.raw(address)
+    for i, name in ipairs { "close", "count", "$/ping" } do
+      raw.send(array { 0, i, name, array {} })
+    end
+    raw.response(3)
+    go:resolve()
+    wait.till(function() return raw.closed end, 20, "the end of the connection")
+    assert.equal(0, started)
+  end)
+
   it("survives random bytes, and random messages", function()
     local server, address = kit.serve(METHODS)
     local random = prng.new(7)

@@ -85,6 +85,9 @@ describe("the decoder of consecutive commands", function()
           return found, message[2]
         elseif type(message[2]) == "table" then
           for _, call in ipairs(message[2]) do
+            if call.problem then
+              return found, call.problem
+            end
             found[#found + 1] = { call.name, table.unpack(call.args) }
           end
         elseif message[1] then
@@ -143,8 +146,17 @@ describe("a pipeline of calls", function()
     end)
   end
 
+  local function read_all(stream)
+    local text = ""
+    for piece in function() return stream:read() end do
+      text = text .. piece
+    end
+    return text
+  end
+
   local function start(world)
-    local script = kit.script("read = { get = result }, write = { put = result }", RESULTS)
+    local script = kit.script("read = { get = result }, write = { put = result, zero = function() return 0 end }",
+      RESULTS)
     local cluster = kit.start(world, script, { members = 1 })
     return cluster, cluster.members[cluster:settle()]
   end
@@ -173,6 +185,25 @@ describe("a pipeline of calls", function()
       assert.same({ 2 * CALLS + 2, 0 }, { stats.calls, stats.active })
     end)
   end
+
+  sim_it("gets each refusal of calls that have waited in the queue", { seeds = 1 }, function(world)
+    local cluster, member = start(world)
+    local requests = {}
+    for i = 1, 2 * CALLS do
+      requests[i] = encode { 0, i, i <= CALLS // 2 and "put" or "misspelt", { 1 } }
+    end
+    assert.equal(#requests, #cluster:wait(send(cluster, requests, #requests)))
+    assert.equal(0, member.servers[1]:stats().active)
+  end)
+
+  sim_it("gets the replies to the commands before a protocol error", { seeds = 2 }, function(world)
+    local cluster = start(world)
+    assert.equal(":0\r\n:0\r\n-ERR Protocol error: unbalanced quotes in request\r\n", cluster:run(function()
+      local stream <close> = assert(require("lunode.task").connect(cluster.names[1], 6379))
+      stream:write 'zero\r\nzero\r\nzero "\r\nzero\r\n'
+      return read_all(stream)
+    end))
+  end)
 
   sim_it("gets an error in place of a result above the client's max_message", { seeds = 1 }, function(world)
     local cluster, reported = start(world), nil

@@ -3,6 +3,7 @@
 local http = require "lunode.http"
 local in_task = require "spec.support.in_task"
 local mailbox = require "spec.support.mailbox"
+local msgpack = require "lunode.msgpack"
 local rpc = require "lunode.rpc"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
@@ -155,6 +156,29 @@ describe("ctx:wait on one member", function()
       return { stream:read_line(), posted:join().body }
     end))
     stream:close()
+  end)
+
+  it("does not park a call whose cancellation has arrived with it, but a later one with its msgid", function()
+    local raw = require("spec.rpc.kit").raw(member:address())
+    local take = msgpack.encode { 0, 1, "take", { "k", "box/", 200 } }
+    local cancel = msgpack.encode { 2, "$/cancel", { 1 } }
+    raw.conn:write(take .. cancel)
+    assert.matches("cancelled", raw.response(1)[3].message)
+    raw.got = {}
+    raw.conn:write(msgpack.encode { 0, 2, "put", { "k", "other", 1 } } .. cancel .. take)
+    until_parked(1)
+    client:put("k", "box/1", 5)
+    assert.equal(5, raw.response(1)[4])
+  end)
+
+  it("does not tell an HTTP client that has closed its sending side that its request was bad", function()
+    local host, port = web:match "(.*):(%d+)"
+    assert.matches('^HTTP/1.1 503 .*"definite":false', in_task(function()
+      local stream <close> = assert(task.connect(host, tonumber(port)))
+      stream:write 'POST /take HTTP/1.1\r\nHost: a\r\nContent-Length: 16\r\n\r\n["k","box/",200]'
+      stream:shutdown()
+      return stream:read_until "}"
+    end))
   end)
 
   it("checks the permission again when users change, and does not hold up a member that stops", function()

@@ -26,6 +26,8 @@ local M = {}
 -- Idle tasks that are kept, for all servers.
 local MOST_IDLE = buggify.value("rpc idle tasks", 256, 0, 1)
 
+local MOST_WITHDRAWN = 4096 -- cancellations that a connection remembers
+
 local idle, idle_count = {}, 0
 
 local is_direct = setmetatable({}, { __mode = "k" })
@@ -67,6 +69,7 @@ function M.new_gate(limit)
   return {
     active = 0,
     limit = limit,
+    is_pumping = false,
     waiting = { first = false, last = false }, -- connections that have requests and may run them
     stats = { calls = 0, refused = 0, dropped = 0, bad = 0, failed = 0 },
   }
@@ -372,18 +375,28 @@ local function start_next(conn)
 end
 
 -- Starts what has waited, one connection after the other.
-function pump(conn)
-  local gate = conn.gate
-  line_up(conn)
+local function start_waiting(gate)
   while gate.active < gate.limit do
     local first = list.take(gate.waiting)
     if not first then
       return
     end
-    if first.queue.first and has_room(first) then
+    if first.queue.first and has_room(first) and first.conn:is_open() then
       start_next(first)
       line_up(first)
     end
+  end
+end
+
+-- A request that ends at once calls this again. Recursion would overflow the stack if many are queued.
+function pump(conn)
+  local gate = conn.gate
+  line_up(conn)
+  if not gate.is_pumping then
+    gate.is_pumping = true
+    local ok, err = xpcall(start_waiting, debug.traceback, gate)
+    gate.is_pumping = false
+    assert(ok, err)
   end
 end
 
@@ -478,6 +491,10 @@ end
 ---@param requests lunode.rpc.request[]
 ---@param count integer
 function M.admit(conn, requests, count)
+  conn.withdrawn = conn.active > 0 and conn.withdrawn
+  for i = 1, conn.withdrawn and count or 0 do -- a cancellation that came too late is not for the next use of its msgid
+    conn.withdrawn[requests[i].msgid or false] = nil
+  end
   local at = 1
   repeat
     at = (admit(conn, requests, at, count) or at) + 1
@@ -511,6 +528,10 @@ function M.cancel(conn, id)
       return remove(conn, item)
     end
     item = item.next
+  end
+  if conn.active > 0 and math.type(id) == "integer" then -- a direct handler may have it, and want to park it later
+    local withdrawn = conn.withdrawn and conn.withdrawn.count < MOST_WITHDRAWN and conn.withdrawn or { count = 0 }
+    conn.withdrawn, withdrawn[id], withdrawn.count = withdrawn, true, withdrawn.count + 1
   end
 end
 

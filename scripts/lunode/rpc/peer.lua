@@ -277,8 +277,8 @@ end
 
 ---@class lunode.rpc.call_options
 ---@field timeout? number  seconds (default: the peer's, 5). The task's deadline also applies
----@field callback? fun(result: any, err: lunode.rpc.error?)  called once with the outcome, never within `call`; the
----  call then does not wait
+---@field callback? fun(result: any, err: lunode.rpc.error?)  called once with the outcome, never within `call`, and
+---  not after `call:cancel()`; the call then does not wait
 
 ---Calls a method. In a task it waits for the result; with a callback it returns immediately and can be used anywhere.
 ---@param name string

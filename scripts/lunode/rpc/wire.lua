@@ -58,6 +58,7 @@ local NO_ARGS = msgpack.array {}
 ---@field outgoing table<integer, lunode.rpc.stream>  of our calls
 ---@field incoming table<integer, lunode.rpc.stream>  of our handlers
 ---@field parked table<integer, table>|false  requests of direct handlers that wait: see handlers.park
+---@field withdrawn table|false  msgids that were cancelled while a direct handler may have had them
 ---@field full boolean          the queue is above its high watermark
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.connection" }
@@ -358,6 +359,7 @@ function M.new(conn, settings)
     running = false,
     notices = 0, -- notifications handled so far: their keys in `running`
     parked = false,
+    withdrawn = false,
     active = 0, -- handlers
     concurrency = settings.options.concurrency,
     queue = { first = false, last = false, count = 0, start = 0 }, -- requests that wait for one to end

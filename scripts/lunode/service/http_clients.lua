@@ -34,6 +34,8 @@ local MAX_CONNECTIONS = 16384 -- each watcher and each call that waits holds one
 local LARGE_BODY = 1 << 20
 local YES = { [""] = true, ["1"] = true, ["true"] = true, yes = true, on = true } -- values of ?stale
 local CHALLENGE = { ["WWW-Authenticate"] = 'Basic realm="lunode"' }
+local INTERRUPTED = errors.indefinite("ECANCELED",
+  "the client closed its side of the connection, or the request timed out; the call may have been executed")
 
 -- JSON takes only UTF-8, and an error may quote any bytes.
 local function valid_text(text)
@@ -64,8 +66,10 @@ local function invoke(member, name, args, request)
       args[i] = nil
     end
   end
-  local outcome, err = member:invoke(name, args, request)
-  if err then
+  local has_ended, outcome, err = pcall(member.invoke, member, name, args, request)
+  if not has_ended then -- the server's own answer, 400, would suggest that nothing has happened
+    return refuse(task.is_interrupt(outcome) and INTERRUPTED or error(outcome, 0), 503)
+  elseif err then
     return refuse(err, codes.of[err.code].http or 503)
   elseif outcome.err then
     return refuse(outcome.err, outcome.err.data and outcome.err.data.crashed and 500 or 422)

@@ -14,7 +14,8 @@ local M = {}
 M.CODE = "EWAIT"
 M.MAX_SECONDS = 300 -- a retry is recognized for this long (requests.lua)
 M.SIGNAL = { code = M.CODE, message = "only a client's call can use ctx:wait" } -- raised by ctx:wait
-M.CANCELLED = errors.definite("ECLOSING", "the call was waiting, and this member is stopping; try another one")
+M.CANCELLED = errors.definite("ECLOSING",
+  "the call was waiting, and its caller has cancelled it or this member is stopping; try another one")
 
 ---@class lunode.service.wait
 ---@field ends number  as loop.now() counts

@@ -90,11 +90,12 @@ function methods:begin(call, deadline)
     end
     return reply(...)
   end
-  if call.is_abandoned or self.member.ending or call.conn and call.conn.closed
+  local conn = call.conn
+  if call.is_abandoned or self.member.ending or conn and (conn.closed or conn.withdrawn and conn.withdrawn[call.msgid])
     or state and (state.has_ended or not state.conn:is_open()) then
     deadline:cancel()
-  elseif call.conn and not state then
-    ticket = handlers.park(call.conn, call.msgid, deadline)
+  elseif conn and not state then
+    ticket = handlers.park(conn, call.msgid, deadline)
   end
 end
 
