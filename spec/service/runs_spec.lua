@@ -186,6 +186,34 @@ describe("a pipeline of calls", function()
     end)
   end
 
+  sim_it("of alternating reads and writes runs each as what it is", { seeds = 1 }, function(world)
+    local cluster, requests = start(world), {}
+    for i = 1, 20 do
+      requests[i] = encode { 0, i, i % 2 == 0 and "get" or "put", { 1 } }
+    end
+    for _, response in ipairs(cluster:wait(send(cluster, requests, #requests))) do
+      assert.same({ null, 0 }, { response[3], response[4] })
+    end
+  end)
+
+  sim_it("keeps a copy of each table argument, for a call that runs again", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[write = { take = function(ctx, list)
+      local item = table.remove(list)
+      if item then
+        ctx:wait("never", 0.1)
+      end
+      return "the arguments have changed"
+    end }]], { members = 1 })
+    cluster:settle()
+    local requests = {}
+    for i = 1, 4 do
+      requests[i] = encode { 0, i, "take", { { "item" } } }
+    end
+    for _, response in ipairs(cluster:wait(send(cluster, requests, #requests))) do
+      assert.same({ null, null }, { response[3], response[4] })
+    end
+  end)
+
   sim_it("gets each refusal of calls that have waited in the queue", { seeds = 1 }, function(world)
     local cluster, member = start(world)
     local requests = {}

@@ -181,10 +181,14 @@ end
 function actions.burst(run, session)
   local names = { "append", "peek", run.rng:pick { "append", "push", "pop", "refuse", "transaction" } }
   local shared = setmetatable({ has_tables = run.rng:chance(0.5) }, { __index = session })
-  for _ = 1, session.is_multiplexed and 2 or 0 do -- the first call of each operation is checked singly
+  local rounds = session.is_multiplexed and run.rng:integer(2, 4) or 0 -- an operation's first call is checked singly
+  for round = 1, rounds do
     local tasks = {}
-    for i = 1, run.rng:integer(2, 8) do
+    for i = 1, run.world.now < run.ends and run.rng:integer(2, 8) or 0 do
       tasks[i] = task.spawn(actions[run.rng:pick(names)], run, shared, run.rng:pick(run.keys))
+    end
+    for _ = 1, round == rounds and run.rng:chance(0.1) and 250 or 0 do -- more than the C stack has levels
+      tasks[#tasks + 1] = task.spawn(actions.trespass, run, shared, run.keys[1])
     end
     for _, one in ipairs(tasks) do
       one:join()

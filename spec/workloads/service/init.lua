@@ -31,11 +31,11 @@ local function clients_main(run, mix_of)
       task.spawn(table.unpack(table.remove(run.inbox, 1)))
     end
   end)
-  local mix = mix_of(run.rng, clients.ACTIONS, { "append", "lease", "peek" })
+  local mix = mix_of(run.rng, clients.ACTIONS, { "append", "lease", "peek", "burst" })
   for _ = 1, run.deployment.groups and run.rng:chance(0.6) and #mix or 0 do -- so that rows expire during short moves
     mix[#mix + 1] = "lease"
   end
-  for i = 1, run.rng:chance(0.25) and #mix or 0 do -- few calls are otherwise in flight together
+  for i = 1, run.rng:chance(0.35) and #mix or 0 do -- few calls are otherwise in flight together
     mix[#mix + 1] = i % 3 == 0 and "pipeline" or "burst"
   end
   for _ = 1, run.rng:integer(2, 6) do
