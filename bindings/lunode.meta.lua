@@ -312,7 +312,7 @@ function conn:start_tls(options, callback) end
 ---  traceback; other values are unchanged). Its return value is the reply, and the connection stays open. Without it,
 ---  the connection closes with ECALLBACK
 ---@field on_bad_message? fun(conn: lunode.conn, err: string)  called when the decoder rejects the input. It may write a
----  final reply; the connection then closes with EPROTO
+---  final reply; the connection then closes with EPROTO, unless the callback pauses it in order to close it later
 
 ---@class lunode.tcp_client
 local tcp_client = {}

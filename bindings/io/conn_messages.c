@@ -80,6 +80,13 @@ static int call_bad_message(lua_State *L) {
     return 0;
 }
 
+static void reject(struct batch *b) {
+    if (!ln_process_call(b->c->process, call_bad_message, b, 0))
+        ln_stream_abort(b->c->stream, LN_ECALLBACK);
+    else if (!b->c->paused) /* else the script still has replies to send */
+        ln_stream_close(b->c->stream, -EPROTO);
+}
+
 /* on_error answers what on_message raised, which is at 2. */
 static int call_error(lua_State *L) {
     enum { BATCH = 1, RAISED, BOX, CALLBACKS };
@@ -124,10 +131,10 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len) {
     ln_views_end();
     if (!answered)
         ln_stream_abort(s, LN_ECALLBACK);
-    else if (b.status == -EPROTO && ln_process_call(c->process, call_bad_message, &b, 0))
-        ln_stream_close(s, -EPROTO);
+    else if (b.status == -EPROTO)
+        reject(&b);
     else if (b.status != LN_OK)
-        ln_stream_abort(s, b.status == -EPROTO ? LN_ECALLBACK : b.status);
+        ln_stream_abort(s, b.status);
     else if (b.enough && takes_messages(s)) {
         ln_stream_pause(s); /* what is left is offered in the next turn */
         ln_stream_resume(s);

@@ -332,6 +332,26 @@ local function contract(world)
     assert.equal("EPROTO", code)
   end)
 
+  it("stays open for later replies if on_bad_message pauses it", function()
+    local got, is_rejected = kit.log(), false
+    local client, server = pair({
+      on_bad_message = expect(function(conn)
+        conn:pause()
+        is_rejected = true
+      end),
+    }, got.callbacks)
+    client:write("*x\r\n")
+    till(function()
+      return is_rejected
+    end)
+    assert.is_true(server:write "later")
+    server:close()
+    till(function()
+      return got.events[3] == "end"
+    end)
+    assert.equal("later", got.data)
+  end)
+
   it("closes with EPROTO also without on_bad_message, and with ECALLBACK where that raises", function()
     local errors, codes = kit.collect_errors(world), {}
     local function on_close(_, _, code)

@@ -216,3 +216,24 @@ describe("a client's messages", function()
     assert.is_true(world.now < began + 0.8)
   end)
 end)
+
+sim_it("a protocol error follows the replies to the writes before it", { seeds = 2 }, function(world)
+  local cluster = cluster_kit.cluster(world, 3)
+  cluster:leader()
+  for i, place in ipairs(cluster.places) do
+    kv_kit.ask_at(world, place, { "SET", "ready", "1" })
+    local received = {}
+    world:node("careless" .. i, function()
+      require("lunode.tcp_client").connect(place.host, place.port, {
+        on_read = function(_, data)
+          received[#received + 1] = data
+        end,
+        on_close = function()
+          received.is_closed = true
+        end,
+      }):write(("INCR k%d\r\n"):format(i):rep(2) .. "*1\r\n$x\r\n")
+    end)
+    assert(world:run_until(function() return received.is_closed end, 10))
+    assert.equal(":1\r\n:2\r\n-ERR Protocol error: invalid bulk length\r\n", table.concat(received))
+  end
+end)

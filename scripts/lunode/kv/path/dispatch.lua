@@ -237,6 +237,20 @@ function M.new(node)
     on_short_message = sequences and collect or on_short_message,
   }
 
+  -- The client would take an early error for the reply to a command that is still in progress.
+  function self.on_bad_message(conn, problem)
+    if collecting then
+      seal()
+    end
+    local order, reply = sessions[conn].order, resp.error("ERR Protocol error: " .. problem)
+    if order.waiting == 0 then
+      resp.reply(conn, reply)
+    elseif order.state == "ready" then
+      order:complete(order:number(1), resp.encode(reply), 1)
+      order:quit()
+    end
+  end
+
   function self.receive(sender, name, args, entry)
     local results = table.pack(xpcall(on_long_message, errors.with_traceback, sender.conn, name, args, entry))
     local value = results[2]

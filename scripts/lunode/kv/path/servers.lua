@@ -60,9 +60,7 @@ local function callbacks_of(node, redirects)
     on_short_message = of_messages.on_short_message,
     on_long_message = of_messages.on_long_message,
     on_error = of_messages.on_error,
-    on_bad_message = function(conn, err)
-      resp.reply(conn, resp.error("ERR Protocol error: " .. err))
-    end,
+    on_bad_message = of_messages.on_bad_message,
     on_close = function(conn, _, code)
       if all[conn] then
         limits.tell_closed(all[conn], code)
