@@ -199,7 +199,7 @@ end
 
 ---Runs `fn(member)` in a task of the host, as `lunode attach` would, unless the host is down or goes down first.
 function M.visit(host, fn)
-  if host.member and not host.member.closed then
+  if host and host.member and not host.member.closed then
     table.insert(host.visits, function(member)
       return not member.closed and fn(member)
     end)
