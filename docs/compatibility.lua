@@ -168,6 +168,9 @@ local GENERAL = [[
 - **Output buffers.** A client may send a whole pipeline before it reads; its replies are queued in the node's memory.
   `client-output-buffer-limit` limits each client, as in Redis, and `maxmemory-clients` limits the total. Its default
   is 1gb, whereas Redis has no limit. Above it, the clients with the longest queues are disconnected and logged.
+- **Disconnects.** A client that closes only its sending side has disconnected: a cluster member may run its last
+  commands without answering them. A blocking pop that arrives together with its client's disconnect can take an
+  element.
 - **Sizes.** A command has at most 1,048,576 arguments. A reply has at most 67,108,864 random members (`HRANDFIELD key
   -1000000000`); Redis is limited only by memory.
 - **HELP** subcommands are generated from the command definitions, so their wording differs.
