@@ -238,6 +238,9 @@ local function version_of(self)
 end
 
 function methods:ask_node(address, words)
+  if CHECKED[words[1]] and self.member.machine.code_failure then -- its file may have another version than its rows
+    return nil, self.member:without_code().message
+  end
   local peer = self.peers[address]
   if not peer then
     peer = rpc.peer(address, { max_backoff = 0.5, tls = self.tls })
@@ -265,6 +268,8 @@ function methods:answer(version, what, group, ...)
     local leader = self:own_leader()
     error({ code = "ENOTLEADER", message = "another member is the leader", definite = true,
       leader = leader and self.member.upgrades:client_of(leader) }, 0)
+  elseif CHECKED[what] and self.member.machine.code_failure then
+    error(self.member:without_code(), 0)
   elseif CHECKED[what] and (version | own) & MIGRATING ~= 0 then
     error(errors.definite("EVERSION", ("slots move between %s and %s once both have finished migrating their rows")
       :format(group, self.name)), 0)
