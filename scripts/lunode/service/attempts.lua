@@ -46,6 +46,7 @@ end
 ---@class lunode.service.attempt_job: lunode.service.deferred_job
 ---@field scheduler lunode.service.scheduler
 ---@field mark string
+---@field task lunode.task  of the attempt
 ---@field round? integer  of a send
 ---@field error? string  why the attempt failed
 ---@field cause? { code: string?, message: string }  the same, for the operation `failed`
@@ -165,6 +166,8 @@ local function record_outcome(job, writer)
   if not machine.code then
     job.refusal = writer.member:without_code()
     return
+  elseif job.scheduler.attempts.tasks[job.mark] ~= job.task then
+    return -- it is from an earlier term; the next member of a queue would start beside the repeated attempt
   elseif not record or not effect or not deferred.is_served(machine, record)
     or (job.error or send) and deferred.mark(record) ~= job.mark or send and send.round ~= job.round then
     return -- it was cancelled, its slot has moved, or another leader has recorded an outcome
@@ -191,7 +194,7 @@ end
 local function attempt(self, mark, record, lane, fn)
   local scheduler = self.scheduler
   local ended ---@type lunode.task.event
-  local job = { scheduler = scheduler, mark = mark, run = record_outcome, done = function(job)
+  local job = { scheduler = scheduler, mark = mark, task = task.current(), run = record_outcome, done = function(job)
     if not job.refusal then
       scheduler:report(job)
     end
