@@ -76,6 +76,10 @@ local function complete(h, op, steps, reply, replies)
   end
   local result = {}
   for i, step in ipairs(steps) do
+    if error_of(replies[i]) then -- one command of a transaction has met a damaged disk
+      assert(worlds.REFUSALS[replies[i].err:match "^%u+"], replies[i].err)
+      return h:unknown(op)
+    end
     result[i] = step[1] == "read" and list_of(replies[i]) or nil
   end
   h:ok(op, result)
