@@ -141,6 +141,30 @@ describe("an online migration", function()
     assert.matches('row "c": migrate_row returned false', world:trace())
   end)
 
+  for _, name in ipairs { "g1-1", "g2-1" } do
+    sim_it("keeps slots in place while " .. name .. " cannot load its newer code", { seeds = 1 }, function(world)
+      local fields = "sharded = true, keys = { set = 1 }, write = { set = function(ctx) ctx.store:put('n', 1) end }"
+      local cluster = kit.start(world, kit.script(fields), { members = { g1 = 1, g2 = 1 } })
+      cluster.groups:order("add-group", "g1")
+      cluster:run(function(client) return client:set "a" end)
+      local old = cluster.files[name]
+      cluster.files[name] = kit.source(fields .. ", version = 2", "assert(not require('lunode.slot').is_broken)")
+      cluster:inside(name, function(member) member.upgrades:reload(10) end)
+      cluster:till("the reload", function() return cluster:member(name).machine.version == 2 end)
+      world:on_load(function(_, module_name, module)
+        return module_name == "lunode.slot" and setmetatable({ is_broken = true }, { __index = module }) or nil
+      end)
+      cluster.files[name] = old
+      world:restart(name)
+      cluster:till("the failure", function()
+        return cluster:member(name) and cluster:member(name).machine.code_failure
+      end)
+      cluster.groups:order("move", "0-16383", "g2")
+      assert.is_falsy(world:run_until(function() return cluster.groups:are_settled() end, 30))
+      assert.matches("is delayed: the service's code cannot be loaded", world:trace())
+    end)
+  end
+
   sim_it("runs in each group, and slots move after it", { seeds = 1, full = 20 }, function(world)
     local bank, keys = start(world, { g1 = 1, g2 = 1 }, true), { "a", "b", "c", "d" }
     bank.groups:order("add-group", "g1")
