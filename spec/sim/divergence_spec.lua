@@ -4,6 +4,7 @@ local keys = require "lunode.kv.keys"
 local kit = require "spec.sim.kv_cluster_kit"
 local reports = require "lunode.cli.cluster_report"
 local service = require "lunode.service"
+local service_kit = require "spec.service.kit"
 local sim = require "lunode.sim"
 local sim_store = require "lunode.sim.store"
 
@@ -233,6 +234,31 @@ describe("a rebuild", function()
     world:run(4)
     assert.same({}, diverged(cluster))
     cluster:agree()
+  end)
+
+  sim_it("waits until a new cluster has applied its first entry", { seeds = 1 }, function(world)
+    local cluster = service_kit.start(world, service_kit.script "read = { get = function() end }", { members = 3 })
+    local leader = cluster:till("an election", function()
+      for _, name in ipairs(cluster.names) do
+        local core = cluster:member(name) and cluster:member(name).driver.core
+        if core and core.role == "leader" then
+          return name
+        end
+      end
+    end)
+    local follower = leader == cluster.names[1] and cluster.names[2] or cluster.names[1]
+    local rebuild = cluster:member(follower).admin.integrity.rebuild
+    world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 1 }
+    world:run(0.05)
+    cluster:inside(leader, function(member)
+      member.admin:change({ kind = "rebuild", id = follower }, function() end)
+    end)
+    cluster:till("the start", function() return rebuild.state == "running" end)
+    world:run(0.3)
+    assert.equal(0, cluster:member(leader).driver.applied)
+    world:heal()
+    cluster:till("the end", function() return rebuild.state == "done" end)
+    cluster:settle()
   end)
 
   sim_it("keeps the log of a member that the quorum needs", { seeds = 2, world = UNCOMPARED }, function(world)

@@ -70,7 +70,7 @@ function methods:tick()
     give_up(self, ("the snapshot of %s made no progress for %d s"):format(self.source, TIMEOUT))
   elseif now >= self.ask_at then
     self.ask_at = now + ASK_AGAIN
-    self.request(self.source, math.max(driver.applied, self.least))
+    self.request(self.source, math.max(driver.applied, self.least, 1)) -- no snapshot exists of entry 0
   end
 end
 

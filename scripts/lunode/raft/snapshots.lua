@@ -169,7 +169,7 @@ end
 ---@param reply fun(frame: any[])
 function methods:on_offer(from, frame, reply)
   local number, meta, driver = frame[2], frame[3], self.driver
-  if not storage.is_meta(meta) or math.type(number) ~= "integer" then
+  if not storage.is_meta(meta) or meta.index == 0 or math.type(number) ~= "integer" then
     return logger.debug("raft: %s offered an invalid snapshot", from)
   elseif driver.core.installing or driver.core.leader and driver.core.leader ~= from then
     return -- a leader that is new may offer one before it has said that it leads
