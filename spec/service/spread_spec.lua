@@ -66,6 +66,29 @@ describe("a service that is spread", function()
     end
   end)
 
+  sim_it("serves a key through every member while its slot is being copied", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[sharded = true, keys = { set = 1, size = 1 },
+      write = { set = function(ctx, key, row, size) ctx.store:put(key .. row, ("x"):rep(size)) return size end },
+      read = { size = function(ctx, key, row) return #ctx.store:get(key .. row) end },
+    ]], { members = { g1 = 1, g2 = 3 } })
+    cluster.groups:order("add-group", "g1")
+    for row = 1, 4 do
+      assert(cluster:run(function(c) return c:set("k", row, 100000) end))
+    end
+    cluster.groups:order("move", tostring(slot.of "k"), "g2", "rate", "1000")
+    local function is_arriving(name)
+      return cluster:member(name).groups.ownership:state(slot.of "k") == "arriving"
+    end
+    for i, name in ipairs { "g2-1", "g2-2", "g2-3" } do
+      cluster:till("the copy", function() return is_arriving(name) end)
+      assert.equal(i, cluster:call(name, "set", "k", 5, i))
+      assert.equal(i, cluster:run(function(c) return c:size("k", 5) end, { name .. ":7000" }))
+      assert.same({ i }, cluster:redis(name, { "size", "k", "5" }))
+      assert.equal(200, select(2, cluster:http(name, "/size", { "k", 5 })))
+      assert(is_arriving(name))
+    end
+  end)
+
   sim_it("says what is missing where no group has keys yet, and that an answer of another group is lost", { seeds = 1 },
     function(world)
       local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 1, g2 = 1 })

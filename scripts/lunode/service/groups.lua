@@ -376,7 +376,7 @@ function methods:run(key, name, args, request, way, is_uncertain)
       end
     end
     local group = self:group_of(slot)
-    if group and group ~= self.name and self.ownership:state(slot) ~= "arriving" then
+    if group and group ~= self.name then
       local target = target_of(self, group)
       if request.follows and is_uncertain then -- a redirect would tell the client that nothing has happened
         return nil, errors.indefinite("EUNKNOWN",

@@ -126,6 +126,16 @@ local function probe(run, except)
   end
 end
 
+local function finish_moves(run)
+  local groups = run.deployment.groups
+  repeat_until(run, "slots do not finish moving", function()
+    if groups and not groups:are_settled() then
+      operator.lift_rate(run)
+      return "the map still has moves"
+    end
+  end)
+end
+
 local function recover(run)
   local deployment, has_two_unsound = run.deployment, false
   for _, host in ipairs(run.outdated and deployment:members(run.outdated.group) or {}) do
@@ -141,12 +151,18 @@ local function recover(run)
   repeat_until(run, "the new code does not take over", function()
     return complete_memberships(run) or complete_deployment(run)
   end)
-  repeat_until(run, "slots do not finish moving", function()
-    return deployment.groups and not deployment.groups:are_settled() and "the map still has moves" or nil
-  end)
+  finish_moves(run)
   repeat_until(run, "the cluster does not serve", function()
     return complete_memberships(run) or probe(run)
   end)
+  if deployment.groups and run.rng:chance(0.3) then
+    operator.move_keys(run, run.keys, "1")
+    run.world:run(1)
+    repeat_until(run, "the cluster does not serve during a slow move", function()
+      return probe(run)
+    end)
+    finish_moves(run)
+  end
 end
 
 -- ---------------------------------------------------------------- the rows

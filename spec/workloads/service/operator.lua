@@ -8,6 +8,8 @@ local slot = require "lunode.slot"
 
 local M = {}
 
+local RATES = { "0", "3000", "10000", "50000" } -- of moves, in bytes per second
+
 local visit = deployments.visit
 
 local function any_member(run, group)
@@ -252,17 +254,31 @@ function actions.backup(run)
   end)
 end
 
+---Moves the slots of some keys to any group, at so many bytes per second.
+function M.move_keys(run, keys, rate)
+  local slots = {}
+  for i, key in ipairs(keys) do
+    slots[i] = slot.of(key)
+  end
+  M.order(run, "move", table.concat(slots, ","), any_group(run), "rate", rate or run.rng:pick(RATES))
+end
+
+---Lets the moves in progress run at full speed. Only an order sets the rate; slot 0 has no key.
+function M.lift_rate(run)
+  M.order(run, "move", "0", run.deployment.group_names[1], "rate", "0")
+end
+
 function actions.move(run)
-  local rng, slots = run.rng, {}
+  local rng, keys = run.rng, {}
   if not run.deployment.groups then
     return
   elseif rng:chance(0.15) then
     return M.order(run, "cancel")
   end
   for _, key in ipairs(run.keys) do
-    slots[#slots + 1] = (rng:chance(0.5) or key == run.keys[#run.keys] and not slots[1]) and slot.of(key) or nil
+    keys[#keys + 1] = (rng:chance(0.5) or key == run.keys[#run.keys] and not keys[1]) and key or nil
   end
-  M.order(run, "move", table.concat(slots, ","), any_group(run), "rate", rng:pick { "0", "3000", "10000", "50000" })
+  M.move_keys(run, keys)
 end
 
 -- Starts the next move as soon as the last one has ended.
