@@ -62,6 +62,20 @@ describe("a service's time", function()
     expect_no_harm(follower)
   end)
 
+  -- A host's wall clock and monotonic clock have one oscillator, so the host alone cannot see that it is wrong.
+  for _, case in ipairs { { "gains", rate = 1.04, jump = 0 }, { "is ahead and slow", rate = 0.96, jump = DAYS } } do
+    sim_it("stays right on a member whose clock " .. case[1], { seeds = 1 }, function(world)
+      local cluster = kit.start(world, kit.script "read = { now = function(ctx) return ctx.now end }", { members = 3 })
+      local odd, other = table.unpack(cluster.names)
+      world:get(odd):set_monotonic(0, case.rate)
+      world:drift_clock(odd, case.rate - 1)
+      cluster:settle()
+      world:jump_clock(odd, case.jump)
+      world:run(65)
+      assert.near(cluster:call(other, "now"), cluster:call(odd, "now"), 1)
+    end)
+  end
+
   sim_it("follows at once if all clocks jump", { seeds = 3, full = 30 }, function(world)
     local cluster, _, leader, follower = start(world, 3)
     local before = cluster:call(leader, "now")

@@ -1,8 +1,8 @@
 -- The wall clock that a member puts into the log: its own, unless that is ahead of the median of the voters' clocks.
 -- Time in the log expires keys and starts scheduled work, which a later correction of the clock cannot undo.
 --
--- Clocks are kept as offsets from this member's monotonic clock, so they are asked for only when a connection is new or
--- a clock has changed. Members of earlier releases do not answer, and have no vote.
+-- Clocks are kept as offsets from this member's monotonic clock, so they are asked for only when a connection is new,
+-- when a clock has changed, and once a minute. Members of earlier releases do not answer, and have no vote.
 --
 --   {"clock", monotonic time of the sender, whether its own clock has changed}      {"clock", that time, wall time}
 
@@ -13,6 +13,7 @@ local M = {}
 
 local TOLERANCE = 1 -- seconds that a clock may be ahead; also the longest round trip that gives a sample
 local CHANGE = TOLERANCE / 4
+local REFRESH = 60 -- seconds; a host's two clocks drift together, so only a new comparison shows that they have
 
 ---@class lunode.raft.clock
 ---@field driver lunode.raft.driver
@@ -22,6 +23,7 @@ local CHANGE = TOLERANCE / 4
 ---@field agreed number  the offset that is in use
 ---@field config table?  whose voters have agreed on it
 ---@field changed_at number
+---@field refresh_at number
 ---@field has_compared boolean
 ---@field has_warned boolean
 local methods = {}
@@ -33,7 +35,7 @@ function M.new(driver)
   local own = loop.time() - loop.clock()
   return setmetatable({
     driver = driver, own = own, offsets = {}, asked = {}, agreed = own, config = nil, changed_at = -math.huge,
-    has_warned = false, has_compared = false,
+    refresh_at = loop.clock() + REFRESH, has_warned = false, has_compared = false,
   }, metatable)
 end
 
@@ -80,7 +82,7 @@ function methods:was_answered(from, frame)
   agree(self)
 end
 
----Repeats the questions that have got no timely answer. To be called several times a second.
+---Repeats the questions that have got no timely answer, or an old one. To be called several times a second.
 function methods:tick()
   local is_ahead = not self:is_checking() and self.agreed < self.own
   if is_ahead and not self.has_warned then
@@ -88,9 +90,14 @@ function methods:tick()
       self.own - self.agreed)
   end
   self.has_warned = is_ahead
+  local now = loop.clock()
+  local is_due = now >= self.refresh_at
+  self.refresh_at = is_due and now + REFRESH or self.refresh_at
   for _, id in ipairs(self.config and self.config.ids or {}) do
-    if self.asked[id] and loop.clock() > self.asked[id] + TOLERANCE then
+    if self.asked[id] and now > self.asked[id] + TOLERANCE then
       self:ask(id, true)
+    elseif is_due and self.offsets[id] and not self.asked[id] then
+      self:ask(id)
     end
   end
 end
