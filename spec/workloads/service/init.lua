@@ -149,6 +149,17 @@ local function bootstrap(deployment)
   return true
 end
 
+-- `explore` makes a clock jump rarely, and not for long.
+local function misadjust_clock(world, names)
+  local rng = world:stream "wrong clock"
+  if rng:chance(0.1) then
+    local name, seconds = rng:pick(names), rng:pick { -1, 1, 1 } * rng:spread(0.5, 200)
+    world:at(world.now + rng:between(0, SECONDS), function()
+      world:jump_clock(name, seconds)
+    end)
+  end
+end
+
 ---@param world lunode.sim.world
 ---@param topology? "standalone"|"replicated"|"sharded"  (default: drawn)
 function M.run(world, topology)
@@ -171,6 +182,7 @@ function M.run(world, topology)
     targets[#targets + 1] = deployment.groups.etcd.nodes[1].name
   end
   world:explore { duration = SECONDS, quiet = 0.5, nodes = targets, also = also }
+  misadjust_clock(world, deployment.names)
   start_clients(run)
   if deployment.groups and not is_bootstrapped then
     deployment.groups:order("add-group", "g1")
