@@ -235,7 +235,7 @@ M.register = {
   end,
 }
 
-local REFUSALS = { MISCONF = true, CLUSTERDOWN = true, MOVED = true, TRYAGAIN = true } -- nothing was done
+local REFUSALS = { MISCONF = true, CLUSTERDOWN = true, MOVED = true, TRYAGAIN = true, BUSY = true } -- not executed
 
 ---A client, for world:node: does `count` operations on a connection, up to `lanes` of them under way at a time, and
 ---connects anew where that ends. told[me] counts what was done.

@@ -15,7 +15,7 @@ M.FAULTS = { PROCESSES = moves_worlds.PROCESSES, NETWORK = moves_worlds.NETWORK,
 
 local CLIENTS, OPERATIONS = { "ann", "bob", "cleo", "dan" }, 40
 local KEYS = { "r1", "r2", "r3", "c1", "c2", "c3" } -- those around which slots move
-local REFUSALS = { MISCONF = true, CLUSTERDOWN = true, MOVED = true, TRYAGAIN = true, EXECABORT = true }
+local REFUSALS = { MISCONF = true, CLUSTERDOWN = true, MOVED = true, TRYAGAIN = true, EXECABORT = true, BUSY = true }
 M.KEYS, M.REFUSALS = KEYS, REFUSALS
 
 -- ---------------------------------------------------------------- one node that does it all

@@ -157,7 +157,7 @@ function M.main(member)
   while member.group.writes[lost] do
     member.group.writes[lost], lost = nil, lost + 1
   end
-  node.settings["busy-reply-threshold"] = 0 -- clients wait for a long script, and never get BUSY
+  node.settings["busy-reply-threshold"] = 0 -- clients wait for a long script
   check_backups(member, node)
   if node.groups then
     watch_sequences(member, node)
