@@ -341,14 +341,15 @@ kit.describe_real("a channel", function(world)
 
   it("is fed by callbacks through try_send", function()
     local channel, got = task.channel(2), {}
-    loop.timer(0.001, function()
+    local function feed()
       assert.is_true(channel:try_send "a")
       assert.is_true(channel:try_send "b")
       assert.is_true(channel:try_send "c") -- the first went straight to the receiver
       assert.equal("EAGAIN", select(3, channel:try_send "d"))
       channel:close()
-    end)
+    end
     in_task(function()
+      loop.timer(0.001, feed) -- started here, so that the receiver waits by then
       for value in channel:values() do
         got[#got + 1] = value
       end
