@@ -6,6 +6,7 @@
 --
 --   {"clock", monotonic time of the sender, whether its own clock has changed}      {"clock", that time, wall time}
 
+local buggify = require "lunode.buggify"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
@@ -13,7 +14,8 @@ local M = {}
 
 local TOLERANCE = 1 -- seconds that a clock may be ahead; also the longest round trip that gives a sample
 local CHANGE = TOLERANCE / 4
-local REFRESH = 60 -- seconds; a host's two clocks drift together, so only a new comparison shows that they have
+-- Seconds; a host's two clocks drift together, so only a new comparison shows that they have
+local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
 
 ---@class lunode.raft.clock
 ---@field driver lunode.raft.driver
