@@ -30,8 +30,8 @@ usage: lunode cluster status [OPTION…]
        lunode cluster groups|rebalance|add-group|remove-group|replace-group|move|cancel [ARGUMENT…] [OPTION…]
        lunode cluster backup OUT [OPTION…]
 
-Manages a cluster of `lunode kv` nodes or service nodes (`lunode run`). The command can contact any member; the leader
-makes the changes.
+Manages a cluster of `lunode kv` nodes, service nodes, or custom nodes that call `self:replicate` (with --data). The
+command can contact any member; the leader makes the changes.
 
   status    shows the leader and each member's progress, last contact, version and commit
   add       adds a server as a learner, by id and cluster address (or start the server with --join)
@@ -63,6 +63,8 @@ plan and ask for confirmation:
 options:
   --node HOST:PORT[,…]  client addresses of nodes; the other members are discovered, and the newest answer is used
                         (default 127.0.0.1:6380; LUNODE_NODE)
+  --data DIR            for a custom node, instead of --node: the data directory of a member on this machine, or the
+                        directory of `lunode up`
   --format text|json    output format of status, verify and groups (default text)
   --timeout SECONDS     time limit (default 10; 60 for wait; one day for verify, rebuild and migrations)
   --from ID             rebuild from this member's data, even if no majority agrees with it
@@ -98,6 +100,7 @@ end
 local OPTIONS = dial_options.add_to {
   node = dial_options.NODES, format = arguments.choice { "text", "json" }, timeout = arguments.seconds(86400),
   rate = { parse = kinds.parse_bytes, accepts = "bytes per second, such as 20mb, or 0 for no limit" },
+  data = { parse = options.nonempty, accepts = "a directory" },
   from = { parse = options.nonempty, accepts = "a member id" },
   yes = arguments.FLAG, ["dry-run"] = arguments.FLAG, ["no-wait"] = arguments.FLAG,
 }
@@ -113,13 +116,43 @@ local function ask_service(node, given, limit, ...)
   local method = (...) == "GROUPS" and "service.groups" or "service.raft"
   local reply, err = require("lunode.service.client").ask(peer, given.as, method, { select(2, ...) })
   if err and codes.cause(err.message, "not_a_service") then
-    return nil, node.address .. " is not a kv node or a service; this command does not support a custom node"
+    return nil, node.address .. " is not a kv node or a service; for a custom node, give --data DIR"
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
 
+-- A custom node's client port belongs to its script and has no access control, so the requests use its console.
+local function ask_console(node, timeout, command, ...)
+  if command ~= "RAFT" then
+    return nil, "a custom node is not sharded"
+  end
+  local peer <close> = require("lunode.rpc").peer("unix:" .. node.console, { timeout = timeout })
+  local ok, failure = files.greet(peer, node.console)
+  if not ok then
+    return nil, failure
+  end
+  local reply, err = peer:call("raft", { ... })
+  if err and err.code == "ENOMETHOD" then
+    return nil, node.address .. " is not a custom node of this release; give --node HOST:PORT"
+  end
+  return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
+end
+
+local function consoles_in(dir)
+  local layouts, nodes = require "lunode.cli.up_layout", {}
+  local layout = files.exists(dir .. "/cluster.json") and layouts.read(dir)
+  for i, node in ipairs(layout and layouts.nodes(layout) or { {} }) do
+    local own = node.id and dir .. "/" .. node.id or dir
+    nodes[i] = { address = own, console = own:match "^unix:(.+)$" or own .. "/console.sock" }
+  end
+  return nodes
+end
+
 -- Asks one node; returns its reply, or nil, why not, and the code of its error.
 local function ask_node(node, given, limit, ...)
+  if node.console then
+    return ask_console(node, math.min(given.timeout, limit), ...)
+  end
   local words = table.pack(...)
   local peer, err, cause = dial_options.connect(node, given.as, math.min(given.timeout, limit))
   if cause == "ECONNRESET" then
@@ -328,6 +361,8 @@ local function fault_of(words, names, given)
   local verb = names[1]
   if given.from and verb ~= "rebuild" then
     return "--from is an option of rebuild"
+  elseif given.data and given.node then
+    return "give either --data or --node"
   elseif IS_OF_GROUPS[verb] then
     return groups.fault(names, given)
   end
@@ -371,6 +406,7 @@ function M.main(words)
     arguments.refuse(words, "%s", fault)
   end
   local variable = os.getenv "LUNODE_NODE"
+  given.node = given.data and consoles_in(given.data) or given.node
   given.node = given.node or OPTIONS.node.parse(variable and variable ~= "" and variable or "127.0.0.1:6380")
   if not given.node then
     return files.complain(("LUNODE_NODE: %q is not acceptable; give %s"):format(variable, OPTIONS.node.accepts),

@@ -63,6 +63,7 @@ end
 ---@param yes boolean?
 ---@return integer code
 function M.run(dir, yes)
+  dir = files.exists(dir .. "/raft") and dir .. "/raft" or dir -- of a custom node that calls self:replicate
   local foreign = files.foreign(dir)
   if foreign then
     return files.complain("nothing was changed: " .. foreign)

@@ -15,9 +15,10 @@ local task = require "lunode.task"
 
 local M = {}
 
--- These options are for users, Redis clients or Raft's membership changes, which a custom node does not have.
-local UNUSED = " requirepass requirepass-file aclfile cluster-address join announce redirect election-timeout "
-  .. "heartbeat-interval self-repair "
+-- These options are for users, Redis clients or self-repair, which a custom node does not have.
+local UNUSED = " requirepass requirepass-file aclfile announce redirect self-repair "
+-- Scripts for 0.3.0 may have settings with these names, which take precedence.
+local YIELDING = " cluster-address join election-timeout heartbeat-interval "
 
 local HELP = [[
 usage: lunode run %s [OPTION…]
@@ -37,6 +38,10 @@ that sets values. `lunode reload DATA` reloads the script and its settings.
 function M.source(words)
   local base = {}
   for _, option in ipairs(node_options.with("127.0.0.1:7000", {}, cluster_options.options)) do
+    if YIELDING:find(" " .. option.name .. " ", 1, true) then
+      option = setmetatable({ yields = true, help = (option.help:gsub("default 300", "default 1000")) },
+        { __index = option })
+    end
     base[#base + 1] = not UNUSED:find(" " .. option.name .. " ", 1, true) and option or nil
   end
   return settings.source(base, function(list)
@@ -45,6 +50,12 @@ function M.source(words)
 end
 
 local function console(member)
+  local function raft(_, ...)
+    if not member.replicated then
+      return nil, "this node has no Raft cluster, because its script does not call self:replicate"
+    end
+    return require("lunode.node.member").administer(member.replicated.admin, ...)
+  end
   local function reload()
     local done = task.event()
     loop.defer(function()
@@ -56,7 +67,9 @@ local function console(member)
     end
     return { name = member.name, member = member.id }
   end
-  return { self = member.self }, { name = ("%s %s"):format(member.name, member.id), methods = { reload = reload } }
+  return { self = member.self }, {
+    name = ("%s %s"):format(member.name, member.id), methods = { reload = reload, raft = raft },
+  }
 end
 
 -- The other members, if the script uses `peers`.
@@ -118,7 +131,7 @@ function M.main(file, words)
   end
   return process.main({
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
-    view = view, changes = {},
+    view = view, changes = { cluster_init = function() end }, -- `renew` applies it
     options_now = function()
       local new = codes.load(file)
       if new then
@@ -130,9 +143,6 @@ function M.main(file, words)
       return HELP:format(file, code.name, file, options.help(list))
     end,
     start = function(given)
-      if given.cluster and not given.cluster.init then
-        return nil, "a member needs --cluster-init, with the ids and addresses of all members", options.EXIT_USAGE
-      end
       local _, fault = shell.run(("test -d %s || mkdir -m 700 -- %s"):format(shell.quote(given.data),
         shell.quote(given.data)))
       if fault then

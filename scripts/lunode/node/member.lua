@@ -5,8 +5,11 @@
 -- connections.
 
 local admin = require "lunode.raft.admin"
+local collections = require "lunode.collections"
+local errors = require "lunode.rpc.errors"
 local health = require "lunode.raft.health"
 local loop = require "lunode.loop"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -128,6 +131,39 @@ function M.open(given, talk, options)
     driver:get_health().group = group
   end
   return driver, reason == "files" and advise(err, code) or err, code, reason
+end
+
+M.CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER = true, REBUILD = true }
+
+---Answers a request of `lunode cluster`, in the handler of an RPC. Raises a refusal.
+---@param administered lunode.raft.admin
+---@param verb any  "STATUS", "VERIFY" or one of CHANGES
+---@param id any
+---@param address any
+---@return any
+function M.administer(administered, verb, id, address)
+  local done = task.event()
+  if verb == "STATUS" then
+    administered:status(function(status)
+      done:resolve(status or nil, not status and "LOADING this member is reading its log" or nil)
+    end, collections.map_of)
+  elseif verb == "VERIFY" then
+    administered:verify(id, function(report, refusal)
+      done:resolve(report, refusal)
+    end)
+  elseif M.CHANGES[verb] and type(id) == "string" then
+    administered:change({ kind = verb:lower(), id = id, address = address }, function(refusal)
+      done:resolve(not refusal and "OK" or nil, refusal)
+    end)
+  else
+    error(errors.definite("EINVAL",
+      "service.raft takes STATUS, VERIFY, or ADD, PROMOTE, DEMOTE, REMOVE, TRANSFER or REBUILD and an id"), 0)
+  end
+  local result, refusal = done:wait()
+  if refusal then
+    error(errors.definite(refusal:match "^%u+", refusal), 0)
+  end
+  return result
 end
 
 ---Where clients reach a node, as it tells other members.

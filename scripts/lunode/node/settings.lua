@@ -225,10 +225,16 @@ end
 ---@return string? err
 function methods:options(declared)
   local list, taken = { other_format = self.base.other_format }, {}
-  for i, option in ipairs(self.base) do
-    list[i], taken[option.name] = option, true
+  local own, is_own = M.options(declared), {}
+  for _, option in ipairs(own) do
+    is_own[option.name] = true
   end
-  for _, option in ipairs(M.options(declared)) do
+  for _, option in ipairs(self.base) do
+    if not (option.yields and (is_own[option.name] or self.earlier[option.name])) then
+      list[#list + 1], taken[option.name] = option, true
+    end
+  end
+  for _, option in ipairs(own) do
     if taken[option.name] then
       return nil, ("the setting %s conflicts with lunode's option --%s; rename it"):format(
         option.setting:sub(#KEY + 1), option.name)
@@ -258,6 +264,22 @@ function methods:read(declared)
     return nil, message, code
   end
   return resolve(declared, found)
+end
+
+---Reads one of the node's own options again.
+---@param declared lunode.node.setting[]  which the config file may set too
+---@param key string  its config key
+---@return any value
+---@return string? err
+function methods:option(declared, key)
+  local found, message = self:options(declared)
+  if found then
+    found, message = self.find(found)
+  end
+  if type(found) ~= "table" then
+    return nil, message
+  end
+  return found[key]
 end
 
 ---What the script sees: read-only, and an error for a name that it has not declared.

@@ -6,6 +6,7 @@
 --   {"admin", number, "status", handicap} {"admin", number, own status}
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
 --   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
+--   {"admin", number, "propose", …}       likewise: see forwarding.lua
 
 local configs = require "lunode.raft.config"
 local integrity = require "lunode.raft.integrity"
@@ -22,6 +23,7 @@ local CHANGE_PATIENCE = 10
 ---@class lunode.raft.admin
 ---@field count integer  questions to other members that wait for their answers
 ---@field integrity lunode.raft.integrity
+---@field on_propose fun(payload: any, reply: function)?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
 
@@ -49,17 +51,29 @@ function M.client_address(host, port, address)
   return ("%s:%d"):format(host, port)
 end
 
+local OPAQUE = "lunode cannot compare or rebuild the state of a custom node; replace the member instead"
+
+-- Stands in for integrity.lua if the state belongs to a script.
+local NO_INTEGRITY = {
+  rebuild = {},
+  close = function() end,
+  answer = function(_, _, reply) reply(false, OPAQUE, true) end,
+  verify = function(_, _, fn) loop.defer(function() fn(nil, "ERR " .. OPAQUE) end) end,
+  begin_rebuild = function(_, _, _, fn) loop.defer(function() fn(false, OPAQUE, true) end) end,
+}
+
 ---@param member lunode.raft.driver
 ---@param client_of fun(id: string): string?  where clients reach a member
+---@param options? { is_opaque: boolean }  the members' states cannot be compared
 ---@return lunode.raft.admin
-function M.new(member, client_of)
+function M.new(member, client_of, options)
   local self = setmetatable({
     member = member, client_of = client_of, integrity = nil,
     asked = {}, -- number → { to, fn, timer }
     count = 0, -- of these
     number = 0, -- the last one given
   }, metatable)
-  self.integrity = integrity.new(self, member)
+  self.integrity = options and options.is_opaque and NO_INTEGRITY or integrity.new(self, member)
   return self
 end
 
@@ -191,6 +205,8 @@ function methods:was_told(from, what, answer)
     answer { "admin", number, own_status(self) }
   elseif what[3] == "change" and is_change(what[4]) then
     change_here(self, what[4], reply)
+  elseif what[3] == "propose" and self.on_propose then
+    self.on_propose(what[4], reply)
   elseif what[3] == "integrity" then
     self.integrity:answer(from, reply, table.unpack(what, 4, 7))
   else

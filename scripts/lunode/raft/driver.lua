@@ -451,7 +451,14 @@ end
 ---@param prefix? string  prepended to the payload, which saves the caller a copy
 ---@return any result, lunode.rpc.error? err  without `fn`
 function methods:propose(payload, fn, context, prefix)
-  return ask(fn, self.requests.propose, self.requests, payload, context, prefix)
+  local via = self.forwarding or self.requests
+  return ask(fn, via.propose, via, payload, context, prefix)
+end
+
+---Internal: lets `propose` succeed on followers too.
+---@param forwarding lunode.raft.forwarding
+function methods:propose_through(forwarding)
+  self.forwarding = forwarding
 end
 
 ---Returns whether this many bytes can be proposed now.

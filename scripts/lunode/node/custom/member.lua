@@ -5,6 +5,7 @@ local codes = require "lunode.node.custom.code"
 local collections = require "lunode.collections"
 local links = require "lunode.node.custom.links"
 local loop = require "lunode.loop"
+local membership = require "lunode.node.custom.membership"
 local peers = require "lunode.node.custom.peers"
 local ports = require "lunode.node.custom.ports"
 local resources = require "lunode.node.resources"
@@ -16,6 +17,8 @@ local task = require "lunode.task"
 
 local M = {}
 
+local EXIT_USAGE = 2
+
 ---@class lunode.node.custom.options
 ---@field file string
 ---@field read? lunode.node.custom.reader
@@ -25,7 +28,7 @@ local M = {}
 ---@field listen string
 ---@field engine? string
 ---@field tls? lunode.tls_options  for clients
----@field cluster? { listen: string, init: table<string, string>, secret: string?, tls: lunode.raft.tls_options? }
+---@field cluster? lunode.node.cluster_options
 ---@field on_failure fun(err: string)  must end the process, so that no queued reply is sent
 
 ---@class lunode.node.custom.member: lunode.node.running
@@ -44,6 +47,7 @@ local M = {}
 ---@field shape table<string, string>  what the first `start` opened
 ---@field staged table<string, table>?  what a `start` that is running has registered
 ---@field cluster lunode.raft.driver?  of `self:replicate`
+---@field replicated lunode.node.custom.replicated?
 ---@field alive lunode.timer?  keeps the process running if the script has opened nothing
 ---@field is_stopping boolean
 ---@field closed boolean
@@ -87,8 +91,11 @@ function api:bind(callbacks)
   return (member_of(self, "bind"):register("bind", callbacks))
 end
 
----Replicates a state machine among the members with Raft. Call it in `start`, instead of using `peers`.
----@param machine lunode.raft.machine
+---@class lunode.node.machine: lunode.raft.machine
+---@field forward? boolean  `propose` succeeds on any member, and waits for a leader (default: only on the leader)
+
+---Replicates a state machine among the members with Raft. Call it in `start`.
+---@param machine lunode.node.machine
 ---@return lunode.raft.driver
 function api:replicate(machine)
   return (member_of(self, "replicate"):register("replicate", machine))
@@ -131,7 +138,7 @@ function methods:register(what, given)
   if fault then
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
-    suggest.check(what, given, { "on_close", "on_connect", "on_read", "on_writable" }, 3)
+    suggest.check(what, given, { "on_close", "on_connect", "on_members", "on_read", "on_writable" }, 3)
   end
   self.staged[what] = given
   if ports[what] and not self.code then
@@ -195,10 +202,12 @@ local function run(self, code)
   local ok, failure = pcall(code.start, self.self)
   self.staged = nil
   local shape = ok and shape_of(staged)
-  err = not ok and tostring(failure) or (self.code and check_shape or open_links)(self, shape)
+  err = not ok and tostring(failure) or membership.fault(self, self.is_member)
+  exit_code = ok and err and EXIT_USAGE or nil
+  err = err or (self.code and check_shape or open_links)(self, shape)
   if err then
     self.values = old_values
-    return err
+    return err, exit_code
   end
   for _, what in ipairs { "listen", "bind", "replicate" } do
     if staged[what] then
@@ -210,12 +219,14 @@ local function run(self, code)
   self.code, self.shape, self.links.callbacks = code, shape, staged["peers:listen"] or {}
   code.resources:was_loaded(self.name)
   resources.close_unused(self.name, code.resources)
+  membership.commit(self)
 end
 
 ---Reads the script and the settings again, and runs the new `start`. REQUIRES: the caller is not a task, so that
 ---`start` cannot wait.
+---@param list? table<string, string>  the members' addresses by id (default: --cluster-init, read again)
 ---@return string? err  why the old code keeps running
-function methods:reload()
+function methods:reload(list)
   if self.is_stopping then
     return "the node is shutting down"
   end
@@ -223,7 +234,16 @@ function methods:reload()
   if code and code.name ~= self.name then
     err = ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
   end
-  err = err or run(self, code)
+  local old_list = self.is_member
+  if not (err or list) and self.options.cluster then
+    list, err = self.options.settings:option(code.settings, "cluster_init")
+  end
+  list = not self.cluster and list or old_list -- Raft's configuration has replaced the initial list
+  membership.show(self, list)
+  err = err or membership.fault(self, list) or run(self, code)
+  if err then
+    membership.show(self, old_list)
+  end
   if code and err then
     code.resources:discard()
   end
@@ -245,7 +265,13 @@ function M.start(options, code)
   if not (code and store) then
     return nil, err
   end
-  local is_member = options.cluster and options.cluster.init or { [options.id] = true }
+  local is_member
+  is_member, err = membership.initial(options, store)
+  if not is_member then
+    code.resources:discard()
+    stores.close(store)
+    return nil, err, EXIT_USAGE
+  end
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
     links = links.new(), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
@@ -290,6 +316,11 @@ function methods:stop()
     while self.links:is_busy() and loop.now() < deadline do
       task.sleep(0.01)
     end
+    if self.replicated and not self.closed then
+      return self.replicated.admin:hand_over(function()
+        self:close()
+      end)
+    end
     self:close()
   end)
 end
@@ -304,6 +335,9 @@ function methods:close()
   end
   stores.close(self.store)
   self.links:close()
+  if self.replicated then
+    self.replicated:close()
+  end
   for _, what in ipairs(sorted.keys(self.ports)) do
     self.ports[what].object:close()
     for conn in pairs(self.ports[what].conns or {}) do -- each closes later, in the loop's order

@@ -109,15 +109,10 @@ end
 ---@param machine table
 ---@return lunode.node.custom.port
 function M.replicate(member, machine)
-  local options, port = member.options, { callbacks = machine }
-  local cluster = options.cluster
-    or error("self:replicate needs a cluster; use `lunode up`, or give --id, --cluster-listen and --cluster-init", 0)
-  local driver, err = require("lunode.raft.driver").open {
-    id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = cluster.listen,
-    members = cluster.init, secret = cluster.secret, tls = cluster.tls, machine = forward(port),
-    on_failure = options.on_failure,
-  }
-  port.object, member.cluster = driver or error(err, 0), driver
+  local port = { callbacks = machine }
+  local replicated, err = require("lunode.node.custom.replicated").open(member, forward(port))
+  member.replicated = replicated or error(err, 0)
+  port.object, member.cluster = replicated.driver, replicated.driver
   return port
 end
 

@@ -8,7 +8,7 @@ local stores = require "lunode.store"
 local M = {}
 
 local FORMAT = 1
-local IDENTITY, ROW, ROWS_END = "identity", "r", "s"
+local IDENTITY, MEMBERS, ROW, ROWS_END = "identity", "members", "r", "s"
 
 ---The member's own ordered key-value store; it is not replicated. The writes of one loop iteration are atomic, and are
 ---on disk before anything that the member writes to a connection afterwards is sent. A failed write ends the process.
@@ -105,6 +105,21 @@ end
 ---@return lunode.store_stats
 function M.stats(self)
   return self.handle:stats()
+end
+
+---The stored member list: see membership.lua.
+---@param self lunode.node.store
+---@return any[]?
+function M.members(self)
+  local bytes, err = self.handle:get(MEMBERS)
+  return bytes and (msgpack.decode(bytes)) or err and error(err, 0)
+end
+
+---@param self lunode.node.store
+---@param row any[]
+function M.keep_members(self, row)
+  self.handle:put(MEMBERS, msgpack.encode(row))
+  touch(self)
 end
 
 local function claim(handle, dir, name, id)

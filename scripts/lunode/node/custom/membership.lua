@@ -1,0 +1,96 @@
+-- The member list of a custom node. It comes from --cluster-init or, with `self:replicate`, from Raft's configuration.
+-- It is stored, so that a member that is restarted without its options cannot take itself for a majority.
+
+local collections = require "lunode.collections"
+local logger = require "lunode.logger"
+local sorted = require "lunode.sorted"
+local stores = require "lunode.node.custom.store"
+
+local M = {}
+
+local FORMAT = 1
+
+---The cluster address of each member by id; true for a node without cluster options.
+---@alias lunode.node.custom.list table<string, string|true>
+
+---@param list lunode.node.custom.list
+---@return string
+local function text_of(list)
+  local parts = {}
+  for i, id in ipairs(sorted.keys(list)) do
+    parts[i] = ("%s=%s"):format(id, list[id])
+  end
+  return table.concat(parts, ",")
+end
+
+---@return lunode.node.custom.list? list
+---@return boolean? is_replicated
+local function stored(store)
+  local row = stores.members(store)
+  if row and row[1] == FORMAT then
+    return row[2], row[3]
+  end
+end
+
+---The list with which a member starts. It is empty while the member waits to be added to a Raft cluster.
+---@param options lunode.node.custom.options
+---@param store lunode.node.store
+---@return lunode.node.custom.list? list
+---@return string? err
+function M.initial(options, store)
+  local cluster, id = options.cluster, options.id
+  local list, is_replicated = stored(store)
+  if cluster then
+    return is_replicated and list or cluster.init or list or {}
+  elseif list and #sorted.keys(list) > 1 then
+    return nil, ("%s belongs to a member of the cluster %s; give --id %s and --cluster-listen, or make it the only "
+      .. "member with --cluster-init %s=%s"):format(options.dir, text_of(list), id, id, list[id] or "HOST:PORT")
+  end
+  return { [id] = true }
+end
+
+---Why a member cannot run with this list.
+---@param member lunode.node.custom.member
+---@param list lunode.node.custom.list
+---@return string? err
+function M.fault(member, list)
+  local cluster = member.options.cluster
+  if member.cluster or not cluster then
+    return nil
+  end
+  local option = cluster.join and "--join" or cluster.address and "--cluster-address"
+    or cluster.election_timeout and "--election-timeout" or cluster.heartbeat and "--heartbeat-interval"
+  if option then
+    return option .. " has no effect, because start does not call self:replicate; --cluster-init lists the members"
+  elseif not list[member.id] then
+    return "a member needs --cluster-init, with the ids and addresses of all members, including its own"
+  end
+end
+
+---Makes a list the one that the script sees. Until `commit`, nothing else depends on it, so it can be taken back.
+---@param member lunode.node.custom.member
+---@param list lunode.node.custom.list
+function M.show(member, list)
+  member.is_member, member.ids, member.self.members = list, sorted.keys(list), sorted.keys(list)
+end
+
+---Stores the list that the script sees and, if it has changed, connects to its members and notifies the script.
+---@param member lunode.node.custom.member
+function M.commit(member)
+  local list, is_replicated = member.is_member, member.cluster ~= nil
+  local previous, was_replicated = stored(member.store)
+  if not (member.options.cluster and member.ids[1])
+    or was_replicated == is_replicated and collections.equal(previous, list) then
+    return
+  end
+  stores.keep_members(member.store, { FORMAT, list, is_replicated })
+  if member.links.set_members then
+    member.links:set_members(list)
+  end
+  if previous and not collections.equal(previous, list) then
+    logger.info("the member list has changed from %s to %s", text_of(previous), text_of(list))
+    member.links:emit("on_members", sorted.keys(list), sorted.keys(previous))
+  end
+end
+
+return M
