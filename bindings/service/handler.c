@@ -85,7 +85,7 @@ static int store_get(lua_State *L) {
     size_t len;
     const char *bytes = lua_tolstring(L, BYTES, &len);
     if (!bytes && lua_isnil(L, ERROR))
-        return 0;
+        return 1; /* that nil, so that the call can be an argument */
     bool is_plain =
         bytes && !s->is_migrating && len <= SMALL_ROW && (unsigned char)*bytes != EXPIRES;
     lua_copy(L, is_plain ? UP(decode) : UP(resolve), ROWS);
