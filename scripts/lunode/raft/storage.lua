@@ -12,6 +12,7 @@
 --   "joined"                      that it has become a voter after it had asked for that
 --   "diverged"                    why this member's data are known to differ from the others': see integrity.lua
 --   "outvoted", "outdated"        further causes that outlast a restart: see health.lua
+--   "note/" name                  facts about the data: see docs/data-format.md
 --   "commands/" id                the commands that the peer has reported last: see kv/cluster/vocabulary.lua
 --   "disk/" id                    the peer's disk, as it was met first
 --   "chunk/" name "/" n:u32be     the pieces of snapshots, n from 1 on
@@ -434,6 +435,26 @@ function methods:keep_causes(causes, fn)
       else
         self.store:delete(row)
       end
+    end
+  end, fn)
+end
+
+---@param name string
+---@return string?  what `keep_note` has stored
+function methods:note(name)
+  return (self.store:get("note/" .. name))
+end
+
+---Stores a fact about this member's data, or deletes it; `fn(err)` is called when that is durable.
+---@param name string
+---@param text string?
+---@param fn fun(err: string?)
+function methods:keep_note(name, text, fn)
+  write_and_sync(self, function()
+    if text then
+      self.store:put("note/" .. name, text)
+    else
+      self.store:delete("note/" .. name)
     end
   end, fn)
 end

@@ -60,6 +60,7 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@field on_frame fun(id: string, frame: any[], reply: fun(frame: any[]), disk: string)  it has said something
 ---@field on_question fun(id: string, frame: any[], reply: fun(frame: any[]))  the same, on a connection for that alone
 ---@field on_reply fun(id: string, frame: any[])  it has answered something
+---@field on_refused? fun(id: string, reason: string)  it has refused our connection
 ---@field on_writable? fun(conn: lunode.conn)  for connections in both directions, like the next
 ---@field on_close? fun(conn: lunode.conn, err: string?, code: lunode.code?)
 ---@field label? string  the prefix of its log messages (default "raft")
@@ -166,6 +167,9 @@ local function on_answer(self, peer, conn, frame)
     conn:close()
   elseif verdict == "refused" then
     give_up(self, peer, conn, "refuses", "%s, at %s, refuses this member: %s", peer.id, peer.address, value:sub(1, 500))
+    if self.options.on_refused then
+      self.options.on_refused(peer.id, value)
+    end
   else
     conn:write(msgpack.encode { "refused", value })
     give_up(self, peer, conn, "refused", "%s, at %s, is refused: %s", peer.id, peer.address, value)

@@ -81,6 +81,14 @@ function methods:has_parent(path)
   return false
 end
 
+---Renames a journal, durably.
+---@param from string
+---@param to string
+function methods:rename(from, to)
+  self.journals[to], self.names[#self.names + 1] = self.journals[from], to
+  self:remove(from)
+end
+
 ---Deletes a journal, durably.
 ---@param name string
 function methods:remove(name)

@@ -82,6 +82,12 @@ function M.module(node)
     return true
   end
 
+  ---Only the simulated module has this: it stands for `os.rename` on the directory of a closed store.
+  function module.rename(from, to)
+    node.disk:rename(from, to)
+    return true
+  end
+
   ---Only the simulated module has this: see replicas.lua.
   ---@param store lunode.store_handle
   ---@param entry lunode.raft.entry  a command that was just applied
