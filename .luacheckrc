@@ -31,10 +31,10 @@ for _, name in ipairs { "cli", "repl", "test" } do
   files["scripts/lunode/" .. name .. ".lua"] = { std = "lua54" }
   files["scripts/lunode/" .. name] = { std = "lua54" }
 end
-files["scripts/lunode/service/simulated.lua"] = { read_globals = { "os", "print" } } -- of the node that it runs
+files["scripts/lunode/service/sim/init.lua"] = { read_globals = { "os", "print" } } -- of the node that it runs
 files["scripts/lunode/sim/cluster.lua"] = { read_globals = { "os", "print" } } -- the same
 files["scripts/lunode/node/custom/code.lua"] = { read_globals = { "_ENV" } } -- a script's globals extend them
-files["scripts/lunode/service/globals.lua"] = { read_globals = { "_ENV" } } -- it makes those of services of them
+files["scripts/lunode/service/code/globals.lua"] = { read_globals = { "_ENV" } } -- it makes those of services of them
 files["spec"] = { std = "lua54+busted", read_globals = { "describe_both", "expect", "sim_it" } }
 -- It stands between scripts and the terminal.
 files["scripts/lunode/repl/screen.lua"] = { globals = { "print", io = { fields = { write = { read_only = false } } } } }

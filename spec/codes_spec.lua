@@ -9,8 +9,8 @@ local WORDS = "ECHO ENCODING ENTRIESADDED ENTRIESREAD EQUAL ERR ERROR EVAL EVALS
 
 -- They explain the errors of Lua itself or of a test, which are strings without a code.
 local READ_LUA_ERRORS = {
-  "^blame%.lua", "^repl/", "^test/", "^sim/", "^service/legacy/", "^service/rows%.lua",
-  "^service/redis_clients%.lua",
+  "^blame%.lua", "^repl/", "^test/", "^sim/", "^service/state/legacy/", "^service/state/rows%.lua",
+  "^service/protocols/redis_clients%.lua",
 }
 
 local MESSAGES = { err = true, message = true, reason = true, failure = true, why = true, fault = true }
@@ -90,11 +90,11 @@ describe("the catalogue of error codes", function()
   it("recognizes the phrases that lunode's own peers send", function()
     for cause, path in pairs {
       wrong_secret = "scripts/lunode/raft/auth.lua", no_tls = "core/status.h",
-      not_sharded = "scripts/lunode/service/rpc_methods.lua", not_sound = "scripts/lunode/raft/leader.lua",
+      not_sharded = "scripts/lunode/service/protocols/rpc_methods.lua", not_sound = "scripts/lunode/raft/leader.lua",
     } do
       assert(codes.cause(assert(tmp.read(path)):gsub("\n%-%-[^\n]*", ""), cause), cause)
     end
-    assert.equal("1.500", codes.cause(require("lunode.service.wait").refusal(1.5).message, "wait"))
+    assert.equal("1.500", codes.cause(require("lunode.service.path.wait").refusal(1.5).message, "wait"))
     assert.is_nil(codes.cause("the disk is full", "wait"))
   end)
 end)

@@ -104,3 +104,60 @@ describe("the folders of kv", function()
     end
   end)
 end)
+
+local SERVICE_LAYERS = "sim member backup protocols deploy sharding jobs watch client path auth tables state code"
+
+describe("the folders of service", function()
+  local requires, sizes, service_depth = {}, {}, {}
+  local function layer_of(name)
+    return assert(service_depth[name:match "^[%w_]+"], "service/ has no layer for " .. name)
+  end
+
+  setup(function()
+    for at, name in SERVICE_LAYERS:gmatch "()(%S+)" do
+      service_depth[name] = at
+    end
+    local _, paths = process.run { "find", "scripts/lunode/service", "-name", "*.lua" }
+    for path, folder, file in paths:gmatch "(scripts/lunode/service/([%w_/]-)([%w_]+)%.lua)" do
+      local own, code = {}, assert(tmp.read(path)):gsub("%f[^\n\0]%s*%-%-[^\n]*", "")
+      for name in code:gmatch "require[%s(,]*[\"']lunode%.service%f[^%w_]%.?([%w_.]*)" do
+        own[#own + 1] = name
+      end
+      requires[(folder .. file):gsub("/init$", ""):gsub("/", ".")] = own
+      sizes[folder] = (sizes[folder] or 0) + 1
+    end
+  end)
+
+  it("require only their own layer and those below", function()
+    for own, names in pairs(requires) do
+      for _, name in ipairs(names) do
+        local is_native = name == "handler" or name == "replies" or name == "writes"
+        assert(is_native or name ~= "" and layer_of(name) >= layer_of(own), own .. " requires lunode.service." .. name)
+      end
+    end
+  end)
+
+  it("have no cycle of modules", function()
+    local is_done = {}
+    local function visit(name, trail)
+      assert(is_done[name] ~= false, "a cycle: " .. trail)
+      if not is_done[name] then
+        is_done[name] = false
+        for _, other in ipairs(requires[name] or {}) do
+          visit(other, trail .. " → " .. other)
+        end
+        is_done[name] = true
+      end
+    end
+    assert.truthy(requires["state.machine"][1])
+    for name in pairs(requires) do
+      visit(name, name)
+    end
+  end)
+
+  it("have at most 20 files each", function()
+    for folder, size in pairs(sizes) do
+      assert(size <= 20, ("service/%s has %d files"):format(folder, size))
+    end
+  end)
+end)

@@ -1,5 +1,5 @@
 /* lunode.index_key: the keys of a table's indexes, which sort as their values do. The format is in
- * service/tables/indexes.lua. Types in lunode.meta.lua. */
+ * service/state/indexes.lua. Types in lunode.meta.lua. */
 #include "common.h"
 
 #include <endian.h>

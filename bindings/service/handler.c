@@ -1,6 +1,6 @@
 /* lunode.service.handler: the steps of every call around a service's handler: a new ctx, the call
  * under limits, and ctx.store's get, put and delete. Errors, expiry and migrations are
- * policy, which the hooks from service/rows.lua and service/executor.lua supply.
+ * policy, which the hooks from service/state/rows.lua and service/path/executor.lua supply.
  *
  * `bind` makes a set of functions with its own state, because simulated nodes share this module. */
 #include "common.h"

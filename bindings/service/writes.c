@@ -1,5 +1,5 @@
 /* lunode.service.writes: the steps of every written row: into the pending rows, into a segment of a
- * write set, and into the store. See service/pending.lua and service/write_set.lua. */
+ * write set, and into the store. See service/state/pending.lua and service/state/write_set.lua. */
 #include "msgpack_value.h"
 #include "store_methods.h"
 

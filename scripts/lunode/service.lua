@@ -1,10 +1,11 @@
 -- Replicated services: a script defines the operations, and `lunode run` serves them, standalone or as a cluster
 -- member. Guide: docs/guide/service.md.
 
-local calendar = require "lunode.service.calendar"
+local calendar = require "lunode.service.jobs.calendar"
 local client = require "lunode.service.client"
+local codes = require "lunode.service.code"
 local collections = require "lunode.collections"
-local keyed = require "lunode.service.keyed"
+local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
 local settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
@@ -87,7 +88,7 @@ M.settings = settings.view(function() end)
 ---@field spread boolean
 ---@field tags boolean
 ---@field operations string[]   names, sorted
-local metatable = { __name = "lunode.service" }
+local metatable = codes.DEFINITION
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "private",
@@ -300,7 +301,7 @@ M.connect = client.connect
 ---@param options? lunode.service.client_options
 ---@return lunode.service.shards
 function M.shards(clusters, options)
-  return require("lunode.service.shards").connect(clusters, options)
+  return require("lunode.service.client.shards").connect(clusters, options)
 end
 
 ---@class lunode.service.simulate_options
@@ -326,7 +327,7 @@ end
 ---@return table<string, string> files  each member's copy of the script; a member reads a replaced copy when it starts
 ---@return lunode.service.simulated_groups? groups  controls slot migration: groups:order("add-group", "g1")
 function M.simulate(world, file, members, options)
-  return require("lunode.service.simulated").start(world, file, members, options)
+  return require("lunode.service.sim").start(world, file, members, options)
 end
 
 return M

@@ -48,7 +48,7 @@ end
 
 mutation.describe("a simulated member of a service", { {
   name = "admits nobody before it has caught up with the users", scenario = returning_member, seeds = 3,
-  violation = "^a client without the password was admitted", module = "lunode.service.gate",
+  violation = "^a client without the password was admitted", module = "lunode.service.auth.gate",
   from = "is_open = false", to = "is_open = true",
 } })
 

@@ -1,9 +1,9 @@
 -- Timers with a schedule: their times in zones and at DST changes, and their runs across restarts.
 
-local calendar = require "lunode.service.calendar"
+local calendar = require "lunode.service.jobs.calendar"
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
-local zones = require "lunode.service.zone"
+local zones = require "lunode.service.jobs.zone"
 
 local function utc(text)
   local year, month, day, hour, minute = text:match "(%d+)-(%d+)-(%d+) (%d+):(%d+)"

@@ -325,7 +325,7 @@ function scenarios.half_applied(world)
   local name, counts, is_over = cluster:settle(), {}, false
   cluster:inside(name, function(member)
     local hook = require("lunode.loop").before_sleep(function()
-      counts[require("lunode.service.figures").of_service(member).rows or 0] = true
+      counts[require("lunode.service.protocols.figures").of_service(member).rows or 0] = true
     end)
     repeat
       require("lunode.task").sleep(0.01)
@@ -340,12 +340,12 @@ function scenarios.half_applied(world)
   expect("metrics showed a part of a write set", nil, (next(counts)))
 end
 
-local WRITER = "lunode.service.writer"
+local WRITER = "lunode.service.path.writer"
 
 local bugs = {
   {
     name = "hides pending rows from reads", scenario = scenarios.stale_read, violation = "^a read saw a pending row",
-    module = "lunode.service.reads", from = "= machine.store, false", to = "= member.writer.pending, false",
+    module = "lunode.service.path.reads", from = "= machine.store, false", to = "= member.writer.pending, false",
   },
   {
     name = "holds an error until the rows that it has seen commit", scenario = scenarios.dependent_error,
@@ -385,12 +385,12 @@ local bugs = {
   },
   {
     name = "orders changes of users with writes", scenario = scenarios.users,
-    violation = "^a write was logged after its permission", module = "lunode.service.operations",
+    violation = "^a write was logged after its permission", module = "lunode.service.path.operations",
     from = "writer:effects().users", to = "writer:effects(true).users",
   },
   {
     name = "orders changes of code with writes", scenario = scenarios.code,
-    violation = "^old code ran on migrated rows", module = "lunode.service.upgrades",
+    violation = "^old code ran on migrated rows", module = "lunode.service.deploy.upgrades",
     from = "writer:effects()", to = "writer:effects(true)",
   },
   {
@@ -399,17 +399,18 @@ local bugs = {
   },
   {
     name = "orders migrations with the handover of slots", scenario = scenarios.migration,
-    violation = "^a migration missed a slot", module = "lunode.service.upgrades",
+    violation = "^a migration missed a slot", module = "lunode.service.deploy.upgrades",
     from = "if migrate and machine.groups and", to = "if false and",
   },
   {
     name = "hands over no rows that were migrated after the versions were compared",
-    scenario = scenarios.migration_ahead, violation = "^a slot was migrated twice", module = "lunode.service.groups",
+    scenario = scenarios.migration_ahead, violation = "^a slot was migrated twice",
+    module = "lunode.service.sharding.groups",
     from = "version_of(self) ~= own", to = "false",
   },
   {
     name = "commits the deduplication record with the writes", scenario = scenarios.retry,
-    violation = "^a retry was executed again", module = "lunode.service.operations",
+    violation = "^a retry was executed again", module = "lunode.service.path.operations",
     from = "  elseif record then\n", to = [[  elseif record then -- in the next write set
     require("lunode.loop").timer(0.5, function() writer:add { done = function() end, run = function()
       requests.remember(writer.pending, record, call, writer.time, member.key_window)
@@ -419,12 +420,12 @@ local bugs = {
   },
   {
     name = "makes a write set of several entries visible at the last", scenario = scenarios.parts,
-    violation = "^a part of a write set was visible", module = "lunode.service.machine",
+    violation = "^a part of a write set was visible", module = "lunode.service.state.machine",
     from = "  self.has_parts = true\n", to = "  self.has_parts = true write_set.apply(self.store, body, 1)\n",
   },
   {
     name = "hides a write set from metrics while its parts are applied", scenario = scenarios.half_applied,
-    violation = "^metrics showed a part", module = "lunode.service.executor",
+    violation = "^metrics showed a part", module = "lunode.service.path.executor",
     from = "if machine.applying then", to = "if false then",
   },
 }

@@ -54,13 +54,13 @@ adjust["lunode.node.member"] = function(self, node, module)
   end
 end
 
-adjust["lunode.service.write_set"] = function(self, _, module)
+adjust["lunode.service.state.write_set"] = function(self, _, module)
   if self.options.entry_bytes then
     module.limits = { segment = self.options.entry_bytes, fragment = 2 * self.options.entry_bytes }
   end
 end
 
-adjust["lunode.service.writer"] = function(self, node, module)
+adjust["lunode.service.path.writer"] = function(self, node, module)
   local new = module.new
   function module.new(member)
     local writer = new(member)
@@ -186,7 +186,7 @@ function methods:reload(name)
 end
 
 ---Has the leader log an entry as release 0.1.0 did, and waits until it is applied there. REQUIRES: `is_released`.
----@param make fun(member: table): any[], any  returns the entry's two values: see service/legacy/machine.lua
+---@param make fun(member: table): any[], any  returns the entry's two values: see service/state/legacy/machine.lua
 function methods:log_format_1(make)
   local leader, is_applied = self:till("a leader", function()
     for _, name in ipairs(self.names) do

@@ -6,7 +6,7 @@ local service = require "lunode.service"
 -- Version 1 stores euros, and later ones cents: a row that is converted twice, or never, has the wrong amount.
 local SCRIPT = [[
 local service = require "lunode.service"
-require("lunode.service.migrator").limits = { idle = 7, busy = 3 }
+require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }
 local VERSION, BROKEN = %d, %q
 local UNIT = VERSION == 1 and 1 or 100
 return service.define {
@@ -190,7 +190,7 @@ describe("the rows of migrate", function()
     local random = require("spec.support.prng").new(1)
     for _ = 1, 40 do
       local store <close> = assert(require("lunode.store").open(nil, { engine = "memory" }))
-      local pending, model, written = require("lunode.service.pending").new(store), {}, {}
+      local pending, model, written = require("lunode.service.state.pending").new(store), {}, {}
       local function write(view)
         local key, value = string.char(random:int(97, 112)), ({ "", "x", "D" })[random:int(1, 4)]
         view[value and "put" or "delete"](view, key, value)
@@ -200,7 +200,7 @@ describe("the rows of migrate", function()
       for i = 1, 14 do
         write(i <= 10 and store or pending)
       end
-      local staged = require("lunode.service.staged").new(pending, 1 << 20)
+      local staged = require("lunode.service.deploy.staged").new(pending, 1 << 20)
       for _, direction in ipairs { 1, -1 } do
         local at, step = direction == 1 and 97 or 112, staged:scan("b", "p", { reverse = direction == -1 })
         repeat

@@ -267,10 +267,10 @@ mutation.describe("the simulator detects a wrong definite error", {
   },
   {
     name = "of a deposed leader", scenario = lost_leadership, violation = VIOLATION, seeds = 3,
-    module = "lunode.service.writer", from = 'errors.indefinite("EUNKNOWN"', to = 'errors.definite("EUNKNOWN"',
+    module = "lunode.service.path.writer", from = 'errors.indefinite("EUNKNOWN"', to = 'errors.definite("EUNKNOWN"',
   },
   {
     name = "of a follower", scenario = lost_forwarded_call, violation = VIOLATION, seeds = 3,
-    module = "lunode.service.calls", from = "call.is_uncertain or not refusal.definite", to = "false",
+    module = "lunode.service.path.calls", from = "call.is_uncertain or not refusal.definite", to = "false",
   },
 })

@@ -1,6 +1,6 @@
 -- The leader's pending rows over a real store, against a plain table.
 
-local pendings = require "lunode.service.pending"
+local pendings = require "lunode.service.state.pending"
 local prng = require "spec.support.prng"
 local stores = require "lunode.store"
 local tmp = require "lunode.test.tmp"

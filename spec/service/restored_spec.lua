@@ -11,7 +11,7 @@ describe("a data directory whose first row is corrupt", function()
         assert(store:commit(true))
         return store:close()
       end
-      is_left = require("lunode.service.restored").adopt { dir = "data", cluster = "s", id = "n1" }
+      is_left = require("lunode.service.backup.restored").adopt { dir = "data", cluster = "s", id = "n1" }
     end)
     world:run(1)
     world:fault { kind = "bit_rot", nodes = { "n1" } }

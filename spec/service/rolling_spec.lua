@@ -62,7 +62,7 @@ end
 describe("a simulated upgrade from entries of format 1", function()
   local function log_call(cluster, idempotency_key)
     cluster:log_format_1(function(member)
-      local id = require("lunode.service.requests").id_of("next", idempotency_key)
+      local id = require("lunode.service.state.requests").id_of("next", idempotency_key)
       return { "call", "next", id, member.driver.applied }, { "a" }
     end)
   end
@@ -118,7 +118,7 @@ describe("a simulated upgrade from entries of format 1", function()
     cluster:inside("g2-1", function(member)
       local peer <close> = require("lunode.rpc").peer "g1-1:7000"
       answer = assert(require("lunode.service.client").ask(peer, member.groups.as, "service.pass", {
-        "next", { "a" }, require("lunode.service.requests").id_of("next", "k"), member.machine.time, false, true,
+        "next", { "a" }, require("lunode.service.state.requests").id_of("next", "k"), member.machine.time, false, true,
       }))
     end)
     assert.equal(1, cluster:till("the answer", function()

@@ -2,7 +2,7 @@
 
 local kit = require "spec.service.kit"
 local msgpack = require "lunode.msgpack"
-local requests = require "lunode.service.requests"
+local requests = require "lunode.service.state.requests"
 
 local FIELDS = [[sharded = true,
   keys = { try = 1, send = 1, effects = 1, cancel = 1, log = 1, credit = 1, noted = 2, finished = 1 },
@@ -103,7 +103,7 @@ describe("a send", function()
       world:run(3)
       cluster:inside("n1", function(member)
         status = member:invoke("service.deliver", { table.unpack(args) }, {
-          caller = world:get "n1":require "lunode.service.access".CONSOLE,
+          caller = world:get "n1":require "lunode.service.auth.access".CONSOLE,
         }).value[1]
       end)
       return cluster:till("the answer", function() return status end)
@@ -150,7 +150,7 @@ describe("a send", function()
     local is_old = true
     world.errors = "record"
     world:on_load(function(node, name, module)
-      if name == "lunode.service.write_set" and node.name == "n3" and is_old then
+      if name == "lunode.service.state.write_set" and node.name == "n3" and is_old then
         module.NEWEST = 3
       end
     end)
@@ -244,7 +244,7 @@ describe("effects", function()
     local tables
     for _ = 1, 2 do -- the first look starts the count
       cluster:inside("n1", function(member)
-        tables = world:get "n1":require "lunode.service.panels".view(member).tables()
+        tables = world:get "n1":require "lunode.service.protocols.panels".view(member).tables()
       end)
       world:run(1)
     end

@@ -273,7 +273,7 @@ describe("lunode check of a group", function()
     cluster:move("k", "g2")
     local store = cluster:member("g2-1").machine.store
     cluster:till("the first rows", function()
-      return store:get(require("lunode.service.keyed").prefix "k" .. "a")
+      return store:get(require("lunode.service.state.keyed").prefix "k" .. "a")
     end)
     assert.same({}, require("lunode.cli.check_service").check(store, tostring, function() end).damages)
   end)

@@ -2,12 +2,12 @@
 
 local check_service = require "lunode.cli.check_service"
 local index_key = require "lunode.index_key"
-local indexes = require "lunode.service.tables.indexes"
+local indexes = require "lunode.service.state.indexes"
 local kit = require "spec.service.kit"
 local null = require("lunode.msgpack").null
 local service = require "lunode.service"
 
-local BEFORE = 'require("lunode.service.migrator").limits = { idle = 7, busy = 3 }'
+local BEFORE = 'require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }'
 local FIELDS = [[
   tables = { people = {
     fields = { email = { type = "string", max = 2000, pattern = "@" }, team = "string?", age = "number?",

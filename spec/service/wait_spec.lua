@@ -9,7 +9,7 @@ local service = require "lunode.service"
 local slot = require "lunode.slot"
 local task = require "lunode.task"
 local wait = require "lunode.test.wait"
-local waiters = require "lunode.service.waiters"
+local waiters = require "lunode.service.watch.waiters"
 
 describe("ctx:wait on one member", function()
   local member, redis, web, client, peer

@@ -1,6 +1,6 @@
 -- Watches: a snapshot, and then every committed change in order.
 
-local history = require "lunode.service.history"
+local history = require "lunode.service.state.history"
 local http = require "lunode.http"
 local json = require "lunode.json"
 local mailbox = require "spec.support.mailbox"
@@ -10,8 +10,8 @@ local slot = require "lunode.slot"
 local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-local watchers = require "lunode.service.watchers"
-local write_set = require "lunode.service.write_set"
+local watchers = require "lunode.service.watch.watchers"
+local write_set = require "lunode.service.state.write_set"
 
 -- The next changes, as "key=value".
 local function take(watch, count)

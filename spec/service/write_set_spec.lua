@@ -2,7 +2,7 @@
 
 local msgpack = require "lunode.msgpack"
 local stores = require "lunode.store"
-local write_set = require "lunode.service.write_set"
+local write_set = require "lunode.service.state.write_set"
 
 describe("a segment of a write set", function()
   it("is the MessagePack list of its rows, and applies them", function()

@@ -4,7 +4,7 @@ local keys = require "lunode.kv.keys"
 local kv_kit = require "spec.sim.kv_cluster_kit"
 local service_kit = require "spec.service.kit"
 local sim_store = require "lunode.sim.store"
-local simulated_groups = require "lunode.service.simulated_groups"
+local simulated_groups = require "lunode.service.sim.groups"
 
 local M = {}
 
@@ -195,20 +195,20 @@ end
 
 function service:get(name, key, is_stale)
   return self:inside(name, function(member, load)
-    local value, err = load("lunode.service.node").new(member):call("get", { key }, { stale = is_stale })
+    local value, err = load("lunode.service.protocols.node").new(member):call("get", { key }, { stale = is_stale })
     return value, err and err.message
   end)
 end
 
 function service:watch(name)
   return self:inside(name, function(member, load)
-    local watch, err = load("lunode.service.node").new(member):watch ""
+    local watch, err = load("lunode.service.protocols.node").new(member):watch ""
     return watch ~= nil, err and err.message
   end)
 end
 
 function service.view(_, member, load)
-  return load("lunode.service.panels").view(member)
+  return load("lunode.service.protocols.panels").view(member)
 end
 
 function M.service(world, options)

@@ -1,6 +1,6 @@
 -- A member's health in the simulator: each cause against each consumer, I/O errors, and self-repair.
 
-local deferred = require "lunode.service.deferred"
+local deferred = require "lunode.service.state.deferred"
 local keys = require "lunode.kv.keys"
 local kit = require "spec.sim.health_kit"
 local kv_kit = require "spec.sim.kv_kit"

@@ -1,10 +1,10 @@
 -- Checks the rows of a service's store: that each can be read, and is what services write. Reads a store, and prints
 -- nothing.
 
-local deferred = require "lunode.service.deferred"
-local executors = require "lunode.service.executor"
+local deferred = require "lunode.service.state.deferred"
+local executors = require "lunode.service.path.executor"
 local keys = require "lunode.kv.keys"
-local machines = require "lunode.service.machine"
+local machines = require "lunode.service.state.machine"
 local readable = require "lunode.cli.readable"
 local readable_service = require "lunode.cli.readable_service"
 
@@ -43,7 +43,7 @@ local function own_check(store, config)
   local machine, group = machines.new {}, store:get "\xFFgroups"
   local ok, err = pcall(function()
     -- With its slots, so that ctx:keys() skips the keys that have only partly arrived.
-    machine.groups = group and require("lunode.service.groups").of_copy(machine, (("s1"):unpack(group)))
+    machine.groups = group and require("lunode.service.sharding.groups").of_copy(machine, (("s1"):unpack(group)))
     machine:attach(store)
   end)
   local code = machine.code

@@ -1,8 +1,8 @@
--- Rows of a service and entries of its log as lines for people: as service/machine.lua, rows.lua and requests.lua
--- write them, and the modules in service/legacy. Reads no files.
+-- Rows of a service and entries of its log as lines for people: as service/state/machine.lua, rows.lua and requests.lua
+-- write them, and the modules in service/state/legacy. Reads no files.
 
 local dedup = require "lunode.node.dedup"
-local deferred = require "lunode.service.deferred"
+local deferred = require "lunode.service.state.deferred"
 local inspect = require "lunode.repl.inspect"
 local msgpack = require "lunode.msgpack"
 
@@ -154,7 +154,7 @@ local function deferred_row(slot, record)
     record.error and ", last error " .. inspect.inspect(record.error) or "")
 end
 
--- Of a service that is spread: service/keyed.lua and requests.lua.
+-- Of a service that is spread: service/state/keyed.lua and requests.lua.
 local function keyed_row(row, bytes)
   local slot, kind = (">I2c1"):unpack(row)
   if kind == "d" then

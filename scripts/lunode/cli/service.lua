@@ -1,13 +1,13 @@
 -- `lunode run FILE` for a script that returns a service: the kind of node (see node/process) that runs lunode.service.
 
-local access = require "lunode.service.access"
+local access = require "lunode.service.auth.access"
 local cluster_options = require "lunode.node.process.cluster_options"
-local contexts = require "lunode.service.context"
+local contexts = require "lunode.service.path.context"
 local errors = require "lunode.rpc.errors"
 local cors = require "lunode.http.cors"
-local figures = require "lunode.service.figures"
+local figures = require "lunode.service.protocols.figures"
 local file_io = require "lunode.file_io"
-local followed = require "lunode.service.followed"
+local followed = require "lunode.service.backup.followed"
 local http = require "lunode.node.process.http"
 local members = require "lunode.service.member"
 local node_options = require "lunode.node.process.options"
@@ -17,7 +17,7 @@ local script_settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local topology_options = require "lunode.cli.topology_options"
-local usages = require "lunode.service.usage"
+local usages = require "lunode.service.path.usage"
 
 local M = {}
 
@@ -356,7 +356,7 @@ function M.main(read_code, definition, file, words)
   return nodes.main({
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = function(member)
-      return require("lunode.service.panels").view(member, member.cluster and member.cluster.id)
+      return require("lunode.service.protocols.panels").view(member, member.cluster and member.cluster.id)
     end,
     overview = function()
       return require "lunode.groups.overview"

@@ -3,7 +3,7 @@
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local logger = require "lunode.logger"
-local repair = require "lunode.service.repair"
+local repair = require "lunode.service.deploy.repair"
 local suggest = require "lunode.options.suggest"
 
 local M = {}

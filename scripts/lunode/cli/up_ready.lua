@@ -97,7 +97,7 @@ function M.step(layout)
     reason = select(2, get(node, "/readyz")) or map and lacks_routes(node, map) -- /readyz makes a linearizable read
       or layout.custom and lacks_peer(node) or nil
     -- A `serve` with a fixed port can start on only one node of this host. The others log that, and serve clients.
-    if reason and not reason:find(": " .. require("lunode.service.serving").FAILED, 1, true) then
+    if reason and not reason:find(": " .. require("lunode.service.protocols.serving").FAILED, 1, true) then
       return reason
     end
   end

@@ -1,50 +1,50 @@
 -- A process that serves: a member of the cluster that keeps the service's state, or the only one, and the servers that
 -- its clients call. Opens, connects and closes its parts; docs/architecture.md shows the path of a call through them.
 
-local abandonment = require "lunode.service.abandonment"
-local access = require "lunode.service.access"
+local abandonment = require "lunode.service.path.abandonment"
+local access = require "lunode.service.auth.access"
 local admin = require "lunode.raft.admin"
 local buggify = require "lunode.buggify"
-local calls = require "lunode.service.calls"
+local calls = require "lunode.service.path.calls"
 local check_wait = require("lunode.task.scheduler").check_wait
 local codes = require "lunode.service.code"
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
-local executors = require "lunode.service.executor"
-local figures = require "lunode.service.figures"
-local forwarding = require "lunode.service.forwarding"
-local gates = require "lunode.service.gate"
-local keyed = require "lunode.service.keyed"
+local executors = require "lunode.service.path.executor"
+local figures = require "lunode.service.protocols.figures"
+local forwarding = require "lunode.service.path.forwarding"
+local gates = require "lunode.service.auth.gate"
+local keyed = require "lunode.service.state.keyed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local machines = require "lunode.service.machine"
-local migrators = require "lunode.service.migrator"
+local machines = require "lunode.service.state.machine"
+local migrators = require "lunode.service.deploy.migrator"
 local msgpack = require "lunode.msgpack"
-local peer_logs = require "lunode.service.peer_logs"
+local peer_logs = require "lunode.service.watch.peer_logs"
 local places = require "lunode.node.member"
-local pumps = require "lunode.service.pump"
-local reads = require "lunode.service.reads"
-local requests = require "lunode.service.requests"
-local restored = require "lunode.service.restored"
-local routing = require "lunode.service.routing"
+local pumps = require "lunode.service.path.pump"
+local reads = require "lunode.service.path.reads"
+local requests = require "lunode.service.state.requests"
+local restored = require "lunode.service.backup.restored"
+local routing = require "lunode.service.path.routing"
 local rpc = require "lunode.rpc"
-local rpc_methods = require "lunode.service.rpc_methods"
-local schedulers = require "lunode.service.scheduler"
-local serving = require "lunode.service.serving"
+local rpc_methods = require "lunode.service.protocols.rpc_methods"
+local schedulers = require "lunode.service.jobs.scheduler"
+local serving = require "lunode.service.protocols.serving"
 local settings = require "lunode.node.settings"
-local starts = require "lunode.service.starts"
+local starts = require "lunode.service.jobs.starts"
 local suggest = require "lunode.options.suggest"
-local sweeper = require "lunode.service.sweeper"
+local sweeper = require "lunode.service.jobs.sweeper"
 local task = require "lunode.task"
-local timers = require "lunode.service.timers"
-local upgrades = require "lunode.service.upgrades"
-local users = require "lunode.service.users"
-local versions = require "lunode.service.versions"
-local waiters = require "lunode.service.waiters"
-local waiting = require "lunode.service.waiting"
-local watchers = require "lunode.service.watchers"
-local write_set = require "lunode.service.write_set"
-local writers = require "lunode.service.writer"
+local timers = require "lunode.service.jobs.timers"
+local upgrades = require "lunode.service.deploy.upgrades"
+local users = require "lunode.service.state.users"
+local versions = require "lunode.service.state.versions"
+local waiters = require "lunode.service.watch.waiters"
+local waiting = require "lunode.service.watch.waiting"
+local watchers = require "lunode.service.watch.watchers"
+local write_set = require "lunode.service.state.write_set"
+local writers = require "lunode.service.path.writer"
 
 local M = {}
 
@@ -507,10 +507,10 @@ local function open_servers(self, options)
   }))
   self.bound = not err and self.servers[1]:address() or nil
   if not err and options.redis_listen then
-    err, code = add(require("lunode.service.redis_clients").serve(self, options.redis_listen, options.tls))
+    err, code = add(require("lunode.service.protocols.redis_clients").serve(self, options.redis_listen, options.tls))
   end
   if not err and options.http_listen then
-    err, code = add(require("lunode.service.http_clients").serve(self, options))
+    err, code = add(require("lunode.service.protocols.http_clients").serve(self, options))
   end
   return err, code
 end
@@ -555,7 +555,7 @@ function M.start(read_code, options)
     if not own.definition.spread then
       return nil, NOT_SPREAD:format(own.file), "EINVAL"
     end
-    self.groups = require("lunode.service.groups").new(self, given, options.tls)
+    self.groups = require("lunode.service.sharding.groups").new(self, given, options.tls)
     self.machine.groups = self.groups
   end
   local reason

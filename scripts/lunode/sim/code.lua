@@ -92,7 +92,7 @@ local PURE = {
   ["lunode.index_key"] = true, ["lunode.service.handler"] = true, ["lunode.service.replies"] = true,
   ["lunode.service.writes"] = true, ["lunode.glob"] = true, ["lunode.longdouble"] = true,
   ["lunode.dispatching"] = true,
-  ["lunode.service.zone"] = true, -- reads the host's tzdata, but never its own zone
+  ["lunode.service.jobs.zone"] = true, -- reads the host's tzdata, but never its own zone
 }
 M.PURE = PURE
 

@@ -3,22 +3,24 @@
 return {
   {
     name = "a call that runs again after a snapshot has replaced the log",
-    module = "lunode.service.writer", from = "  end_complete(self)\n  give_up", to = "  self:complete()\n  give_up",
+    module = "lunode.service.path.writer", from = "  end_complete(self)\n  give_up",
+    to = "  self:complete()\n  give_up",
     violation = "^a call.* took effect", -- twice, or despite the definite error of its second run
   },
   {
     name = "a call that gets the time of a slow operation before it",
-    module = "lunode.service.writer", from = " or executor.slices ~= self.slice\n", to = "\n",
+    module = "lunode.service.path.writer", from = " or executor.slices ~= self.slice\n", to = "\n",
     violation = "^ctx.now is outside of the call",
   },
   {
     name = "an expiry that a watch misses while its slot moves",
-    module = "lunode.service.sweeper", from = "if not is_in_transit(writer.machine, row) then", to = "if true then",
+    module = "lunode.service.jobs.sweeper", from = "if not is_in_transit(writer.machine, row) then",
+    to = "if true then",
     violation = "^a watcher's copy differs",
   },
   {
     name = "an aborted read that runs again with the arguments that it has changed",
-    module = "lunode.service.operations", from = "  if call.packed then -- an earlier run",
+    module = "lunode.service.path.operations", from = "  if call.packed then -- an earlier run",
     to = "  if call.packed and not call.request.wait then\n  elseif call.packed then -- an earlier run",
     violation = "^an operation got arguments that it had changed",
   },
@@ -34,7 +36,7 @@ return {
   },
   {
     name = "a new index that lacks the last record of each step of the migration",
-    module = "lunode.service.migrator", from = "if has_catalog and job.row == row then",
+    module = "lunode.service.deploy.migrator", from = "if has_catalog and job.row == row then",
     to = "if has_catalog and job.row == row and left > 1 then", violation = "^an index differs from the journal",
   },
   {

@@ -1,10 +1,10 @@
 -- The members of the workload's service in a drawn topology, with their scripts, their supervisor and their clocks.
 -- Sends no calls.
 
-local groups_of = require "lunode.service.simulated_groups"
-local outcomes = require "lunode.service.simulated_outcomes"
+local groups_of = require "lunode.service.sim.groups"
+local outcomes = require "lunode.service.sim.outcomes"
 local tmp = require "lunode.test.tmp"
-local write_set = require "lunode.service.write_set"
+local write_set = require "lunode.service.state.write_set"
 
 local M = {}
 

@@ -4,7 +4,7 @@
 local damage = require "spec.workloads.service.damage"
 local deployments = require "spec.workloads.service.deployment"
 local finale = require "spec.workloads.service.finale"
-local indexes = require "lunode.service.tables.indexes"
+local indexes = require "lunode.service.state.indexes"
 local journals = require "spec.workloads.service.journal"
 local operator = require "spec.workloads.service.operator"
 

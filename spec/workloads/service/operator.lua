@@ -175,7 +175,7 @@ function actions.shadow(run)
   local key, seen = ("of {%s}"):format(run.rng:pick(run.keys)), run.shadows
   local before, host = seen[key] or 0, any_member(run)
   visit(host, function(member)
-    local caller = host.node:require("lunode.service.access").CONSOLE
+    local caller = host.node:require("lunode.service.auth.access").CONSOLE
     local outcome = member:invoke("shadow", { key, n = 1 }, { caller = caller })
     if outcome and outcome.value then
       assert(outcome.value > before or run.damage, "a key with braces has lost its rows")

@@ -1,9 +1,9 @@
 -- Compares indexes with their records, row by row: the online migration repairs the differences in new indexes, and
 -- `lunode check` reports those in complete ones.
 
-local indexes = require "lunode.service.tables.indexes"
+local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
-local rows = require "lunode.service.rows"
+local rows = require "lunode.service.state.rows"
 
 local M = {}
 

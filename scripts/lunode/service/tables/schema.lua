@@ -1,7 +1,7 @@
 -- Compiles the `tables` of a service's definition, and validates records against them. Touches no rows.
 
 local hash = require "lunode.hash"
-local indexes = require "lunode.service.tables.indexes"
+local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
 

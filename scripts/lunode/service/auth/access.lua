@@ -1,0 +1,130 @@
+-- Who may call what of a service. Each protocol asks here, with what its client has said of itself.
+
+local check = require "lunode.acl.check"
+local collections = require "lunode.collections"
+local errors = require "lunode.rpc.errors"
+local keyed = require "lunode.service.state.keyed"
+local log = require "lunode.acl.log"
+local loop = require "lunode.loop"
+local rules = require "lunode.acl.rules"
+local transaction = require "lunode.service.state.transaction"
+local users = require "lunode.service.state.users"
+
+local M = {}
+
+---@class lunode.service.caller
+---@field from? string      where it is
+---@field user? string      (default "default")
+---@field password? string  nil: it has said nothing
+---@field known? lunode.acl.user  whose password was right; after each change that is another table
+---@field routes? table<string, table>  the queues of operations that it may call with any arguments
+---@field epoch? integer  of the member, in which those hold
+---@field is_checked? boolean  another member has checked the password
+---@field hash? string  of that password, if the request must end when the user loses it
+
+---Somebody at the member's own console, which only its user can open.
+---@type lunode.service.caller
+M.CONSOLE = { from = "console" }
+
+---Somebody at the console, as one of the users.
+---@param member lunode.service.member
+---@param name string
+---@return lunode.service.caller
+function M.as(member, name)
+  local user = member.machine.users:find(name) or error("there is no user " .. tostring(name), 0)
+  return { from = "console", user = name, known = user }
+end
+
+---A caller whose password another member has checked.
+---@param name string
+---@param hash? string  from `hash_of`
+---@return lunode.service.caller
+function M.as_checked(name, hash)
+  return { from = "another member", user = name, is_checked = true, hash = hash }
+end
+
+---The hash of an authenticated caller's password; "" if its user needs none. nil for a caller at the console.
+---@param caller lunode.service.caller
+---@return string?
+function M.hash_of(caller)
+  local user = caller.known
+  return caller.hash or user and (user.nopass and "" or caller.password and rules.sha256(caller.password))
+end
+
+---@param user lunode.acl.user
+---@param hash string?
+---@return boolean
+local function still_has(user, hash)
+  return not hash or collections.index_of(user.passwords, hash) ~= nil or user.nopass
+end
+
+---@param caller lunode.service.caller
+---@return string name  of its user
+function M.name_of(caller)
+  local name = caller.user
+  return name and name ~= "" and name or "default"
+end
+
+---@param member lunode.service.member
+---@param caller lunode.service.caller
+---@param reason "command"|"key"|"auth"
+---@param object string
+---@param name string  of the user
+local function note(member, caller, reason, object, name)
+  log.add(member.refusals, {
+    count = 1, reason = reason, context = "toplevel", object = object, username = name,
+    at = math.floor(loop.time() * 1000), client = caller.from or "",
+  })
+end
+
+---The user that a caller is.
+---@param member lunode.service.member
+---@param caller lunode.service.caller
+---@return lunode.acl.user?
+---@return lunode.rpc.error? err
+function M.user_of(member, caller)
+  local name = M.name_of(caller)
+  local user = member.machine.users:find(name)
+  if user and (caller.known == user or caller.is_checked and user.enabled and still_has(user, caller.hash)) then
+    caller.known = user
+    return user
+  elseif not caller.password and (caller.hash or "") == "" and not (user and user.enabled and user.nopass) then
+    return nil, errors.definite("ENOAUTH", "this service requires a password")
+  elseif not (user and user.enabled and check.is_right(user, caller.password or "")) then
+    note(member, caller, "auth", "AUTH", name)
+    return nil, errors.definite("EAUTH", "the user or the password is wrong")
+  end
+  caller.known = user
+  return user
+end
+
+---Why a caller may not call an operation; nil: it may. REQUIRES: the users are known (gate.lua).
+---@param member lunode.service.member
+---@param caller lunode.service.caller
+---@param operation? string  nil: it only looks around
+---@param args? any[]
+---@return lunode.rpc.error?
+function M.refusal(member, caller, operation, args)
+  if caller == M.CONSOLE then
+    return nil
+  elseif operation == keyed.DELIVER then
+    return errors.definite("EPERM", operation .. " is only for the service's own members")
+  elseif operation == transaction.NAME then
+    return select(2, M.user_of(member, caller)) or transaction.each(args or {}, function(name, own)
+      return M.refusal(member, caller, name, own)
+    end)
+  end
+  local user, err = M.user_of(member, caller)
+  if not user or not operation then
+    return err
+  end
+  local fault, at = users.fault(user, member:definition(), operation, args or {})
+  if fault then
+    local object = fault == "key" and tostring(args[at]) or operation
+    note(member, caller, fault, object, user.name)
+    return errors.definite("EPERM", fault == "key" and ("%s may not use %s in %s"):format(user.name, object, operation)
+      or ("%s may not call %s"):format(user.name, operation))
+  end
+end
+
+return M

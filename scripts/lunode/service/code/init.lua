@@ -1,0 +1,223 @@
+-- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
+-- log, and all members switch to it at the same entry.
+
+local blame = require "lunode.blame"
+local file_io = require "lunode.file_io"
+local globals = require "lunode.service.code.globals"
+local hash = require "lunode.hash"
+local limit = require "lunode.limit"
+local msgpack = require "lunode.msgpack"
+local resources = require "lunode.node.resources"
+local settings = require "lunode.node.settings"
+
+local M = {}
+
+M.DEFINITION = { __name = "lunode.service" } -- the metatable of what service.define returns
+
+local MOST = 8 << 20 -- bytes: it has to fit into an entry
+local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the script returns
+-- Lua's own list of the places that it has tried lacks the script's directory.
+local NOT_FOUND = "%1 beside the script, in the working directory, or in package.path and package.cpath"
+
+---@class lunode.service.code
+---@field file string    the script's name, without its folder
+---@field packed string  all of it, as it is in the log
+---@field id integer     the same for the same text
+---@field definition lunode.service
+---@field resources lunode.node.resources  what it has opened outside of `serve`
+---@field modules table<string, any>  the values of its own modules, by name
+---@field settings table<string, any>?  on this member; nil until `configure` has read them
+
+---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
+---@type fun(name: string): string?
+function M.find() end
+
+-- Whether `install` of lunode.socket has replaced the module: LuaSec's own script cannot use those sockets.
+local function is_replaced(name)
+  local luasec = name == "ssl" and package.loaded["lunode.socket.luasec"]
+  return luasec and luasec.is_installed
+end
+
+-- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
+-- this member's files then.
+local function run(code, text, scripts, find)
+  local file, loaded, own, texts = code.file, code.modules, nil, {}
+  local view = settings.view(function()
+    return code.settings
+  end)
+  for _, script in ipairs(scripts) do
+    texts[script[1]] = script[2]
+  end
+  local function compile(source, name)
+    return load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", own)
+  end
+  own = globals.new(function(name)
+    if loaded[name] ~= nil then
+      return loaded[name]
+    elseif not texts[name] and find then
+      texts[name] = find(name)
+      scripts[#scripts + 1] = texts[name] and { name, texts[name] }
+    end
+    if not texts[name] or is_replaced(name) then -- its text stays among the scripts, so all members agree on the id
+      local module = code.resources:require(name)
+      loaded[name] = name == "lunode.service" and rawset(module, "settings", view) or nil -- for the prompt, too
+      return module
+    end
+    local chunk, err = compile(texts[name], name:gsub("%.", "/") .. ".lua")
+    local value = (chunk or error(err, 0))(name)
+    loaded[name] = value == nil and true or value
+    return loaded[name]
+  end)
+  local chunk, err = compile(text, file)
+  local result = (chunk or error(err, 0))()
+  if getmetatable(result) == M.DEFINITION and result.settings[1] then
+    globals.redact_print(own)
+  end
+  globals.close(own)
+  find = find or M.find
+  return result
+end
+
+local last -- what was loaded last: the log often brings what the file had, and no script runs twice for that
+
+local function evaluate(file, text, scripts, find, opened)
+  local code = { file = file, packed = nil, id = nil, definition = nil, resources = opened, modules = {} }
+  local ok, result, traceback, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, scripts, find)
+  if passed then
+    return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
+      .. "check it for an infinite loop"):format(file)
+  elseif not ok then
+    local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
+    result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
+    return nil, blame.line(result:gsub("(module '[^']*' not found):\n.*", NOT_FOUND), traceback, file)
+  elseif getmetatable(result) ~= M.DEFINITION then
+    return nil, ("%s returns %s: end it with `return service.define { … }`"):format(file,
+      type(result) == "table" and "a plain table, and no service" or "no service")
+  end
+  local packed = msgpack.encode { file, text, msgpack.array(scripts) }
+  if #packed > MOST then
+    return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
+  end
+  code.packed, code.id, code.definition, last = packed, hash.of(0, packed), result, code
+  return code
+end
+
+local function make(file, text, scripts, find)
+  local opened = resources.new()
+  opened.is_loading = true
+  local code, err = evaluate(file, text, scripts, find, opened)
+  opened:was_loaded(code and code.definition.name)
+  return code, err
+end
+
+---Loads the code of a service, beside any other that runs.
+---@param path string
+---@param text string
+---@param find? fun(name: string): string?  the text of a script that it requires; nil: it is none of the service's own
+---@return lunode.service.code?
+---@return string? err
+function M.load(path, text, find)
+  return make(path:match "[^/]+$" or path, text, {}, find or function() end)
+end
+
+local function load_packed(packed)
+  local parts = msgpack.decode(packed)
+  return make(parts[1], parts[2], parts[3])
+end
+
+---@param packed string  as in the log
+---@return lunode.service.code?
+---@return string? err
+function M.unpack(packed)
+  if last and last.packed == packed then
+    return last
+  end
+  return load_packed(packed)
+end
+
+local function is_equal(one, other)
+  for key, value in next, one do
+    if other[key] ~= value then
+      return false
+    end
+  end
+  return true
+end
+
+---Gives code the settings of this member. The settings of loaded code never change: for other values the script runs
+---again, so that the old code keeps its own until the new one takes over.
+---@param code lunode.service.code
+---@param source lunode.node.settings_source
+---@param current lunode.service.code?  is returned instead if it has the same text, files and settings
+---@return lunode.service.code?
+---@return string? err
+function M.configure(code, source, current)
+  local values, err = source:read(code.definition.settings)
+  if values and current and current.id == code.id and is_equal(values, current.settings)
+    and is_equal(code.resources.files, current.resources.files) then
+    return current
+  elseif not values and not code.settings then
+    code.resources:discard()
+  end
+  if values and code.settings then
+    code, err = load_packed(code.packed)
+  end
+  if not (values and code) then
+    return nil, err
+  end
+  code.settings = values
+  return code
+end
+
+-- Whether a text, the modules that it requires and the files that it has read are unchanged.
+local function is_same(code, text, find)
+  local parts = msgpack.decode(code.packed)
+  if parts[2] ~= text then
+    return false
+  end
+  for _, script in ipairs(parts[3]) do
+    if find(script[1]) ~= script[2] then
+      return false
+    end
+  end
+  for path, content in next, code.resources.files do -- the result does not depend on the order
+    if (file_io.read_now(path, content and #content + 1 or MOST) or false) ~= content then
+      return false
+    end
+  end
+  return true
+end
+
+-- The name under which a script has lunode.service: the first one of a list has what is required first.
+local NAMED = "([%a_][%w_]*)[%w_%s,]-=%s*require%s*%(?%s*[\"']lunode%.service[\"']"
+local IN_PLACE = "require%s*%(?%s*[\"']lunode%.service[\"']%s*%)?%s*%.%s*define%f[^%w_]"
+
+---Whether a script defines a service, as far as its text tells before it has run.
+---@param text string
+---@return boolean
+function M.is_service(text)
+  text = text:gsub("%-%-[^\n]*", ""):gsub("%f[%w_]local%f[^%w_]", "")
+  local name = text:match(NAMED)
+  return text:find(IN_PLACE) ~= nil
+    or name ~= nil and text:find("%f[%w_]" .. name .. "%s*%.%s*define%f[^%w_]") ~= nil
+end
+
+---Reads a script's file, each time that it is called; the same code comes again while nothing has changed.
+---@param path string
+---@return fun(): lunode.service.code?, string?
+function M.reader(path)
+  local text_file, known = require "lunode.text_file", nil
+  return function()
+    local find, script = text_file.finder(path)
+    local text, err = text_file.read(script)
+    M.find = find
+    if not text then
+      return nil, err
+    elseif not known or known.resources.is_discarded or not is_same(known, text, find) then
+      known, err = M.load(path, text, find)
+    end
+    return known, err
+  end
+end
+
+return M

@@ -1,0 +1,200 @@
+-- The background work of an online migration (migration.lua): the leader converts the rows after the cursor in small
+-- steps. A step commits with its cursor, so any later leader continues behind it.
+
+local buggify = require "lunode.buggify"
+local indexes = require "lunode.service.state.indexes"
+local keyed = require "lunode.service.state.keyed"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local maintenance = require "lunode.service.tables.maintenance"
+local migration = require "lunode.service.state.migration"
+local rows = require "lunode.service.state.rows"
+local starts = require "lunode.service.jobs.starts"
+
+local M = {}
+
+---Rows of a step without clients, and with them: every member applies a step before it answers later calls, so larger
+---steps raise the clients' latency. Specs lower them.
+M.limits = {
+  idle = buggify.value("service idle migration step", 1000, 5),
+  busy = buggify.value("service busy migration step", 100, 1, 3),
+}
+local ROW_BYTES = 1024 -- a step also ends after this much for each row that it may take
+-- A write that arrives while a step is being committed waits for it. So while clients call, the pause after a step is
+-- as long as its latency, within these seconds.
+local MIN_PAUSE, MAX_PAUSE = 0.001, 1
+local BUSY = 1 -- seconds after a call for which more are expected
+local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
+local NO_ARGUMENTS = { n = 0 }
+
+---@class lunode.service.migrator
+---@field member lunode.service.member
+---@field is_running boolean  a step is in the writer, or waits for the timer
+---@field timer lunode.timer?
+---@field max_rows number  of a step; lowered to find the row that fails
+---@field failure string?  why the row at the cursor cannot be converted
+---@field failed_code integer?  the id of the code that failed
+---@field resumes_at number
+---@field order integer  the member's count of calls at the last step
+---@field busy_until number
+---@field reports_at number
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.migrator" }
+
+---@param member lunode.service.member
+---@return lunode.service.migrator
+function M.new(member)
+  return setmetatable({
+    member = member, is_running = false, timer = nil, max_rows = math.huge, failure = nil, failed_code = nil,
+    resumes_at = 0, order = 0, busy_until = 0, reports_at = 0,
+  }, metatable)
+end
+
+-- Runs as a handler, under the limits of an operation. Rows that exist only as pending writes are of the new version.
+local function convert_some(job, machine, pending)
+  local from, count, cursor = migration.state(pending)
+  assert(from, "a migration is in progress")
+  local left, bytes_left = job.rows, job.rows * ROW_BYTES
+  local is_written, is_spread, values = migration.written_from(pending.store, cursor), machine.is_spread, pending.values
+  local has_catalog = indexes.catalog(machine) ~= nil
+  for row, stored in pending.store:scan(cursor, is_spread and "\x40" or keyed.behind(rows.PREFIX)) do
+    if left <= 0 or bytes_left <= 0 then
+      return pending:put(migration.ROW, migration.encode(from, count, row))
+    end
+    local bytes = stored
+    if not is_spread or row:sub(3, 3) == rows.PREFIX then
+      job.row, count = row, count + 1
+      bytes = values[row] == nil and not is_written(row) and migration.convert(machine, from, row, stored) or stored
+    end
+    if bytes ~= stored then
+      pending:put(row, bytes)
+    end
+    if has_catalog and job.row == row then
+      maintenance.migrate(machine, pending, row, (migration.key_of(row)))
+    end
+    left, bytes_left = left - 1, bytes_left - (#stored > #bytes and #stored or #bytes)
+  end
+  pending:delete(migration.ROW)
+  job.total = count
+end
+
+local function run(job, writer)
+  local machine, pending = writer.machine, writer.pending
+  job.err, job.total, job.row, job.code_id, job.batch = nil, nil, nil, machine.code_id, writer.open.jobs
+  job.starts = writer.member.starts
+  job.verdict = machine.code and migration.state(pending) and job.starts:admit(writer, "m", machine.code_id)
+  if job.verdict == "fail" then
+    job.err, job.rows = { message = starts.ERROR }, 1
+  elseif job.verdict == "run" then
+    job.err = select(3, writer:execute(function()
+      convert_some(job, machine, pending)
+    end, NO_ARGUMENTS, nil, true))
+  end
+  if job.total and not job.err then
+    writer:effects().migrated = true
+  end
+end
+
+local function fail(self, job)
+  if job.rows > 1 then -- the rows before the one that fails are still converted
+    self.max_rows = job.rows // 2
+    return
+  end
+  local key, shard_key = migration.key_of(job.row or rows.PREFIX)
+  local failure = job.verdict == "fail" and "its next step: " .. job.err.message
+    or ("row %q%s: %s"):format(key:sub(1, 200), shard_key and (" of %q"):format(shard_key) or "", job.err.message)
+  if failure ~= self.failure then
+    logger.error("the migration is stuck; reload a corrected migrate_row, or replace or delete the row: %s", failure)
+  end
+  self.failure, self.failed_code, self.resumes_at = failure, job.code_id, loop.now() + RETRY
+end
+
+local function report(self, job)
+  local machine = self.member.machine
+  if job.total then
+    logger.info("the migration to version %d has finished: %d rows", machine.version, job.total)
+  elseif loop.now() >= self.reports_at then
+    local _, count, cursor = migration.state(machine.store)
+    self.reports_at = loop.now() + REPORT
+    logger.info("migrating to version %d: %d rows so far%s", machine.version, count, machine.is_spread
+      and (", at slot %d of 16384"):format((">I2"):unpack(cursor .. "\0\0")) or (", at %q"):format(cursor:sub(2, 201)))
+  end
+end
+
+local function has_call(jobs)
+  for _, job in ipairs(jobs) do
+    if job.name then
+      return true
+    end
+  end
+  return false
+end
+
+local function was_done(self, job, latency)
+  if job.refusal or self.member.closed then
+    self.is_running = false
+    return
+  elseif has_call(job.batch) or has_call(self.member.writer.queue) then -- `order` does not count forwarded calls
+    self.busy_until = loop.now() + BUSY
+  end
+  if job.verdict == "run" then
+    job.starts:finish "m"
+  end
+  if job.err then
+    fail(self, job)
+  elseif job.verdict == "wait" then
+    self.failed_code, self.resumes_at = job.code_id, loop.now() + starts.RETRY
+  else
+    self.failure, self.max_rows = nil, self.max_rows < M.limits.idle and self.max_rows + 1 or math.huge
+    report(self, job)
+  end
+  local pause = math.min(math.max(latency, MIN_PAUSE), MAX_PAUSE)
+  self.timer = loop.timer(loop.now() < self.busy_until and pause or 0, function()
+    self.is_running = false
+    self:look()
+  end)
+end
+
+---Starts the next step, if this member leads and has none in progress. To be called several times a second.
+function methods:look()
+  local member = self.member
+  local machine, now = member.machine, loop.now()
+  if not machine.is_migrating or not machine.code or not member.driver:is_leader() then
+    self.failure = nil
+    return
+  elseif self.is_running or member.closed or now < self.resumes_at and machine.code_id == self.failed_code then
+    return
+  elseif member.order ~= self.order then
+    self.order, self.busy_until = member.order, now + BUSY
+  end
+  self.is_running = true
+  member.writer:add {
+    run = run, rows = math.min(self.max_rows, M.limits.idle, now < self.busy_until and M.limits.busy or math.huge),
+    done = function(job)
+      was_done(self, job, loop.clock() - now)
+    end,
+  }
+end
+
+---@return integer? rows  that have been converted; nil: no migration is in progress
+function methods:progress()
+  local from, count = migration.state(self.member.machine.store)
+  return from and count
+end
+
+---@param writer { put: function }  of metrics
+function methods:collect(writer)
+  local count = self:progress()
+  writer:put("lunode_service_migration_active", "gauge", "Whether an online migration is in progress", count and 1 or 0)
+  writer:put("lunode_service_migration_rows", "gauge", "Rows that the online migration has passed", count or 0)
+  writer:put("lunode_service_migration_stuck", "gauge", "Whether migrate_row fails for the next row, on the leader",
+    self.failure and 1 or 0)
+end
+
+function methods:close()
+  if self.timer then
+    self.timer:close()
+  end
+end
+
+return M

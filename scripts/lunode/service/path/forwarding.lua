@@ -1,0 +1,181 @@
+-- Write calls between a follower and the leader: both ends of the exchange, in batches. Retries nothing itself.
+--
+--   {"calls", term, {number, name, arguments, id, since, key, user, checked, wait, hash}, …}
+--   {"calls", index, {number, mark, result, code, message, definite, is_refusal}, …}
+--
+-- Arguments and results are MessagePack strings, and what is missing is false. `key` and `user` are an idempotency key
+-- and its owner; `checked` is the user whose password the follower has checked. The follower answers its client once it
+-- has applied `index`, so that the client finds its write there. `wait` is the time that the call may be parked
+-- (wait.lua); it is absent in a first attempt. It comes with the password's `hash`, which may be removed meanwhile.
+
+local access = require "lunode.service.auth.access"
+local buggify = require "lunode.buggify"
+local calls = require "lunode.service.path.calls"
+local errors = require "lunode.rpc.errors"
+local loop = require "lunode.loop"
+local machines = require "lunode.service.state.machine"
+local msgpack = require "lunode.msgpack"
+local sorted = require "lunode.sorted"
+
+local M = {}
+
+local MESSAGE = buggify.value("service forwarded bytes", 1 << 20, 1, 200) -- at which a message is sent
+local ITEM = 64 -- bytes of a call beside its strings
+-- Seconds that an answer waits for this member to apply the write.
+local CATCH_UP = buggify.value("service catch-up wait", 1, 0.001)
+
+---@class lunode.service.forwarding
+---@field member lunode.service.member
+---@field asked table<integer, { call: lunode.service.call, to: string, term: integer }>  by number
+---@field number integer
+---@field answered { index: integer, deadline: number, calls: lunode.service.call[] }[]
+---@field unsent table[]  on the leader: messages of followers with answers that are not sent yet
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.forwarding" }
+
+---@param member lunode.service.member
+---@return lunode.service.forwarding
+function M.new(member)
+  return setmetatable({ member = member, asked = {}, number = 0, answered = {}, unsent = {} }, metatable)
+end
+
+-- Sends items in as few messages as their sizes permit.
+local function send_items(head, items, send)
+  local message, bytes = { "calls", head }, 0
+  for i, item in ipairs(items) do
+    message[#message + 1], bytes = item, bytes + ITEM + #(item[3] or item[5])
+    if bytes >= MESSAGE or i == #items then
+      send(message)
+      message, bytes = { "calls", head }, 0
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- the follower
+
+local function settle(self, number, refusal)
+  local call = self.asked[number].call
+  self.asked[number], call.refusal = nil, refusal
+  self.member.calls:settle(call)
+end
+
+---@param list lunode.service.call[]  with ids and packed arguments
+---@param leader string
+function methods:send(list, leader)
+  local driver, items = self.member.driver, {}
+  local term = driver:term()
+  for i, call in ipairs(list) do
+    local request, wait = call.request, call.request.wait
+    self.number = self.number + 1
+    self.asked[self.number] = { call = call, to = leader, term = term }
+    items[i] = {
+      self.number, call.name, call.packed, request.id, request.since, request.key or false, request.user or false,
+      request.caller ~= access.CONSOLE and access.name_of(request.caller), wait and wait:left(),
+      wait and access.hash_of(request.caller),
+    }
+    if wait then
+      local message = { "unwait", self.number }
+      function wait.on_cancel()
+        driver:tell(leader, message)
+      end
+    end
+  end
+  send_items(term, items, function(message)
+    if not driver:tell(leader, message) then
+      local err = errors.definite("ENOLEADER", ("the leader %s is unreachable from this member"):format(leader))
+      for i = 3, #message do
+        settle(self, message[i][1], err)
+      end
+    end
+  end)
+end
+
+---@param what any[]
+function methods:was_answered(_, what)
+  local list = {}
+  for i = 3, #what do
+    local number, mark, bytes, code, message, is_definite, is_refusal, data = table.unpack(what[i])
+    local err = code and (is_definite and errors.definite or errors.indefinite)(code, message, data) or nil
+    if self.asked[number] and is_refusal then
+      settle(self, number, err)
+    elseif self.asked[number] then
+      local call = self.asked[number].call
+      call.mark, call.value, call.bytes, call.err = mark, nil, bytes or nil, err
+      list[#list + 1], self.asked[number] = call, nil
+    end
+  end
+  self.answered[#self.answered + 1] = { index = what[2], deadline = loop.now() + CATCH_UP, calls = list }
+end
+
+---Ends attempts whose answer may never come.
+---@param err lunode.rpc.error
+---@param concerns fun(to: string, term: integer): boolean
+function methods:lose(err, concerns)
+  for _, number in ipairs(sorted.keys(self.asked)) do
+    if concerns(self.asked[number].to, self.asked[number].term) then
+      settle(self, number, err)
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- the leader
+
+local function add_answer(call)
+  local asker, err = call.asker, call.refusal or call.err
+  local member, unsent = asker.forwarding.member, asker.forwarding.unsent
+  if not asker.items[1] then
+    unsent[#unsent + 1] = asker
+    member:wake()
+  end
+  asker.items[#asker.items + 1] = {
+    call.number, call.mark or member.machine.time, not err and (call.bytes or msgpack.encode(call.value)),
+    err and err.code or false, err and err.message or false, err and err.definite or false, call.refusal ~= nil,
+    err and err.data,
+  }
+end
+
+---@param what any[]
+---@param answer fun(what: any)
+function methods:was_told(from, what, answer)
+  local member, asker = self.member, { forwarding = self, answer = answer, items = {} }
+  for i = 3, #what do
+    local number, name, packed, id, since, key, user, checked, wait, hash = table.unpack(what[i])
+    local caller = checked and access.as_checked(checked, hash) or access.CONSOLE
+    local ok, args = pcall(machines.arguments, packed)
+    local call = {
+      name = name, args = args, packed = packed, number = number, asker = asker, done = add_answer, order = 0,
+      request = { id = id, since = since, key = key or nil, user = user or nil, caller = caller },
+    }
+    if wait then
+      member.waiting:adopt(from, call, wait)
+    end
+    if ok and member.driver:is_leader() and member.driver:term() == what[2] then
+      member.writer:add(call)
+    else
+      call.refusal = ok and errors.definite("ENOTLEADER", "not the leader")
+        or errors.definite("EINVAL", "the arguments cannot be decoded: " .. args)
+      call:done()
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- both
+
+---Sends the answers of this loop iteration, and ends the calls whose writes are here by now.
+function methods:flush()
+  local member, answered = self.member, self.answered
+  local applied = member.driver.applied
+  if self.unsent[1] then
+    for _, asker in ipairs(self.unsent) do
+      send_items(applied, asker.items, asker.answer)
+      asker.items = {}
+    end
+    self.unsent = {}
+  end
+  while answered[1] and (answered[1].index <= applied or member.closed or loop.now() >= answered[1].deadline) do
+    local list = table.remove(answered, 1).calls
+    member:finish_all(list, #list, calls.end_job)
+  end
+end
+
+return M

@@ -1,0 +1,187 @@
+-- Calls of read operations. All that arrive in one loop iteration wait for a read index together (node/reads), and then
+-- run on this member's committed rows.
+
+local calls = require "lunode.service.path.calls"
+local errors = require "lunode.rpc.errors"
+local executors = require "lunode.service.path.executor"
+local loop = require "lunode.loop"
+local operations = require "lunode.service.path.operations"
+local queues = require "lunode.node.reads"
+
+local M = {}
+
+local PARKED = { is_internal = true, reply = function() end } ---@type any  takes the place of a read that waits
+local NO_CONNECTION = {}
+local BATCH_BYTES = 4 << 20 -- of results, at which they are sent before further calls run
+local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; try another one")
+
+---@class lunode.service.reads
+---@field member lunode.service.member
+---@field waiting lunode.service.call[]  not in `queue` yet
+---@field queue lunode.node.reads  of lists of calls
+---@field ready lunode.service.call[]
+---@field head integer  the next one of `ready`; those before it have run
+---@field stalled { connection: table, [integer]: lunode.service.call }[]  ready, but their connection is full
+---@field resumes_at number
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.reads" }
+
+---@param call lunode.service.call
+---@return lunode.service.call[] waiting  the list that it has joined
+function methods:add(call)
+  local list = call.request.stale and self.ready or self.waiting
+  local count = #list
+  list[count + 1] = call
+  if count == 0 then
+    self.member:wake()
+  end
+  return list
+end
+
+local function make_ready(self, list)
+  if self.ready[1] then
+    table.move(list, 1, #list, #self.ready + 1, self.ready)
+  else
+    self.ready = list
+  end
+end
+
+local function refuse(self, list, err)
+  for _, call in ipairs(list) do
+    call.refusal = err
+    self.member:finish(call)
+  end
+end
+
+local function retry(self, list, err)
+  self.resumes_at = loop.now() + calls.BACKOFF
+  for _, call in ipairs(list) do
+    if calls.may_retry(call, err, self.member.patience) then
+      self.waiting[#self.waiting + 1] = call
+    else
+      refuse(self, { call }, err)
+    end
+  end
+end
+
+---@param member lunode.service.member
+---@return lunode.service.reads
+function M.new(member)
+  local self = setmetatable({
+    member = member, waiting = {}, ready = {}, stalled = {}, head = 1, resumes_at = 0,
+  }, metatable)
+  self.queue = queues.new(function(upto, err)
+    self.queue:drain(upto, err and retry or make_ready, self, err)
+    member:wake()
+  end)
+  return self
+end
+
+-- Further results would overflow the connection's queue, which closes it.
+local function stall(self, call, connection)
+  local list = self.stalled[#self.stalled]
+  if not (list and list.connection == connection) then
+    list = { connection = connection }
+    self.stalled[#self.stalled + 1] = list
+  end
+  list[#list + 1] = call
+end
+
+-- Stalled calls go first, because a Redis client's reads run in order.
+local function resume(self, is_closing)
+  local ready, stalled = {}, {}
+  for _, list in ipairs(self.stalled) do
+    if list.connection.full and not is_closing then
+      stalled[#stalled + 1] = list
+    else
+      table.move(list, 1, #list, #ready + 1, ready)
+    end
+  end
+  self.ready, self.stalled = table.move(self.ready, 1, #self.ready, #ready + 1, ready), stalled
+end
+
+---Asks for a read index.
+---@return boolean may_run  calls are ready
+function methods:prepare()
+  self.queue:expire(loop.now(), true, refuse, self, BEHIND)
+  if self.member.health.refusal then
+    self:close(assert(self.member:unsound()))
+  end
+  if self.stalled[1] and self.head == 1 then
+    resume(self, false)
+  end
+  local list = self.waiting
+  if list[1] and loop.now() >= self.resumes_at then
+    self.waiting = {}
+    if self.member.driver:is_current() then
+      make_ready(self, list)
+    else
+      self.queue:add(list, self.member.patience)
+    end
+  end
+  self.queue:ask(self.member.driver, true)
+  return self.ready[self.head] ~= nil
+end
+
+---Runs calls until the time slice is over. REQUIRES: called in the executor.
+function methods:run()
+  local member, ready = self.member, self.ready
+  local machine, op, runner = member.machine, member.executor.op, member.executor.runner
+  op.rows, op.is_writable, op.now, op.ids = machine.store, false, machine:now() / 1000, machine.ids
+  op.prefix = machine:prefix(nil)
+  local head, executor, slice, changed_at = self.head, member.executor, member.executor.slices, member.users_changed_at
+  local handlers = machine.code and not machine.is_spread and machine.code.definition.read
+  local run, between_checks, call, size = executor.run, executors.BETWEEN_CHECKS, ready[head], 0
+  repeat
+    local handler, key = handlers and handlers[call.name], nil
+    if (call.conn or NO_CONNECTION).full then
+      handler, ready[head] = nil, PARKED
+      stall(self, call, call.conn)
+    elseif not handler or call.args.n or call.order <= changed_at then
+      handler, key = operations.prepare_read(call, member)
+    end
+    if handler then
+      local value, bytes, err = run(executor, handler, call.args)
+      call.value, call.bytes = value, bytes
+      if err then
+        call.err = err
+        ready[head] = err.code == "EWAIT" and member.waiters:add("reads", call, key) and PARKED or call
+      elseif bytes then
+        size = size + #bytes
+      end
+    end
+    head = head + 1
+    self.head, call = head, ready[head]
+    -- After a suspension `op.now` is out of date: the next call may have arrived since.
+  until not call or size >= BATCH_BYTES or executor.slices ~= slice or head % between_checks == 0 and runner:is_due()
+end
+
+---Ends the calls that have run. REQUIRES: no handler is suspended.
+function methods:complete()
+  local member, ready, count = self.member, self.ready, self.head - 1
+  if count == 0 then
+    return
+  end
+  self.ready, self.head = table.move(ready, count + 1, #ready, 1, {}), 1
+  member:finish_all(ready, count, member.finish)
+  if self.ready[1] then
+    member:wake()
+  end
+end
+
+---Another member leads, or a connection is back.
+function methods:retry_now()
+  self.resumes_at = 0
+end
+
+---@param err lunode.rpc.error
+function methods:close(err)
+  resume(self, true)
+  local ready, waiting = self.ready, self.waiting
+  self.ready, self.waiting, self.head = {}, {}, 1
+  refuse(self, ready, err)
+  self.queue:drain(self.queue.arrived, refuse, self, err)
+  refuse(self, waiting, err)
+end
+
+return M

@@ -1,0 +1,220 @@
+-- Runs the service's `serve` function on this member: starts it for the code that runs, restarts it after a failure,
+-- and closes what it opened when the code is replaced or the member stops.
+--
+-- Two things keep a reload from closing the service's ports. New code is accepted only after a rehearsal of its
+-- `serve`. And the old listeners serve until the new `serve` has started, and for as long as it fails to.
+
+local blame = require "lunode.blame"
+local limit = require "lunode.limit"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local nodes = require "lunode.service.protocols.node"
+local resources = require "lunode.node.resources"
+local scheduler = require "lunode.task.scheduler"
+local secrets = require "lunode.secrets"
+local task = require "lunode.task"
+
+local M = {}
+
+local MIN_BACKOFF, MAX_BACKOFF = 1, 30 -- seconds until `serve` runs again after a failure
+local SETTLE, MAX_START = 1, 30 -- seconds; see `has_started`
+local INSTRUCTIONS, BYTES = 500000000, 4 << 30 -- of a rehearsal
+
+M.FAILED = "serve has failed: "
+
+---@class lunode.service.serving
+---@field member lunode.service.member
+---@field code lunode.service.code?  whose `serve` should run
+---@field set lunode.node.resources?  what it has opened; nil: it is not running
+---@field previous lunode.node.resources?  of the code before, whose listeners are still open
+---@field start { at: number, has_returned: boolean }?  while `serve` is starting
+---@field failure string?  why `serve` has failed, until it has started again
+---@field starts_at number
+---@field backoff number
+---@field failures integer
+---@field is_stopped boolean
+---@field is_draining boolean
+---@field opening lunode.task?
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.serving" }
+
+---@param member lunode.service.member
+---@return lunode.service.serving
+function M.new(member)
+  return setmetatable({
+    member = member, code = nil, set = nil, starts_at = 0, backoff = MIN_BACKOFF, failures = 0,
+    is_stopped = false, is_draining = false, opening = nil, previous = nil, start = nil, failure = nil,
+  }, metatable)
+end
+
+local function close_set(self)
+  local set = self.set
+  if self.previous then
+    self.previous:reclaim()
+  end
+  self.set, self.start = nil, nil
+  return set and set:close()
+end
+
+local function close_previous(self)
+  local previous = self.previous
+  self.previous = nil
+  return previous and previous:close()
+end
+
+-- `serve` may keep running, or leave it to a task to listen, so neither sign of its start is certain alone.
+local function has_started(self)
+  local has_returned, has_sockets = self.start.has_returned, not self.previous or self.previous:is_replaced()
+  return has_returned and has_sockets
+    or loop.now() - self.start.at >= ((has_returned or has_sockets) and SETTLE or MAX_START)
+end
+
+local function settle(self)
+  if self.start and has_started(self) then
+    self.start, self.failure, self.set.predecessors = nil, nil, {}
+    close_previous(self)
+    self.member.upgrades:announce()
+  end
+end
+
+local function summary(err, traceback, serve)
+  return secrets.redact(blame.line(tostring(err), traceback, blame.definition(serve))):match "[^\n]*":sub(1, 1000)
+end
+
+local function describe(err)
+  return task.is_interrupt(err) and err or debug.traceback(tostring(err), 2)
+end
+
+local function run(self, set, serve)
+  local started = loop.now()
+  local ok, err = xpcall(serve, describe, nodes.new(self.member))
+  if ok and self.set == set and self.start then
+    self.start.has_returned = true
+    return settle(self)
+  elseif ok or task.is_interrupt(err) and self.set ~= set then
+    return
+  elseif self.set ~= set then
+    return logger.traceback("serve failed while it was being stopped: " .. tostring(err))
+  end
+  self.backoff = loop.now() - started > MAX_BACKOFF and MIN_BACKOFF or self.backoff
+  logger.traceback(("serve failed; %s, and it runs again in %d s: %s"):format(self.previous
+    and "the listeners of the old code stay open" or "its listeners and connections were closed", self.backoff, err))
+  self.failures, self.starts_at = self.failures + 1, loop.now() + self.backoff
+  self.backoff = math.min(2 * self.backoff, MAX_BACKOFF)
+  self.failure = summary(err, tostring(err), serve)
+  close_set(self)
+  self.member.upgrades:announce()
+end
+
+---Runs the `serve` of new code until it returns, or would first wait or connect, and closes what it has opened. No loop
+---iteration passes meanwhile, so no client, timer or task of it is served.
+---@param code lunode.service.code
+---@return string? err  why the code must not take over
+function methods:rehearse(code)
+  local serve, set, level, err = code.definition.serve, resources.new(), logger.level, nil
+  if not serve or self.is_stopped or not self.code or self:problem() then -- in the last case nothing can be lost
+    return nil
+  end
+  set.is_rehearsal, set.predecessors = true, { self.set or self.previous, self.set and self.previous }
+  set:run_now(function()
+    logger.level = "error"
+    scheduler.forbid_waiting "in the rehearsal of serve"
+    local ok, raised, traceback, passed = coroutine.wrap(limit.call)(INSTRUCTIONS, BYTES, serve, nodes.new(self.member))
+    logger.level = level
+    if not scheduler.forbid_waiting(nil) and not ok then
+      err = "serve fails: " .. (passed and "it does not return or wait; check it for an infinite loop"
+        or summary(raised, traceback, serve))
+    end
+  end)
+  set:close()
+  return err
+end
+
+---Why the service's own listeners are closed.
+---@return string?
+function methods:problem()
+  return self.failure and not self.previous and M.FAILED .. self.failure or nil
+end
+
+---@return integer|false id  of the code whose `serve` has started or failed
+---@return string|false failure
+function methods:outcome()
+  return (self.failure or self.set and not self.start) and self.code.id or false, self.failure or false
+end
+
+---Brings `serve` in line with the code that runs. To be called when that changes, and several times a second.
+function methods:look()
+  local member = self.member
+  local code, own = member.machine.code, member.upgrades.own
+  if self.is_stopped or not member.gate.is_open then -- until then, the log may be replaying earlier code
+    return
+  elseif code ~= self.code then
+    if self.set and not self.start then
+      self.previous, self.set = self.set, nil
+      self.previous:retire()
+    end
+    close_set(self)
+    self.failure = nil
+    self.code, self.starts_at, self.backoff = code, 0, MIN_BACKOFF
+  end
+  resources.close_unused(own.definition.name, code and code.resources, own.resources)
+  local serve = code and code.definition.serve
+  settle(self)
+  if not serve then
+    close_previous(self)
+  elseif not self.set and loop.now() >= self.starts_at and member.machine.has_write_sets then
+    self.set, self.start = resources.new(), { at = loop.now(), has_returned = false }
+    self.set.predecessors = { self.previous }
+    self.set:spawn(run, self, self.set, serve)
+  end
+end
+
+---Looks as soon as the member takes calls.
+function methods:look_soon()
+  if self.opening or self.is_stopped then
+    return
+  end
+  self.opening = task.spawn(function()
+    self.member.gate.opened:wait()
+    self.opening = nil
+    self:look()
+  end)
+end
+
+---Ends `serve` permanently. Its requests in progress can still call operations.
+---@param on_end? fun()  called later, if the result is false
+---@return boolean has_ended
+function methods:stop(on_end)
+  self.is_stopped = true
+  if self.opening then
+    self.opening:cancel()
+  end
+  if self.member.upgrades then
+    resources.close_unused(self.member.upgrades.own.definition.name)
+  end
+  local closing = { close_set(self) }
+  closing[#closing + 1] = close_previous(self)
+  if closing[1] and on_end then
+    self.is_draining = true
+    task.spawn(function()
+      for _, one in ipairs(closing) do
+        one:join()
+      end
+      self.is_draining = false
+      on_end()
+    end)
+  end
+  return not self.is_draining
+end
+
+---@param writer { put: function }  of metrics
+function methods:collect(writer)
+  if self.member:definition().serve then
+    writer:put("lunode_service_serve_up", "gauge", "Whether serve is running on this member", self.set and 1 or 0)
+    writer:put("lunode_service_serve_failures_total", "counter", "Failures of serve", self.failures)
+    writer:put("lunode_service_serve_tasks", "gauge", "Tasks of serve, including those of its connections",
+      self.set and #self.set:running() or 0)
+  end
+end
+
+return M

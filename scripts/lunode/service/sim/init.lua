@@ -1,0 +1,129 @@
+-- A cluster of a service in a simulated world: the script as it is, on nodes that the world's faults reach.
+
+local outcomes = require "lunode.service.sim.outcomes"
+local sorted = require "lunode.sorted"
+local suggest = require "lunode.options.suggest"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local CLIENTS, MEMBERS, HTTP = ":7000", ":7001", ":8000"
+
+local OPTIONS = {
+  "election_timeout", "env", "files", "http", "idempotency_window", "limits", "programs", "pure", "requirepass",
+  "settings", "users",
+}
+
+-- Modules in C that a service may use: they reach nothing outside of the node. socket.http loads mime.core.
+local PURE = { "cjson", "cjson.safe", "lpeg", "mime.core" }
+
+-- What a node gets of the real world: the files of the service's modules, and the calendar.
+local function host_of(file)
+  return { find = (text_file.finder(file)), date = os.date, time = os.time, difftime = os.difftime }
+end
+
+local function aclfile_of(text)
+  return text and {
+    path = "users",
+    read = function()
+      return text
+    end,
+    write = function(new)
+      text = new
+      return true
+    end,
+  }
+end
+
+-- The main chunk of a node. What it needs is loaded in there.
+local function main(file, files, name, options, host)
+  local codes = require "lunode.service.code"
+  local logger = require "lunode.logger"
+  local loop = require "lunode.loop"
+  logger.sink = function(level, line)
+    print(level .. ": " .. line)
+  end
+  codes.find = host.find
+  options.source = require("lunode.node.settings").given(options.settings, os.getenv)
+  require("lunode.service.sim.library").install(os, math, host)
+  local member = assert(require("lunode.service.member").start(function()
+    return codes.load(file, files[name], host.find)
+  end, options))
+  local function stop()
+    member:stop()
+  end
+  local function reload()
+    local _, err = member.upgrades:read()
+    return err and logger.error("the old code stays: %s", err)
+  end
+  local signals = { loop.signal("TERM", stop), loop.signal("INT", stop), loop.signal("HUP", reload) }
+  loop.run()
+  for _, signal in ipairs(signals) do
+    signal:close()
+  end
+end
+
+-- A cluster of some members, or one of many groups.
+local function start(world, file, files, text, names, options, groups)
+  local init, addresses = {}, {}
+  local pure = table.move(PURE, 1, #PURE, #(options.pure or {}) + 1, { table.unpack(options.pure or {}) })
+  for i, name in ipairs(names) do
+    init[name], addresses[i], files[name] = name .. MEMBERS, name .. CLIENTS, text
+  end
+  for _, name in ipairs(names) do
+    world:node(name, main, { file, files, name, {
+      dir = "data", listen = "0.0.0.0" .. CLIENTS, id = name,
+      cluster = {
+        listen = "0.0.0.0" .. MEMBERS, init = init, groups = groups, election_timeout = options.election_timeout,
+      },
+      limits = options.limits, idempotency_window = options.idempotency_window, settings = options.settings,
+      http_listen = options.http and "0.0.0.0" .. HTTP or nil, requirepass = options.requirepass,
+      aclfile = aclfile_of(options.users),
+    }, host_of(file) }, { pure = pure, env = options.env or {}, files = options.files, programs = options.programs })
+  end
+  return addresses
+end
+
+local function names_of(count, prefix)
+  local names = {}
+  for i = 1, count do
+    names[i] = prefix .. i
+  end
+  return names
+end
+
+---@param world lunode.sim.world
+---@param file string
+---@param members? integer|string[]|table<string, integer>
+---@param options? lunode.service.simulate_options
+---@return string[] addresses
+---@return table<string, string> files
+---@return lunode.service.simulated_groups?
+function M.start(world, file, members, options)
+  options = options or {}
+  suggest.check("service.simulate", options, OPTIONS, 3)
+  local timeout = options.election_timeout
+  if timeout ~= nil and not (type(timeout) == "number" and timeout >= 0.05 and timeout <= 60) then
+    error(("service.simulate: election_timeout must be seconds from 0.05 to 60, got %s"):format(tostring(timeout)), 3)
+  end
+  local text, err = text_file.read(file)
+  if not text then
+    error("service.simulate: " .. err, 3)
+  end
+  outcomes.check(world)
+  local names, files, addresses = members or 3, {}, {}
+  if type(names) == "number" then
+    names = names_of(names, "n")
+  end
+  if #names > 0 then
+    return start(world, file, files, text, names, options), files
+  end
+  local groups = require("lunode.service.sim.groups").new(world, "service")
+  for _, name in ipairs(sorted.keys(names)) do
+    local some = start(world, file, files, text, names_of(names[name], name .. "-"), options, groups:options_of(name))
+    table.move(some, 1, #some, #addresses + 1, addresses)
+  end
+  return addresses, files, groups
+end
+
+return M

@@ -1,0 +1,170 @@
+-- Where a service that is spread keeps what: all rows of a key are neighbours, and so are those of its slot, by which
+-- they move between groups (lunode.groups). Keys with the same {tag} are one, unless the service has `tags = false`;
+-- then they only share a slot, so that clients route alike in both cases.
+--
+--   slot:u16be "d" length:u16be key …   what the operations with that key have stored there
+--   slot:u16be "q" …                    its requests that were done: requests.lua
+--
+-- Other rows are every member's of the group, as in any service.
+
+local errors = require "lunode.rpc.errors"
+local slots = require "lunode.slot"
+local transaction = require "lunode.service.state.transaction"
+
+local M = {}
+
+M.DELIVER = "service.deliver" -- sends.lua; its first argument is the key, or false
+
+local PREFIX = ">I2c1s2"
+local MAX_KEY = 32768 -- bytes
+
+-- A key as text: 7 is "7", as clients that know texts alone send it.
+local function text_of(value)
+  if type(value) == "number" then
+    value = tostring(math.tointeger(value) or value)
+  end
+  return type(value) == "string" and value or nil
+end
+
+-- What is hashed, as in Redis Cluster.
+local function tag_of(key)
+  local tag = key:match "{([^}]*)}"
+  return tag and tag ~= "" and tag or key
+end
+
+local without_tags = setmetatable({}, { __mode = "k" })
+
+---Makes braces ordinary characters in the keys at these positions.
+---@param positions integer[]
+---@return integer[] copy
+function M.without_tags(positions)
+  local copy = { table.unpack(positions) }
+  without_tags[copy] = true
+  return copy
+end
+
+---The key of a call: what decides where it runs, and which rows it sees.
+---@param positions integer[]?  of the operation's keys
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err  nil: it has no key
+function M.key(positions, name, args)
+  local found = nil
+  for _, at in ipairs(positions or {}) do
+    local key = text_of(args[at])
+    if args[at] == nil then
+      return nil, errors.definite("EINVAL", ("%s needs its key: argument %d"):format(name, at))
+    elseif not key or #key > MAX_KEY then
+      return nil,
+        errors.definite("EINVAL", ("argument %d of %s is a key, and must be a string of at most %d bytes or a number")
+        :format(at, name, MAX_KEY))
+    end
+    key = without_tags[positions] and key or tag_of(key)
+    if found and found ~= key then
+      return nil, errors.definite("EINVAL", ("%s has keys that may belong to different groups, %s and %s: %s"):format(
+        name, found, key, without_tags[positions] and "call it once for each" or "give them the same {tag}"))
+    end
+    found = key
+  end
+  return found
+end
+
+---The key that a watch, a repair or the prompt names.
+---@param definition lunode.service?
+---@param what string
+---@param key any
+---@return string? key
+---@return lunode.rpc.error? err
+function M.named(definition, what, key)
+  return M.key(definition and not definition.tags and M.without_tags { 1 } or { 1 }, what, { key })
+end
+
+---The key of a call to a service. The operations of a transaction must all have the same.
+---@param keys table<string, integer[]>  of its definition
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err
+function M.key_of_call(keys, name, args)
+  if name == M.DELIVER then
+    return type(args[1]) == "string" and args[1] or nil
+  elseif name ~= transaction.NAME then
+    return M.key(keys[name], name, args)
+  end
+  local found
+  local err = transaction.each(args, function(operation, own)
+    local key, fault = M.key(keys[operation], operation, own)
+    found = found or key
+    return fault or (not key or key ~= found) and errors.definite("EINVAL", "in a sharded service, all operations of a "
+      .. "transaction need the same key or {tag}; send the others without MULTI") or nil
+  end)
+  return not err and found or nil, err
+end
+
+M.MOVED = "EMOVED"
+
+---The key of a call, if the service is sharded; or why the call cannot run in this group.
+---@param machine lunode.service.machine
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err
+function M.served(machine, name, args)
+  if not machine.is_spread then
+    return nil
+  end
+  local key, err = M.key_of_call(machine.code.definition.keys, name, args)
+  if key and not machine:has(key) then
+    return nil, errors.definite(M.MOVED, ("%s belongs to another group"):format(key))
+  end
+  return key, err
+end
+
+M.slot = slots.of
+
+---How the rows of a key begin.
+---@param key string
+---@return string
+function M.prefix(key)
+  return PREFIX:pack(slots.of(key), "d", key)
+end
+
+---Where the key that handlers see starts in a row of the store.
+---@param row string
+---@param is_spread boolean
+---@return integer?  nil: it is one of the framework's rows
+function M.key_position(row, is_spread)
+  if not is_spread then
+    return row:sub(1, 1) == "d" and 2 or nil
+  end
+  return row:byte() < 0x40 and row:sub(3, 3) == "d" and 6 + (">I2"):unpack(row, 4) or nil
+end
+
+---What comes behind all rows that begin so.
+---@param prefix string
+---@return string
+function M.behind(prefix)
+  local head = prefix:gsub("\xff+$", "")
+  return head:sub(1, -2) .. string.char(head:byte(-1) + 1)
+end
+
+---The first key that has rows, from a place on.
+---@param store lunode.store_handle
+---@param from string
+---@param past string
+---@return string? key
+---@return string? prefix
+function M.next_key(store, from, past)
+  local row = store:scan(from, past)()
+  while row and row:sub(3, 3) ~= "d" do -- its requests are no key's
+    local slot = (">I2"):unpack(row)
+    row = store:scan(row:sub(3, 3) < "d" and (">I2c1"):pack(slot, "d") or (">I2"):pack(slot + 1), past)()
+  end
+  if row then
+    local _, _, key, at = PREFIX:unpack(row)
+    return key, row:sub(1, at - 1)
+  end
+end
+
+return M

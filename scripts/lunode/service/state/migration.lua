@@ -1,0 +1,179 @@
+-- Online migration: which rows are still of the earlier version, and their conversion by `migrate_row`. Handlers
+-- convert the rows that they read; migrator.lua rewrites all of them in key order, and fills new indexes.
+--
+--   "m"      → from:u8 rows:i64be cursor     rows before the cursor are converted; `rows` counts them
+--   "m" row  → ""                            the row is after the cursor, and the new code has written it
+--
+-- Row "m" exists from the entry at which the new code takes over until the last row is converted.
+
+local indexes = require "lunode.service.state.indexes"
+local msgpack = require "lunode.msgpack"
+local write_set = require "lunode.service.state.write_set"
+
+local byte, sub, decode, encode = string.byte, string.sub, msgpack.decode, msgpack.encode
+
+local M = {}
+
+M.ROW, M.PAST = "m", "n"
+local STATE = ">Bi8"
+local CURSOR = STATE:packsize() + 1
+local EXPIRES, HEAD = 0xC1, ">Bd" -- as in rows.lua
+local SMALL = write_set.SMALL
+local SHARDED = ">I2c1s2" -- as in keyed.lua
+
+local function get(view, row)
+  local value, err = view:get(row)
+  return value or err and error("the store failed: " .. err, 0) or nil
+end
+
+---The value of row "m".
+---@param from integer
+---@param rows integer
+---@param cursor string
+---@return string
+function M.encode(from, rows, cursor)
+  return STATE:pack(from, rows) .. cursor
+end
+
+---@param view lunode.service.view
+---@return integer? from  nil: no migration is in progress
+---@return integer rows
+---@return string cursor
+function M.state(view)
+  local state = get(view, M.ROW)
+  if not state then
+    return nil, 0, ""
+  end
+  local from, rows = STATE:unpack(state)
+  return from, rows, state:sub(CURSOR)
+end
+
+---The key of a row as handlers know it, and the key of its shard.
+---@param row string
+---@return string key
+---@return string? shard_key
+function M.key_of(row)
+  if row:sub(1, 1) == "d" then
+    return row:sub(2)
+  end
+  local _, _, shard_key, at = SHARDED:unpack(row)
+  return row:sub(at), shard_key
+end
+
+---Converts a row of the earlier version. Raises what `migrate_row` raises.
+---@param machine lunode.service.machine
+---@param from integer
+---@param row string
+---@param bytes string
+---@return string bytes
+function M.convert(machine, from, row, bytes)
+  local definition, at, expiry, _ = machine.code.definition, 1, nil, nil
+  if not definition.migrate_row then -- the migration only fills indexes
+    return bytes
+  elseif byte(bytes) == EXPIRES then
+    _, expiry, at = HEAD:unpack(bytes)
+    if expiry * 1000 < machine.time then
+      return bytes
+    end
+  end
+  local key, shard_key
+  if machine.is_spread then
+    key, shard_key = M.key_of(row)
+  else
+    key = sub(row, 2)
+  end
+  if indexes.is_entry(key) then
+    return bytes
+  end
+  local value = decode(bytes, at, #bytes > SMALL and write_set.LARGE or nil)
+  local table_ = definition.tables and indexes.table_of(definition.tables, key)
+  local entries = table_ and indexes.complete_entries(machine, table_, value)
+  local new, message, code = definition.migrate_row(key, value, from, shard_key)
+  if new == nil and message ~= nil then
+    error({ code = code, message = message }, 0)
+  elseif new == false and value ~= false then -- `return condition and value` would overwrite all other rows
+    error("migrate_row returned false; return nil to keep the row, or use `migrate` to store false", 0)
+  elseif new == nil then
+    new = value
+  end
+  if table_ and entries ~= indexes.complete_entries(machine, table_, new) then -- lookups would miss unconverted rows
+    error("migrate_row cannot change a field of an existing index; store the result in a new field, and index that", 0)
+  end
+  return expiry and sub(bytes, 1, at - 1) .. encode(new) or encode(new)
+end
+
+---A row as the new code must see it.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param row string
+---@param bytes string
+---@return string bytes
+function M.read(machine, view, row, bytes)
+  local from, _, cursor = M.state(view)
+  return from and row >= cursor and not get(view, M.ROW .. row) and M.convert(machine, from, row, bytes) or bytes
+end
+
+---Returns a test of whether the new code has written a row. One scan is much cheaper than a lookup for each row.
+---REQUIRES: the rows are tested in ascending order, from `first` on.
+---@param store lunode.store_handle
+---@param first string
+---@return fun(row: string): boolean
+function M.written_from(store, first)
+  local step, written = store:scan(M.ROW .. first, M.PAST), "" ---@type function, string?
+  return function(row)
+    while written and written < row do
+      written = step()
+      written = written and sub(written, 2)
+    end
+    return written == row
+  end
+end
+
+---The new code writes a row, which must not be converted again.
+---@param view lunode.service.view
+---@param row string
+function M.note_write(view, row)
+  local from, _, cursor = M.state(view)
+  if from and row >= cursor then
+    view:put(M.ROW .. row, "")
+  end
+end
+
+local function is_raised(machine, definition)
+  return definition.version > (machine.version or definition.version)
+end
+
+---Starts a migration, if new code needs one. REQUIRES: the same write set makes that code take over.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param definition lunode.service
+function M.start(machine, view, definition)
+  local added, first, has_removed = indexes.changes(machine, view, definition)
+  indexes.write_catalog(machine, view, definition, added)
+  if (definition.migrate_row or first or has_removed) and is_raised(machine, definition) then
+    view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, definition.spread and "" or "d"))
+  end
+end
+
+---Why new code cannot take over yet.
+---@param machine lunode.service.machine
+---@param view lunode.service.view
+---@param definition lunode.service
+---@return string?
+function M.refusal(machine, view, definition)
+  local _, added = indexes.changes(machine, view, definition)
+  local is_fill_only = (indexes.catalog(machine) or {}).is_fill_only
+  if added and not is_raised(machine, definition) then
+    return ("the index %s of %s is new: raise `version`, so that it is filled"):format(added.name, added.table.name)
+  elseif not machine.is_migrating then
+    return nil
+  elseif definition.version > machine.version or definition.spread ~= machine.is_spread then
+    return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
+  elseif is_fill_only and definition.migrate_row then
+    return "indexes are still being filled; add `migrate_row` with a higher version when that has finished"
+  elseif not is_fill_only and not definition.migrate_row then
+    return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
+  end
+end
+
+return M

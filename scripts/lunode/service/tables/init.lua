@@ -1,0 +1,293 @@
+-- `ctx.tables`: validated records with indexes, in the rows of `ctx.store`. Each write changes a record and its index
+-- entries together, after all of its checks. Layout: tables/indexes.lua. Guide: docs/guide/tables.md.
+
+local crypto = require "lunode.crypto"
+local indexes = require "lunode.service.state.indexes"
+local key_of = require("lunode.index_key").of
+local keyed = require "lunode.service.state.keyed"
+local maintenance = require "lunode.service.tables.maintenance"
+local migration = require "lunode.service.state.migration"
+local msgpack = require "lunode.msgpack"
+local rows = require "lunode.service.state.rows"
+local schemas = require "lunode.service.tables.schema"
+local suggest = require "lunode.options.suggest"
+
+local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
+local operation, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KEY
+
+local M = {}
+
+local MAX_ID, MAX_RECORD, MAX_PAGE_BYTES, MAX_CURSOR = 256, 1 << 20, 4 << 20, 2048 -- bytes
+local DEFAULT_LIMIT, MAX_LIMIT = 100, 1000
+local PAGE_OPTIONS = { "after", "from", "limit", "reverse", "to", "where" }
+local NONE, REVERSE = {}, { reverse = true }
+
+---A table of `ctx.tables`. Its methods raise errors with a `code`, which reach the operation's caller unless they are
+---caught: EINVAL for invalid input and EEXIST for a duplicate, both with the `field` if there is one.
+---@class lunode.service.table
+---@field name string
+---@field prefix string
+---@field fields table<string|integer, table>  by name and in order
+---@field names table<string, boolean>  of the fields, and "id"
+---@field indexes table<string|integer, lunode.service.index>  by name and in order
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.table" }
+
+---@class lunode.service.page_options
+---@field where? any[]  the values of the index's first fields
+---@field from? any  the lowest value of the next field, inclusive
+---@field to? any  the end of its values, exclusive
+---@field after? string  the cursor of the previous page, which had the same options
+---@field limit? integer  1 … 1000 records (default 100)
+---@field reverse? boolean  descending order
+
+---@class lunode.service.page
+---@field records table[]
+---@field cursor string?  nil on the last page
+
+---Raises a string if the tables are invalid.
+---@param definition lunode.service.definition
+---@return lunode.service.schema
+---@return function check  for `lunode check`: the service's own, and that of the indexes
+function M.compile(definition)
+  for _, prefix in ipairs(definition.watch or NONE) do
+    if prefix == "" or prefix:byte() == 0xFF then
+      error('a service with tables cannot watch all rows, which include the indexes; list prefixes, as in "users/"', 0)
+    end
+  end
+  return schemas.compile(definition.tables, metatable), function(ctx)
+    local problems, own = maintenance.check(operation().machine, ctx), definition.check and definition.check(ctx)
+    return type(own) == "table" and table.move(own, 1, #own, #problems + 1, problems) or problems
+  end
+end
+
+local function check_id(self, id)
+  if type(id) ~= "string" or #id == 0 or #id > MAX_ID then
+    refuse(self, "id", "EINVAL", ("must be a string of 1 to %d bytes"):format(MAX_ID))
+  end
+  return id
+end
+
+local function filling_of(op)
+  -- `migrate` runs before the catalog is written.
+  return op.definition and indexes.changes(op.machine, op.rows, op.definition) or indexes.filling(op.machine)
+end
+
+local function read(op, row)
+  local bytes, err = op.rows:get(row)
+  return bytes or err and rows.fail(err)
+end
+
+local function load(self, op, id, is_indexed)
+  local row = op.prefix .. self.prefix .. id
+  local bytes, machine = read(op, row), op.machine
+  local record = bytes and value_of(machine.is_migrating and migration.read(machine, op.rows, row, bytes) or bytes)
+  if type(record) == "table" then
+    record.id = id
+  elseif record ~= nil then
+    refuse(self, nil, "EINVAL", ("the row %q is not a record; replace or delete it"):format(self.prefix .. id))
+  elseif is_indexed then
+    error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0)
+  end
+  return record, record and #bytes or 0
+end
+
+-- Writes the entries of the indexes from `at` on. Each is checked on the way down, and written on the way back, so a
+-- refusal changes nothing.
+local function write_entries(self, op, id, packed_id, old, new, at)
+  local index, prefix = self.indexes[at], op.prefix
+  if not index then
+    return
+  end
+  local before, after = old and entry_of(index, prefix, old, id), new and entry_of(index, prefix, new, id)
+  if before == after then -- the entry exists, or the migration will add it
+    before, after = nil, nil
+  elseif after and #after > MAX_KEY and #entry_of(index, "", new, "") - indexes.TAG_END > MAX_KEY then
+    refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
+      index.name, MAX_KEY))
+  elseif after and index.is_unique and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
+    refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
+  end
+  write_entries(self, op, id, packed_id, old, new, at + 1)
+  -- In an incomplete unique index, the entry may belong to a duplicate.
+  if before and (not filling_of(op)[index.tag] or read(op, before) == packed_id) then
+    op.rows:put(before, nil)
+  end
+  if after then
+    op.rows:put(after, packed_id)
+  end
+end
+
+-- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
+local function write(self, op, id, row, old, new)
+  local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
+    or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
+  write_entries(self, op, id, encode(id), old, new, 1)
+  if new and op.machine.is_migrating then
+    migration.note_write(op.rows, row)
+  end
+  op.rows:put(row, bytes)
+  if new then
+    new.id = id
+  end
+  return new
+end
+
+-- Returns a record's row and its stored value.
+local function stored(self, op, id)
+  local row = op.prefix .. self.prefix .. check_id(self, id)
+  local bytes = read(op, row)
+  return row, bytes and value_of(bytes)
+end
+
+---Adds a record. Raises EEXIST if its id or a unique key is taken.
+---@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
+---@return table record  a copy with its `id`
+function methods:insert(record)
+  local op = operation(self, "insert", true)
+  local new, id = schemas.validate(self, record), record.id
+  if id == nil or id == msgpack.null then
+    id = op.ctx:id()
+  end
+  local row, old = stored(self, op, id)
+  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
+end
+
+---Adds a record, or replaces the one with the same id.
+---@param record table  with an `id`
+---@return table record  a copy
+function methods:put(record)
+  local op = operation(self, "put", true)
+  local new = schemas.validate(self, record)
+  local row, old = stored(self, op, record.id)
+  return write(self, op, record.id, row, old, new)
+end
+
+---Changes some fields of a record. Stored fields that are no longer declared are dropped.
+---@param id string
+---@param changes table  `msgpack.null`, or null in JSON, removes an optional field
+---@return table? record  as it is now; nil if there is none with this id
+function methods:update(id, changes)
+  local op = operation(self, "update", true)
+  local old = load(self, op, check_id(self, id))
+  local new = old and schemas.validate(self, changes, old)
+  if new and changes.id ~= nil and changes.id ~= id then
+    refuse(self, "id", "EINVAL", "cannot be changed")
+  end
+  return new and write(self, op, id, op.prefix .. self.prefix .. id,
+    op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
+end
+
+---Deletes a record.
+---@param id string
+---@return boolean existed
+function methods:delete(id)
+  local op = operation(self, "delete", true)
+  local row, old = stored(self, op, id)
+  write(self, op, id, row, old, nil)
+  return old ~= nil
+end
+
+---Returns the record with this id, or nil.
+---@param id string
+---@return table? record
+function methods:get(id)
+  return (load(self, operation(self, "get"), check_id(self, id)))
+end
+
+-- The prefix of the entries that have these values in the first `count` fields.
+local function prefix_of(self, op, index, values, count)
+  for at = 1, count do
+    local field, value = self.fields[index.parts[at]], values[at]
+    local wanted = field and (field.type == "integer" and "number" or field.type)
+    if not field then
+      refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
+    elseif type(value) ~= wanted or value ~= value then -- "30" from a URL would sort after all numbers
+      refuse(self, field.name, "EINVAL",
+        ("must be compared with a %s, got %s"):format(wanted, value == value and type(value) or "NaN"))
+    end
+  end
+  return key_of(op.prefix, index.tag, count, values, "") --[[@as string]]
+end
+
+local function index_of(self, op, name)
+  local index = self.indexes[name]
+  if not index or type(name) ~= "string" then
+    local shown, names = tostring(name):sub(1, 64), {}
+    for at, other in ipairs(self.indexes) do
+      names[at] = other.name
+    end
+    refuse(self, nil, "EINVAL", "there is no index " .. shown .. suggest.hint(shown, names))
+  elseif (op.machine.is_migrating or op.definition) and filling_of(op)[index.tag] then
+    op.is_early = true
+    refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
+  end
+  return index
+end
+
+---Returns the first record that has these values in the first fields of an index, or nil. Raises EAGAIN while the
+---index is being filled.
+---@param name string  of the index
+---@param ... any  at least one value
+---@return table? record
+function methods:find(name, ...)
+  local op = operation(self, "find")
+  local index, count = index_of(self, op, name), select("#", ...)
+  local key = prefix_of(self, op, index, { ... }, count > 0 and count or 1)
+  local packed_id = index.is_unique and count == #index.parts and read(op, key)
+  if packed_id == false then -- only a prefix of the key is known
+    packed_id = select(2, rows.step(op.rows:scan(key, key .. "\xFF")))
+  end
+  return packed_id and (load(self, op, decode(packed_id), true))
+end
+
+-- The prefix that all rows of a page have, and their range. Nil stands for the order of the ids.
+local function range_of(self, op, index, options)
+  local where, values, count = options.where or NONE, {}, 0
+  if type(where) ~= "table" or where ~= NONE and (not index or where[1] == nil) then
+    refuse(self, nil, "EINVAL", "`where` must list the values of the first fields of an index")
+  end
+  for _ in next, where do -- a nil among the values must not widen the range
+    count = count + 1
+    values[count] = where[count]
+  end
+  local prefix = index and prefix_of(self, op, index, values, count) or op.prefix .. self.prefix
+  local function bound(value)
+    values[count + 1] = value
+    return value ~= nil and (index and prefix_of(self, op, index, values, count + 1) or prefix .. check_id(self, value))
+  end
+  return prefix, bound(options.from) or prefix, bound(options.to) or index and prefix .. "\xFF" or keyed.behind(prefix)
+end
+
+---Returns one page of records in the order of an index; equal keys are in the order of their ids. A page ends early
+---after 4 MiB. Raises EAGAIN while the index is being filled.
+---@param name? string  of the index (default: "id", the order of the ids)
+---@param options? lunode.service.page_options
+---@return lunode.service.page
+function methods:page(name, options)
+  local op = operation(self, "page")
+  options = options or NONE
+  suggest.check("page", options, PAGE_OPTIONS, 2)
+  local index = name ~= nil and name ~= "id" and index_of(self, op, name) or nil
+  local prefix, from, to = range_of(self, op, index, options)
+  local limit, after = options.limit or DEFAULT_LIMIT, options.after
+  if not (type(limit) == "number" and limit >= 1 and limit <= MAX_LIMIT and limit % 1 == 0) then
+    refuse(self, nil, "EINVAL", ("the limit must be an integer from 1 to %d"):format(MAX_LIMIT))
+  elseif after ~= nil then -- a cursor is relative to the prefix and only narrows the range, so a forged one is harmless
+    after = prefix .. (type(after) == "string" and #after <= MAX_CURSOR and crypto.from_base64url(after)
+      or refuse(self, nil, "EINVAL", "`after` is not a cursor"))
+    from = not options.reverse and after >= from and after .. "\0" or from
+    to = options.reverse and after < to and after or to
+  end
+  local records, room, last = msgpack.array {}, MAX_PAGE_BYTES, ""
+  for row, bytes in rows.step, op.rows:scan(from, from < to and to or from, options.reverse and REVERSE or nil) do
+    if #records == limit or room <= 0 then
+      return { records = records, cursor = crypto.base64url(last:sub(#prefix + 1)) }
+    end
+    local record, size = load(self, op, index and decode(bytes) or row:sub(#prefix + 1), index)
+    records[#records + 1], room, last = record, room - size, row
+  end
+  return { records = records }
+end
+
+return M

@@ -1,0 +1,271 @@
+-- Parks the calls whose handlers have used ctx:wait, and runs them again when rows under their prefix change.
+--
+-- Reads are parked on the member that was asked, and all of them run again after a committed change. Writes are parked
+-- on the leader, which observes its pending rows, so no change falls between a handler's run and its parking. They run
+-- again one at a time, oldest first, and only while the rows differ from those that they saw: once a waiter has deleted
+-- a new job, the queue is as the others left it, and they stay parked.
+
+local buggify = require "lunode.buggify"
+local calls = require "lunode.service.path.calls"
+local errors = require "lunode.rpc.errors"
+local list = require "lunode.task.list"
+local loop = require "lunode.loop"
+local prefixes = require "lunode.service.path.prefixes"
+local wait = require "lunode.service.path.wait"
+
+local M = {}
+
+M.limits = { waiters = 100000 } -- on one member; specs lower it
+-- Of one queue. More are merged, which costs needless runs and misses none.
+local MAX_COHORTS = buggify.value("service waiter cohorts", 8, 2)
+-- Of the old rows that a cohort remembers. Above it the cohort counts as changed.
+local MAX_BYTES = buggify.value("service cohort bytes", 1 << 20, 1)
+local ROW_OVERHEAD = 64
+
+---Waiters that saw the same rows: a list (lunode.task.list), oldest first.
+---@class lunode.service.cohort
+---@field first table|false
+---@field last table|false
+---@field seen table<string, string|false>?  the values that they saw of rows written since; nil: too many to compare
+---@field bytes integer
+
+---The waiters of one prefix. For writes it is also the job that wakes the next one.
+---@class lunode.service.wait_queue: lunode.service.job
+---@field owner lunode.service.waiters
+---@field map lunode.service.prefixes
+---@field prefix string
+---@field key string?  in a sharded service
+---@field cohorts lunode.service.cohort[]
+---@field count integer
+---@field is_scheduled boolean
+
+---@class lunode.service.waiters
+---@field member lunode.service.member
+---@field reads lunode.service.prefixes
+---@field writes lunode.service.prefixes
+---@field by_id table<string, table[]>  a retry may be parked beside an attempt whose connection is lost
+---@field pending lunode.service.pending?  whose writes are observed
+---@field count integer
+---@field wakeups integer
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.service.waiters" }
+
+---@param member lunode.service.member
+---@return lunode.service.waiters
+function M.new(member)
+  return setmetatable({
+    member = member, reads = prefixes.new(), writes = prefixes.new(), by_id = {}, pending = nil, count = 0, wakeups = 0,
+  }, metatable)
+end
+
+-- ---------------------------------------------------------------- waking
+
+local function unpark(self, waiter)
+  local queue, request = waiter.queue, waiter.call.request
+  list.remove(waiter)
+  waiter.timer:close()
+  request.wait.on_cancel, self.count, queue.count = nil, self.count - 1, queue.count - 1
+  local twins = self.by_id[request.id]
+  for i = 1, twins and #twins or 0 do
+    if twins[i] == waiter then
+      table.remove(twins, i)
+      self.by_id[request.id] = twins[1] and twins or nil
+      break
+    end
+  end
+  if queue.count == 0 then
+    queue.map:set(queue.prefix, nil)
+  end
+  if self.pending and not self.writes.lengths[1] then
+    self.pending.put, self.pending = nil, nil
+  end
+end
+
+local function wake(self, waiter)
+  local call = waiter.call
+  unpark(self, waiter)
+  self.wakeups = self.wakeups + 1
+  if waiter.queue.map == self.reads then
+    return self.member.reads:add(call)
+  end
+  self.member.writer:add(call)
+  local twins = self.by_id[call.request.id]
+  if twins then -- they get the outcome of this one
+    return wake(self, twins[1])
+  end
+end
+
+local function wake_all(queue)
+  for _, cohort in ipairs(queue.cohorts) do
+    while cohort.first do
+      wake(queue.owner, cohort.first)
+    end
+  end
+end
+
+local function has_changed(cohort, pending)
+  if not cohort.seen then
+    return true
+  end
+  for row, value in pairs(cohort.seen) do -- the result does not depend on the order
+    if (pending:get(row) or false) ~= value then
+      return true
+    end
+  end
+  cohort.seen, cohort.bytes = {}, 0
+  return false
+end
+
+local function merge(cohorts, at)
+  local later = table.remove(cohorts, at + 1)
+  while later.first do
+    list.append(cohorts[at], list.take(later))
+  end
+end
+
+local function schedule(queue)
+  if not queue.is_scheduled then
+    queue.owner.member.writer:add(queue)
+    queue.is_scheduled = true
+  end
+end
+
+local function wake_next(queue, writer)
+  local cohorts, at = queue.cohorts, 1
+  queue.is_scheduled = false
+  while cohorts[at] do
+    if not cohorts[at].first then
+      table.remove(cohorts, at)
+    elseif has_changed(cohorts[at], writer.pending) then
+      wake(queue.owner, cohorts[at].first)
+      return schedule(queue) -- it looks again after that call has run
+    elseif at > 1 then
+      merge(cohorts, at - 1)
+    else
+      at = at + 1
+    end
+  end
+end
+
+-- Runs inside of the handler that writes, which a limit may end at any instruction.
+local function before_write(queue, row, pending)
+  schedule(queue)
+  for _, cohort in ipairs(queue.cohorts) do
+    if cohort.seen and cohort.seen[row] == nil then
+      local value = pending:get(row) or false
+      cohort.seen[row], cohort.bytes = value, cohort.bytes + ROW_OVERHEAD + #row + (value and #value or 0)
+      cohort.seen = cohort.bytes <= MAX_BYTES and cohort.seen or nil
+    end
+  end
+end
+
+-- Shadows the method only while calls are parked, so other services pay nothing.
+local function observe(self, pending)
+  local writes = self.writes
+  self.pending = pending
+  function pending.put(_, row, value)
+    writes:match(row, before_write, pending)
+    return getmetatable(pending).__index.put(pending, row, value)
+  end
+end
+
+---Rows have been committed.
+---@param rows any[]  row, value, row, …
+function methods:was_written(rows)
+  for i = 1, self.reads.lengths[1] and #rows or 0, 2 do
+    self.reads:match(rows[i], wake_all)
+  end
+end
+
+---Runs parked calls again, because something other than their rows has changed.
+---@param which "reads"|"writes"
+---@param only_moved? boolean  only those whose keys this group does not serve any more
+function methods:release(which, only_moved)
+  for _, queue in ipairs(self[which]:list()) do
+    if not only_moved or queue.key and not self.member.machine:has(queue.key) then
+      wake_all(queue)
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- parking
+
+local function nothing() end
+
+local function cohort_of(self, queue)
+  local cohorts = queue.cohorts
+  local last = cohorts[#cohorts]
+  if last and (queue.map == self.reads or not has_changed(last, self.pending)) then
+    return last
+  elseif #cohorts == MAX_COHORTS then
+    merge(cohorts, 1)
+    cohorts[1].seen = nil
+    schedule(queue)
+  end
+  cohorts[#cohorts + 1] = { first = false, last = false, seen = {}, bytes = 0 }
+  return cohorts[#cohorts]
+end
+
+local function park(self, map, call, prefix, key)
+  local member, request = self.member, call.request
+  local queue = map.values[prefix] or {
+    owner = self, map = map, prefix = prefix, key = key, cohorts = {}, count = 0, is_scheduled = false,
+    run = wake_next, done = nothing, frees = true,
+  }
+  map:set(prefix, queue)
+  if map == self.writes and not self.pending then
+    observe(self, member.writer.pending)
+  end
+  local waiter = { call = call, queue = queue, timer = false, list = false, prev = false, next = false }
+  list.append(cohort_of(self, queue), waiter)
+  self.count, queue.count = self.count + 1, queue.count + 1
+  if map == self.writes and request.id then
+    self.by_id[request.id] = self.by_id[request.id] or {}
+    table.insert(self.by_id[request.id], waiter)
+  end
+  waiter.timer = loop.timer(request.wait:left(), function()
+    request.wait.ends = -math.huge
+    wake(self, waiter)
+  end)
+  function request.wait.on_cancel()
+    unpark(self, waiter)
+    call.refusal = wait.CANCELLED
+    if map == self.reads then
+      return member:finish(call)
+    end
+    return calls.end_job(member, call)
+  end
+end
+
+---A handler has failed with EWAIT. Parks its call, refuses it, or gives it the result nil if its time is over.
+---@param which "reads"|"writes"
+---@param call lunode.service.call
+---@param key string?
+---@return boolean is_parked  the caller must not end the call
+function methods:add(which, call, key)
+  local machine, op, own = self.member.machine, self.member.executor.op, call.request.wait
+  local prefix, seconds = op.wait_prefix, op.wait_seconds or 0
+  op.wait_prefix = nil
+  if not prefix then -- the handler's own error has that code
+    return false
+  end
+  call.err, call.is_repeated = nil, true
+  if machine.is_spread and not key then
+    call.err = errors.definite("EINVAL", ("%s has no key, so it cannot wait in a sharded service"):format(call.name))
+  elseif seconds == 0 or own and own:left() == 0 then
+    return false
+  elseif not own then
+    call.refusal = wait.refusal(seconds)
+  elseif own.is_cancelled then
+    call.refusal = wait.CANCELLED
+  elseif self.count >= M.limits.waiters then
+    call.refusal = errors.definite("EBUSY", ("%d calls are waiting on this member, which is the limit"):format(
+      self.count))
+  else
+    park(self, self[which], call, machine:prefix(key) .. prefix, key)
+    return true
+  end
+  return false
+end
+
+return M
