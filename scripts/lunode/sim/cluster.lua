@@ -7,13 +7,16 @@ local workloads = require "lunode.sim.workload"
 local M = {}
 
 local MAX_MEMBERS = 100
-local OPTIONS = fields.set "settings env files programs pure"
+local STOP_LIMIT = 60 -- seconds
+local OPTIONS, RELOAD_OPTIONS = fields.set "settings env files programs pure", fields.set "id members"
 
 ---@class lunode.sim.cluster
 ---@field ids string[]  the members' ids, "n1", "n2" and so on, which are also the names of their simulated nodes
 ---@field addresses string[]  the members' addresses for clients, in the same order
 ---@field package world lunode.sim.world
----@field private path string  of the script that the members read
+---@field package options lunode.sim.cluster_options
+---@field package configs table<string, { file: string, listen: string, members: table<string, string> }>  by id: what
+---  a member reads when it starts or reloads
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.cluster" }
 
@@ -37,6 +40,7 @@ local function main(given, values, on_start)
     print("error: " .. err)
     os.exit(1)
   end
+  options.cluster = { listen = given.cluster_listen, init = given.members }
   options.settings = need("node.settings").given(values, os.getenv)
   local member, err = need("node.custom.member").start(options)
   on_start(member or error(err, 0))
@@ -44,7 +48,7 @@ local function main(given, values, on_start)
     loop.signal(name, function() member:stop() end)
   end
   loop.signal("HUP", function()
-    member.reloaded = member:reload() or true
+    member.reloaded = member:reload(given.members) or true
   end)
 end
 
@@ -60,27 +64,104 @@ function methods:get(id)
   return member and member.self
 end
 
----Reloads the running members, as `lunode reload` does. Members that restart later load the same script.
+local function add_member(self, id, path, members)
+  local world, options = self.world, self.options
+  local given = { file = path, id = id, dir = ".", members = members }
+  function given.read()
+    return text_file.script(given.file)
+  end
+  local function on_start(member)
+    local node = world:get(id)
+    node.member, node.member_boot, node.self = member, node.boot, member.self
+  end
+  local node = world:node(id, main, { given, options.settings or {}, on_start } --[[@as table]], {
+    env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure,
+  })
+  given.listen, given.cluster_listen, self.configs[id] = node.address .. ":7000", node.address .. ":7001", given
+end
+
+-- Starts the members that are new, and returns the addresses of all by id.
+local function list_members(self, ids, path)
+  local members, addresses = {}, {}
+  for i, id in ipairs(ids) do
+    if not self.configs[id] then
+      add_member(self, id, path, members)
+    end
+    members[id], addresses[i] = self.configs[id].cluster_listen, self.configs[id].listen
+  end
+  self.ids, self.addresses = table.move(ids, 1, #ids, 1, {}), addresses
+  return members
+end
+
+local function reload_member(world, id)
+  local node = world:get(id)
+  local member = node.state == "up" and member_of(node)
+  if member then
+    member.reloaded = nil
+    node:signal "HUP"
+    world:run_until(function() return member.reloaded or member_of(node) ~= member end)
+    return type(member.reloaded) == "string" and ("%s: %s"):format(id, member.reloaded) or nil
+  end
+end
+
+local function check_id(self, id, what)
+  if not self.configs[id] then
+    error(("%s: there is no member %s; the ids are %s"):format(what, tostring(id), table.concat(self.ids, ", ")), 3)
+  end
+end
+
+---@class lunode.sim.reload_options
+---@field id? string  reload only this member
+---@field members? string[]  the new list of ids. A new id is started; a member that is left out keeps running with its
+---  old list until it is stopped
+
+---Reloads the running members, as `lunode reload` does. Members that restart later load the same script and list.
 ---@param path? string  another script (default: the same file again)
+---@param options? lunode.sim.reload_options
 ---@return true? ok
 ---@return string? err  why a member keeps its old code; the members after it are not reloaded
-function methods:reload(path)
-  local previous = self.path
-  self.path = path or previous
-  for _, id in ipairs(self.ids) do
-    local node = self.world:get(id)
-    local member = node.state == "up" and member_of(node)
-    if member then
-      member.reloaded = nil
-      node:signal "HUP"
-      self.world:run_until(function() return member.reloaded or member_of(node) ~= member end)
-      if type(member.reloaded) == "string" then
-        self.path = previous
-        return nil, ("%s: %s"):format(id, member.reloaded)
+function methods:reload(path, options)
+  options = options or {}
+  fields.check("cluster:reload", options, RELOAD_OPTIONS, 2)
+  local ids = fields.list("cluster:reload: members", options.members, 2)
+  if options.id then
+    check_id(self, options.id, "cluster:reload")
+  end
+  if ids and (#ids < 1 or #ids > MAX_MEMBERS) then
+    error(("cluster:reload: members must have 1 to %d ids"):format(MAX_MEMBERS), 2)
+  end
+  local members = ids and list_members(self, ids, path or self.configs[options.id or self.ids[1]].file)
+  local chosen, previous = options.id and { options.id } or self.ids, {}
+  for i, id in ipairs(chosen) do
+    local config = self.configs[id]
+    previous[i], config.file, config.members = config.file, path or config.file, members or config.members
+  end
+  for _, id in ipairs(chosen) do
+    local err = reload_member(self.world, id)
+    if err then
+      for i, other in ipairs(chosen) do
+        self.configs[other].file = previous[i]
       end
+      return nil, err
     end
   end
   return true
+end
+
+---Stops a member gracefully, as SIGTERM does, and runs the world until it has exited. `world:restart` starts it again.
+---@param id string
+function methods:stop(id)
+  check_id(self, id, "cluster:stop")
+  local node = self.world:get(id)
+  local boot = node.boot
+  node:resume()
+  node:signal "TERM"
+  local function has_ended()
+    return node.boot ~= boot or node.state ~= "up" and node.state ~= "paused"
+  end
+  if not self.world:run_until(has_ended, STOP_LIMIT) then
+    error(("cluster:stop: %s still runs %d seconds after SIGTERM"):format(id, STOP_LIMIT), 2)
+  end
 end
 
 ---Starts clients that use the cluster as the model says and record a history. Call `check` on the result.
@@ -101,27 +182,15 @@ function M.start(world, path, count, options)
     error(("world:cluster: expected a script's path and 1 to %d members"):format(MAX_MEMBERS), 3)
   end
   fields.check("world:cluster", options, OPTIONS, 3)
-  local self, init = setmetatable({ world = world, path = path, ids = {}, addresses = {} }, metatable), {}
-  local function read()
-    return text_file.script(self.path)
-  end
-  local text, err = read()
+  local text, err = text_file.script(path)
   if not text then
     error("world:cluster: " .. err, 3)
   end
+  local self, ids = setmetatable({ world = world, options = options, configs = {} }, metatable), {}
   for i = 1, count do
-    local id = "n" .. i
-    local given = { file = path, read = read, id = id, dir = ".", cluster = { init = init } }
-    local function on_start(member)
-      local node = world:get(id)
-      node.member, node.member_boot, node.self = member, node.boot, member.self
-    end
-    local node = world:node(id, main, { given, options.settings or {}, on_start } --[[@as table]], {
-      env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure,
-    })
-    given.listen, init[id] = node.address .. ":7000", node.address .. ":7001"
-    given.cluster.listen, self.ids[i], self.addresses[i] = init[id], id, given.listen
+    ids[i] = "n" .. i
   end
+  list_members(self, ids, path)
   return self
 end
 
