@@ -248,9 +248,18 @@ end
 
 -- ---------------------------------------------------------------- tasks that run handlers
 
+local workers = setmetatable({}, { __mode = "k" }) -- by task
+
+---The request whose handler a task is running. Its `worker` is false once the handler has ended.
+---@param task lunode.task
+---@return lunode.rpc.context?
+function M.context_of(task)
+  return workers[task] and workers[task].ctx or nil
+end
+
 local function work(worker)
   local task, scope = current(), worker.scope
-  worker.task, scope.task = task, task
+  worker.task, scope.task, workers[task] = task, task, worker
   while true do
     task.scope = scope
     local ctx, handler, params = worker.ctx, worker.handler, worker.params
