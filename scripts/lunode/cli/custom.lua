@@ -7,6 +7,7 @@ local loop = require "lunode.loop"
 local members = require "lunode.node.custom.member"
 local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
+local peer_status = require "lunode.node.custom.peer_status"
 local process = require "lunode.node.process"
 local settings = require "lunode.node.settings"
 local shell = require "lunode.node.process.shell"
@@ -72,15 +73,6 @@ local function console(member)
   }
 end
 
--- The other members, if the script uses `peers`.
-local function each_peer(member, fn)
-  for _, id in ipairs(member.links.connector and member.ids or {}) do
-    if id ~= member.id then
-      fn(id, member.links.outgoing[id] ~= nil)
-    end
-  end
-end
-
 local function collect(member, writer)
   local parts, clients = require "lunode.metrics.parts", member:clients()
   parts.store(writer, stores.stats(member.store))
@@ -88,10 +80,7 @@ local function collect(member, writer)
     parts.raft(writer, member.cluster)
   end
   writer:put("lunode_node_clients", "gauge", "Open client connections", clients and clients.object:connections() or 0)
-  each_peer(member, function(id, is_up)
-    writer:put("lunode_node_peer_connected", "gauge", "Whether this member is connected to the other one",
-      is_up and 1 or 0, { peer = id })
-  end)
+  peer_status.collect(member.links, writer)
 end
 
 local function view(member)
@@ -100,13 +89,7 @@ local function view(member)
       return { name = member.id, kind = member.name, service = member.name, address = member.self.address }
     end,
     tables = function()
-      local rows = {}
-      each_peer(member, function(id, is_up)
-        rows[#rows + 1] = { id, member.is_member[id], is_up and "connected" or "not connected" }
-      end)
-      return { rows[1] and { title = "Peers", rows = rows, columns = {
-        { name = "Id", unit = "text" }, { name = "Address", unit = "text" }, { name = "State", unit = "text" },
-      } } }
+      return peer_status.tables(member.links)
     end,
   }
 end

@@ -12,6 +12,8 @@
 --
 -- Nothing is taken from a connection before its welcome, nor any more once there is a newer one of the same member: so
 -- a message that was under way when a connection was lost never comes behind those of the next.
+--
+-- Transports with different labels share the listener of one address; the cluster name in a hello selects one of them.
 
 local auth = require "lunode.raft.auth"
 local configs = require "lunode.raft.config"
@@ -31,7 +33,7 @@ local M = {}
 M.NEWEST, M.OLDEST = 2, 1
 local AHEAD = 2 -- from this version on, "message" is heard on both connections
 local MAX_HELLO = 4096 -- bytes
-local MAX_CONNECTIONS = 256
+local MAX_CONNECTIONS = 1024
 local MAX_STRANGERS = 64 -- connections on which nobody has said yet who he is; past that, the oldest goes
 local MAX_TOLD = 1000 -- peers and addresses of which it is known what was said last
 local MAX_LINES = 10 -- of the log about refusals, in a third of `patience`
@@ -55,12 +57,15 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@field max_message integer  bytes
 ---@field address_of fun(id: string): string?  where a member is reached
 ---@field accept fun(who: lunode.raft.acquaintance, fn: fun(refusal: string?))  is this peer who it was?
----@field on_connected fun(id: string)  our connection to it stands
----@field on_lost fun(id: string)  our connection to it is lost
----@field on_frame fun(id: string, frame: any[], reply: fun(frame: any[]), disk: string)  it has said something
+---@field on_connected fun(id: string, who: lunode.raft.acquaintance)  our connection to it stands
+---@field on_lost? fun(id: string)  our connection to it is lost
+---@field on_frame? fun(id: string, frame: any[], reply: fun(frame: any[]), disk: string)  it has said something
 ---@field on_question fun(id: string, frame: any[], reply: fun(frame: any[]))  the same, on a connection for that alone
----@field on_reply fun(id: string, frame: any[])  it has answered something
 ---@field on_refused? fun(id: string, reason: string)  it has refused our connection
+---@field on_reply? fun(id: string, frame: any[])  it has answered something
+---@field on_message? fun(conn: lunode.conn, frame: any, count: integer?)  replaces `on_frame` and `on_reply`; the
+---  arguments are those of the decoder "lunode.calls"
+---@field is_mutual? boolean  postpones a member's frames while this member connects back, so that it can answer them
 ---@field on_writable? fun(conn: lunode.conn)  for connections in both directions, like the next
 ---@field on_close? fun(conn: lunode.conn, err: string?, code: lunode.code?)
 ---@field label? string  the prefix of its log messages (default "raft")
@@ -75,12 +80,15 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@field closed boolean
 ---@field waiting integer  frames for it that wait for those before them
 ---@field without_tls boolean?  it was found to have none
+---@field trouble string?  why the last connection or attempt ended
 
 ---@class lunode.raft.transport
 ---@field peers table<string, lunode.raft.peer>
 ---@field secrets lunode.raft.secrets
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.transport" }
+
+local listeners = {} ---@type table<string, { server: lunode.server, [integer]: lunode.raft.transport }>  by address
 
 -- Says it once, until there is something else to say.
 local function tell(self, key, format, ...)
@@ -113,6 +121,18 @@ end
 
 local connect
 
+-- Stops or resumes reading a member's connection; `tick` limits the pause.
+local function hold(self, id, is_held)
+  local conn = self.options.is_mutual and self.incoming[id]
+  if conn and is_held then
+    conn.data.held_at = loop.now()
+    conn:pause()
+  elseif conn and conn.data.held_at then
+    conn.data.held_at = nil
+    conn:resume()
+  end
+end
+
 local function retry(self, peer, seconds)
   if self.closed or peer.closed then
     return
@@ -143,7 +163,8 @@ local function on_known(self, peer, conn, who)
         peer.id, peer.address, self.options.address_of(peer.id), peer.address)
     end
     self.told["refused " .. peer.id], self.told["refuses " .. peer.id] = nil, nil
-    self.options.on_connected(peer.id)
+    self.options.on_connected(peer.id, who)
+    hold(self, peer.id, false)
   end)
 end
 
@@ -151,9 +172,12 @@ local function on_answer(self, peer, conn, frame)
   if peer.conn ~= conn then
     return
   elseif conn.data.known then
-    if peer.ready and not (type(frame) == "table" and frame[1] == "pong") then
-      self.options.on_reply(peer.id, frame)
+    if not peer.ready or type(frame) == "table" and frame[1] == "pong" then
+      return
+    elseif self.options.on_message then
+      return self.options.on_message(conn, frame)
     end
+    self.options.on_reply(peer.id, frame)
     return
   end
   local verdict, value = conn.data.handshake:step(frame)
@@ -188,10 +212,11 @@ local function on_lost(self, peer, conn, err, code)
   end
   -- A peer that is connected to this member and cannot be reached may have moved: try the address that it advertises.
   peer.tries_hint = not was_ready and not peer.tries_hint and self.incoming[peer.id] ~= nil
-  peer.conn, peer.ready = nil, false
+  peer.conn, peer.ready, peer.trouble = nil, false, err
+  hold(self, peer.id, was_ready and not peer.closed)
   retry(self, peer, peer.delay)
   peer.delay = math.min(peer.delay * 2, RETRY_LAST)
-  if was_ready then
+  if was_ready and self.options.on_lost then
     self.options.on_lost(peer.id)
   end
 end
@@ -280,6 +305,13 @@ end
 function methods:is_ready(id)
   local peer = self.peers[id]
   return peer ~= nil and peer.ready
+end
+
+---Why there is no connection to a member.
+---@param id string
+---@return string?
+function methods:trouble(id)
+  return self.told["refuses " .. id] or self.told["refused " .. id] or self.peers[id] and self.peers[id].trouble
 end
 
 -- One large frame a turn: others have their say in between, and the peers hear that this member is there.
@@ -371,9 +403,13 @@ local function let_in(self, conn, who)
   conn:set { max_message = self.options.max_message }
   conn:write(msgpack.encode(state.handshake:welcome()))
   local peer = self.peers[id]
+  hold(self, id, peer and not peer.ready)
   if peer and peer.timer then -- it is there again: ours need not wait any longer
     peer.timer:close()
     peer.timer = nil
+    connect(self, peer)
+  elseif state.held_at and peer.conn and peer.conn:stats().state == "connecting" then
+    peer.conn:abort() -- its SYN may have been lost while the member was down
     connect(self, peer)
   end
 end
@@ -406,14 +442,34 @@ local function greet(self, conn, frame)
   end
 end
 
-local function on_message(self, conn, frame)
+local adopt
+
+-- Gives a new connection to the transport that its hello names.
+local function route(self, conn, frame)
+  for _, other in ipairs(type(frame) == "table" and not conn.data.handshake.claimed and self.listener or {}) do
+    if other ~= self and other.options.cluster == frame[5] then
+      self.connections[conn] = nil
+      adopt(other, conn)
+      return other
+    end
+  end
+  return self
+end
+
+local function on_message(conn, frame, count)
   local state = conn.data
+  local self = state.transport
   if not state.id then
-    return state.handshake and greet(self, conn, frame)
+    if state.handshake then
+      greet(route(self, conn, frame), conn, frame)
+    end
   elseif type(frame) ~= "table" then
     return
   elseif frame[1] == "ping" then
+    state.was_pinged = true
     conn:write(self.pong)
+  elseif self.options.on_message and not state.asks then
+    self.options.on_message(conn, frame, count)
   else
     local hear = state.asks and self.options.on_question or self.options.on_frame
     hear(state.id, frame, function(answer)
@@ -455,45 +511,74 @@ local function end_oldest_stranger(self)
   end
 end
 
+function adopt(self, conn)
+  self.accepted = self.accepted + 1
+  conn.data = {
+    transport = self, id = nil, known = false, handshake = auth.accept(self:credentials()), since = loop.now(),
+    number = self.accepted,
+  }
+  conn:set { read_timeout = self.options.patience, write_timeout = self.options.patience }
+  self.connections[conn] = true
+  end_oldest_stranger(self)
+end
+
+local function on_close(conn, why, code)
+  local self, id = conn.data.transport, conn.data.id
+  if self.options.on_close then
+    self.options.on_close(conn, why, code)
+  end
+  self.connections[conn] = nil
+  if id and self.incoming[id] == conn then
+    self.incoming[id] = nil
+  end
+end
+
 local function listen(self)
-  local host, port = options_of.address(self.options.listen, "raft")
+  local address = self.options.listen
+  local host, port = options_of.address(address, "raft")
   encryption.load(self.options.tls)
-  return tcp_server.listen(host, port, {
+  local shared = port ~= 0 and listeners[address]
+  if shared and #shared == 1 and shared[1].options.label ~= self.options.label then
+    self.listener, shared[2] = shared, self
+    return shared.server
+  end
+  local listener = { self }
+  local server, err, code = tcp_server.listen(host, port, {
     tls = encryption.listening(self.options.tls),
     max_connections = MAX_CONNECTIONS,
-    read_timeout = self.options.patience,
-    write_timeout = self.options.patience,
     cap = CAP,
-    decoder = "msgpack",
+    decoder = "lunode.calls",
     max_message = MAX_HELLO,
     on_connect = function(conn)
-      self.accepted = self.accepted + 1
-      conn.data = {
-        id = nil, known = false, handshake = auth.accept(self:credentials()), since = loop.now(),
-        number = self.accepted,
-      }
-      self.connections[conn] = true
-      end_oldest_stranger(self)
+      adopt(listener[1] or self, conn)
     end,
-    on_message = function(conn, frame)
-      on_message(self, conn, frame)
-    end,
-    on_bad_message = function(conn, err)
+    on_message = on_message,
+    on_bad_message = function(conn, why)
       local who = conn.data.id or conn:peer() or "?"
-      tell(self, "from " .. who, "cannot decode a message from %s: %s", who, err)
+      tell(conn.data.transport, "from " .. who, "cannot decode a message from %s: %s", who, why)
     end,
-    on_writable = self.options.on_writable,
-    on_close = function(conn, why, code)
-      if self.options.on_close then
-        self.options.on_close(conn, why, code)
-      end
-      self.connections[conn] = nil
-      local id = conn.data.id
-      if id and self.incoming[id] == conn then
-        self.incoming[id] = nil
-      end
+    on_writable = function(conn)
+      local on_writable = conn.data.transport.options.on_writable
+      return on_writable and on_writable(conn)
     end,
+    on_close = on_close,
   })
+  if server then
+    self.listener, listeners[address], listener.server = listener, listener, server
+  end
+  return server, err, code
+end
+
+-- A ping can wait behind much data, or in a connection that is held. Its sender gets a pong nevertheless.
+local function keep_alive(self, conn)
+  local state, bytes = conn.data, conn:stats().bytes_read
+  if not state.was_pinged and (state.held_at or bytes ~= state.bytes_read) then
+    conn:write(self.pong)
+  end
+  state.was_pinged, state.bytes_read = false, bytes
+  if state.held_at and loop.now() - state.held_at > self.options.patience / 3 then
+    hold(self, state.id, false)
+  end
 end
 
 -- Pings, and ends connections on which nobody has said who he is, however slowly he speaks.
@@ -511,6 +596,8 @@ local function tick(self)
   for conn in pairs(self.connections) do
     if not conn.data.id and loop.now() - conn.data.since > self.options.patience then
       conn:abort()
+    elseif conn.data.id and self.options.is_mutual then
+      keep_alive(self, conn)
     end
   end
 end
@@ -535,6 +622,7 @@ function M.open(options)
     waiting = {}, -- large frames, and what comes behind them to the same peers
     send_waiting = nil,
     server = nil,
+    listener = nil, -- the transports that share the server
     timer = nil,
     closed = false,
     ping = msgpack.encode { "ping" },
@@ -571,7 +659,11 @@ function methods:close()
   end
   self.closed = true
   self.timer:close()
-  self.server:close()
+  table.remove(self.listener, self.listener[1] == self and 1 or 2)
+  if not self.listener[1] then
+    listeners[self.options.listen] = nil
+    self.server:close()
+  end
   for _, id in ipairs(sorted.keys(self.peers)) do
     self:drop(id)
   end

@@ -289,6 +289,17 @@ local function take_idle()
   end
 end
 
+---Whether the running task is a handler that the gate counts.
+---@param gate table
+---@return boolean
+function M.is_within(gate)
+  local scope = (current() or {}).scope
+  while scope and scope.parent do
+    scope = scope.parent
+  end
+  return scope and scope.gate == gate or false
+end
+
 -- Interrupts the handler with what its next wait, or the one it is in, raises.
 local function interrupt(ctx, message, code)
   local worker = ctx.worker
@@ -321,7 +332,9 @@ local function start(conn, handler, deadline, requests, first, last)
   if fresh then
     worker = {
       task = false,
-      scope = { task = false, parent = false, deadline = 0, shield = false, expired = false, timer = false },
+      scope = {
+        task = false, parent = false, deadline = 0, shield = false, expired = false, timer = false, gate = false,
+      },
     }
   end
   local ctx = setmetatable({
@@ -335,7 +348,7 @@ local function start(conn, handler, deadline, requests, first, last)
     worker = worker,
   }, metatable)
   worker.ctx, worker.handler, worker.params = ctx, handler, request.args
-  worker.scope.deadline = deadline
+  worker.scope.deadline, worker.scope.gate = deadline, gate
   if fresh then
     worker.task = scheduler.spawn(work, worker)
     if not running then

@@ -1,35 +1,52 @@
--- The connections between the members of a custom node. raft/transport connects, authenticates and watches them; on
--- each, rpc/wire carries calls, and frames of the form {"data", value} carry the script's own messages.
+-- The connections between the members of a custom node. raft/transport connects, authenticates and watches them. Each
+-- member sends its calls (link.lua) and frames of the form {"data", value} on its own connection to another member,
+-- which answers there through rpc/wire.
+--
+-- Release 0.3.0 ignores two additions: the handshake's `disk` identifies the process, and the notification
+-- "$/members" carries the sender's member list.
 
 local dispatch = require "lunode.rpc.dispatch"
 local greeting = require "lunode.rpc.greeting"
+local link = require "lunode.node.custom.link"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
+local loopback = require "lunode.node.custom.loopback"
 local rpc_server = require "lunode.rpc.server"
+local sorted = require "lunode.sorted"
 local transport = require "lunode.raft.transport"
 local wire = require "lunode.rpc.wire"
 
+local by_conn = wire.by_conn
+
 local M = {}
 
-M.TIMEOUT = 1 -- seconds; the default of calls
 local SILENCE = 2 -- seconds after which a connection counts as lost
-local MAX_MESSAGE = 16 << 20
+local MAX_REPLIES = 1 << 30 -- bytes queued: the handlers that have waited may all finish at once
+
+-- The senders limit the calls; see link.lua.
+local RPC_OPTIONS = {
+  timeout = link.TIMEOUT, max_message = link.MAX_MESSAGE, handler_timeout = 1e9,
+  concurrency = link.MAX_CALLS * link.NESTED_FACTOR, total_concurrency = math.maxinteger,
+  queue = link.MAX_CALLS * link.NESTED_FACTOR, queue_bytes = math.maxinteger,
+}
 
 ---@class lunode.node.custom.links
+---@field id string
+---@field members table<string, string|true>  addresses by id
+---@field list string  the same, as in --cluster-init
 ---@field methods table<string, function>  the handlers of calls
 ---@field callbacks lunode.node.peer_callbacks
----@field outgoing table<string, lunode.rpc.connection>  by id, while connected
+---@field outgoing table<string, lunode.node.custom.link>  by id, while connected; includes this member
 ---@field connector lunode.raft.transport?  nil without other members
+---@field lost table<string, string>  by id, why the connection was lost, until there is a new one
+---@field lists table<string, string>  by id, the member list that it has sent
+---@field duplicates table<string, { text: string, at: number }>  by id, the last refusal of a second process
+---@field private reported table<string, string>  by id, the difference between the lists that was logged
+---@field private by_conn table<lunode.conn, lunode.node.custom.link>
 ---@field private settings table  for rpc/wire
+---@field private on_message fun(conn: lunode.conn, frame: any, count: integer?)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.links" }
-
----@return lunode.node.custom.links
-function M.new()
-  local handlers = {}
-  local settings = rpc_server.settings(handlers, { timeout = M.TIMEOUT, max_message = MAX_MESSAGE })
-  return setmetatable({ methods = handlers, callbacks = {}, outgoing = {}, settings = settings }, metatable)
-end
 
 ---Calls one of the script's callbacks. Its errors do not close the connection, which also carries calls.
 ---@param name string
@@ -42,83 +59,217 @@ function methods:emit(name, ...)
   end
 end
 
+-- ---------------------------------------------------------------- member lists
+
+local function list_of(self)
+  local parts = sorted.keys(self.members)
+  for i, id in ipairs(parts) do
+    parts[i] = ("%s=%s"):format(id, self.members[id])
+  end
+  return table.concat(parts, ",")
+end
+
+---How a member's list differs from this member's. That is no reason to refuse it: lists differ during a change.
+---@param id string
+---@return string?
+function methods:difference(id)
+  local theirs = self.lists[id]
+  if theirs and theirs ~= self.list then
+    return ("%s has the member list %s, but this member has %s"):format(id, theirs, self.list)
+  end
+end
+
+local function compare(self, id)
+  local difference = self:difference(id)
+  if difference and difference ~= self.reported[id] then
+    logger.warn("peers: %s; their quorums may not overlap until both have the same list", difference)
+  end
+  self.reported[id] = difference
+end
+
+-- ---------------------------------------------------------------- connections
+
 local function attach(self, conn, id)
   local connection = wire.new(conn, self.settings)
   connection.address = id -- for ctx.peer and error messages
+  connection.lunode, connection.max_sent, connection.handler_time = true, link.MAX_MESSAGE, link.TIMEOUT
+  conn:set { max_values = link.MAX_MESSAGE } -- the size is the only limit that the sender checks
   return connection
 end
 
+local function add_link(self, conn, id, incarnation)
+  local added = link.new(attach(self, conn, id), incarnation)
+  self.outgoing[id], self.by_conn[conn] = added, added
+  return added
+end
+
+local function receiver(self)
+  local links = self.by_conn
+  return function(conn, frame, count)
+    local connection, kind = by_conn[conn], type(frame) == "table" and frame[1]
+    if not connection then -- the first frame of an incoming connection, or a late one of a dropped link
+      if not (conn.data.id and conn:is_open()) then
+        return
+      end
+      connection = attach(self, conn, conn.data.id)
+      conn:set { cap = MAX_REPLIES }
+    end
+    if kind == "data" then
+      self:emit("on_read", connection.address, frame[2])
+    elseif kind == 2 and frame[2] == "$/members" then
+      self.lists[connection.address] = tostring(frame[3][1])
+      compare(self, connection.address)
+    elseif not (kind == 1 and links[conn] and links[conn]:on_response(frame)) then
+      dispatch.on_message(conn, frame, count)
+    end
+  end
+end
+
+local function on_writable(self, conn)
+  if by_conn[conn] then
+    dispatch.on_writable(conn)
+  end
+  local drained = self.by_conn[conn]
+  if drained then
+    drained:pump() -- calls go first, because the script may fill the queue again
+    self:emit("on_writable", drained.id)
+  end
+end
+
+local function on_close(self, conn, why, code)
+  local lost = self.by_conn[conn]
+  if by_conn[conn] then
+    why = by_conn[conn].why or why or "the member closed it"
+    by_conn[conn]:lost(why, code)
+  end
+  if lost then
+    self.by_conn[conn], self.outgoing[lost.id] = nil, nil
+    lost:lose(why, code or "ECONNRESET")
+    if code ~= "ECANCELED" then
+      self.lost[lost.id] = why
+      logger.warn("peers: lost the connection to %s: %s", lost.id, why)
+    end
+    self:emit("on_close", lost.id)
+  end
+end
+
+local function on_connected(self, id, who)
+  local connector = self.connector --[[@as lunode.raft.transport]]
+  local connection, incoming = add_link(self, connector.peers[id].conn, id, who.disk).connection, connector.incoming[id]
+  if incoming and incoming.data.disk ~= who.disk then
+    incoming:abort() -- from an earlier process, or from a duplicate
+  end
+  greeting.start(connection, function() end)
+  connection:send_notification("$/members", { self.list })
+  if self.lost[id] then
+    self.lost[id] = nil
+    logger.info("peers: connected to %s again", id)
+  end
+  self:emit("on_connect", id)
+end
+
+-- A new process with the id of a connected member is a restart if the old connection is dead, and else a duplicate.
+local function accept(self, who, decide)
+  local known = self.outgoing[who.id]
+  if not self.members[who.id] then
+    return decide(("%s is not in the member list (--cluster-init)"):format(who.id))
+  elseif not known or known.incarnation == who.disk then
+    return decide()
+  end
+  known:send(link.request("$/ping", {}, 5 * SILENCE, function()
+    if known.connection.closed then
+      return loop.defer(decide) -- after the transport has seen the loss
+    end
+    local text = ("two processes have the id %s, and the one at %s is running: give every member a unique id"):format(
+      who.id, self.members[who.id])
+    self.duplicates[who.id] = { text = text, at = loop.now() }
+    decide(text)
+  end))
+end
+
+---@param id string  this member's
+---@return lunode.node.custom.links
+function M.new(id)
+  local handlers = {}
+  local settings = rpc_server.settings(handlers, RPC_OPTIONS)
+  settings.accepted, settings.ids = false, link.ids -- only accepted connections would stop reading
+  local self = setmetatable({
+    id = id, members = {}, list = "", methods = handlers, callbacks = {}, outgoing = {}, by_conn = {}, lost = {},
+    lists = {}, reported = {}, duplicates = {}, settings = settings,
+  }, metatable)
+  self.on_message = receiver(self)
+  add_link(self, loopback.new(self.on_message, function(conn) on_writable(self, conn) end), id, id)
+  return self
+end
+
+---Connects to the members that are new or have moved, and disconnects those that are no longer listed.
+---@param members table<string, string|true>  addresses by id
+function methods:set_members(members)
+  local old, connector, dropped = self.members, self.connector, {}
+  self.members = {}
+  for id, address in pairs(members) do -- into another table: the order does not show
+    self.members[id] = address
+  end
+  self.list = list_of(self)
+  for _, id in ipairs(connector and sorted.keys(old) or {}) do
+    if connector and id ~= self.id and members[id] ~= old[id] then
+      dropped[#dropped + 1] = self.outgoing[id]
+      connector:drop(id)
+      if connector.incoming[id] then
+        connector.incoming[id]:close()
+      end
+      self.lost[id], self.lists[id], self.duplicates[id] = nil, nil, nil
+    end
+  end
+  for _, id in ipairs(connector and sorted.keys(members) or {}) do
+    if connector and id ~= self.id then
+      connector:open(id)
+      compare(self, id)
+      if self.outgoing[id] then
+        self.outgoing[id].connection:send_notification("$/members", { self.list })
+      end
+    end
+  end
+  for _, gone in ipairs(dropped) do
+    on_close(self, gone.connection.conn, "the member list has changed", "ECANCELED")
+  end
+end
+
+---Listens, and connects to the members of `set_members`.
 ---@param name string
 ---@param options lunode.node.custom.options
----@param sync fun()  syncs the store
+---@param sync? fun()  syncs the store
 ---@return string? err
 function methods:open(name, options, sync)
   local cluster = assert(options.cluster)
-  local links ---@type lunode.raft.transport
-  local function on_frame(id, frame, conn)
-    if frame[1] == "data" then
-      return self:emit("on_read", id, frame[2])
-    end
-    return (wire.by_conn[conn] or attach(self, conn, id)) and dispatch.on_message(conn, frame)
-  end
   local opened, err = transport.open {
-    id = options.id, cluster = "node " .. name, label = "peers", disk = "", format = 1, patience = SILENCE,
-    secret = cluster.secret, tls = cluster.tls, listen = cluster.listen, address = cluster.init[options.id],
-    max_message = MAX_MESSAGE,
+    id = self.id, cluster = "node " .. name, label = "peers", format = 1, patience = SILENCE, is_mutual = true,
+    disk = ("%x"):format(loop.random(1, math.maxinteger)), secret = cluster.secret, tls = cluster.tls,
+    listen = cluster.listen, address = self.members[self.id] or cluster.listen, max_message = link.MAX_MESSAGE,
     group = function() return "" end,
-    address_of = function(id) return cluster.init[id] end,
-    accept = function(who, decide)
-      decide(not cluster.init[who.id] and ("%s is not in --cluster-init"):format(who.id) or nil)
-    end,
-    on_connected = function(id)
-      local connection = attach(self, links.peers[id].conn, id)
-      connection.accepted, self.outgoing[id] = false, connection -- it keeps reading while its own queue is full
-      greeting.start(connection, function() end)
-      self:emit("on_connect", id)
-    end,
-    on_lost = function(id)
-      self.outgoing[id] = nil
-      self:emit("on_close", id)
-    end,
-    on_frame = function(id, frame) on_frame(id, frame, links.incoming[id]) end,
-    on_reply = function(id, frame) dispatch.on_message(links.peers[id].conn, frame) end,
+    address_of = function(id) return self.members[id] end,
+    accept = function(who, decide) accept(self, who, decide) end,
+    on_connected = function(id, who) on_connected(self, id, who) end,
+    on_message = self.on_message,
     on_question = function() end,
     on_writable = function(conn)
-      local connection = wire.by_conn[conn]
-      if connection then
-        dispatch.on_writable(conn)
-        if self.outgoing[connection.address] == connection then
-          self:emit("on_writable", connection.address)
-        end
-        sync() -- the iteration's own sync has passed, and output is being sent
-      end
+      on_writable(self, conn)
+      return sync and sync() -- the iteration's own sync has passed, and output is being sent
     end,
-    on_close = function(conn, why, code)
-      if wire.by_conn[conn] then
-        wire.by_conn[conn]:lost(why, code)
-      end
-    end,
+    on_close = function(conn, why, code) on_close(self, conn, why, code) end,
   }
-  self.connector, links = opened, opened --[[@as lunode.raft.transport]]
-  return err and ("cannot listen for members on %s: %s"):format(cluster.listen, err)
-end
-
----@param id string
----@param value any
----@return boolean? room
----@return string? err, string? code
-function methods:write(id, value)
-  if not self.outgoing[id] then
-    return nil, ("there is no connection to %s"):format(id), "ENOTCONN"
+  if not opened then
+    return ("cannot listen for members on %s: %s"):format(cluster.listen, err)
   end
-  return msgpack.write(self.outgoing[id].conn, { "data", value })
+  self.connector = opened
+  self:set_members(self.members)
 end
 
 ---Whether a handler is running or a call is in flight.
 ---@return boolean
 function methods:is_busy()
-  for _, connection in pairs(self.outgoing) do -- the order does not show
-    if connection.in_flight > 0 then
+  for _, one in pairs(self.outgoing) do -- the order does not show
+    if next(one.calls.entries) then
       return true
     end
   end
@@ -137,7 +288,13 @@ function methods:set_secrets(primary, alternate)
 end
 
 function methods:close()
-  self.callbacks, self.outgoing = {}, {}
+  self.callbacks = {}
+  if self.outgoing[self.id] then
+    self.outgoing[self.id].connection.conn:shutdown()
+  end
+  for _, id in ipairs(sorted.keys(self.outgoing)) do
+    on_close(self, self.outgoing[id].connection.conn, "this member is shutting down", "ECANCELED")
+  end
   return self.connector and self.connector:close()
 end
 

@@ -175,13 +175,10 @@ local function open_links(self, shape)
   elseif not (shape.peers and options.cluster) then
     return nil
   end
-  local err = self.links:open(self.name, options, function()
+  self.links:set_members(self.is_member)
+  return self.links:open(self.name, options, function()
     self.store:sync()
   end)
-  for _, id in ipairs(err and {} or self.ids) do
-    self.links.connector:open(id)
-  end
-  return err
 end
 
 local function refill(target, source)
@@ -274,7 +271,7 @@ function M.start(options, code)
   end
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
-    links = links.new(), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
+    links = links.new(options.id), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
     store = store,
   }, metatable)
   self.self = setmetatable({

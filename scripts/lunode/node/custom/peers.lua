@@ -1,13 +1,12 @@
 -- `self.peers` of a custom node: calls and messages to one member, to all, or to a quorum. The connections are in
--- links.lua; a member reaches itself without one.
+-- links.lua.
 
 local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
-local links = require "lunode.node.custom.links"
-local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
+local link = require "lunode.node.custom.link"
 local rpc_options = require "lunode.rpc.options"
 local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
 local M = {}
@@ -36,7 +35,8 @@ local metatable = { __index = methods, __name = "lunode.node.peers", __inspect =
 ---@field err lunode.rpc.error?
 
 local MAX_ARGS = 255
-local TIMEOUT, MEMBERS = { "seconds", links.TIMEOUT }, { "table" }
+local RETRY_PAUSE = 0.001 -- seconds before a refusal is returned, so that a script that retries at once does not spin
+local TIMEOUT, MEMBERS = { "seconds", link.TIMEOUT }, { "table" }
 local CALL, ALL = { timeout = TIMEOUT }, { timeout = TIMEOUT, members = MEMBERS }
 local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
 
@@ -57,88 +57,123 @@ local function check_id(member, id, what, level)
   end
 end
 
-local function copy(value)
-  return (msgpack.decode(msgpack.encode(value)))
+local NO_OPTIONS = {}
+
+-- Tells valid options quickly; rpc_options.check words the error for the others.
+local function are_valid(options, known)
+  if type(options) ~= "table" then
+    return false
+  end
+  for name, value in next, options do -- any order gives the same answer
+    if not (known[name] and (name == "members" and type(value) == "table"
+      or name == "timeout" and type(value) == "number" and value > 0 and value < math.huge
+      or name == "count" and math.type(value) == "integer" and value > 0)) then
+      return false
+    end
+  end
+  return true
 end
 
 -- A list with nils, such as { key, nil, ballot }, needs its length in `n`, or it would be encoded as a map.
-local function packed(args)
-  local list = { n = 0 }
-  for i, value in next, args or list do
+local function params_of(args)
+  local count, last = 0, 0
+  for i in next, args or NO_OPTIONS do
     if math.type(i) ~= "integer" or i < 1 or i > MAX_ARGS then
-      return args
+      return calls.params(args)
     end
-    list[i], list.n = value, math.max(list.n, i)
+    count, last = count + 1, i > last and i or last
   end
-  return list
+  if count == last and count > 0 and not getmetatable(args) then
+    return args
+  end
+  return calls.params(table.move(args or {}, 1, last, 1, { n = last }))
 end
 
--- As over a connection, values are copied, and the handler's errors become those of lunode.rpc.
-local function run_locally(member, name, params, timeout)
-  local handler = member.links.methods[name]
-  if not handler then
-    return nil, errors.definite("ENOMETHOD", "there is no method " .. name)
-  end
-  local count, ctx = #params, { peer = member.id, deadline = loop.now() + timeout, cancelled = false }
-  for i = 1, count do
-    if params[i] == msgpack.null then
-      params[i] = nil
-    end
-  end
-  local finished, ok, result, err, code = task.with_timeout(timeout, function()
-    return true, xpcall(handler, debug.traceback, ctx, table.unpack(params, 1, count))
-  end)
-  if not finished or task.is_interrupt(result) then
-    return nil, errors.indefinite("ETIMEDOUT", ("no answer to %s in time"):format(name))
-  elseif not ok and type(result) ~= "table" then
-    loop.report(tostring(result))
-  elseif ok and (result ~= nil or err == nil) then
-    return result and copy(result)
-  end
-  return nil, errors.from_wire(errors.to_wire(ok and err or result, true, code))
+local function not_connected(id)
+  return errors.definite("ENOTCONN", ("there is no connection to %s"):format(id))
 end
 
-local function send(member, id, name, args, timeout, callback)
-  local connection = member.links.outgoing[id]
-  if connection then
-    return connection:call(name, args, { timeout = timeout, callback = callback })
+-- The caller has stopped waiting. Calls continue, except those that would need its arguments.
+local function finish(request)
+  request.task, request.params, request.replies = false, false, false
+  if request.unencoded then
+    for _, waiting in ipairs(request.unencoded) do
+      waiting:withdraw(request)
+    end
   end
-  if id ~= member.id then -- after a moment, so that a script that retries at once does not spin
-    return loop.timer(0.001, function()
-      callback(nil, errors.definite("ENOTCONN", ("there is no connection to %s"):format(id)))
-    end)
+end
+
+local function leave(waiter)
+  finish(waiter.object)
+  waiter.object = false
+end
+
+local function wait(request, waiter)
+  request.task, waiter.object = waiter, request
+  local outcome = scheduler.park(waiter, leave)
+  waiter.object = false
+  return outcome
+end
+
+---@type lunode.node.custom.on_end
+local function on_only_reply(request, _, value, err, wake)
+  local waiter = request.task
+  if waiter then
+    request.replies = err or false
+    wake(waiter, value)
   end
-  local params = copy(calls.params(args))
-  loop.defer(function()
-    task.spawn(function()
-      callback(run_locally(member, name, params, timeout))
-    end)
-  end)
+end
+
+---@type lunode.node.custom.on_end
+local function on_reply(request, id, value, err, wake)
+  local replies, failures, count = request.replies, request.failures, request.count
+  if not replies then
+    return
+  elseif err then
+    failures[#failures + 1] = { id = id, err = err }
+  else
+    replies[#replies + 1] = { id = id, value = value }
+  end
+  if #replies == count or #replies + #failures == request.total or count and #failures > request.total - count then
+    local waiter = request.task
+    finish(request)
+    return waiter and wake(waiter, true)
+  end
+end
+
+local function check_members(member, what, ids, count)
+  local seen = {}
+  for i = 1, #ids do
+    local id = ids[i]
+    check_id(member, id, what, 5)
+    seen[id] = seen[id] and error(("%s: %s is listed twice in members"):format(what, id), 4) or true
+  end
+  if #ids < (count or 1) then
+    error(("%s: needs at least %d members to call, got %d"):format(what, count or 1, #ids), 4)
+  end
 end
 
 -- Waits until `count` calls have succeeded, or cannot any more; without it, until all have ended.
-local function gather(member, what, name, args, options, count)
-  local ids, seen = options.members or member.ids, {}
-  for _, id in ipairs(ids) do
-    check_id(member, id, what, 4)
-    seen[id] = seen[id] and error(("%s: %s is listed twice in members"):format(what, id), 3) or true
+local function gather(member, what, waiter, name, args, options, count)
+  local ids, outgoing = options.members or member.ids, member.links.outgoing
+  check_members(member, what, ids, count)
+  local request, bytes = link.request(name, params_of(args), options.timeout, on_reply)
+  local replies, failures = {}, {}
+  request.replies, request.failures, request.count, request.total = replies, failures, count, #ids
+  for i = 1, #ids do
+    local id = ids[i]
+    local err = not outgoing[id] and not_connected(id) or outgoing[id]:send(request, bytes)
+    if err then
+      on_reply(request, id, nil, err, scheduler.wake)
+    end
   end
-  if #ids < (count or 1) then
-    error(("%s: needs at least %d members to call, got %d"):format(what, count or 1, #ids), 3)
+  bytes = nil -- luacheck: ignore 311 (a waiting task must not keep them)
+  if request.replies then
+    wait(request, waiter)
+  else
+    finish(request)
+    task.sleep(RETRY_PAUSE)
   end
-  args = packed(args)
-  local replies, failures, done = {}, {}, task.event()
-  for _, id in ipairs(ids) do
-    send(member, id, name, args, options.timeout, function(value, err)
-      if not done:is_resolved() then
-        table.insert(err and failures or replies, { id = id, value = value, err = err })
-        if #replies == count or #replies + #failures == #ids or count and #failures > #ids - count then
-          done:resolve(true)
-        end
-      end
-    end)
-  end
-  done:wait()
   return replies, failures
 end
 
@@ -156,7 +191,7 @@ function methods:listen(callbacks)
 end
 
 ---Calls a method on one member and waits, in a task. Without a connection the call fails with "ENOTCONN"; it is never
----retried.
+---retried. On a congested connection it waits for its turn until its timeout.
 ---@param id string
 ---@param name string
 ---@param args? any[]
@@ -164,14 +199,21 @@ end
 ---@return any result
 ---@return lunode.rpc.error? err
 function methods:call(id, name, args, options)
-  check_id(member_of(self, "peers:call"), id, "peers:call")
+  local member = member_of(self, "peers:call")
+  check_id(member, id, "peers:call")
   calls.check_method(name, args, "peers:call")
-  options = rpc_options.check(options, CALL, "peers:call")
-  options.members = { id }
-  scheduler.waiter "peers:call"
-  local replies, failures = gather(self.member, "peers:call", name, args, options)
-  local reply = replies[1] or failures[1]
-  return reply.value, reply.err
+  if options and not are_valid(options, CALL) then
+    rpc_options.check(options, CALL, "peers:call")
+  end
+  local waiter, to = scheduler.waiter "peers:call", member.links.outgoing[id]
+  local request, bytes = link.request(name, params_of(args), options and options.timeout, on_only_reply)
+  local err = not to and not_connected(id) or to:send(request, bytes)
+  bytes = nil -- luacheck: ignore 311 (a waiting task must not keep them)
+  if err then
+    task.sleep(RETRY_PAUSE)
+    return nil, err
+  end
+  return wait(request, waiter), request.replies or nil
 end
 
 ---Calls a method on all members at once, and waits until each call has succeeded or failed.
@@ -183,8 +225,9 @@ end
 function methods:all(name, args, options)
   local member = member_of(self, "peers:all")
   calls.check_method(name, args, "peers:all")
-  scheduler.waiter "peers:all"
-  local replies, failures = gather(member, "peers:all", name, args, rpc_options.check(options, ALL, "peers:all"))
+  options = options or NO_OPTIONS
+  options = are_valid(options, ALL) and options or rpc_options.check(options, ALL, "peers:all")
+  local replies, failures = gather(member, "peers:all", scheduler.waiter "peers:all", name, args, options)
   return replies, failures
 end
 
@@ -198,10 +241,10 @@ end
 function methods:quorum(name, args, options)
   local member = member_of(self, "peers:quorum")
   calls.check_method(name, args, "peers:quorum")
-  options = rpc_options.check(options, QUORUM, "peers:quorum")
-  scheduler.waiter "peers:quorum"
+  options = options or NO_OPTIONS
+  options = are_valid(options, QUORUM) and options or rpc_options.check(options, QUORUM, "peers:quorum")
   local count = options.count or #(options.members or member.ids) // 2 + 1
-  local replies, failures = gather(member, "peers:quorum", name, args, options, count)
+  local replies, failures = gather(member, "peers:quorum", scheduler.waiter "peers:quorum", name, args, options, count)
   if #replies == count then
     return replies
   end
@@ -216,19 +259,22 @@ end
 ---@param id string
 ---@param value any  a string, number, boolean or a table of such values
 ---@return boolean? room  false if more than 1 MiB is queued; wait for `on_writable`
----@return string? err, string? code  "ENOTCONN": nothing was sent; "ENOBUFS": 64 MiB are queued, and the connection
----  closes
+---@return string? err, string? code  "ENOTCONN", or "EMSGSIZE" above 16 MiB: nothing was sent; "ENOBUFS": 64 MiB are
+---  queued, and the connection closes
 function methods:write(id, value)
   local member = member_of(self, "peers:write")
   check_id(member, id, "peers:write")
-  if id ~= member.id then
-    return member.links:write(id, value)
+  local to = member.links.outgoing[id]
+  if not to then
+    return nil, not_connected(id).message, "ENOTCONN"
   end
-  value = value and copy(value)
-  loop.defer(function()
-    member.links:emit("on_read", id, value)
-  end)
-  return true
+  return to:write(value)
+end
+
+---Returns the sorted ids of the members that calls and `write` can reach now, including this one.
+---@return string[]
+function methods:connected()
+  return sorted.keys(member_of(self, "peers:connected").links.outgoing)
 end
 
 ---@param member lunode.node.custom.member

@@ -1,0 +1,63 @@
+-- The connection of a member to itself: each MessagePack value written to it is received from it soon after. It has
+-- the methods of lunode.conn that rpc/wire uses, so a call to oneself takes the same path as any other.
+
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+
+local M = {}
+
+local HIGH = 1 << 20 -- bytes queued, above which `write` returns false
+local LIMITS = { max_values = 0xffffffff } -- the sender has limited the size
+
+---@param on_message fun(conn: lunode.conn, message: any)
+---@param on_writable fun(conn: lunode.conn)
+---@return lunode.conn
+function M.new(on_message, on_writable)
+  local conn = {} ---@type any
+  local queue, spare, queued, total, is_open, is_scheduled = {}, {}, 0, 0, true, false
+
+  local function deliver()
+    local batch, was_full = queue, queued > HIGH
+    queue, spare, queued, total = spare, queue, 0, total + queued
+    if was_full and is_open then
+      on_writable(conn)
+    end
+    for i = 1, #batch do
+      local bytes = batch[i]
+      batch[i] = nil
+      if is_open then
+        on_message(conn, (msgpack.decode(bytes, 1, was_full and LIMITS or nil)))
+      end
+    end
+  end
+
+  local function flush()
+    deliver()
+    deliver() -- the replies. Further messages wait, so that the sockets get their turn
+    is_scheduled = queued > 0
+    return is_scheduled and loop.defer(flush)
+  end
+
+  function conn.write(_, bytes)
+    if not is_open then
+      return nil, "the connection is closed", "ENOTCONN"
+    elseif not is_scheduled then
+      is_scheduled = true
+      loop.defer(flush)
+    end
+    queue[#queue + 1], queued = bytes, queued + #bytes
+    return queued <= HIGH
+  end
+
+  function conn.stats() return { bytes_read = total, bytes_written = total, queued = queued } end
+  function conn.unacknowledged() return 0 end
+  function conn.is_open() return is_open end
+  function conn.peer() end
+  function conn.set() end
+  function conn.close() end -- as in ctx.conn:close(); nothing would connect it again
+  function conn.abort() end
+  function conn.shutdown() is_open = false end
+  return conn
+end
+
+return M

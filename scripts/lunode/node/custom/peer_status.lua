@@ -1,0 +1,59 @@
+-- The other members of a custom node, as metrics and as tables of the status page.
+
+local loop = require "lunode.loop"
+local sorted = require "lunode.sorted"
+
+local M = {}
+
+local DUPLICATE_SHOWN = 10 -- seconds; a refused process tries again every two
+
+local ID = { name = "Id", unit = "text" }
+local PEERS = { ID, { name = "Address", unit = "text" }, { name = "State", unit = "text" } }
+local PROBLEMS = { ID, { name = "Problem", unit = "text" } }
+
+-- None if the script does not use `peers`.
+local function others(links)
+  local ids = {}
+  for _, id in ipairs(links.connector and sorted.keys(links.members) or {}) do
+    ids[#ids + 1] = id ~= links.id and id or nil
+  end
+  return ids
+end
+
+local function problems(links, id)
+  local list, duplicate = {}, links.duplicates[id]
+  if not links.outgoing[id] then
+    list[#list + 1] = links.lost[id] and "lost: " .. links.lost[id]
+    local trouble = links.connector:trouble(id)
+    list[#list + 1] = trouble ~= links.lost[id] and trouble or nil
+  end
+  list[#list + 1] = duplicate and loop.now() - duplicate.at < DUPLICATE_SHOWN and duplicate.text or nil
+  list[#list + 1] = links:difference(id)
+  return table.concat(list, "; ")
+end
+
+---@param links lunode.node.custom.links
+---@param writer table  of lunode.metrics
+function M.collect(links, writer)
+  for _, id in ipairs(others(links)) do
+    writer:put("lunode_node_peer_connected", "gauge", "Whether this member is connected to the other one",
+      links.outgoing[id] and 1 or 0, { peer = id })
+  end
+end
+
+---@param links lunode.node.custom.links
+---@return table[]
+function M.tables(links)
+  local rows, faults = {}, {}
+  for i, id in ipairs(others(links)) do
+    local text = problems(links, id)
+    rows[i] = { id, links.members[id], links.outgoing[id] and "connected" or "not connected" }
+    faults[#faults + 1] = text ~= "" and { id, text } or nil
+  end
+  return {
+    rows[1] and { title = "Peers", rows = rows, columns = PEERS },
+    faults[1] and { title = "Problems with peers", rows = faults, columns = PROBLEMS },
+  }
+end
+
+return M
