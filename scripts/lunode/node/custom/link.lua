@@ -29,8 +29,7 @@ local RESERVED = 1 << 20 -- bytes of unanswered calls that are sent even if the 
 local MAX_HELD = 16 << 20 -- bytes of waiting calls that are kept encoded; others are encoded again in their turn
 local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 
----@alias lunode.node.custom.on_end
----| fun(request: lunode.node.custom.request, id: string, value: any, err: lunode.rpc.error?, wake: function): any
+---@alias lunode.node.custom.on_end fun(request: table, id: string, value: any, err: lunode.rpc.error?, wake: function)
 
 ---@class lunode.node.custom.request
 ---@field id integer

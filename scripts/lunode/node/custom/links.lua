@@ -33,6 +33,7 @@ local RPC_OPTIONS = {
 ---@class lunode.node.custom.links
 ---@field id string
 ---@field members table<string, string|true>  addresses by id
+---@field former table<string, true>  the ids that have been removed
 ---@field list string  the same, as in --cluster-init
 ---@field methods table<string, function>  the handlers of calls
 ---@field callbacks lunode.node.peer_callbacks
@@ -195,7 +196,7 @@ function M.new(id)
   settings.accepted, settings.ids = false, link.ids -- only accepted connections would stop reading
   local self = setmetatable({
     id = id, members = {}, list = "", methods = handlers, callbacks = {}, outgoing = {}, by_conn = {}, lost = {},
-    lists = {}, reported = {}, duplicates = {}, settings = settings,
+    former = {}, lists = {}, reported = {}, duplicates = {}, settings = settings,
   }, metatable)
   self.on_message = receiver(self)
   add_link(self, loopback.new(self.on_message, function(conn) on_writable(self, conn) end), id, id)
@@ -211,7 +212,8 @@ function methods:set_members(members)
     self.members[id] = address
   end
   self.list = list_of(self)
-  for _, id in ipairs(connector and sorted.keys(old) or {}) do
+  for _, id in ipairs(sorted.keys(old)) do
+    self.former[id] = not members[id] or self.former[id]
     if connector and id ~= self.id and members[id] ~= old[id] then
       dropped[#dropped + 1] = self.outgoing[id]
       connector:drop(id)
@@ -245,7 +247,8 @@ function methods:open(name, options, sync)
   local opened, err = transport.open {
     id = self.id, cluster = "node " .. name, label = "peers", format = 1, patience = SILENCE, is_mutual = true,
     disk = ("%x"):format(loop.random(1, math.maxinteger)), secret = cluster.secret, tls = cluster.tls,
-    listen = cluster.listen, address = self.members[self.id] or cluster.listen, max_message = link.MAX_MESSAGE,
+    listen = cluster.listen, address = cluster.address or self.members[self.id] or cluster.listen,
+    max_message = link.MAX_MESSAGE,
     group = function() return "" end,
     address_of = function(id) return self.members[id] end,
     accept = function(who, decide) accept(self, who, decide) end,

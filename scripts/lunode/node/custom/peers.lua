@@ -23,6 +23,7 @@ local metatable = { __index = methods, __name = "lunode.node.peers", __inspect =
 ---@field on_read? fun(id: string, value: any)  called with each value that a member has written, in order
 ---@field on_writable? fun(id: string)  called when the queue has drained after `write` returned false
 ---@field on_close? fun(id: string)  the connection is lost, and the last values written may be lost with it
+---@field on_members? fun(ids: string[], previous: string[])  called when the member list has changed
 
 ---@class lunode.node.call_options
 ---@field timeout? number  seconds (default 1)
@@ -48,8 +49,9 @@ local function member_of(self, what)
   return self.member
 end
 
+-- An id that is not listed is a mistake, unless the script may know it from an earlier or a later list.
 local function check_id(member, id, what, level)
-  if not member.is_member[id] then
+  if not (member.is_member[id] or member.links.former[id] or member.cluster and type(id) == "string") then
     error(("%s: there is no member %s; the ids are %s"):format(what, tostring(id), table.concat(member.ids, ", ")),
       level or 3)
   elseif not (member.staged or member.shape.peers) then
@@ -148,7 +150,7 @@ local function check_members(member, what, ids, count)
     check_id(member, id, what, 5)
     seen[id] = seen[id] and error(("%s: %s is listed twice in members"):format(what, id), 4) or true
   end
-  if #ids < (count or 1) then
+  if #ids < (count or 1) and not (member.cluster or next(member.links.former)) then
     error(("%s: needs at least %d members to call, got %d"):format(what, count or 1, #ids), 4)
   end
 end
@@ -168,7 +170,7 @@ local function gather(member, what, waiter, name, args, options, count)
     end
   end
   bytes = nil -- luacheck: ignore 311 (a waiting task must not keep them)
-  if request.replies then
+  if request.replies and #ids >= (count or 1) then
     wait(request, waiter)
   else
     finish(request)
@@ -252,7 +254,7 @@ function methods:quorum(name, args, options)
     failures[i] = ("%s: %s"):format(failure.id, failure.err.message)
   end
   return nil, errors.indefinite("ENOQUORUM", ("%s needs %d replies; %s"):format(name, count,
-    table.concat(failures, "; ")))
+    failures[1] and table.concat(failures, "; ") or "there are too few members"))
 end
 
 ---Sends a value to a member's `on_read`, at most once. It does not wait.
