@@ -103,10 +103,7 @@ end
 
 -- ---------------------------------------------------------------- starting and reloading
 
-local SAME_ADDRESS = {
-  { "listen", "serve", "--listen" }, { "replicate", "peers:serve", "--cluster-listen" },
-  { "replicate", "peers:listen", "--cluster-listen" },
-}
+local SAME_ADDRESS = { { "listen", "serve", "--listen" } }
 
 local function fault_of(staged, what, given)
   if not staged then
