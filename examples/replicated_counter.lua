@@ -2,8 +2,7 @@
 --
 --   lunode up examples/replicated_counter.lua
 --
--- Clients call `add` with a name and a number, or `get` with a name, over RPC. Any member answers `get`; on a follower,
--- `add` fails with ENOTLEADER.
+-- Clients call `add` with a name and a number, or `get` with a name, over RPC, on any member.
 local msgpack = require "lunode.msgpack"
 local node = require "lunode.node"
 
@@ -12,6 +11,7 @@ local function start(self)
   state.counters = state.counters or {}
 
   local raft = self:replicate {
+    forward = true, -- a follower sends its proposals to the leader
     apply = function(entry)
       local add = msgpack.decode(entry.payload) -- validated before it was proposed, so this cannot raise
       state.counters[add.name] = (state.counters[add.name] or 0) + add.n

@@ -1,6 +1,7 @@
 -- Makes the sample of a format of a custom node's store, with a build that writes this format:
 --
 --   FORMAT=1 lunode test spec/formats/custom/make.lua
+--   FORMAT=1 MEMBERS=1 lunode test spec/formats/custom/make.lua  # with that format of the member list
 --
 -- The archive has cell.lua and the data of a member that was killed. Existing archives are never made again.
 -- spec/node/custom_process_spec.lua opens them.
@@ -26,10 +27,17 @@ end }
 ]]
 
 it("makes the sample", function()
-  local archive, dir = ("spec/formats/custom/format-%s/cell.tar.gz"):format(FORMAT), tmp.dir()
+  local members = os.getenv "MEMBERS"
+  local archive = members and ("spec/formats/custom/members-%s.tar.gz"):format(members)
+    or ("spec/formats/custom/format-%s/cell.tar.gz"):format(FORMAT)
+  local dir = tmp.dir()
   assert(not tmp.read(archive), "the sample exists")
   tmp.write(dir .. "/cell.lua", SCRIPT)
-  local member = lunode.start { "run", "cell.lua", "--listen", "127.0.0.1:0", "--no-console", cwd = dir }
+  local member = lunode.start {
+    cwd = dir, "run", "cell.lua", "--listen", "127.0.0.1:0", "--no-console", table.unpack(members and {
+      "--id", "n1", "--cluster-listen", "127.0.0.1:7001", "--cluster-init", "n1=127.0.0.1:7001,n2=127.0.0.1:7002",
+    } or {}),
+  }
   local peer <close> = rpc.peer("127.0.0.1:" .. lunode.port_of(member), { timeout = 30 })
   for _, row in ipairs {
     { "", false }, { "\0\xff", "\xff\0" }, { "gone", 1 }, { "identity", math.mininteger },

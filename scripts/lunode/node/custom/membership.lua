@@ -84,9 +84,7 @@ function M.commit(member)
     return
   end
   stores.keep_members(member.store, { FORMAT, list, is_replicated })
-  if member.links.set_members then
-    member.links:set_members(list)
-  end
+  member.links:set_members(list)
   if previous and not collections.equal(previous, list) then
     logger.info("the member list has changed from %s to %s", text_of(previous), text_of(list))
     member.links:emit("on_members", sorted.keys(list), sorted.keys(previous))

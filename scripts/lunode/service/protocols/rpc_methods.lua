@@ -21,13 +21,12 @@
 
 local answers = require "lunode.groups.answers"
 local access = require "lunode.service.auth.access"
-local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local handlers = require "lunode.rpc.handlers"
 local msgpack = require "lunode.msgpack"
+local places = require "lunode.node.member"
 local replies = require "lunode.service.replies" --[[@as table<string, function>]]
-local task = require "lunode.task"
 local wait = require "lunode.service.path.wait"
 local watch_protocols = require "lunode.service.protocols.watch_protocols"
 local UNKNOWN_OWNER = require("lunode.service.state.requests").UNKNOWN_OWNER
@@ -45,39 +44,17 @@ local function groups_of(member)
   return member.groups or error(errors.definite("EINVAL", "this member is in no group"), 0)
 end
 
-local CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER = true, REBUILD = true }
-
 -- Whoever reaches a member may call operations; who may end the cluster is somebody on a member's machine.
 local function is_local(address)
   return address:find "^127%." ~= nil or address:find "^%[::1%]" ~= nil or address:find "^%[::ffff:127%." ~= nil
 end
 
 local function look_after(member, from, verb, id, address)
-  local done = task.event()
-  if verb == "STATUS" then
-    member.admin:status(function(status)
-      done:resolve(status or nil, not status and "LOADING this member is reading its log" or nil)
-    end, collections.map_of)
-  elseif verb == "VERIFY" then
-    member.admin:verify(id, function(report, refusal)
-      done:resolve(report, refusal)
-    end)
-  elseif CHANGES[verb] and not is_local(from) then
+  if places.CHANGES[verb] and not is_local(from) then
     error(errors.definite("EACCES",
       "membership can be changed only from a member's machine; run the command there with that member's --node"), 0)
-  elseif CHANGES[verb] and type(id) == "string" then
-    member.admin:change({ kind = verb:lower(), id = id, address = address }, function(refusal)
-      done:resolve(not refusal and "OK" or nil, refusal)
-    end)
-  else
-    error(errors.definite("EINVAL",
-      "service.raft takes STATUS, VERIFY, or ADD, PROMOTE, DEMOTE, REMOVE, TRANSFER or REBUILD and an id"), 0)
   end
-  local result, refusal = done:wait()
-  if refusal then
-    error(errors.definite(refusal:match "^%u+", refusal), 0)
-  end
-  return result
+  return places.administer(member.admin, verb, id, address)
 end
 
 -- What `lunode cluster` asks about groups, as it asks a key-value node with GROUPS.

@@ -1,0 +1,105 @@
+-- Proposals through any member of self:replicate, and the handover at SIGTERM, in the simulator.
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local SCRIPT = [[
+local loop, task = require "lunode.loop", require "lunode.task"
+local RESULTS = { no = false, list = { 1, { x = "\0" } }, fn = print }
+return require("lunode.node").define { name = "test", settings = { forward = true }, start = function(self)
+  local state = self.state
+  state.count = 0
+  state.raft = self:replicate {
+    forward = self.settings.forward,
+    apply = function(entry)
+      state.count = state.count + 1
+      if entry.payload == "count" then
+        return state.count
+      end
+      return RESULTS[entry.payload]
+    end,
+    snapshot = function() return tostring(state.count) end,
+    restore = function(pieces) state.count = tonumber(pieces()) end,
+  }
+  loop.timer(0, function()
+    for _, job in ipairs(state.jobs or {}) do
+      task.spawn(function()
+        local result, err = state.raft:propose(job.payload)
+        job.result, job.err, job.count = result, err, state.count
+      end)
+    end
+    state.jobs = nil
+  end, 0.01)
+end }]]
+
+local function start(settings)
+  local world = sim.new()
+  local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", SCRIPT), 3, { settings = settings })
+  local leader, follower
+  assert(world:run_until(function()
+    leader = cluster:get "n1" and cluster:get("n1").state.raft:status().leader
+    return leader
+  end, 30))
+  world:run(1)
+  follower = leader == "n1" and "n2" or "n1"
+  local function propose(id, payload, count)
+    local jobs = {}
+    for i = 1, count or 1 do
+      jobs[i] = { payload = payload }
+    end
+    cluster:get(id).state.jobs = jobs
+    for _, job in ipairs(jobs) do
+      assert(world:run_until(function() return job.count end, 60))
+    end
+    return jobs[#jobs], jobs
+  end
+  return world, leader, follower, propose
+end
+
+describe("a proposal on a follower", function()
+  it("fails with the leader's id, unless the script asks for forwarding", function()
+    local _, leader, follower, propose = start { forward = false }
+    local err = propose(follower, "count").err
+    assert.same({ "ENOTLEADER", true, leader }, { err.code, err.definite, err.leader })
+  end)
+
+  it("returns the result of apply, once the follower has applied the entry too", function()
+    local _, _, follower, propose = start()
+    assert.same({ payload = "count", result = 1, count = 1 }, (propose(follower, "count")))
+    assert.same({ payload = "", count = 2 }, (propose(follower, "")))
+    assert.same({ payload = "no", result = false, count = 3 }, (propose(follower, "no")))
+    assert.same({ 1, { x = "\0" } }, propose(follower, "list").result)
+    local err = propose(follower, "fn").err
+    assert.same({ "EMSGSIZE", false }, { err.code, err.definite })
+    err = propose(follower, ("x"):rep((16 << 20) + 1)).err
+    assert.same({ "EMSGSIZE", true }, { err.code, err.definite })
+  end)
+
+  it("waits for capacity, and does not overflow the connection to the leader", function()
+    local _, _, follower, propose = start()
+    local _, jobs = propose(follower, ("x"):rep(1 << 20), 70)
+    for _, job in ipairs(jobs) do
+      assert.is_nil(job.err)
+    end
+  end)
+
+  it("is applied once, without an election timeout, while the leader stops at SIGTERM", function()
+    local world, leader, follower, propose = start()
+    local began = world.now
+    world:get(leader):signal "TERM"
+    for count = 1, 20 do
+      local job = propose(follower, "count")
+      assert.same({ count }, { job.result, job.err })
+    end
+    assert.is_true(world.now - began < 1)
+    assert(world:run_until(function() return world:get(leader).state ~= "up" end, 10))
+  end)
+
+  it("has an unknown outcome if the leader is lost, and fails definitely if none is elected", function()
+    local world, _, follower, propose = start()
+    world:partition { isolate = follower }
+    local err = propose(follower, "count").err
+    assert.same({ "EUNKNOWN", false }, { err.code, err.definite })
+    err = propose(follower, "count").err
+    assert.same({ "ENOLEADER", true }, { err.code, err.definite })
+  end)
+end)

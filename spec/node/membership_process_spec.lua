@@ -1,0 +1,204 @@
+-- The member list of a custom node, and the administration of self:replicate, on real processes.
+local body = require "lunode.test.body"
+local data = require "spec.support.data"
+local json = require "lunode.json"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local rpc = require "lunode.rpc"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local LISTED = [[
+return require("lunode.node").define { name = "test", settings = { %s }, start = function(self)
+  self.peers:serve { id = function() return self.id end }
+  self.peers:listen { on_members = function(ids, previous) self.state.change = { ids, previous } end }
+  self:serve {
+    members = function() return self.members end,
+    change = function() return self.state.change end,
+    count = function() return #self.peers:all "id" end,
+    setting = function(_, name) return self.settings[name] end,
+  }
+end }]]
+
+local REPLICATED = [[
+return require("lunode.node").define { name = "test", start = function(self)
+  local state = self.state
+  state.sum = state.sum or 0
+  local raft = self:replicate {
+    forward = true,
+    apply = function(entry)
+      state.sum = state.sum + tonumber(entry.payload)
+      return state.sum
+    end,
+    snapshot = function() return tostring(state.sum) end,
+    restore = function(pieces) state.sum = tonumber(pieces()) end,
+  }
+  self.peers:serve { id = function() return self.id end }
+  self:serve {
+    add = function(_, n) return raft:propose(tostring(n)) end,
+    members = function() return self.members end,
+    count = function() return #self.peers:all "id" end,
+  }
+end }]]
+
+local function new_cluster(script)
+  body.extend()
+  local cluster = { dir = tmp.dir(), members = {}, clients = {} }
+  local links = setmetatable({}, { __index = function(self, i)
+    self[i] = "127.0.0.1:" .. ports.free()
+    return self[i]
+  end })
+  cluster.links = links
+  tmp.write(cluster.dir .. "/test.lua", script)
+  function cluster.list(...)
+    local parts = {}
+    for at, i in ipairs { ... } do
+      parts[at] = ("n%d=%s"):format(i, links[i])
+    end
+    return table.concat(parts, ",")
+  end
+  local function words(i, ...)
+    return { cwd = cluster.dir, "run", "test.lua", "--listen", "127.0.0.1:0", "--data", "d" .. i, ... }
+  end
+  function cluster.start(i, ...)
+    cluster.members[i] = lunode.start(words(i, "--id", "n" .. i, "--cluster-listen", links[i], ...))
+    cluster.clients[i] = "127.0.0.1:" .. lunode.port_of(cluster.members[i])
+  end
+  function cluster.refuses(message, i, ...)
+    local code, _, err = lunode.run(words(i, ...))
+    assert.equal(2, code, err)
+    assert.matches(message, err)
+  end
+  function cluster.stop(i, signal)
+    cluster.members[i]:kill(signal or "TERM")
+    return cluster.members[i]:wait(60)
+  end
+  function cluster.call(i, name, ...)
+    local peer <close> = rpc.peer(cluster.clients[i], { timeout = 60 })
+    return peer:call(name, { ... })
+  end
+  function cluster.reaches(i, count)
+    wait.till(function() return cluster.call(i, "count") == count end, 60, ("n%d reaches %d members"):format(i, count))
+  end
+  function cluster.command(...)
+    return lunode.run { cwd = cluster.dir, ... }
+  end
+  return cluster
+end
+
+describe("the member list of a custom node", function()
+  it("is stored, so that a member neither runs alone by mistake nor needs --cluster-init again", function()
+    local cluster = new_cluster(LISTED:format "")
+    cluster.start(1, "--cluster-init", cluster.list(1, 2, 3))
+    assert.same({ "n1", "n2", "n3" }, (cluster.call(1, "members")))
+    cluster.stop(1, "KILL")
+    cluster.refuses("d1 belongs to a member of the cluster n1=.*n3=.*give %-%-id n1 and %-%-cluster%-listen", 1)
+    cluster.start(1)
+    assert.same({ "n1", "n2", "n3" }, (cluster.call(1, "members")))
+    assert.is_nil((cluster.call(1, "change")))
+    assert.equal(0, cluster.stop(1))
+
+    cluster.start(1, "--cluster-init", cluster.list(1))
+    assert.same({ { "n1" }, { "n1", "n2", "n3" } }, (cluster.call(1, "change")))
+    assert.matches("the member list has changed from n1=.*n3=%S+ to n1=", cluster.members[1]:stderr())
+  end)
+
+  it("changes at a reload, which a list without the member itself fails", function()
+    local cluster = new_cluster(LISTED:format "")
+    local function configure(...)
+      tmp.write(cluster.dir .. "/node.conf", ("cluster_init = %q\n"):format(cluster.list(...)))
+    end
+    configure(1, 2)
+    cluster.start(1, "--config", "node.conf")
+    cluster.start(2, "--config", "node.conf")
+    cluster.reaches(1, 2)
+
+    configure(1, 2, 3)
+    cluster.start(3, "--config", "node.conf")
+    assert.equal(0, (cluster.command("reload", "d1")))
+    cluster.members[2]:kill "HUP"
+    for i = 1, 3 do
+      cluster.reaches(i, 3)
+    end
+    assert.same({ { "n1", "n2", "n3" }, { "n1", "n2" } }, (cluster.call(2, "change")))
+
+    configure(1, 3)
+    local code, _, err = cluster.command("reload", "d2")
+    assert.equal(1, code)
+    assert.matches("including its own", err)
+    assert.same({ "n1", "n2", "n3" }, (cluster.call(2, "members")))
+    assert.equal(0, (cluster.command("reload", "d1")))
+    assert.same({ "n1", "n3" }, (cluster.call(1, "members")))
+    cluster.reaches(1, 2)
+  end)
+
+  it("is read from the sample of its format", function()
+    local cluster = new_cluster(LISTED:format(""):gsub('"test"', '"cell"'))
+    data.sh("tar -xzf spec/formats/custom/members-1.tar.gz -C %s && mv %s/data %s/d1", cluster.dir, cluster.dir,
+      cluster.dir)
+    cluster.refuses("the cluster n1=127.0.0.1:7001,n2=127.0.0.1:7002;", 1)
+  end)
+
+  it("has no use for Raft's options, whose names a script's settings may have", function()
+    local cluster = new_cluster(LISTED:format "election_timeout = 1.5")
+    cluster.refuses("%-%-join has no effect", 1, "--id", "n1", "--cluster-listen", cluster.links[1], "--join",
+      cluster.links[2])
+    cluster.start(1, "--cluster-init", cluster.list(1), "--election-timeout", "0.25")
+    assert.equal(0.25, (cluster.call(1, "setting", "election_timeout")))
+    local code, _, err = cluster.command("cluster", "status", "--data", "d1")
+    assert.equal(1, code)
+    assert.matches("does not call self:replicate", err)
+  end)
+end)
+
+describe("self:replicate", function()
+  it("replaces a lost member with --join and `lunode cluster`, and recovers from a lost majority", function()
+    local cluster, sum = new_cluster(REPLICATED), 0
+    local function succeeds(...)
+      local code, out, err = cluster.command("cluster", ...)
+      assert.equal(0, code, err)
+      return out
+    end
+    local function add(i)
+      wait.till(function() -- a busy machine can cause an election
+        local result, err = cluster.call(i, "add", 0)
+        return not err and assert.equal(sum, result)
+      end, 60, "a leader")
+      sum = assert(cluster.call(i, "add", 1))
+    end
+    for i = 1, 3 do
+      cluster.start(i, "--cluster-init", cluster.list(1, 2, 3), "--election-timeout", "2000")
+    end
+    succeeds("wait", "--data", "d1")
+    for i = 1, 3 do
+      add(i)
+    end
+    assert.equal(3, sum)
+
+    body.extend()
+    succeeds("transfer", "n1", "--data", "d2", "--timeout", "60")
+    cluster.stop(3, "KILL")
+    cluster.start(4, "--join", cluster.links[2], "--election-timeout", "2000")
+    succeeds("wait", "n4", "--data", "d2")
+    succeeds("remove", "n3", "--data", "d2", "--timeout", "60")
+    add(4)
+    wait.till(function() return table.concat(cluster.call(2, "members"), " ") == "n1 n2 n4" end, 60)
+    cluster.reaches(4, 3)
+    succeeds("wait", "--data", "d4")
+    assert.equal(3, json.decode(succeeds("status", "--data", "d4", "--format", "json")).voters)
+    assert.matches("cannot compare", (select(3, cluster.command("cluster", "verify", "--data", "d1"))))
+
+    body.extend()
+    succeeds("transfer", "n1", "--data", "d2", "--timeout", "60")
+    assert.equal(0, cluster.stop(1))
+    assert.matches("n1 is follower in term %d+[^\n]*\n$", cluster.members[1]:stderr():match ".*raft: n1 is [^\n]*\n")
+    add(2)
+    cluster.stop(2, "KILL")
+    cluster.stop(4, "KILL")
+    succeeds("recover", "d2", "--yes")
+    cluster.start(2, "--cluster-init", cluster.list(1, 2, 3))
+    add(2)
+    assert.equal(6, sum)
+    wait.till(function() return table.concat(cluster.call(2, "members"), " ") == "n2" end, 60)
+  end)
+end)
