@@ -356,6 +356,7 @@ set(BINDING_SOURCES
     bindings/codec/view.c
     bindings/common.c
     bindings/heap.c
+    bindings/io/barrier.c
     bindings/io/blocking.c
     bindings/io/conn.c
     bindings/io/conn_messages.c

@@ -63,6 +63,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
 
 /* The modules that the binary preloads. */
 #define LN_MODULES(X)                                                                              \
+    X(barrier, "barrier")                                                                          \
     X(base64, "base64")                                                                            \
     X(batch, "batch")                                                                              \
     X(bits, "bits")                                                                                \

@@ -217,6 +217,12 @@ function conn:stats() end
 ---@return integer bytes
 function conn:unacknowledged() end
 
+---As `write`, but overtakes the writes that `barrier.hold` holds back. For heartbeats.
+---@param data string
+---@return boolean? room
+---@return string? err, string? code
+function conn:write_ahead(data) end
+
 ---Returns whether the connection is established and not closing.
 ---@return boolean
 function conn:is_open() end
@@ -2895,6 +2901,23 @@ function mac.verify_password(hash, password) end
 ---@return string  32 bytes
 function mac.weak_argon2(password, salt) end
 
+-- ---------------------------------------------------------------- lunode.barrier
+
+---Holds back the output of every TCP connection of the process, for a custom node's store.
+---@class lunode.barrier
+local barrier = {}
+
+---Output from this loop iteration on is held until `release` is called with the result or a later one.
+---@return integer mark
+function barrier.hold() end
+
+---@param mark integer
+function barrier.release(mark) end
+
+---Calls `fn` once, after all other callbacks of this iteration, including `on_close`.
+---@param fn fun()
+function barrier.after_iteration(fn) end
+
 -- ---------------------------------------------------------------- lunode.password_io
 
 ---Hashes passwords on a background thread, in the order of the calls. lunode.crypto is built on it.
@@ -3261,6 +3284,7 @@ function watcher:close() end
 
 return {
   password_io = password_io,
+  barrier = barrier,
   base64 = base64,
   batch = batch,
   bits = bits,

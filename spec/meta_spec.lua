@@ -68,6 +68,7 @@ describe("lunode.meta.lua", function()
 
   local modules = {
     "batch",
+    "barrier",
     "base64",
     "bits",
     "budget",

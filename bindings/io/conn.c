@@ -218,6 +218,7 @@ int ln_conn_open(lua_State *L, int index, struct ln_stream *s, const struct ln_c
     c->ref = ln_process_pin(
         L, c->process, index); /* may raise, as all before it: the box owns its decoder already */
     apply_options(s, o);
+    ln_stream_set_barrier(s, &c->process->barrier);
     ln_stream_set_arg(s, c);
     c->stream = s;
     return LN_OK;
@@ -271,6 +272,13 @@ static int conn_write(lua_State *L) {
     size_t len = 0;
     const char *data = lua_istable(L, 2) ? "" : luaL_checklstring(L, 2, &len);
     return ln_conn_push_written(L, c->stream ? ln_stream_write(c->stream, data, len) : -ENOTCONN);
+}
+
+static int conn_write_ahead(lua_State *L) {
+    struct ln_stream *s = check_conn(L)->stream;
+    size_t len = 0;
+    const char *data = luaL_checklstring(L, 2, &len);
+    return ln_conn_push_written(L, s ? ln_stream_write_ahead(s, data, len) : -ENOTCONN);
 }
 
 static int conn_close(lua_State *L) {
@@ -500,6 +508,7 @@ static int conn_tostring(lua_State *L) {
 }
 
 static const luaL_Reg conn_methods[] = {{"write", conn_write},
+                                        {"write_ahead", conn_write_ahead},
                                         {"close", conn_close},
                                         {"abort", conn_abort},
                                         {"reset", conn_reset},

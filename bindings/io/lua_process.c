@@ -37,6 +37,7 @@ static struct ln_process *push_real(lua_State *L) {
         return check_open(L, lua_touserdata(L, -1));
     lua_pop(L, 1);
     struct ln_process *p = ln_new_state(L, sizeof *p, LN_PROCESS_VALUES, LOOP_TYPE, process_gc);
+    ln_gate_init(&p->barrier);
     int rc = ln_loop_open(&p->loop);
     if (rc != LN_OK)
         luaL_error(L, "cannot create the event loop: %s", ln_status_text(rc));

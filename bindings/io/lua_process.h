@@ -9,6 +9,7 @@
 
 #include "lua_loop.h"
 #include "system.h"
+#include "tcp_gate.h"
 
 #define LN_SIM_PROCESS_TYPE "lunode.sim.process"
 
@@ -25,7 +26,8 @@ struct ln_process {
     struct ln_loop *loop; /* NULL: closed */
     lua_State *main;      /* runs the callbacks */
     bool simulated;
-    bool dead; /* simulated: it has ended, and nothing is called any more */
+    bool dead;              /* simulated: it has ended, and nothing is called any more */
+    struct ln_gate barrier; /* of all its connections */
     struct ln_job job;
     lua_Integer deferred;               /* functions in the list LN_DEFERRED */
     lua_Integer running, running_count; /* of the list LN_RUNNING: called, and all */

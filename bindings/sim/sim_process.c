@@ -164,6 +164,7 @@ static int process_new(lua_State *L) {
     lua_settop(L, ARGUMENTS);
     struct ln_sim_process *s = ln_new_state(L, sizeof *s, VALUES, LN_SIM_PROCESS_TYPE, process_gc);
     s->base.simulated = true;
+    ln_gate_init(&s->base.barrier);
     s->base.main = s->kernel = lua_tothread(L, lua_upvalueindex(2));
     s->rate = 1;
     s->values = lua_newthread(L);
@@ -295,6 +296,7 @@ int luaopen_lunode_sim_process(lua_State *L) {
                                          {"catches", process_catches},
                                          {"deliver_signal", process_deliver_signal},
                                          {"box_number", process_box_number},
+                                         {"open_barrier", luaopen_lunode_barrier},
                                          {"open_loop", luaopen_lunode_loop},
                                          {"open_log", luaopen_lunode_log},
                                          {"open_tcp_client", luaopen_lunode_tcp_client},

@@ -41,6 +41,7 @@ static int open_loop(int process, struct ln_loop **out) {
     list_init(&loop->deliver);
     list_init(&loop->flush);
     list_init(&loop->closing);
+    list_init(&loop->last);
     loop->hooks.prev = loop->hooks.next = &loop->hooks;
     loop->asyncs.prev = loop->asyncs.next = &loop->asyncs;
     loop->async_io.fd = -1;
@@ -105,7 +106,7 @@ void ln_loop_stop(struct ln_loop *loop) {
 
 static bool jobs_queued(const struct ln_loop *loop) {
     return loop->deferred.next != &loop->deferred || loop->flush.next != &loop->flush ||
-           loop->closing.next != &loop->closing;
+           loop->closing.next != &loop->closing || loop->last.next != &loop->last;
 }
 
 bool ln_loop_alive(const struct ln_loop *loop) {
@@ -147,6 +148,10 @@ void ln_loop_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
 
 void ln_loop_closing(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
     enqueue(loop, &loop->closing, job, fn);
+}
+
+void ln_loop_last(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
+    enqueue(loop, &loop->last, job, fn);
 }
 
 void ln_job_cancel(struct ln_job *job) {
@@ -340,8 +345,12 @@ static inline int run_phase(struct ln_loop *loop, int phase, int64_t max_wait) {
     case HOOKS:
         run_hooks(loop);
         break;
+    case FLUSH:
+        run_jobs(&loop->flush);
+        break;
     default:
-        run_jobs(phase == FLUSH ? &loop->flush : &loop->closing);
+        run_jobs(&loop->closing);
+        run_jobs(&loop->last);
     }
     return LN_OK;
 }

@@ -10,6 +10,7 @@
  *   6. before_sleep hooks
  *   7. flush: jobs that send buffered output
  *   8. closing: jobs that free; the only place where an object's memory goes
+ *   9. last: jobs that need all callbacks of the iteration to have run
  *
  * Reading, handling and sending have a phase each, so that the kernel's code and that of the
  * handlers do not push each other out of the processor's caches with each message.
@@ -140,6 +141,7 @@ void ln_loop_defer(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_loop_deliver(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn, size_t taken);
 void ln_loop_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_loop_closing(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
+void ln_loop_last(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_job_cancel(struct ln_job *job);
 
 /* ---- before_sleep hooks, in the order they were added */

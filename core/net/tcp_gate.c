@@ -53,7 +53,7 @@ uint64_t ln_gate_pass(struct ln_gate *gate, struct ln_held *held, uint64_t end) 
         held->part[0] = held->part[1];
         held->parts--;
     }
-    bool more = end > held->known && gate->mark > gate->released;
+    bool more = end > held->known && ln_gate_is_closed(gate);
     if (more && (held->parts == 0 || held->part[held->parts - 1].mark < gate->mark))
         add_part(held, held->known, gate->mark);
     held->known = end;
@@ -63,4 +63,10 @@ uint64_t ln_gate_pass(struct ln_gate *gate, struct ln_held *held, uint64_t end) 
     }
     join(gate, held);
     return held->part[0].from;
+}
+
+void ln_gate_shift(struct ln_held *held, uint64_t len) {
+    held->known += len;
+    for (unsigned i = 0; i < held->parts; i++)
+        held->part[i].from += len;
 }

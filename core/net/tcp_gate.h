@@ -44,6 +44,18 @@ static inline bool ln_gate_holds(const struct ln_held *held) {
     return held->parts > 0;
 }
 
+static inline bool ln_gate_is_closed(const struct ln_gate *gate) {
+    return gate->mark > gate->released;
+}
+
+/* What ln_gate_pass returned last. */
+static inline uint64_t ln_gate_passed(const struct ln_held *held) {
+    return held->parts > 0 ? held->part[0].from : held->known;
+}
+
+/* The stream has inserted len bytes at ln_gate_passed, which are not to be held. */
+void ln_gate_shift(struct ln_held *held, uint64_t len);
+
 /* The stream goes away. */
 void ln_gate_leave(struct ln_held *held);
 

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/epoll.h>
 
 enum {
@@ -45,12 +46,24 @@ static void set_events(struct ln_stream *s) {
 
 /* ---- output */
 
+static bool is_ending(const struct ln_stream *s) {
+    return s->state == LN_STREAM_CLOSING || (s->shutdown && !s->fin_sent);
+}
+
+/* A peer can take the FIN for an acknowledgement, so it counts as one more byte. */
+static uint64_t pass_barrier(struct ln_stream *s) {
+    uint64_t end = s->bytes_written + ln_buffer_len(&s->out);
+    return s->barrier ? ln_gate_pass(s->barrier, &s->barred, end + is_ending(s)) : end;
+}
+
 /* How many of the bytes queued may leave. */
 static size_t sendable(struct ln_stream *s) {
     size_t len = ln_buffer_len(&s->out);
     uint64_t end = s->bytes_written + len;
     if (s->gate)
         end = ln_gate_pass(s->gate, &s->held, end);
+    uint64_t unbarred = pass_barrier(s);
+    end = unbarred < end ? unbarred : end;
     return (size_t)((s->upgrade && s->plain_end < end ? s->plain_end : end) - s->bytes_written);
 }
 
@@ -121,8 +134,11 @@ static void on_flush(struct ln_job *job) {
         set_events(s);
         return;
     }
-    bool is_last = s->state == LN_STREAM_CLOSING || (s->shutdown && !s->fin_sent);
-    if (left == 0 && is_last && !tell_end(s))
+    if (left == 0 && ln_gate_holds(&s->barred)) { /* only the FIN is held */
+        set_events(s);
+        return;
+    }
+    if (left == 0 && is_ending(s) && !tell_end(s))
         return;
     if (s->state == LN_STREAM_CLOSING) {
         if (left == 0) {
@@ -160,6 +176,18 @@ void ln_stream_released(struct ln_held *held) {
         ln_stream_flush_later(s);
 }
 
+static void on_unbarred(struct ln_held *barred) {
+    ln_stream_released(&LN_OWNER(struct ln_stream, barred, barred)->held);
+}
+
+void ln_stream_set_barrier(struct ln_stream *s, struct ln_gate *barrier) {
+    s->barrier = barrier;
+}
+
+void ln_stream_release_barrier(struct ln_gate *barrier, uint64_t mark) {
+    ln_gate_release(barrier, mark, on_unbarred);
+}
+
 static int writable_status(const struct ln_stream *s) {
     if (ln_stream_state(s) == LN_STREAM_CLOSING)
         return -ENOTCONN;
@@ -177,6 +205,23 @@ int ln_stream_write(struct ln_stream *s, const void *data, size_t len) {
     }
     rc = ln_buffer_append(&s->out, data, len);
     return rc == LN_OK ? ln_stream_wrote(s) : rc;
+}
+
+int ln_stream_write_ahead(struct ln_stream *s, const void *data, size_t len) {
+    size_t queued = ln_buffer_len(&s->out);
+    if (!s->barrier || !ln_gate_is_closed(s->barrier) || s->upgrade || ln_gate_holds(&s->held))
+        return ln_stream_write(s, data, len);
+    size_t at = (size_t)(ln_gate_passed(&s->barred) - s->bytes_written);
+    int rc = ln_stream_write(s, data, len);
+    if (rc < 0)
+        return rc;
+    if (at < queued) {
+        char *place = s->out.base + s->out.head + at;
+        memmove(place + len, place, queued - at);
+        memcpy(place, data, len);
+    }
+    ln_gate_shift(&s->barred, len);
+    return rc;
 }
 
 struct ln_buffer *ln_stream_out(struct ln_stream *s) {

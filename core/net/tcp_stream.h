@@ -99,6 +99,16 @@ int ln_stream_write(struct ln_stream *s, const void *data, size_t len);
 struct ln_buffer *ln_stream_out(struct ln_stream *s);
 int ln_stream_wrote(struct ln_stream *s);
 
+/* A barrier is a gate (tcp_gate.h) for any streams, whichever server or client made them. It holds
+ * their output and their FIN, independently of a server's gate. It must outlive the streams. */
+struct ln_gate;
+void ln_stream_set_barrier(struct ln_stream *s, struct ln_gate *barrier);
+void ln_stream_release_barrier(struct ln_gate *barrier, uint64_t mark);
+
+/* As ln_stream_write, but the bytes overtake output that the barrier holds, between two writes.
+ * For heartbeats, which depend on nothing. */
+int ln_stream_write_ahead(struct ln_stream *s, const void *data, size_t len);
+
 /* Sends what is queued, then FIN. Reading goes on. LN_OK, or -ENOTCONN. */
 int ln_stream_shutdown(struct ln_stream *s);
 

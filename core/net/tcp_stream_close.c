@@ -53,6 +53,7 @@ static void on_closing(struct ln_job *job) {
     ln_job_cancel(&s->resume_job);
     ln_job_cancel(&s->deliver_job);
     ln_gate_leave(&s->held);
+    ln_gate_leave(&s->barred);
     if (s->tls)
         ln_tls_session_free(s->tls);
     if (s->upgrade)
@@ -113,7 +114,8 @@ void ln_stream_finish_close(struct ln_stream *s) {
 static void on_linger(struct ln_timer *timer) {
     struct ln_stream *s = LN_OWNER(struct ln_stream, timer, timer);
     ln_stream_note_progress(s);
-    if (ln_gate_holds(&s->held) && !s->want_write) /* it is not the peer who keeps us waiting */
+    bool is_held = ln_gate_holds(&s->held) || ln_gate_holds(&s->barred);
+    if (is_held && !s->want_write) /* it is not the peer who keeps us waiting */
         ln_stream_linger(s);
     else if (ln_loop_now(s->loop) - s->last_write >= LN_STREAM_LINGER)
         ln_stream_abort(s, LN_EWRITE_TIMEOUT);

@@ -53,13 +53,15 @@ struct ln_stream {
     bool ended;     /* the peer's FIN was read */
     bool shutdown;  /* ours is asked for: no more writes */
     bool fin_sent;
-    bool draining;        /* closing: all is sent, and input is dropped until the peer has it */
-    int unacked;          /* draining: bytes that the peer has not acknowledged yet */
-    bool aborted;         /* the closing job is queued, or running */
-    bool full;            /* a write answered LN_STREAM_FULL and on_writable is owed */
-    bool want_write;      /* the kernel's buffer was full: wait for EPOLLOUT */
-    struct ln_gate *gate; /* NULL: none; it outlives the stream */
-    struct ln_held held;  /* output that the gate holds back */
+    bool draining;           /* closing: all is sent, and input is dropped until the peer has it */
+    int unacked;             /* draining: bytes that the peer has not acknowledged yet */
+    bool aborted;            /* the closing job is queued, or running */
+    bool full;               /* a write answered LN_STREAM_FULL and on_writable is owed */
+    bool want_write;         /* the kernel's buffer was full: wait for EPOLLOUT */
+    struct ln_gate *gate;    /* NULL: none; it outlives the stream */
+    struct ln_held held;     /* output that the gate holds back */
+    struct ln_gate *barrier; /* a second gate, which also holds the end of the stream; or NULL */
+    struct ln_held barred;   /* output that the barrier holds back */
     struct ln_tls_session *tls; /* NULL: none */
     void (*on_shaken)(struct ln_stream *s);
     struct ln_tls_session *upgrade;  /* in its handshake on the open stream; then it becomes tls */

@@ -62,6 +62,10 @@ static void on_timeout(struct ln_timer *timer) {
     int64_t now = ln_loop_now(s->loop);
     if (s->want_write || (next_timeout(s, &status) <= now && status == LN_EIDLE_TIMEOUT))
         ln_stream_note_progress(s);
+    /* A peer that may be waiting for held output is not to blame for its silence. */
+    if (ln_gate_holds(&s->barred) && !s->want_write && next_timeout(s, &status) <= now &&
+        (status == LN_EIDLE_TIMEOUT || s->last_write <= s->last_read))
+        s->last_read = now;
     int64_t due = next_timeout(s, &status);
     int rc = due <= now ? status : LN_OK;
     if (rc == LN_OK && due <= now)

@@ -467,7 +467,7 @@ local function on_message(conn, frame, count)
     return
   elseif frame[1] == "ping" then
     state.was_pinged = true
-    conn:write(self.pong)
+    conn:write_ahead(self.pong)
   elseif self.options.on_message and not state.asks then
     self.options.on_message(conn, frame, count)
   else
@@ -573,7 +573,7 @@ end
 local function keep_alive(self, conn)
   local state, bytes = conn.data, conn:stats().bytes_read
   if not state.was_pinged and (state.held_at or bytes ~= state.bytes_read) then
-    conn:write(self.pong)
+    conn:write_ahead(self.pong)
   end
   state.was_pinged, state.bytes_read = false, bytes
   if state.held_at and loop.now() - state.held_at > self.options.patience / 3 then
@@ -590,7 +590,7 @@ local function tick(self)
   self.lines = 0
   for _, peer in pairs(self.peers) do -- on different connections: no order can be seen
     if peer.ready then
-      peer.conn:write(self.ping)
+      peer.conn:write_ahead(self.ping)
     end
   end
   for conn in pairs(self.connections) do

@@ -21,6 +21,7 @@ local watchdog = require "lunode.watchdog"
 ---@field catches fun(process: userdata, signal: string): boolean
 ---@field deliver_signal fun(process: userdata, signal: string)
 ---@field box_number fun(value: any): integer?  of a timer, connection or other handle of a simulated process
+---@field open_barrier fun(process: userdata): table
 ---@field open_loop fun(process: userdata): table
 ---@field open_log fun(process: userdata): table
 ---@field open_tcp_client fun(process: userdata): table
@@ -135,7 +136,9 @@ local function on_alarm(self)
     return
   end
   local now = self.world.now
-  if self.due <= now or self.ready_count > 0 or self.phase > 0 or self.stopping
+  if self.phase > 0 and now < self.free_at then -- an alarm from before the turn began to wait for the disk
+    self:wake(self.free_at)
+  elseif self.due <= now or self.ready_count > 0 or self.phase > 0 or self.stopping
     or self.step_limit and self.step_limit <= now or not self:alive() then
     turn(self)
   else -- the timer was closed or restarted

@@ -88,6 +88,7 @@ function methods:doors(node)
     end
   end
   return {
+    ["lunode.barrier"] = door(processes.open_barrier),
     ["lunode.tcp_client"] = door(processes.open_tcp_client),
     ["lunode.tcp_server"] = door(processes.open_tcp_server),
     ["lunode.udp"] = door(processes.open_udp),

@@ -1,22 +1,32 @@
--- The store of a custom node. The writes of a loop iteration are synced as one batch before its output is sent, so a
--- node cannot acknowledge what a power failure would take. Format: docs/data-format.md.
+-- The store of a custom node. From a write until its sync, the core holds back all TCP output of the process, so a node
+-- cannot acknowledge what a power failure would take. The store's thread syncs one batch at a time, and the iterations
+-- that end meanwhile form the next batch. Format: docs/data-format.md.
 
+local barrier = require "lunode.barrier"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local stores = require "lunode.store"
+local suggest = require "lunode.options.suggest"
 
 local M = {}
 
 local FORMAT = 1
 local IDENTITY, MEMBERS, ROW, ROWS_END = "identity", "members", "r", "s"
+local MAX_BATCH = 32 << 20 -- bytes; with a larger batch, the loop waits for the disk instead of accepting more writes
+local ROW_OVERHEAD = 64 -- bytes of memory
+local WATCH_INTERVAL = 0.05 -- seconds
+local UNLIMITED = { max_message = 1 << 40, max_values = 0xFFFFFFFF } -- the decoder's defaults are meant for the network
 
 ---The member's own ordered key-value store; it is not replicated. The writes of one loop iteration are atomic, and are
 ---on disk before anything that the member writes to a connection afterwards is sent. A failed write ends the process.
 ---@class lunode.node.store
 ---@field package handle lunode.store_handle
 ---@field package on_failure fun(err: string)
----@field package is_dirty boolean?
----@field package hook lunode.hook?  from the first write on, so that a node without writes does not pay for it
+---@field package mark integer?  holds the output that follows the batch that is being collected; nil if that is empty
+---@field package bytes integer  the size of that batch
+---@field package syncing integer?  the mark of the batch that the thread is syncing
+---@field package is_due boolean  a call at the end of this iteration is scheduled
+---@field package watch lunode.timer?  active while the thread is syncing
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.store", __inspect = function() return {} end }
 
@@ -30,11 +40,73 @@ local function row_of(self, key, what)
   return ROW .. key
 end
 
-local function touch(self)
-  self.is_dirty = true
-  self.hook = self.hook or loop.before_sleep(function()
-    self:sync()
+local function decode(bytes)
+  local value, err = msgpack.decode(bytes, 1, #bytes >= 1 << 20 and UNLIMITED or nil)
+  if value == nil then
+    error("a stored value is corrupt: " .. (err or "it is truncated"), 3)
+  end
+  return value
+end
+
+local function fail(self, err)
+  self.on_failure("the store cannot be written: " .. err)
+end
+
+local function stop_syncing(self)
+  self.syncing = nil
+  if self.watch then
+    self.watch:close()
+  end
+end
+
+local schedule
+
+local function start_sync(self)
+  local mark = self.mark
+  self.syncing, self.mark, self.bytes = mark, nil, 0
+  local ok, err = self.handle:flush(function(failure)
+    if self.syncing ~= mark then -- `sync` has overtaken it
+      return
+    elseif failure then
+      return fail(self, failure)
+    end
+    stop_syncing(self)
+    barrier.release(mark)
+    return self.mark and schedule(self)
   end)
+  if not ok then
+    return fail(self, err)
+  elseif self.watch then
+    return self.watch:again()
+  end
+  self.watch = loop.timer(WATCH_INTERVAL, function() -- on a full disk the thread retries, and reports nothing
+    local has_room, why, code = self.handle:room()
+    return not has_room and code ~= "EAGAIN" and fail(self, why)
+  end, WATCH_INTERVAL)
+end
+
+-- A batch ends only here, so that it consists of whole iterations.
+function schedule(self)
+  if self.is_due then
+    return
+  end
+  self.is_due = true
+  barrier.after_iteration(function()
+    self.is_due = false
+    if self.bytes > MAX_BATCH and self.syncing then
+      self:sync()
+    elseif self.mark and not self.syncing then
+      start_sync(self)
+    end
+  end)
+end
+
+local function touch(self, bytes)
+  self.bytes = self.bytes + bytes + ROW_OVERHEAD
+  if not self.mark or self.bytes > MAX_BATCH then
+    self.mark = self.mark or barrier.hold()
+    schedule(self)
+  end
 end
 
 ---Returns a copy of the value, or nil. Raises an error if the disk cannot be read.
@@ -44,7 +116,7 @@ function methods:get(key)
   local row = row_of(self, key, "get")
   local bytes, err = self.handle:get(row)
   if bytes then
-    return (msgpack.decode(bytes))
+    return (decode(bytes))
   end
   return err and error(err, 2)
 end
@@ -56,49 +128,80 @@ function methods:put(key, value)
   if value == nil then
     error("store:put: the value is nil; use store:delete to remove a key", 2)
   end
-  self.handle:put(row, msgpack.encode(value))
-  touch(self)
+  local bytes = msgpack.encode(value)
+  self.handle:put(row, bytes)
+  touch(self, #row + #bytes)
 end
 
 ---@param key string
 function methods:delete(key)
   local row = row_of(self, key, "delete")
   self.handle:delete(row)
-  touch(self)
+  touch(self, #row)
+end
+
+local function walk(self, from, to, options)
+  local left = type(options) == "table" and options.limit or math.huge
+  if options ~= nil then
+    suggest.check("store:scan", options, { "limit", "reverse" }, 3)
+    if options.limit ~= nil and not (type(options.limit) == "number" and left >= 0 and math.tointeger(left)) then
+      error(("store:scan: the limit must be a non-negative integer, got %s"):format(
+        suggest.non_number(options.limit)), 3)
+    end
+  end
+  local step = self.handle:scan(from, to, { reverse = options and options.reverse })
+  return function()
+    if left > 0 then
+      left = left - 1
+      local row, bytes = step()
+      return row and row:sub(#ROW + 1), bytes and (decode(bytes))
+    end
+  end
 end
 
 ---Iterates in the order of the keys' bytes: `for key, value in store:scan() do`.
 ---@param from? string  first key, inclusive (default: no bound)
 ---@param to? string  last key, exclusive (default: no bound)
+---@param options? {reverse?: boolean, limit?: integer}  `reverse` starts at the last key; `limit` is the maximum number
+---  of rows
 ---@return fun(): string?, any
-function methods:scan(from, to)
-  local first = row_of(self, from or "", "scan")
-  local step = self.handle:scan(first, to and row_of(self, to, "scan") or ROWS_END)
-  return function()
-    local row, bytes = step()
-    return row and row:sub(#ROW + 1), bytes and (msgpack.decode(bytes))
+function methods:scan(from, to, options)
+  return (walk(self, row_of(self, from or "", "scan"), to and row_of(self, to, "scan") or ROWS_END, options))
+end
+
+---As `scan`, over the keys that start with the prefix.
+---@param prefix string
+---@param options? {reverse?: boolean, limit?: integer}
+---@return fun(): string?, any
+function methods:scan_prefix(prefix, options)
+  local first = row_of(self, prefix, "scan_prefix")
+  local last = #first
+  while first:byte(last) == 0xFF do -- ends at ROW at the latest
+    last = last - 1
   end
+  return (walk(self, first, first:sub(1, last - 1) .. string.char(first:byte(last) + 1), options))
 end
 
 ---Syncs the writes so far now, blocking the loop. Call it before sending a UDP datagram that depends on them, because
 ---datagrams leave at once.
 function methods:sync()
-  if self.is_dirty then
-    self.is_dirty = false
+  local mark = self.mark or self.syncing
+  if mark then
     local ok, err = self.handle:commit(true)
     if not ok then
-      self.on_failure("the store cannot be written: " .. err)
+      return fail(self, err)
     end
+    self.mark, self.bytes = nil, 0
+    stop_syncing(self)
+    barrier.release(mark)
   end
 end
 
+---Syncs and closes. Output that was held is sent when the loop continues.
 ---@param self lunode.node.store
 function M.close(self)
   self:sync()
   self.handle:close()
-  if self.hook then
-    self.hook:close()
-  end
 end
 
 ---@param self lunode.node.store
@@ -119,7 +222,7 @@ end
 ---@param row any[]
 function M.keep_members(self, row)
   self.handle:put(MEMBERS, msgpack.encode(row))
-  touch(self)
+  touch(self, 0)
 end
 
 local function claim(handle, dir, name, id)
@@ -150,7 +253,8 @@ function M.open(options, name)
   if handle and err then
     handle:close()
   end
-  return not err and setmetatable({ handle = handle, on_failure = options.on_failure }, metatable) or nil, err
+  local self = { handle = handle, on_failure = options.on_failure, bytes = 0, is_due = false }
+  return not err and setmetatable(self, metatable) or nil, err
 end
 
 return M
