@@ -25,6 +25,10 @@ local benchmarks = {
     title = "echo calls with a string of 64 B; Neovim runs nvim_strwidth instead",
     names = { lunode = "lunode", tarantool = "Tarantool", neovim = "Neovim" },
   },
+  node = {
+    title = "strings of 64 B; CPU is the sum of all processes, except for the RPC server; dynamo.lua: 50 clients",
+    names = { lunode = "lunode", rpc = "plain RPC", erlang = "Erlang", tarantool = "Tarantool", kv = "lunode kv" },
+  },
   cluster = {
     title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is the sum of all three",
     names = { lunode = "lunode", etcd = "etcd", single = "single node" },

@@ -1,0 +1,155 @@
+# shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
+# bench/run node: the links of custom nodes beside plain RPC and Erlang's distribution, plain RPC beside Tarantool,
+# examples/dynamo.lua beside lunode kv, and the cost of a link as a cluster grows. Sourced after cluster.sh.
+
+launch_members() { # NAME COUNT COMMAND...: the members are NAME1, NAME2, …
+  group=$1 size=$2 founders=
+  shift 2
+  for i in $(seq "$size"); do
+    mkdir -p "$work/$group$i/data"
+    free_port
+    echo "127.0.0.1:$port" >"$work/$group$i/address"
+    free_port
+    echo "127.0.0.1:$port" >"$work/$group$i/peer"
+    founders="$founders${founders:+,}n$i=127.0.0.1:$port"
+  done
+  for i in $(seq "$size"); do
+    launch "$group$i" "$lunode" "$@" --id "n$i" --data "$work/$group$i/data" --log-level warn \
+      --listen "$(address_of "$group$i")" --cluster-listen "$(cat "$work/$group$i/peer")" --cluster-init "$founders"
+  done
+}
+
+ask() { # NAME WORDS...
+  address=$(address_of "$1")
+  shift
+  timeout 300 redis-cli -h 127.0.0.1 -p "${address##*:}" "$@" 2>/dev/null
+}
+
+answers() { # EXPECTED NAME WORDS...
+  expected=$1
+  shift
+  [ "$(ask "$@")" = "$expected" ]
+}
+
+start_links() { # NAME COUNT
+  launch_members "$1" "$2" run bench/node_lunode.lua
+  for i in $(seq "$2"); do await "$1$i" answers "$2" "$1$i" connected; done
+}
+
+# One scheduler that does not spin, like lunode's loop. The nodes need no epmd, because only the server listens.
+start_erlang() {
+  mkdir -p "$work/erlang1" "$work/erlang2"
+  erlc -o "$work/erlang" bench/node_erlang.erl
+  free_port
+  set -- env HOME="$work/erlang" erl -noshell +S 1 +sbwt none +sbwtdcpu none +sbwtdio none -pa "$work/erlang" \
+    -start_epmd false -erl_epmd_port "$port" -kernel inet_dist_use_interface '{127,0,0,1}'
+  launch erlang2 "$@" -name server@127.0.0.1 -run node_erlang server
+  await erlang2 listens erlang2
+  free_port
+  echo "127.0.0.1:$port" >"$work/erlang1/address"
+  launch erlang1 "$@" -name client@127.0.0.1 -dist_listen false -run node_erlang client "$port"
+  await erlang1 listens erlang1
+}
+
+start_node() {
+  case $1 in
+    lunode)
+      start_links links 2
+      start_rpc lunode
+      launch_members dynamo 3 run examples/dynamo.lua
+      await dynamo1 answers OK dynamo1 set key value
+      ;;
+    erlang) start_erlang ;;
+    tarantool) start_rpc tarantool ;;
+    kv)
+      launch_members kv 3 kv
+      await kv1 answers OK kv1 set key value
+      for i in 1 2 3; do ! ask "kv$i" info replication | grep -q '^role:master' || kv_leader=kv$i; done
+      ;;
+  esac
+  name=$1
+}
+
+runs() { case " $running " in *" $1 "*) ;; *) false ;; esac }
+
+cpu_of_group() { # NAME
+  total=0
+  for file in "$work/$1"[0-9]*/pid; do total=$((total + $("$build/bench/cpu_time" "$(cat "$file")"))); done
+  echo "$total"
+}
+
+load_links() { ask "$@" | grep -E '^[0-9]+ [0-9]+ [0-9]+$' | tr ' ' '\t' | grep .; } # NAME KIND DEPTH COUNT
+
+load_keys() { # NAME TEST COUNT
+  address=$(address_of "$1")
+  timeout 300 redis-benchmark -h 127.0.0.1 -p "${address##*:}" -t "$2" -n "$3" -c 50 -r 10000 -d 64 --csv \
+    2>>"$work/$1/log" |
+    awk -F'","' 'NR == 2 { printf "%s\t%s\t%s\n", $2, $5 * 1000, $7 * 1000; ok = 1 } END { exit !ok }'
+}
+
+measure_group() { # WORKLOAD SERVER GROUP COUNT LOAD...
+  workload=$1 server=$2 group=$3 operations=$4
+  shift 4
+  before=$(cpu_of_group "$group")
+  fields=$("$@") || lost "$group"
+  record "$workload" "$server" "$operations" "$(($(cpu_of_group "$group") - before))	$fields"
+}
+
+compare_links() {
+  for depth in 1 50; do
+    count=$((depth == 1 ? requests / 4 + 1 : (requests / 50 + 1) * 50)) title="call, $depth in flight"
+    ! runs lunode || measure_group "$title" lunode links $count load_links links1 call $depth $count
+    ! runs lunode || measure_group "$title" rpc links $count load_links links1 rpc $depth $count
+    ! runs erlang || measure_group "$title" erlang erlang $count load_links erlang1 call $depth $count
+  done
+  count=$((requests * 2))
+  ! runs lunode || measure_group write lunode links $count load_links links1 write 1 $count
+  ! runs erlang || measure_group write erlang erlang $count load_links erlang1 write 1 $count
+  for name in lunode tarantool; do
+    runs $name || continue
+    fields=$(measure_rpc $name 64 "$requests") || lost $name
+    record "RPC server, 64 in flight" $name "$requests" "$fields"
+  done
+}
+
+compare_dynamo() {
+  count=$((requests / 4 + 1))
+  for test in set get; do
+    ! runs lunode || measure_group "dynamo.lua $test" lunode dynamo $count load_keys dynamo1 $test $count
+    ! runs kv || measure_group "dynamo.lua $test" kv kv $count load_keys "$kv_leader" $test $count
+  done
+}
+
+memory_of() { awk '/^RssAnon/ { print $2 }' "/proc/$(pid_of "$1")/status"; } # NAME -> KiB
+
+# A link is one member's connection to another. Its memory is what the last member needs beyond one of a pair.
+measure_size() { # MEMBERS
+  start_links "size$1-" "$1"
+  sleep 1
+  memory=$(memory_of "size$1-$1") before=$(cpu_of_group "size$1-") began=$(date +%s%N)
+  pair_memory=${pair_memory:-$memory}
+  sleep 4
+  idle=$(($(cpu_of_group "size$1-") - before)) elapsed=$(($(date +%s%N) - began))
+  count=$((requests * 10 / ($1 - 1) + 1)) before=$(cpu_of_group "size$1-")
+  load_links "size$1-1" broadcast 1 $count >/dev/null || lost "size$1-1"
+  awk -v n="$1" -v idle="$idle" -v elapsed="$elapsed" -v busy=$(($(cpu_of_group "size$1-") - before)) \
+    -v count="$count" -v memory=$((memory - pair_memory)) 'BEGIN {
+    printf "%7d %24.0f %24.2f %14s\n", n, idle / elapsed * 1e6 / (n * (n - 1)), busy / 1000 / count / (n - 1),
+      (n > 2 ? sprintf("%.0f", memory / (n - 2)) : "") }'
+  for file in "$work/size$1-"*/pid; do kill "$(cat "$file")"; done
+  for file in "$work/size$1-"*/pid; do wait "$(cat "$file")" && rm "$file"; done
+}
+
+bench_node() {
+  contenders="lunode erlang tarantool kv"
+  start_all start_node
+  for rep in $(seq "$reps"); do
+    compare_links
+    compare_dynamo
+  done
+  runs lunode || return 0
+  {
+    printf '%7s %24s %24s %14s\n' members "idle, CPU us/s a link" "broadcast, CPU us/value" "KiB a link"
+    for members in 2 $member_list; do measure_size "$members"; done
+  } >"$work/notes"
+}
