@@ -30,6 +30,10 @@ local function tell(dir, survivor)
       .. "and will be treated as committed.")
       :format(survivor.committed, files.count(unsure, "entry")))
   end
+  if survivor.warning then
+    print(("WARNING: %s. Its data may differ from those of the other members; recovery makes them the cluster's.")
+      :format(survivor.warning))
+  end
   print [[
 Writes that the other members acknowledged but this member did not receive will be lost; their number is unknown here.
 If another member can still be started, start it instead. If it has a longer log (this command shows it), recover it.]]

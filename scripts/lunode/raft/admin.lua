@@ -208,7 +208,7 @@ function methods:was_told(from, what, answer)
   elseif what[3] == "propose" and self.on_propose then
     self.on_propose(what[4], reply)
   elseif what[3] == "integrity" then
-    self.integrity:answer(from, reply, table.unpack(what, 4, 7))
+    self.integrity:answer(from, reply, table.unpack(what, 4, 8))
   else
     answer { "admin", number, false, "this member does not support the request; it may run an older version", true }
   end

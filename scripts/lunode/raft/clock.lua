@@ -1,4 +1,4 @@
--- The wall clock that a member puts into the log: its own, unless that is ahead of the median of the voters' clocks.
+-- The wall clock that a member puts into the log: its own, unless that is far from the median of the voters' clocks.
 -- Time in the log expires keys and starts scheduled work, which a later correction of the clock cannot undo.
 --
 -- Clocks are kept as offsets from this member's monotonic clock, so they are asked for only when a connection is new,
@@ -12,7 +12,7 @@ local loop = require "lunode.loop"
 
 local M = {}
 
-local TOLERANCE = 1 -- seconds that a clock may be ahead; also the longest round trip that gives a sample
+local TOLERANCE = 1 -- seconds that a clock may be off; also the longest round trip that gives a sample
 local CHANGE = TOLERANCE / 4
 -- Seconds; a host's two clocks drift together, so only a new comparison shows that they have
 local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
@@ -21,6 +21,7 @@ local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
 ---@field driver lunode.raft.driver
 ---@field own number  the offset of this member's clock
 ---@field offsets table<string, number>  upper bounds of the other members' offsets
+---@field lower table<string, number>  their lower bounds, which are less by the round trip
 ---@field asked table<string, number>  when the questions were sent that are not answered yet
 ---@field agreed number  the offset that is in use
 ---@field config table?  whose voters have agreed on it
@@ -36,23 +37,27 @@ local metatable = { __index = methods, __name = "lunode.raft.clock" }
 function M.new(driver)
   local own = loop.time() - loop.clock()
   return setmetatable({
-    driver = driver, own = own, offsets = {}, asked = {}, agreed = own, config = nil, changed_at = -math.huge,
-    refresh_at = loop.clock() + REFRESH, has_warned = false, has_compared = false,
+    driver = driver, own = own, offsets = {}, lower = {}, asked = {}, agreed = own, config = nil,
+    changed_at = -math.huge, refresh_at = loop.clock() + REFRESH, has_warned = false, has_compared = false,
   }, metatable)
 end
 
-local function agree(self)
+local function median_of(self, offsets)
   local config, votes = self.config, {}
   for _, id in ipairs(config and config.ids or {}) do
-    votes[#votes + 1] = config:is_voter(id) and (id == self.driver.id and self.own or self.offsets[id]) or nil
+    votes[#votes + 1] = config:is_voter(id) and (id == self.driver.id and self.own or offsets[id]) or nil
   end
   if #votes > 0 and #votes % 2 == 0 then -- a tie leaves the time as it was; after a start, that is the log's
     votes[#votes + 1] = self.has_compared and self.agreed or self.driver.time / 1000 - loop.clock()
   end
   table.sort(votes)
-  local median = votes[#votes // 2 + 1] or self.own
-  self.has_compared = self.has_compared or #votes > 1
-  self.agreed = self.own <= median + TOLERANCE and self.own or median
+  return votes[#votes // 2 + 1] or self.own, #votes
+end
+
+local function agree(self)
+  local low, high, count = median_of(self, self.lower), median_of(self, self.offsets)
+  self.has_compared = self.has_compared or count > 1
+  self.agreed = self.own > high + TOLERANCE and high or self.own < low - TOLERANCE and low or self.own
 end
 
 ---Asks another member for its clock.
@@ -80,18 +85,18 @@ function methods:was_answered(from, frame)
   if sent ~= self.asked[from] or type(time) ~= "number" or loop.clock() - sent > TOLERANCE then
     return
   end
-  self.asked[from], self.offsets[from] = nil, time - sent
+  self.asked[from], self.offsets[from], self.lower[from] = nil, time - sent, time - loop.clock()
   agree(self)
 end
 
 ---Repeats the questions that have got no timely answer, or an old one. To be called several times a second.
 function methods:tick()
-  local is_ahead = not self:is_checking() and self.agreed < self.own
-  if is_ahead and not self.has_warned then
-    logger.warn("raft: this member's clock is %.0f s ahead of the other members' clocks, so it uses theirs",
-      self.own - self.agreed)
+  local is_off = not self:is_checking() and self.agreed ~= self.own
+  if is_off and not self.has_warned then
+    logger.warn("raft: this member's clock is %.0f s %s the other members' clocks, so it uses theirs",
+      math.abs(self.own - self.agreed), self.own > self.agreed and "ahead of" or "behind")
   end
-  self.has_warned = is_ahead
+  self.has_warned = is_off
   local now = loop.clock()
   local is_due = now >= self.refresh_at
   self.refresh_at = is_due and now + REFRESH or self.refresh_at
@@ -120,14 +125,14 @@ function methods:now()
     self.config = config
     agree(self)
   end
-  return math.floor((self.agreed < self.own and now + self.agreed or time) * 1000)
+  return math.floor((self.agreed ~= self.own and now + self.agreed or time) * 1000)
 end
 
 ---Whether this member's clock has just jumped, and the others may yet confirm that. Work that needs the time waits.
 ---@return boolean
 function methods:is_checking()
   self:now()
-  return self.agreed < self.own and next(self.asked) ~= nil and loop.clock() < self.changed_at + TOLERANCE
+  return self.agreed ~= self.own and next(self.asked) ~= nil and loop.clock() < self.changed_at + TOLERANCE
 end
 
 return M

@@ -1,9 +1,11 @@
 -- A member's side of a verification: holds a view of its store at one log index, and reads it for the coordinator
 -- (verification.lua) in slices short enough not to delay heartbeats. Compares nothing.
 --
---   {"pin", run, index}      {diverged}, once the member has applied exactly that index: its last verdict
+--   {"pin", run, index}      {diverged, source}, once the member has applied exactly that index: its last verdict,
+--                            and the member whose snapshot it has, unless all voters have been compared since
 --   {"hash", run, from}      {hash, rows, next}: of a chunk of rows that begins at the key `from`
 --   {"list", run, from}      {{key, summary, key, summary, …}, next}: of a slice of rows
+--   {"row", run, key}        {summary}: of one row, false if it is missing
 --   {"release", run}         true
 --
 -- `next` is the key to continue from, or false after the last row. Chunks and slices end where the rows alone say, so
@@ -86,7 +88,7 @@ function methods:advance()
     return self:release(err)
   end
   pin.view = view
-  pin.reply { self.driver.health:is_diverged() }
+  pin.reply { self.driver.health:is_diverged(), self.driver.storage:note "source" }
 end
 
 function methods:tick()
@@ -146,6 +148,15 @@ local function list_slice(self, run, from, reply)
   reply(ok and { list, next_key }, not ok and next_key or nil)
 end
 
+local function read_row(self, run, row, reply)
+  local summary = false ---@type string|false
+  local ok, err = read_slice(self, run, row, function(key, value)
+    summary = key == row and summarize(value)
+    error(SLICE_END)
+  end)
+  reply(ok and { summary }, not ok and err or nil)
+end
+
 ---Gives the rows of a listing the coordinator's hints, because a coordinator of an older release compares hints too.
 ---@param own any[]  the answer to "list"
 ---@param theirs any  the coordinator's answer to the same request
@@ -177,6 +188,8 @@ function methods:answer(verb, run, argument, reply)
     hash_chunk(self, run, argument, reply)
   elseif verb == "list" and type(argument) == "string" then
     list_slice(self, run, argument, reply)
+  elseif verb == "row" and type(argument) == "string" then
+    read_row(self, run, argument, reply)
   elseif verb == "release" then
     if self.pin and self.pin.run == run then
       self:release()

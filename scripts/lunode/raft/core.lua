@@ -43,6 +43,7 @@
 -- refused         list of {event, id, reason, leader, passing}: a proposal, change, transfer or read that will not be
 --                 done; passing: it may be asked again soon
 -- lost            the leader counts on this entry, which was acknowledged here and is not in the log any more
+-- forked          {index, leader}: the leader has another entry in the place of one that is committed here
 -- dropped         list of {reason, message}: messages that were not believed, for the log
 --
 -- The log that is read must hold at least what was reported to be persisted; see memory_log.lua.

@@ -7,12 +7,16 @@
 -- as of it) is in the row "snapshot" of storage.lua, durably, before the log is cut.
 
 local copies = require "lunode.raft.store_snapshots"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local stores = require "lunode.store"
+
+local rename = stores["rename"] or os.rename -- the first only in the simulator
 
 local M = {}
 
 local NAMES = { "data-0", "data-1" } -- one is in force; the other is being received, or is left over
+local KEPT = "data-kept" -- the last store that was replaced because it differed from the others'
 local STEPS = 16 -- in how many steps the log that is kept moves on
 local HELD = 16 -- times `log_keep`, which the log may grow to for who is being sent a copy
 local LOST = { ECORRUPT = true, EIO = true, ENOENT = true }
@@ -25,6 +29,7 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field durable integer  up to here the store is on disk
 ---@field observer lunode.raft.integrity?
 ---@field rebuilding boolean  no entry is applied until a snapshot has replaced the store: see rebuild.lua
+---@field flushing number|false  when the flush began that is to make room
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last
 ---@field private bytes integer  of the entries applied, since any beginning
 ---@field private cutting boolean
@@ -78,10 +83,29 @@ local function other(name)
   return name == NAMES[1] and NAMES[2] or NAMES[1]
 end
 
+-- A majority can be wrong, so a store that it has outvoted may have the only right copy of a row.
+local function set_aside(self)
+  local path, kept = self.dir .. "/" .. other(self.name), self.dir .. "/" .. KEPT
+  if stores.inspect(path) then -- otherwise it was renamed before a crash
+    stores.remove(kept)
+    local ok, err = rename(path, kept)
+    if not ok then
+      return nil, ("the old store cannot be kept as %s: %s; move one of them away"):format(kept, err), "EEXIST"
+    end
+    logger.warn("raft: the store that differed is kept in %s until another one does; read it with `lunode dump %s`, "
+      .. "and delete it when it is no longer needed", kept, kept)
+  end
+  self.driver.storage:keep_note("set aside", nil, self.driver:when_durable())
+  return true
+end
+
 ---Removes the directory that is not in force: what a crash has left of a copy, or of the state before one.
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function methods:remove_other()
+  if self.driver.storage:note "set aside" == other(self.name) then
+    return set_aside(self)
+  end
   local ok, err, code = stores.remove(self.dir .. "/" .. other(self.name))
   if not ok and code ~= "ENOENT" then
     return nil, err, code
@@ -255,7 +279,7 @@ function methods:room()
   if code == "EAGAIN" and not self.flushing then
     self.flushing = self.store:flush(function()
       self.flushing = false
-    end) ~= nil
+    end) ~= nil and loop.now()
   end
   return ok, err, code
 end
@@ -359,7 +383,7 @@ function methods:make_room()
       if not self.driver.closed then
         self:cut_log(0)
       end
-    end) ~= nil
+    end) ~= nil and loop.now()
   end
 end
 
@@ -409,6 +433,13 @@ function methods:begin_install(meta)
     row[key] = row[key] or value
   end
   self.cutting, self.installing = true, true
+  local driver, is_kept = self.driver, self.driver.health:is_diverged()
+  if is_kept or driver.storage:note "set aside" then -- the notes are written before that row
+    driver.storage:keep_note("set aside", is_kept and self.name or nil, driver:when_durable())
+  end
+  if self.observer then
+    self.observer:will_be_replaced()
+  end
   return row
 end
 

@@ -54,6 +54,8 @@ local M = {}
 
 local SEGMENT = 32 << 20 -- bytes, as lunode.log has it
 local LOOK = 1.0 -- seconds: how often it is seen after a full disk
+local STALL = buggify.value("raft stalled sync", 5, 0.5) -- seconds, at least, after which a sync counts as stalled
+local FLUSH_STALL = 60 -- seconds; a flush may have to wait for a compaction
 local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts as lost
 
 ---@class lunode.raft.machine
@@ -70,7 +72,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field term integer
 ---@field time integer  milliseconds since the epoch: `clock`, but never less than an earlier entry's time. After a
 ---  clock that was ahead, it stands still until real time catches up
----@field clock integer  the proposer's clock, which may decrease; the voters' median if it is ahead of that
+---@field clock integer  the proposer's clock, which may decrease; the voters' median if it is far from that
 ---@field seed integer
 ---@field payload string
 ---@field bytes string  a string that contains the payload from position `at`; reading it there avoids a copy
@@ -153,6 +155,15 @@ local function inform_health(self)
   local view = self.core
   self.health.member = view.config.ids[2] and self.id
   self.health:set_leader(view.role == "follower" and view.leader ~= nil and view.leader_handicap == 0)
+end
+
+local function find_stall(self)
+  local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.syncing[1]
+  if oldest and loop.now() > oldest.began + limit then
+    return ("a sync of the log has taken more than %g s"):format(limit)
+  elseif self.store and self.state.flushing and loop.now() > self.state.flushing + FLUSH_STALL and not self:is_full() then
+    return ("a flush of the store has taken more than %g s"):format(FLUSH_STALL)
+  end
 end
 
 local function tick(self)
@@ -364,6 +375,9 @@ function M.open(options)
   self.health:watch("full", function()
     return self.core and self:is_full() and health.FULL
   end)
+  self.health:watch("stalled", function()
+    return find_stall(self)
+  end)
   self.clock = clocks.new(self)
   local ok
   ok, err, code, reason = open_state(self)
@@ -371,6 +385,8 @@ function M.open(options)
     self:close()
     return nil, err, code, reason
   end
+  self.health.member = disk:note "forked" and self.id or self.health.member
+  self.health:set("forked", disk:note "forked")
   self.requests, self.snapshots = requests.new(self, peers.MAX_PAYLOAD, effects.HEAD), snapshots.new(self)
   self.transport, err, code, reason = self:open_transport()
   if not self.transport then

@@ -304,7 +304,7 @@ function M:begin_sync()
     return
   end
   self.writing = nil
-  self.syncing[#self.syncing + 1] = batch
+  self.syncing[#self.syncing + 1], batch.began = batch, loop.now()
   local ok, err = self.storage.log:sync(self:when_durable(function()
     assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
     self:send_all(batch.after)
@@ -400,6 +400,13 @@ local function tell_dropped(self, dropped)
   end
 end
 
+local function note_fork(self, fork)
+  local reason = ("%s has committed entries up to %d, but the leader %s has another entry %d, so the cluster has lost "
+    .. "acknowledged writes"):format(self.id, self.core.commit, fork.leader, fork.index)
+  self.health:set("forked", reason)
+  self.storage:keep_note("forked", reason, self:when_durable())
+end
+
 local function carry_out(self, update)
   if update.persisted then
     persist(self, update)
@@ -418,6 +425,9 @@ local function carry_out(self, update)
   end
   if update.lost and self.state.observer then
     self.state.observer.repair:has_lost(update.lost)
+  end
+  if update.forked then
+    note_fork(self, update.forked)
   end
   if update.proposed then
     self.requests:were_proposed(update.proposed)

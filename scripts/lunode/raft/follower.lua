@@ -41,10 +41,36 @@ local function refuse(self, m)
   })
 end
 
+-- Whether the leader's entry cannot be the one that is committed here. Terms never decrease along a log, which also
+-- bounds those of entries that were cut off.
+local function contradicts(self, index, term)
+  if index > self.commit or not term then
+    return false
+  end
+  local own = self.log:term(index)
+  return own and own ~= term or not own and term > self.log:term(self.log.first - 1)
+end
+
+-- Every leader has all committed entries (3.6.3), unless a majority has lost data. Returns the index that proves it.
+local function find_fork(self, m)
+  if m.type == "heartbeat" then
+    return m.match and contradicts(self, m.match, m.match_term) and m.match
+  elseif m.type == "snapshot" then
+    return contradicts(self, m.index, m.log_term) and m.index
+  elseif m.type == "append" and contradicts(self, m.prev_index, m.prev_term) then
+    return m.prev_index
+  end
+  for i = 1, m.type == "append" and math.min(#m.entries, self.commit - m.prev_index) or 0 do
+    if contradicts(self, m.entries[i].index, m.entries[i].term) then
+      return m.entries[i].index
+    end
+  end
+end
+
 local on = {}
 
--- 3.5 with what of the message is committed here left out: that agrees with every later leader's log (3.6.3), and may
--- have been cut off.
+-- 3.5 with what of the message is committed here left out: that agrees with the leader's log, and may have been cut
+-- off.
 function on:append(m)
   if self.installing then
     return self:drop(m, "a snapshot is being installed") -- what was taken now would go with the old log
@@ -122,6 +148,12 @@ function M:step_follower(m)
   if from_leader[m.type] then
     if self.leader and self.leader ~= m.from then
       self:drop(m, ("%s leads this term"):format(self.leader))
+      return true
+    end
+    local fork = not self.installing and find_fork(self, m)
+    if fork then
+      self.update.forked = { index = fork, leader = m.from }
+      self:drop(m, "it contradicts an entry that is committed here")
       return true
     end
     self.leader, self.heard = m.from, self.now

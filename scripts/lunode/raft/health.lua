@@ -15,6 +15,7 @@ M.scrub = { bytes = 64 << 10, interval = 0.1, rest = 10, min_rest = 10, max_rest
 
 M.FULL = "the disk is full: writes are refused until there is space again"
 M.NO_MAJORITY = "self-repair waits for a sound majority with a leader"
+M.UNCONFIRMED = "self-repair waits until a majority confirms the leader's data (see `lunode cluster verify`)"
 
 local LOOK_INTERVAL, DIRECTORY_INTERVAL = 0.25, 1 -- seconds
 local DELETED = "the data directory %s was deleted, or its FORMAT or LOCK file is lost, so writes are refused"
@@ -37,9 +38,11 @@ end
 local function rebuild(self)
   if not self.member then
     return restore(self)
+  elseif self.causes.full then
+    return "the disk is full, and a rebuild needs space for a second copy of the data; free some space"
   elseif not self.obstacle then
     return "self-repair will rebuild it from the leader"
-  elseif self.obstacle == M.NO_MAJORITY then -- without --from, the command needs that majority too
+  elseif self.obstacle == M.NO_MAJORITY or self.obstacle == M.UNCONFIRMED then -- only --from needs no majority
     return ("%s; if that lasts, run %s, or restore a backup if no member is sound"):format(self.obstacle,
       command(self, ("rebuild %s --from SOUND_ID"):format(self.member)))
   end
@@ -55,6 +58,15 @@ local function rescue(self)
     .. "with a client, or with `lunode backup unix:SOCKET OUT` if --console is outside of that directory"
 end
 
+local function salvage(self)
+  return ("its data are kept, and may be the only copy of those writes: save them with `lunode backup`, then %s")
+    :format(replace(self, self.member or "ID"))
+end
+
+local function check_disk()
+  return "check the disk"
+end
+
 local function fix_code(self)
   return "correct that and restart " .. (self.member and "this member" or "the node") .. ", or reload other code"
 end
@@ -67,12 +79,18 @@ end
 --
 -- handicap  a member with a lower one leads instead, if it can; with 3 it never stands for election
 -- is_wrong  the rows are not the cluster's: no client, backup or other member gets them
+-- refuses   clients are refused, although the rows may be backed up
 -- halts     no entry is applied
 -- yields    clients are refused while a sound member leads
 -- repairs   a snapshot of a sound member removes the cause
 local CAUSES = {
   -- Its group has been replaced, so no other remedy applies.
   { name = "fenced", state = "fenced", handicap = 0 },
+  { name = "removed", state = "removed", handicap = 0, refuses = true, level = "warn" },
+  -- The leader is about to remove it, and would not report the outcome of further writes.
+  { name = "leaving", state = "removed", handicap = 0, refuses = true, level = "info" },
+  -- It has committed an entry that the leader lacks, so the cluster has lost writes. It takes no part in Raft.
+  { name = "forked", state = "diverged", handicap = 3, refuses = true, remedy = salvage },
   -- The store could not be opened; an empty one stands in for it.
   { name = "blank", state = "damaged", handicap = 3, is_wrong = true, halts = true, repairs = true, remedy = rebuild },
   -- The log lacks entries that the member has acknowledged.
@@ -82,6 +100,8 @@ local CAUSES = {
   -- It differs from a voter that agrees with the majority.
   { name = "outvoted", state = "diverged", handicap = 2, is_wrong = true, repairs = true, remedy = rebuild },
   { name = "code", state = "no code", handicap = 2, remedy = fix_code },
+  -- It applies only entries that are durable here, so clients would wait in vain.
+  { name = "stalled", state = "stalled", handicap = 2, yields = true, remedy = check_disk },
   -- It stores no more entries, so a read would wait for them in vain.
   { name = "deleted", state = "deleted", handicap = 1, yields = true, remedy = rescue },
   -- Some rows cannot be read; the others are right.
@@ -97,6 +117,7 @@ local CAUSES = {
 ---@field state string  "ok", or the word for the most serious cause
 ---@field handicap integer  0 … 3
 ---@field is_wrong boolean
+---@field always_refuses boolean  clients are refused whoever leads
 ---@field is_halted boolean
 ---@field needs_repair boolean
 ---@field refusal string?  why clients get no data here
@@ -122,7 +143,9 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.health" }
 
 ---The words for the states other than "ok", as status and metrics show them.
-methods.STATES = { "damaged", "deleted", "disk full", "diverged", "fenced", "no code", "outdated" }
+methods.STATES = {
+  "damaged", "deleted", "disk full", "diverged", "fenced", "no code", "outdated", "removed", "stalled",
+}
 
 ---@param dir string
 ---@param store fun(): lunode.store_handle?
@@ -132,7 +155,7 @@ function M.new(dir, store)
     dir = dir, store = store, causes = {}, worst = nil, state = "ok", handicap = 0, is_wrong = false, is_halted = false,
     needs_repair = false, refusal = nil, floor = nil, member = nil, group = nil, has_sound_leader = false,
     obstacle = nil, on_change = nil, repairs = 0, scrubs = 0, probes = {}, failures = 0, pass = nil,
-    scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
+    scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil, always_refuses = false,
   }, metatable)
 end
 
@@ -147,11 +170,13 @@ end
 
 local function derive(self)
   local worst, handicap, is_wrong, halts, repairs, refusal = nil, 0, false, false, false, nil
+  self.always_refuses = false
   for _, cause in ipairs(CAUSES) do
     if self.causes[cause.name] then
       worst, handicap = worst or cause, math.max(handicap, cause.handicap)
       is_wrong, halts, repairs = is_wrong or cause.is_wrong, halts or cause.halts, repairs or cause.repairs
-      refusal = refusal or (cause.is_wrong or cause.yields and self.has_sound_leader)
+      self.always_refuses = self.always_refuses or cause.is_wrong or cause.refuses or false
+      refusal = refusal or (self.always_refuses or cause.yields and self.has_sound_leader)
         and ("this member is %s; try another one"):format(cause.state) or nil
     end
   end
@@ -219,10 +244,10 @@ function methods:look()
   end
 end
 
----Whether a verification has found that the rows differ from those of other members.
+---Whether the rows are known to differ from those of other members.
 ---@return boolean
 function methods:is_diverged()
-  return (self.causes.outvoted or self.causes.disputed) ~= nil
+  return (self.causes.outvoted or self.causes.disputed or self.causes.forked) ~= nil
 end
 
 ---What is wrong at this moment, and the remedy.

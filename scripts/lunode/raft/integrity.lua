@@ -7,8 +7,10 @@
 --
 --   {"digest", from, to, suspect}    follower to leader: {from, to, growth} of the part of the interval that it knows
 --   {"contents", …}                  see contents.lua
---   {"verdict", index, reason, rows} the result for this member; reason is false if it agrees with the majority. rows
---                                    (verification:differences_of) is there if the majority has outvoted it
+--   {"verdict", index, reason, rows, is_complete}
+--                                    the result for this member; reason is false if it agrees with the majority. rows
+--                                    (verification:differences_of) is there if the majority has outvoted it.
+--                                    is_complete: all voters were compared
 --   {"verify", run}                  to the leader, without a run: begins one. Answered with the report
 --   {"rebuild"}                      leader to follower
 --   {"snapshot", index}              follower to leader, while it is rebuilt
@@ -90,6 +92,7 @@ function M.new(admin, driver)
   start_digests(self)
   self.repair = repair.new(admin, driver, self.rebuild)
   driver.state.observer = self
+  self.suspect = driver.storage:note "source" and driver.applied
   local kept = driver.storage:causes()
   driver.health.member = driver.storage:knows_peers() and driver.id or nil
   for _, name in ipairs { "outdated", "outvoted", "disputed" } do
@@ -123,6 +126,13 @@ function methods:was_applied(entry)
   end
 end
 
+---A snapshot is about to replace the store. Nobody has checked the source of one that a member gets because it lags.
+function methods:will_be_replaced()
+  local driver = self.driver
+  local source = self.rebuild.state ~= "running" and driver.core.installing.from or nil
+  driver.storage:keep_note("source", source, driver:when_durable())
+end
+
 ---A snapshot has replaced the store.
 function methods:was_replaced()
   self.digests, self.recheck_at = nil, 0
@@ -130,6 +140,7 @@ function methods:was_replaced()
   self.contents:release "it has installed a snapshot"
   local driver = self.driver
   local causes = driver.health.causes
+  self.suspect = driver.storage:note "source" and driver.applied or self.suspect
   -- Only self-repair has made sure of its source; otherwise a verification has to clear the member.
   driver:keep_cause("disputed", not self.repair.is_running and (causes.outvoted or causes.disputed) or nil)
   driver:keep_cause("outvoted", nil)
@@ -173,8 +184,11 @@ end
 
 -- ---------------------------------------------------------------- verification
 
-local function take_verdict(self, index, reason, rows)
+local function take_verdict(self, index, reason, rows, is_complete)
   local driver = self.driver
+  if is_complete and not reason and driver.storage:note "source" and index >= (self.suspect or 0) then
+    driver.storage:keep_note("source", nil, driver:when_durable())
+  end
   self.suspect, self.recheck_at = self.suspect and self.suspect > index and self.suspect or nil, loop.now() + RECHECK
   local is_outvoted = reason and rows
   if reason and rows and not driver.health.causes.outvoted then
@@ -197,7 +211,8 @@ local function send_verdicts(self, run)
       delivered[#delivered + 1] = event
       ask(self, member.id, function()
         event:resolve(true)
-      end, "verdict", run.index, reason, reason and run:differences_of(member.id))
+      end, "verdict", run.index, reason, reason and run:differences_of(member.id) or false,
+        voters == #self.driver.core.config.voters)
     end
   end
   for _, event in ipairs(delivered) do
@@ -291,10 +306,11 @@ end
 
 ---@param self lunode.raft.integrity
 function requests.contents(self, from, reply, verb, run, argument)
+  local health = self.driver.health
   if verb == "pin" and self.rebuild.state == "running" then
     return reply(false, "it is being rebuilt")
-  elseif verb == "pin" and (self.driver.health.is_halted or self.driver.health.causes.outdated) then
-    return reply(false, self.driver.health:problem())
+  elseif verb == "pin" and (health.is_halted or health.causes.outdated or health.causes.forked) then
+    return reply(false, health:problem())
   end
   self.contents:answer(verb, run, argument, function(own, err)
     local driver = self.driver
@@ -311,9 +327,10 @@ function requests.contents(self, from, reply, verb, run, argument)
 end
 
 ---@param self lunode.raft.integrity
-function requests.verdict(self, _, reply, index, reason, rows)
+function requests.verdict(self, _, reply, index, reason, rows, is_complete)
   if math.type(index) == "integer" then
-    take_verdict(self, index, type(reason) == "string" and reason or nil, type(rows) == "table" and rows or nil)
+    take_verdict(self, index, type(reason) == "string" and reason or nil, type(rows) == "table" and rows or nil,
+      is_complete == true)
   end
   reply(true)
 end

@@ -106,7 +106,9 @@ local function note_lag(self, message)
 end
 
 local function deliver(self, message)
-  if self.health.floor or not self.health.causes.outdated then -- else it does not know yet what it has promised
+  if self.health.causes.forked then -- the leader's entries or snapshot would replace the only copy of its own
+    return
+  elseif self.health.floor or not self.health.causes.outdated then -- else it does not know yet what it has promised
     note_lag(self, message)
     self:step { type = "message", message = message }
   end
@@ -163,7 +165,7 @@ local function on_frame(self, from, frame, reply, disk)
     return self.clock:was_asked(from, frame, reply)
   elseif not self.core or not is_itself(self, from, disk) then
     return
-  elseif kind == "snapshot" then
+  elseif kind == "snapshot" and not self.health.causes.forked then
     return self.snapshots:on_offer(from, frame, reply)
   elseif kind == "chunk" then
     return self.snapshots:on_chunk(from, frame, reply)

@@ -27,6 +27,7 @@ local M = {}
 ---@field last_term integer  of that
 ---@field committed integer  entries up to here are known to be committed; more may be
 ---@field time integer?      of the last command, milliseconds since the epoch, as its proposer's clock had it
+---@field warning string?   what is known to be wrong with its data
 ---@field config lunode.raft.config  the latest one that it has
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.survivor" }
@@ -98,7 +99,9 @@ function M.open(dir)
     return nil, err, code
   end
   local last, term = disk.log:last(), (disk.log:state())
+  local causes = disk:causes()
   local self = setmetatable({
+    warning = causes.outvoted or causes.disputed or causes.outdated or disk:note "forked",
     disk = disk, id = identity.id, cluster = identity.cluster, group = disk.group, term = term, last = last,
     last_term = disk.log:term(last) or 0, committed = committed, time = nil, config = nil,
   }, metatable)
@@ -148,6 +151,7 @@ function methods:recover(fn)
     if err then
       return fn(err)
     end
+    self.disk:keep_note("forked", nil, function() end) -- its history is the cluster's now
     local term = math.max(self.term, self.last_term) + 1
     local ok, failure = log:set_state(term)
     if ok then

@@ -1,11 +1,12 @@
 -- What a member does about its own health: it gives up the leadership, and has itself rebuilt (rebuild.lua) once a
--- majority of the voters, with the leader, says that it is sound. Part of integrity.lua.
+-- verification has shown that a majority of the voters has the leader's rows. Part of integrity.lua.
 --
 -- An outdated member has forgotten votes and acknowledgements. It ignores all Raft messages until enough other voters
 -- have answered that one of them was in every quorum that it was ever part of. Their highest term bounds its forgotten
 -- votes, and their most advanced log (the floor) bounds its forgotten entries. It then votes only in later terms and
 -- for logs that reach the floor, and is sound again when its own log does.
 
+local collections = require "lunode.collections"
 local file = require "lunode.file"
 local healths = require "lunode.raft.health"
 local logger = require "lunode.logger"
@@ -20,6 +21,8 @@ M.limits = { attempts = 5, window = 3600 }
 local SURVEY_INTERVAL, SURVEY_TIMEOUT = 0.5, 1 -- seconds
 -- Seconds before a rebuild begins, in which status and probes show the cause; each further attempt waits longer.
 local GRACE = 5
+local POLL = 0.1 -- seconds between two requests for the report of a verification
+local RETRY, RETRY_FACTOR = 10, 10 -- after one without a confirmation: seconds, and times its duration
 local REPORTS = 3 -- heartbeats
 local STUCK = 20 -- election timeouts for which a halted member leads before it stops
 local REPORT, KEPT_REPORTS = "/repair-report.txt", 10
@@ -32,6 +35,8 @@ local REPORT, KEPT_REPORTS = "/repair-report.txt", 10
 ---@field private attempts number[]  when they began, oldest first
 ---@field private scrubs integer?  passes before the last attempt ended, if that was for damage
 ---@field private since number?  when a repair became necessary, or the last attempt ended
+---@field private verify_at number  when the leader may be asked for the next verification
+---@field private is_unconfirmed boolean  the last one has not confirmed the leader's rows
 ---@field private survey_at number
 ---@field private hand_over_at number
 ---@field private stuck_since number?
@@ -48,6 +53,7 @@ function M.new(admin, driver, rebuild)
   return setmetatable({
     admin = admin, driver = driver, rebuild = rebuild, is_running = false, attempts = {}, since = nil, scrubs = nil,
     survey_at = 0, hand_over_at = 0, stuck_since = nil, lost_at = -math.huge, reports = {},
+    verify_at = 0, is_unconfirmed = false,
   }, metatable)
 end
 
@@ -126,8 +132,8 @@ end
 
 local function obstacle(self, answers)
   local driver, sound, has_source = self.driver, 0, false
-  for _, own in ipairs(answers) do
-    sound = sound + (is_sound(own) and 1 or 0)
+  for _, own in ipairs(answers) do -- a diverged member is still a witness for most rows
+    sound = sound + ((is_sound(own) or own.state == "diverged" and own.leader ~= "") and 1 or 0)
     has_source = has_source or is_sound(own) and own.role == "leader"
   end
   while self.attempts[1] and self.attempts[1] + M.limits.window < loop.now() do
@@ -142,28 +148,66 @@ local function obstacle(self, answers)
   end
 end
 
+local function is_confirmed(self, report, leader)
+  if report["leader-confirmed"] then
+    return report["leader-confirmed"] == "yes"
+  end
+  local agreeing, has_leader = 0, false -- an older release does not say
+  for _, list in ipairs(report.members) do
+    local member = collections.map_of(list)
+    agreeing = agreeing + (member.result == "ok" and member.voter == "yes" and 1 or 0)
+    has_leader = has_leader or member.result == "ok" and member.id == leader
+  end
+  return has_leader and agreeing >= self.driver.core.config.quorum
+end
+
+-- The leader may have a wrong row that nobody has noticed. With a copy here, it would outvote the member that is right.
+local function verify_and_rebuild(self, leader, cause)
+  local driver, began = self.driver, loop.now()
+  local function on_report(list)
+    local report = list and collections.map_of(list)
+    if driver.closed then
+      return
+    elseif report and report.state == "running" then
+      return loop.timer(POLL, function()
+        return driver.closed or self.admin:verify(report.run, on_report)
+      end)
+    end
+    local now = loop.now()
+    self.is_unconfirmed = report ~= nil and not is_confirmed(self, report, leader)
+    self.verify_at = self.is_unconfirmed and now + math.max(RETRY, RETRY_FACTOR * (now - began)) or now
+    if report and not self.is_unconfirmed and driver.health.needs_repair and self.rebuild.state ~= "running"
+      and not self.rebuild:start(leader) then
+      self.attempts[#self.attempts + 1], self.is_running = now, true
+      self:report(("rebuilding from %s because %s"):format(leader, cause))
+    end
+  end
+  self.verify_at = math.huge
+  self.admin:verify(nil, on_report)
+end
+
 local function conclude(self, answers)
   local driver, health = self.driver, self.driver.health
   if health.causes.outdated and not health.floor then
     recall(self, answers)
   end
   local reason = obstacle(self, answers)
-  if reason and reason ~= health.obstacle and health.needs_repair then
-    logger.warn("raft: %s", reason)
+  local shown = reason or self.is_unconfirmed and healths.UNCONFIRMED or nil
+  if shown and shown ~= health.obstacle and health.needs_repair then
+    logger.warn("raft: %s", shown)
   end
-  health.obstacle = reason
+  health.obstacle = shown
   local causes, leader = health.causes, driver.core.leader
   -- A new leader does not count on forgotten entries, and sends them as to any member that lags.
   local cause = causes.blank or causes.halted or causes.outvoted or causes.damaged
     or loop.now() < self.lost_at + driver.options.election_timeout and causes.outdated
   if reason or not (cause and self.since) or loop.now() < self.since + GRACE * (#self.attempts + 1)
-    or self.rebuild.state == "running" then
+    or self.rebuild.state == "running" or loop.now() < self.verify_at then
     return
   end
   for _, own in ipairs(answers) do
-    if own.id == leader and is_sound(own) and not self.rebuild:start(leader) then
-      self.attempts[#self.attempts + 1], self.is_running = loop.now(), true
-      self:report(("rebuilding from %s because %s"):format(leader, cause))
+    if own.id == leader and is_sound(own) then
+      verify_and_rebuild(self, leader, cause)
     end
   end
 end
@@ -232,6 +276,7 @@ function methods:tick()
   if health.is_halted and not health.member then
     return driver:fail(health:advise(health.causes.blank or health.causes.halted))
   elseif not health.needs_repair then
+    self.is_unconfirmed = false
     health.obstacle = not driver.options.self_repair and health.obstacle or nil
   elseif now >= self.survey_at and (health.member or health.causes.outdated) then
     survey(self)

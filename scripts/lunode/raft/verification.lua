@@ -16,6 +16,8 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field id string
 ---@field voter boolean
 ---@field was_diverged boolean  according to an earlier verification
+---@field origin string  its own id, or that of the member of whose store it has an unverified copy
+---@field is_witness boolean  it has a view, and may be able to read single rows even if the comparison has failed
 ---@field failure string?  why it could not be compared
 ---@field differing integer  rows in which it differs from the majority, or on which no majority agrees
 ---@field fingerprint integer  of its versions of all differing rows: equal for members with equal contents
@@ -27,6 +29,9 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field rows integer  compared so far
 ---@field differing integer
 ---@field done boolean
+---@field private leader string
+---@field private quorum integer
+---@field private is_confirmed boolean  another voter has the leader's version of each row, and they are the majority
 ---@field private differences { row: string, summaries: table<string, string> }[]
 ---@field private pinning lunode.task.event[]
 ---@field private pins table<lunode.raft.verified_member, any[]>  the answers
@@ -45,13 +50,15 @@ function M.new(run, core, ask, essence)
   for i, id in ipairs(core.config.ids) do
     members[i] = {
       id = id, voter = core.config:is_voter(id), was_diverged = false, failure = nil, differing = 0, fingerprint = 0,
+      origin = id, is_witness = false,
     }
   end
   -- No member can have applied more than the leader's last entry, and later entries reach it after the request to pin
   -- this one. So all members can stop at the same index without a log entry that older versions would not understand.
   return setmetatable({
     run = run, index = core.log.last, ask = ask, members = members, rows = 0, differing = 0, differences = {},
-    done = false, pinning = {}, pins = {}, essence = essence,
+    done = false, pinning = {}, pins = {}, essence = essence, leader = core.id, quorum = core.config.quorum,
+    is_confirmed = true,
   }, metatable)
 end
 
@@ -115,11 +122,14 @@ local function earlier(a, b)
 end
 
 -- The version of a row that most of the voters have: its summary, or false if they lack it. nil if there is none.
+-- A copy is no independent witness, so it shares one vote with its source.
 local function majority(members, summaries, without_diverged)
-  local votes, voters = {}, 0
+  local votes, voters, counted = {}, 0, {}
   for _, member in ipairs(members) do
-    if member.voter and not (without_diverged and member.was_diverged) then
-      local summary = summaries[member.id] or false ---@type any  the checker takes a false key for nil
+    local summary = summaries[member.id] or false ---@type any  the checker takes a false key for nil
+    local vote = member.origin .. (summary and "=" .. summary or "")
+    if member.voter and not counted[vote] and not (without_diverged and member.was_diverged) then
+      counted[vote] = true
       votes[summary], voters = (votes[summary] or 0) + 1, voters + 1
     end
   end
@@ -128,6 +138,25 @@ local function majority(members, summaries, without_diverged)
       return summary
     end
   end
+end
+
+-- A damaged member cannot be compared as a whole, but most of its rows can still break a tie. Adds their summaries.
+local function with_witnesses(self, members, row, summaries)
+  local list = table.move(members, 1, #members, 1, {})
+  for _, member in ipairs(self.differing < MAX_LISTED and self.members or {}) do
+    if member.failure and member.is_witness then
+      local event = task.event()
+      self.ask(member.id, function(answer)
+        member.is_witness = answer ~= nil -- each further question would wait for its timeout
+        if type(answer) == "table" and is_cursor(answer[1]) then
+          list[#list + 1], summaries[member.id] = member, answer[1] and (self.essence(row, answer[1]) or answer[1]) or nil
+        end
+        event:resolve(true)
+      end, "row", self.run, row)
+      event:wait()
+    end
+  end
+  return list
 end
 
 local function compare_row(self, members, row, summaries)
@@ -140,6 +169,10 @@ local function compare_row(self, members, row, summaries)
     return
   end
   local right = majority(members, summaries, false)
+  if right == nil then
+    right = majority(with_witnesses(self, members, row, summaries), summaries, false)
+  end
+  self.is_confirmed = self.is_confirmed and right == (summaries[self.leader] or false)
   if right == nil and #members < #self.members then
     -- While a sound member is down, one that is known to have diverged must not take the other sound ones with it.
     right = majority(members, summaries, true)
@@ -213,13 +246,21 @@ function methods:compare()
     event:wait()
   end
   for _, member in ipairs((self:compared())) do
-    member.was_diverged = self.pins[member][1] == true
+    local pin = self.pins[member]
+    member.was_diverged, member.is_witness = pin[1] == true, member.voter
+    member.origin = type(pin[2]) == "string" and pin[2] or member.id
   end
   local from = "" ---@type string|false
   while from do
     from = compare_chunk(self, from)
     task.sleep(contents.PAUSE)
   end
+  local members, voters = self:compared()
+  local has_leader = false
+  for _, member in ipairs(members) do
+    has_leader = has_leader or member.id == self.leader
+  end
+  self.is_confirmed = self.is_confirmed and has_leader and voters >= self.quorum
 end
 
 ---The first rows in which a member differs from one that agrees with the majority: the row, the member's summary and
@@ -263,6 +304,7 @@ function methods:report()
   return {
     "run", self.run, "state", self.done and "done" or "running", "index", self.index, "rows", self.rows,
     "differing", self.differing, "members", members, "differences", differences,
+    "leader-confirmed", self.done and self.is_confirmed and "yes" or "no",
   }
 end
 

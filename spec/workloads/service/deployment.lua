@@ -212,9 +212,9 @@ function methods:clock_range(from, to)
   for _, host in ipairs(self.hosts) do
     sample_clock(self, host.node)
   end
-  -- A member that is over a second ahead counts from the others' time with its monotonic clock, up to 4.5 % slow.
+  -- A member that is over a second off counts from the others' time with its monotonic clock, up to 4.5 % wrong.
   local lag = self.max_offset - self.min_offset > 1 and 0.045 * from or 0
-  return (from - lag + self.min_offset) * 1000, (to + self.max_offset) * 1000
+  return (from - lag + self.min_offset) * 1000, (to + lag + self.max_offset) * 1000
 end
 
 return M

@@ -156,7 +156,7 @@ function methods:refusal(session, entry)
   if session.is_node or may_run(self, ticket, entry) then
     ticket.deadline = nil
     return nil
-  elseif node.health.is_wrong then -- it would be refused after the wait, too
+  elseif node.health.always_refuses then -- it would be refused after the wait, too
     ticket.deadline = nil
     return resp.error(("%s %s; the command was not executed"):format(
       needs_leader(node, session, entry) and "CLUSTERDOWN" or "LOADING", node.health.refusal))

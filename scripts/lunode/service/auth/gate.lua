@@ -114,7 +114,7 @@ end
 ---Waits until it is open, in a task.
 ---@return lunode.rpc.error? err
 function methods:wait()
-  if not (self.is_open or self.member.health.is_wrong) then -- it would be refused after the wait, too
+  if not (self.is_open or self.member.health.always_refuses) then -- it would be refused after the wait, too
     self.opened:wait(self.member.patience + 1)
   end
   return not self.is_open and (self.member:unsound() or M.CLOSED) or nil
