@@ -6,9 +6,12 @@
 --   {"admin", number, "status", handicap} {"admin", number, own status}
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
 --   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
+--   {"admin", number, "leave", …}         see departure.lua
 --   {"admin", number, "propose", …}       likewise: see forwarding.lua
 
+local collections = require "lunode.collections"
 local configs = require "lunode.raft.config"
+local departure = require "lunode.raft.departure"
 local integrity = require "lunode.raft.integrity"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -22,6 +25,7 @@ local CHANGE_PATIENCE = 10
 
 ---@class lunode.raft.admin
 ---@field count integer  questions to other members that wait for their answers
+---@field departure lunode.raft.departure
 ---@field integrity lunode.raft.integrity
 ---@field on_propose fun(payload: any, reply: function)?
 local methods = {}
@@ -68,12 +72,13 @@ local NO_INTEGRITY = {
 ---@return lunode.raft.admin
 function M.new(member, client_of, options)
   local self = setmetatable({
-    member = member, client_of = client_of, integrity = nil,
+    member = member, client_of = client_of, integrity = nil, departure = nil,
     asked = {}, -- number → { to, fn, timer }
     count = 0, -- of these
     number = 0, -- the last one given
   }, metatable)
   self.integrity = options and options.is_opaque and NO_INTEGRITY or integrity.new(self, member)
+  self.departure = departure.new(self, member)
   return self
 end
 
@@ -147,12 +152,15 @@ local function own_status(admin)
     id = member.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = member.core and member.core.log.last_term,
-    page = member.page, rebuild = admin.integrity.rebuild.state,
+    page = member.page, rebuild = admin.integrity.rebuild.state, unreached = {},
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
   }
   for i, peer in ipairs(status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }
+  end
+  for _, id in ipairs(member:config().ids) do
+    own.unreached[#own.unreached + 1] = id ~= member.id and not member:is_connected(id) and id or nil
   end
   return own
 end
@@ -173,6 +181,8 @@ local function change_here(admin, change, fn)
     member:transfer(change.id, finish)
   elseif change.kind == "rebuild" then
     admin.integrity:begin_rebuild(change.id, change.address, fn)
+  elseif change.kind == "remove" or change.kind == "demote" then
+    admin.departure:change(change, fn)
   elseif change.kind == "add" and configs.is_wildcard(change.address) then
     loop.defer(function()
       fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
@@ -207,6 +217,8 @@ function methods:was_told(from, what, answer)
     change_here(self, what[4], reply)
   elseif what[3] == "propose" and self.on_propose then
     self.on_propose(what[4], reply)
+  elseif what[3] == "leave" and from == self.member:leader() then
+    self.departure:was_asked(what[4] == true, reply)
   elseif what[3] == "integrity" then
     self.integrity:answer(from, reply, table.unpack(what, 4, 8))
   else
@@ -223,7 +235,8 @@ end
 ---  CLUSTERDOWN pass by themselves, of UNKNOWN nobody knows whether it was done
 function methods:change(wanted, fn)
   local function done(ok, text, definite, passing)
-    if ok then
+    -- The connection to a member ends with its removal, which can be the connection that was to bring the answer.
+    if ok or wanted.kind == "remove" and not definite and self.member:was_removed(wanted.id) then
       fn()
     elseif definite then
       fn((passing and "TRYAGAIN " or "ERR ") .. (text or "it was refused"))
@@ -298,6 +311,17 @@ local function state_of(own, peer, lag, leads)
   return lag > 1000 and "catching up" or "ok"
 end
 
+-- Followers send each other nothing until the leader fails, and that is too late to find out that they cannot.
+local function missing_link(config, id, answers)
+  for _, other in ipairs(config.ids) do
+    local unreached = answers[other] and answers[other].unreached -- older releases do not report it
+    if type(unreached) == "table" and collections.index_of(unreached, id) then
+      return ("%s cannot connect to it at %s; check that address and the network"):format(other,
+        config.members[id].address or "?")
+    end
+  end
+end
+
 local function member_row(admin, id, answers, leader, commit, map)
   local member, own = admin.member.core.config.members[id], answers[id]
   local peer = peer_of(leader, id)
@@ -305,15 +329,17 @@ local function member_row(admin, id, answers, leader, commit, map)
   local lag = math.max(0, commit - applied)
   local role = own and tostring(own.role) or "?"
   local leads = leader ~= nil and leader.id == id
+  local state = state_of(own, peer, lag, leads)
+  local unlinked = state == "ok" and missing_link(admin.member.core.config, id, answers)
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
     "address", member.address or "", "client", admin.client_of(id) or "",
     "term", own and integer(own.term) or 0, "applied", applied, "lag", lag,
     "last-contact-ms", leads and 0 or peer and math.floor((tonumber(peer.silent_for) or 0) * 1000) or -1,
-    "state", state_of(own, peer, lag, leads), "version", own and tostring(own.version) or "",
+    "state", unlinked and "partitioned" or state, "version", own and tostring(own.version) or "",
     "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
     "git-commit", own and tostring(own.git_commit or M.release_commit(own.version)) or "",
-    "problem", own and tostring(own.problem or "") or "",
+    "problem", unlinked or own and tostring(own.problem or "") or "",
   }
 end
 

@@ -159,9 +159,10 @@ end
 
 local function find_stall(self)
   local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.syncing[1]
+  local flushing = self.store and self.state.flushing
   if oldest and loop.now() > oldest.began + limit then
     return ("a sync of the log has taken more than %g s"):format(limit)
-  elseif self.store and self.state.flushing and loop.now() > self.state.flushing + FLUSH_STALL and not self:is_full() then
+  elseif flushing and loop.now() > flushing + FLUSH_STALL and not self:is_full() then
     return ("a flush of the store has taken more than %g s"):format(FLUSH_STALL)
   end
 end
@@ -185,6 +186,11 @@ local function tick(self)
     elseif self:is_full() then
       self.state:make_room()
       self.requests:hand_over()
+    elseif self.health.causes.stalled and not self.state.observer then -- otherwise repair.lua hands over
+      local successor = self.core:successor(self.health.handicap - 1)
+      if successor then
+        self:step { type = "transfer", to = successor }
+      end
     end
   end
   self:step { type = "tick" }

@@ -9,6 +9,7 @@
 -- asks again, also not after a restart: who demotes it means that.
 --
 -- A member whose explicit address is not the one in the configuration asks in the same way, with {"move", address}.
+-- The leader records an address only after it has reached the server there.
 
 local auth = require "lunode.raft.auth"
 local configs = require "lunode.raft.config"
@@ -17,6 +18,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
+local probe = require "lunode.raft.probe"
 
 local M = {}
 
@@ -26,6 +28,7 @@ local MAX_ANSWER = 4096 -- bytes
 
 local BECAME = { add = "a learner", promote = "a voter" }
 local WILDCARD = "%s is a wildcard address, which other machines cannot connect to; give --cluster-address HOST:PORT"
+local UNREACHED = "the leader %s cannot reach %s at %s: %s; check --cluster-address"
 local MALFORMED = "its request is malformed" -- also how releases before 0.3.0 answer "move"
 local TOO_OLD = "it runs a release before 0.3.0; keep the old address until all members are upgraded"
 
@@ -72,13 +75,22 @@ function M.answer(driver, id, frame, reply)
   if not change then
     return reply { "joined", verdict, text, "" }
   end
-  driver:change(change, function(_, err)
+  local function done(_, err)
     if not err then
       logger.info("raft: %s is now %s, as it requested", id, BECAME[change.kind] or "at " .. address)
     end
     local removed = driver:config().removed[id]
     reply { "joined", removed and "refused" or not err and change.kind == "promote" and "voter" or "waits",
       err and err.message or "it is a learner now", "" }
+  end
+  if not change.address then
+    return driver:change(change, done)
+  end
+  probe.check(driver, id, address, function(fault)
+    if fault then
+      return reply { "joined", "refused", UNREACHED:format(driver.id, id, address, fault), "" }
+    end
+    driver:change(change, done)
   end)
 end
 
@@ -154,10 +166,10 @@ function methods:ask()
   self.request = has_moved(driver) and "move" or self.address and "join" or nil
   if self.request == "move" and driver.core.leader == driver.id then
     self.asked = driver.id
-    M.answer(driver, driver.id, { "move", driver.options.address }, function(frame)
+    return M.answer(driver, driver.id, { "move", driver.options.address }, function(frame)
       on_joined(self, frame)
+      ask_later(self)
     end)
-    return ask_later(self)
   elseif self.request == "move" and not self.at then
     local config = driver.core.config
     local id = driver.core.leader or config.ids[loop.random(1, #config.ids)]

@@ -18,6 +18,8 @@ local call_owner = requests.call
 M.MAX_PAYLOAD = 16 << 20
 local MAX_MESSAGE = M.MAX_PAYLOAD + (4 << 20)
 local MUCH = 256 << 10 -- bytes
+local WAS_REMOVED = "%s was removed from the cluster"
+local REMOVED = "this member was removed from the cluster; stop its process"
 local LAG = 3 -- seconds for which a member may lack something that is committed
 
 -- What keeps a leader in office and elects one does not wait behind data: it goes ahead of them, too.
@@ -192,7 +194,11 @@ function M:meet_members()
     self.transport:open(id)
   end
   for id in pairs(applied.removed) do -- nobody sees in which order
+    self.transport:send_ahead(id, { "removed" }) -- the leader sends it no more entries
     self.transport:drop(id)
+  end
+  if applied.removed[self.id] then
+    self.health:set("removed", REMOVED)
   end
 end
 
@@ -222,8 +228,8 @@ local function accept(self, who, fn)
     end))
   end
   local known, err = disk_of(self, id)
-  if configs.decode(self.applied_config).removed[id] then
-    fn(("%s was removed from the cluster"):format(id))
+  if self:was_removed(id) then
+    fn(WAS_REMOVED:format(id))
   elseif err then
     fn(err)
   elseif known and known ~= disk then
@@ -275,6 +281,11 @@ function M:open_transport()
       end
       call_owner(self.options.on_link, id, true)
     end,
+    on_refused = function(_, reason)
+      if reason == WAS_REMOVED:format(self.id) then
+        self.health:set("removed", REMOVED)
+      end
+    end,
     on_lost = function(id)
       self.snapshots:abort(id)
       call_owner(self.options.on_link, id, false)
@@ -288,6 +299,8 @@ function M:open_transport()
         self.snapshots:on_have(id, frame)
       elseif kind == "message" then
         on_ahead(self, id, frame)
+      elseif kind == "removed" then
+        self.health:set("removed", REMOVED)
       elseif kind == "clock" then
         self.clock:was_answered(id, frame)
       elseif kind == "answer" then

@@ -136,6 +136,12 @@ function M:config()
 end
 
 ---@param id string
+---@return boolean  whether its removal has been applied here
+function M:was_removed(id)
+  return assert(configs.decode(self.applied_config)).removed[id] ~= nil
+end
+
+---@param id string
 ---@return integer?  the last index that the member is known to have; nil unless this one leads
 function M:match_index(id)
   local progress = self.core and self.core.peers[id]

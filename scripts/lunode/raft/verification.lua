@@ -30,6 +30,7 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field differing integer
 ---@field done boolean
 ---@field private leader string
+---@field private has_copies boolean
 ---@field private quorum integer
 ---@field private is_confirmed boolean  another voter has the leader's version of each row, and they are the majority
 ---@field private differences { row: string, summaries: table<string, string> }[]
@@ -58,7 +59,7 @@ function M.new(run, core, ask, essence)
   return setmetatable({
     run = run, index = core.log.last, ask = ask, members = members, rows = 0, differing = 0, differences = {},
     done = false, pinning = {}, pins = {}, essence = essence, leader = core.id, quorum = core.config.quorum,
-    is_confirmed = true,
+    is_confirmed = true, has_copies = false,
   }, metatable)
 end
 
@@ -149,7 +150,8 @@ local function with_witnesses(self, members, row, summaries)
       self.ask(member.id, function(answer)
         member.is_witness = answer ~= nil -- each further question would wait for its timeout
         if type(answer) == "table" and is_cursor(answer[1]) then
-          list[#list + 1], summaries[member.id] = member, answer[1] and (self.essence(row, answer[1]) or answer[1]) or nil
+          list[#list + 1] = member
+          summaries[member.id] = answer[1] and (self.essence(row, answer[1]) or answer[1]) or nil
         end
         event:resolve(true)
       end, "row", self.run, row)
@@ -173,8 +175,9 @@ local function compare_row(self, members, row, summaries)
     right = majority(with_witnesses(self, members, row, summaries), summaries, false)
   end
   self.is_confirmed = self.is_confirmed and right == (summaries[self.leader] or false)
-  if right == nil and #members < #self.members then
-    -- While a sound member is down, one that is known to have diverged must not take the other sound ones with it.
+  if right == nil and (#members < #self.members or self.has_copies) then
+    -- While a sound member is down or has no vote of its own, one that is known to have diverged must not take the other
+    -- sound ones with it.
     right = majority(members, summaries, true)
   end
   for _, member in ipairs(members) do
@@ -235,6 +238,24 @@ local function compare_chunk(self, from)
   return at
 end
 
+-- Gives the members whose stores are copies of each other one origin. A copy of a diverged store is as suspect.
+local function trace_copies(self)
+  for _, member in ipairs((self:compared())) do
+    local source, before = self.pins[member][2], member.origin
+    if type(source) == "string" then
+      local origin = source
+      for _, other in ipairs(self.members) do
+        origin = other.id == source and other.origin or origin
+        member.was_diverged = member.was_diverged or other.id == source and other.was_diverged
+      end
+      for _, other in ipairs(self.members) do
+        other.origin = other.origin == before and origin or other.origin
+      end
+      self.has_copies = true
+    end
+  end
+end
+
 ---Asks all members to pin the index. Must be called in the same iteration of the event loop as `new`.
 function methods:pin()
   self.pinning, self.pins = send_all(self, "pin", self.index)
@@ -246,10 +267,9 @@ function methods:compare()
     event:wait()
   end
   for _, member in ipairs((self:compared())) do
-    local pin = self.pins[member]
-    member.was_diverged, member.is_witness = pin[1] == true, member.voter
-    member.origin = type(pin[2]) == "string" and pin[2] or member.id
+    member.was_diverged, member.is_witness = self.pins[member][1] == true, member.voter
   end
+  trace_copies(self)
   local from = "" ---@type string|false
   while from do
     from = compare_chunk(self, from)

@@ -574,6 +574,9 @@ function M.start(read_code, options)
   self.admin = admin.new(self.driver, function(id)
     return id == self.driver.id and self:client_address() or self.upgrades:client_of(id)
   end)
+  function self.admin.departure.is_busy()
+    return next(self.forwarding.asked) ~= nil
+  end
   self.copies = copies.new(function()
     return self.driver.store
   end, function()

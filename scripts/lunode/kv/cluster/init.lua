@@ -163,6 +163,9 @@ function M.open(node, options, open_groups)
     local host, port = members.client_address(node, id)
     return host and ("%s:%d"):format(host, port)
   end)
+  function node.admin.departure.is_busy()
+    return node.writes:count_waiting() > 0
+  end
   watch_health(node)
   node.admin.integrity.contents.walk = canonical.walk
   node.admin.integrity.contents.essence = canonical.essence

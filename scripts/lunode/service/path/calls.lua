@@ -196,10 +196,12 @@ function methods:dispatch()
   if leader == member.driver.id then
     return member.writer:add_all(waiting)
   end
-  local sent = {}
+  local sent, causes = {}, member.health.causes
+  local refusal = (causes.removed or causes.leaving or causes.forked) and member:unsound()
   for _, call in ipairs(waiting) do
-    call.refusal = not leader and NO_LEADER or nil
-    if not leader or not pack(call) then
+    call.refusal = refusal or not leader and NO_LEADER or nil
+    call.deadline = refusal and 0 or call.deadline -- no later attempt would succeed here
+    if call.refusal or not pack(call) then
       self:settle(call)
     else
       call.request = self:identify(call.request)

@@ -29,7 +29,7 @@ local TOTAL_BYTES = buggify.value("service bytes of all topics", 32 << 20, 3000)
 local BATCH_OVERHEAD = 256
 local MAX_CURSORS = buggify.value("service cached cursors", 10000, 2)
 local CLOSING = errors.definite("ECLOSING", "this member is stopping; try another one")
-local NO_LEADER = errors.definite("ENOLEADER", "this member has no leader, so it may be missing changes")
+local NO_LEADER = errors.definite("ENOLEADER", "this member has no leader or lags, so it may be missing changes")
 
 ---A request for the next batch. It may be used again after its reply.
 ---@class lunode.service.watcher
@@ -134,7 +134,7 @@ end
 
 local function tick(self)
   local member, now, batch = self.member, loop.now(), progress(self)
-  self.led_at = member.driver:leader() and now or self.led_at
+  self.led_at = member.driver:leader() and not member.driver:is_behind() and now or self.led_at
   for _, topic in ipairs(member.machine.applying and {} or self.topics:list()) do
     if now > self.led_at + member.patience or not topic.first and now > topic.used + watch.IDLE then
       drop(self, topic, NO_LEADER)

@@ -1,0 +1,96 @@
+-- Removes or demotes a member so that its clients notice nothing. Part of admin.lua, whose requests it uses.
+--
+-- The leader stops replicating to a member as soon as it proposes its removal, so that member never learns the outcome
+-- of the writes that it has forwarded. It is therefore asked first to refuse new requests and to finish the others.
+-- A leader hands over first, because the others would otherwise have to wait for an election timeout.
+--
+--   {"admin", number, "leave", is_leaving}    answered once no forwarded write is in progress
+
+local loop = require "lunode.loop"
+
+local M = {}
+
+local DRAIN, POLL = 2, 0.01 -- seconds for which a member may finish its writes, and between two checks
+local LAPSE = 10 -- seconds after which a member serves again if it has not been removed
+local LEAVING = "this member is being removed from the cluster"
+
+---@class lunode.raft.departure
+---@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes; set by the owner
+---@field private admin lunode.raft.admin
+---@field private driver lunode.raft.driver
+---@field private lapses_at number
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.departure" }
+
+---@param admin lunode.raft.admin
+---@param driver lunode.raft.driver
+---@return lunode.raft.departure
+function M.new(admin, driver)
+  local self = setmetatable({
+    admin = admin, driver = driver, lapses_at = 0, is_busy = function() return false end,
+  }, metatable)
+  driver.health:watch("leaving", function()
+    return loop.now() < self.lapses_at and LEAVING
+  end)
+  return self
+end
+
+---The leader is about to remove this member, or has failed to.
+---@param is_leaving boolean
+---@param reply fun(result: true)
+function methods:was_asked(is_leaving, reply)
+  local deadline = loop.now() + DRAIN
+  self.lapses_at = is_leaving and loop.now() + LAPSE or 0
+  self.driver.health:set("leaving", is_leaving and LEAVING)
+  local function check()
+    if self.driver.closed then
+      return
+    elseif is_leaving and self.is_busy() and loop.now() < deadline then
+      return loop.timer(POLL, check)
+    end
+    reply(true)
+  end
+  loop.timer(POLL, check) -- the requests of this iteration are not counted yet
+end
+
+-- The new leader refuses changes until it has committed an entry, which a read waits for.
+local function hand_over(self, successor, change, fn, change_here)
+  local driver = self.driver
+  driver:transfer(successor, function(ok)
+    if not ok then
+      return change_here()
+    end
+    driver:read(function()
+      self.admin:ask(successor, LAPSE, fn, "change", change)
+    end)
+  end)
+end
+
+---Makes a change that takes a member's vote or its membership.
+---@param change { kind: "remove"|"demote", id: string }
+---@param fn fun(ok: boolean?, text: string?, definite: boolean?, passing: boolean?)
+function methods:change(change, fn)
+  local driver, admin, id = self.driver, self.admin, change.id
+  local is_valid = driver:is_leader() and driver:config():with(change)
+  local successor = is_valid and id == driver.id and driver.core:successor(driver.health.handicap)
+  local drains = is_valid and id ~= driver.id and change.kind == "remove" and driver:is_reachable(id)
+  local function change_here()
+    driver:change(change, function(_, err)
+      if not err then
+        return fn(true)
+      elseif drains and err.definite and not driver.closed then
+        admin:ask(id, DRAIN, function() end, "leave", false)
+      end
+      fn(false, err.message, err.definite, err.passing)
+    end)
+  end
+  if successor then
+    hand_over(self, successor, change, fn, change_here)
+  elseif drains then
+    admin:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers: older releases refuse
+  else
+    change_here()
+  end
+end
+
+return M
