@@ -39,9 +39,9 @@ static int pending_put(lua_State *L) {
             lua_seti(L, UNDO, length + i);
         lua_pushinteger(L, length + 3);
         lua_setfield(L, SELF, "undo_length");
-    } else if (get_field(L, SELF, ADDED) == LUA_TTABLE) {
-        append(L, OWNER + 1, KEY);
     }
+    if (get_field(L, SELF, ADDED) == LUA_TTABLE)
+        append(L, lua_gettop(L), KEY);
     if (!lua_rawequal(L, OWNER, OPEN)) {
         append(L, OPEN, KEY);
         lua_pushvalue(L, KEY);

@@ -8,6 +8,7 @@ local collections = require "lunode.collections"
 local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
 local settings = require "lunode.node.settings"
+local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -25,11 +26,12 @@ M.settings = settings.view(function() end)
 ---@class lunode.service.definition
 ---@field name string  the service's name; members of a service with another name are refused
 ---@field version? integer  schema version of the rows, 1 … 255 (default 1); raising it runs `migrate`
----@field migrate? fun(ctx: lunode.service.context, from: integer)  converts the rows from version `from`. It runs once,
----  on the leader, before any other code of this version
----@field migrate_row? fun(key: string, value: any, from: integer, shard_key: string?): any  converts one row of version
----  `from`, in the background and when the row is read. Returns the new value, or changes `value` in place. It may
----  receive a row several times and on any member, so it must be a pure function. It requires a raised `version`
+---@field migrate? table<integer, function>|fun(ctx: lunode.service.context, from: integer)  for each version, the step
+---  that converts the rows to it. A step runs once, on the leader, before any other code of its version. A plain
+---  function runs each time that `version` is raised
+---@field migrate_row? table<integer, function>|fun(key: string, value: any, from: integer, shard_key: string?): any
+---  the same for one row, in the background and when the row is read. Returns the new value, or changes `value` in
+---  place. It may receive a row several times and on any member, so it must be a pure function
 ---@field settings? table<string, string|number|boolean|lunode.setting>  for each setting its default,
 ---  `service.secret`, or a table with `default`, `type` and `help`. Each has an option, an environment variable and a
 ---  config key; `service.settings` has the values
@@ -77,6 +79,7 @@ M.settings = settings.view(function() end)
 ---@field effects table<string, function>
 ---@field migrate? function
 ---@field migrate_row? function
+---@field steps table<string, table<integer, function>>  of those two, if they were given by version
 ---@field serve? function
 ---@field settings lunode.node.setting[]
 ---@field figures? function
@@ -115,7 +118,7 @@ local function fault_of_head(given)
       return ("%s must be true or false, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, what in ipairs { "migrate", "migrate_row", "metrics", "figures", "check", "serve" } do
+  for _, what in ipairs { "metrics", "figures", "check", "serve" } do
     if given[what] ~= nil and type(given[what]) ~= "function" then
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
@@ -259,16 +262,21 @@ function M.define(definition)
   if fault then
     error("service.define: " .. fault, 2)
   end
-  return setmetatable({
+  local service = setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
-    migrate = definition.migrate, figures = definition.metrics or definition.figures, check = check,
+    figures = definition.metrics or definition.figures, check = check,
     tables = tables, tags = definition.tags ~= false,
     effects = definition.effects or {}, deferrable = deferrable,
-    migrate_row = definition.migrate_row, serve = definition.serve, settings = declared,
+    serve = definition.serve, settings = declared,
     frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,
   }, metatable)
+  fault = steps.compile(service, definition)
+  if fault then
+    error("service.define: " .. fault, 2)
+  end
+  return service
 end
 
 ---@param value any

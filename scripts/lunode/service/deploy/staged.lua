@@ -2,6 +2,7 @@
 -- Growing a table of millions of strings stops the loop for seconds, which causes an election. They are dropped as a
 -- whole if `migrate` fails, so nothing is kept for a rollback.
 
+local gaps = require "lunode.service.state.gaps"
 local stores = require "lunode.store"
 
 local M = {}
@@ -13,6 +14,7 @@ local ROW_OVERHEAD = 96 -- bytes
 ---@class lunode.service.staged
 ---@field store lunode.store_handle  the committed rows
 ---@field own lunode.store_handle
+---@field deleted lunode.service.gaps
 ---@field max_bytes integer
 ---@field free integer  bytes
 local methods = {}
@@ -26,7 +28,9 @@ function M.new(pending, max_bytes)
   for key, value in pairs(pending.values) do -- into an ordered store: the order does not show
     own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)
   end
-  return setmetatable({ store = pending.store, own = own, max_bytes = max_bytes, free = max_bytes }, metatable)
+  return setmetatable({
+    store = pending.store, own = own, deleted = gaps.new(), max_bytes = max_bytes, free = max_bytes,
+  }, metatable)
 end
 
 local function value_of(tagged)
@@ -55,6 +59,9 @@ function methods:put(key, value)
       .. "(--operation-memory); migrate_row has no such limit"):format(self.max_bytes) })
   end
   self.free = free
+  if value and self.deleted[1] then
+    self.deleted:fill(key)
+  end
   own:put(key, tagged)
 end
 
@@ -63,40 +70,46 @@ function methods:delete(key)
   self:put(key, nil)
 end
 
+---@return lunode.service.gaps
+function methods:gaps()
+  return self.deleted
+end
+
+-- Merges its own rows into a scan of the store. A deleted row has no value.
+local function merge(self, from, to, options)
+  local step, reverse, own = self.store:scan(from, to, options), options and options.reverse and true or false, self.own
+  local stored, stored_value = nil, nil
+  local is_taken = true
+  return function()
+    if is_taken then
+      stored, stored_value = step()
+    end
+    local key, value = stored, stored_value
+    for row, tagged in own:scan(from, to, options) do -- luacheck: ignore 512
+      if not key or row == key or (row < key) ~= reverse then
+        key, value = row, value_of(tagged)
+      end
+      break
+    end
+    is_taken = key ~= nil and key == stored
+    if not key then
+      return nil
+    elseif reverse then
+      to = key
+    else
+      from = key .. "\0"
+    end
+    return key, value
+  end
+end
+
 ---Like the store's scan: each step returns the next row as it is then.
 ---@param from string
 ---@param to string
 ---@param options? table
 ---@return fun(): string?, string?
 function methods:scan(from, to, options)
-  local step, reverse, own = self.store:scan(from, to, options), options and options.reverse and true or false, self.own
-  local stored, stored_value = nil, nil
-  local is_taken = true
-  return function()
-    while true do
-      if is_taken then
-        stored, stored_value = step()
-      end
-      local key, value = stored, stored_value
-      for row, tagged in own:scan(from, to, options) do -- luacheck: ignore 512
-        if not key or row == key or (row < key) ~= reverse then
-          key, value = row, value_of(tagged)
-        end
-        break
-      end
-      is_taken = key ~= nil and key == stored
-      if not key then
-        return nil
-      elseif reverse then
-        to = key
-      else
-        from = key .. "\0"
-      end
-      if value then
-        return key, value
-      end
-    end
-  end
+  return gaps.scan(self, merge, from, to, options)
 end
 
 ---Walks the writes, and closes the store after the last one.

@@ -4,7 +4,8 @@
 --
 -- Members tell each other what they have (raft/facts.lua), and to read their files again:
 --
---   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error}}
+--   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error,
+--     true from each release after 0.3.0}}
 --   {"reload"}                                  {"reload", what is wrong with its file, if anything}
 
 local collections = require "lunode.collections"
@@ -12,7 +13,6 @@ local deferred = require "lunode.service.state.deferred"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local facts = require "lunode.raft.facts"
-local failures = require "lunode.service.path.failures"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"
@@ -21,6 +21,7 @@ local starts = require "lunode.service.jobs.starts"
 local task = require "lunode.task"
 local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.service.state.versions"
+local warnings = require "lunode.service.deploy.warnings"
 
 local M = {}
 
@@ -30,7 +31,7 @@ local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this lim
 
 ---@class lunode.service.upgrades
 ---@field own lunode.service.code  what is in this member's file
----@field warning string?  about the pending work that `own` lacks
+---@field warning string?  about `own` (warnings.lua)
 ---@field facts lunode.raft.facts
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.upgrades" }
@@ -52,7 +53,8 @@ function M.new(driver, writer, read_code, own, address)
   }, metatable)
   self.facts = facts.new(driver, "code", function()
     local definition = self.own.definition
-    return { self.own.id, definition.version, definition.operations, self.address(), writer.member.serving:outcome() }
+    local started, failure = writer.member.serving:outcome()
+    return { self.own.id, definition.version, definition.operations, self.address(), started, failure, true }
   end)
   return self
 end
@@ -85,6 +87,14 @@ local function is_agreed(self)
   return #differing == 0 and same >= self.driver:config().quorum
 end
 
+local function outdated_member(self)
+  for _, id in ipairs(self.driver:config().ids) do
+    if id ~= self.driver.id and not (self.facts.told[id] or {})[7] then
+      return id
+    end
+  end
+end
+
 local function drop_staged(job)
   if job.staged then
     job.staged:close()
@@ -101,7 +111,7 @@ local function switch(job, writer)
     return -- another leader was first
   end
   local definition = code.definition
-  local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition)
+  local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition, job.outdated)
   if migrate and machine.groups and transitions.all_leaving(machine.store)[1] then
     return -- `migrate` would not see the slots that are being handed over, and they may stay. `look` tries again
   end
@@ -141,9 +151,14 @@ function methods:look()
     or self.refused[self.own.id] or running and not is_agreed(self) then
     return
   end
+  local warning = running and not self.warning and warnings.of(self.machine, self.own)
+  if warning then -- after a restart; a reload has logged it
+    self.warning = warning
+    logger.warn("%s", warning)
+  end
   self.proposed = true
   self.writer:add {
-    code = self.own, run = switch, frees = true,
+    code = self.own, run = switch, frees = true, outdated = outdated_member(self),
     done = function(job)
       self.proposed = false
       drop_staged(job)
@@ -175,7 +190,7 @@ function methods:read()
     code.resources:discard()
     return nil, err
   end
-  self.own, self.warning = code, select(2, pcall(failures.orphans, self.machine, code.definition))
+  self.own, self.warning = code, warnings.of(self.machine, code)
   if self.warning then
     logger.warn("%s", self.warning)
   end

@@ -12,8 +12,10 @@
 --
 -- `rest` is 0x8000 plus the difference between an integer and the nearest float.
 
+local collections = require "lunode.collections"
 local key_of = require("lunode.index_key").of
 local msgpack = require "lunode.msgpack"
+local steps = require "lunode.service.state.steps"
 
 local M = {}
 
@@ -37,6 +39,13 @@ local FORMAT, NONE = 1, {}
 ---@return string?
 function M.entry(index, prefix, record, id)
   return key_of(prefix, index.tag, index.parts, record, index.is_unique and "" or id)
+end
+
+---The Lua type of a field's values.
+---@param declared string
+---@return string
+function M.key_type(declared)
+  return declared == "integer" and "number" or declared
 end
 
 ---@param key string  in `ctx.store`
@@ -97,6 +106,17 @@ local function is_unused(view, index)
   return not view:scan(name .. "/", name .. "0")() and not view:scan(tag, tag .. "\xFF")()
 end
 
+-- The field of an index whose type differs from that in the running code.
+local function retyped_part(machine, index)
+  local schema = machine.code and machine.code.definition.tables
+  local before = schema and rawget(schema.tables, index.table.name)
+  for _, part in ipairs(before and index.parts or NONE) do
+    if before.fields[part] and M.key_type(before.fields[part].type) ~= M.key_type(index.table.fields[part].type) then
+      return ("%s.%s"):format(index.table.name, part)
+    end
+  end
+end
+
 ---What new code changes.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.view
@@ -104,20 +124,23 @@ end
 ---@return table<string, boolean> added  the tags of the indexes that need to be filled
 ---@return lunode.service.index? first  one of them
 ---@return boolean has_removed
+---@return string? retyped  an indexed field whose stored values may have another type than the new one
 function M.changes(machine, view, definition)
   local schema, old, added, first = definition.tables or { tags = NONE, indexes = NONE }, {}, {}, nil
-  local migrates = definition.migrate and definition.version > (machine.version or definition.version)
-  local has_removed = false
+  local migrates = steps.next(definition, "migrate", machine.version)
+  local has_removed, retyped = false, nil
   for _, tag in ipairs((M.catalog(machine) or NONE).tags or NONE) do
     old[tag] = not (migrates and definition.spread ~= machine.is_spread) -- resharding drops all entries
     has_removed = has_removed or not schema.indexes[tag]
   end
   for _, tag in ipairs(machine.version and schema.tags or NONE) do
-    if not old[tag] and (migrates or machine.is_spread or not is_unused(view, schema.indexes[tag])) then
-      added[tag], first = true, first or schema.indexes[tag]
+    local index = schema.indexes[tag]
+    local part = retyped_part(machine, index)
+    if (part or not old[tag]) and (migrates or machine.is_spread or not is_unused(view, index)) then
+      added[tag], first, retyped = true, first or index, retyped or part
     end
   end
-  return added, first, has_removed
+  return added, first, has_removed, retyped
 end
 
 ---Writes the catalog of new code, if the service has or had tables.
@@ -125,12 +148,13 @@ end
 ---@param view lunode.service.view
 ---@param definition lunode.service
 ---@param added table<string, boolean>
-function M.write_catalog(machine, view, definition, added)
-  local old = M.catalog(machine)
+---@param is_fill_only boolean
+function M.write_catalog(machine, view, definition, added, is_fill_only)
+  local old, filling = M.catalog(machine), collections.merge(collections.merge({}, M.filling(machine)), added)
   if definition.tables or old then
     view:put(M.CATALOG, msgpack.encode {
       format = FORMAT, tags = definition.tables and definition.tables.tags or NONE,
-      filling = machine.is_migrating and M.filling(machine) or added, is_fill_only = not definition.migrate_row,
+      filling = filling, is_fill_only = is_fill_only,
     })
   end
 end

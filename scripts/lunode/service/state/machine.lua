@@ -298,13 +298,14 @@ local function apply_effects(self, given)
   if given.migrated then
     self.store:delete_range(migration.ROW, migration.PAST)
   end
-  self.is_migrating = migration.state(self.store) ~= nil
+  local from = migration.state(self.store)
+  self.is_migrating = from ~= nil
   if given.code then
     local before, version = self.code_id, self.version
     self.version, self.is_spread = given.code.version, given.code.spread
     -- Before its first map the member may have had no group, and a replay must write the same rows.
-    if self.groups and self.groups.number and version and version ~= self.version then
-      self.groups:drop_copy() -- its rows are of the version before
+    if self.groups and self.groups.number and version and (version ~= self.version or from == version) then
+      self.groups:drop_copy() -- its rows are of the version before, or lack the entries of a new index
     end
     load_code(self)
     if self.code_id ~= before then

@@ -4,10 +4,12 @@
 --   "m"      → from:u8 rows:i64be cursor     rows before the cursor are converted; `rows` counts them
 --   "m" row  → ""                            the row is after the cursor, and the new code has written it
 --
--- Row "m" exists from the entry at which the new code takes over until the last row is converted.
+-- Row "m" exists from the entry at which the new code takes over until the last row is converted. If `from` is the
+-- current version, the migration only fills indexes.
 
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
+local steps = require "lunode.service.state.steps"
 local write_set = require "lunode.service.state.write_set"
 
 local byte, sub, decode, encode = string.byte, string.sub, msgpack.decode, msgpack.encode
@@ -68,7 +70,7 @@ end
 ---@return string bytes
 function M.convert(machine, from, row, bytes)
   local definition, at, expiry, _ = machine.code.definition, 1, nil, nil
-  if not definition.migrate_row then -- the migration only fills indexes
+  if from == machine.version or not definition.migrate_row then -- the migration only fills indexes
     return bytes
   elseif byte(bytes) == EXPIRES then
     _, expiry, at = HEAD:unpack(bytes)
@@ -143,14 +145,24 @@ local function is_raised(machine, definition)
   return definition.version > (machine.version or definition.version)
 end
 
----Starts a migration, if new code needs one. REQUIRES: the same write set makes that code take over.
+-- Whether `migrate_row` has work to do: in the migration in progress, or else in the one that this code would start.
+local function converts(machine, view, definition)
+  if not machine.is_migrating then
+    return steps.next(definition, "migrate_row", machine.version) ~= nil
+  end
+  return M.state(view) < machine.version and not (indexes.catalog(machine) or {}).is_fill_only
+end
+
+---Starts a migration, if new code needs one; a new index restarts one that only fills indexes. REQUIRES: the same write
+---set makes that code take over.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.view
 ---@param definition lunode.service
 function M.start(machine, view, definition)
   local added, first, has_removed = indexes.changes(machine, view, definition)
-  indexes.write_catalog(machine, view, definition, added)
-  if (definition.migrate_row or first or has_removed) and is_raised(machine, definition) then
+  local is_converting = converts(machine, view, definition)
+  indexes.write_catalog(machine, view, definition, added, not is_converting)
+  if first or (is_converting or has_removed) and is_raised(machine, definition) then
     view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, definition.spread and "" or "d"))
   end
 end
@@ -159,19 +171,30 @@ end
 ---@param machine lunode.service.machine
 ---@param view lunode.service.view
 ---@param definition lunode.service
+---@param outdated? string  a member that may run release 0.3.0
 ---@return string?
-function M.refusal(machine, view, definition)
-  local _, added = indexes.changes(machine, view, definition)
-  local is_fill_only = (indexes.catalog(machine) or {}).is_fill_only
-  if added and not is_raised(machine, definition) then
-    return ("the index %s of %s is new: raise `version`, so that it is filled"):format(added.name, added.table.name)
+function M.refusal(machine, view, definition, outdated)
+  local _, added, _, retyped = indexes.changes(machine, view, definition)
+  local online = steps.next(definition, "migrate_row", machine.version)
+  local from, is_converting = M.state(view), converts(machine, view, definition)
+  if retyped and not (online or steps.next(definition, "migrate", machine.version)) then
+    return ("%s is indexed, and its type has changed: raise `version`, and convert the stored values with "
+      .. "`migrate_row`"):format(retyped)
+  elseif online and definition.steps.migrate and steps.next(definition, "migrate", online) then
+    return ("a step of `migrate` needs the rows of version %d, which `migrate_row` converts in the background; deploy "
+      .. "that version first"):format(online)
+  elseif outdated and (definition.migrate_row or definition.spread) and not is_raised(machine, definition)
+    and (added or definition.migrate_row and from and from == machine.version) then
+    -- That release would convert the rows again, and keep a partly received slot without the new entries.
+    return ("indexes are filled without a new `version` only if all members support that; upgrade or start %s"):format(
+      outdated)
   elseif not machine.is_migrating then
     return nil
-  elseif definition.version > machine.version or definition.spread ~= machine.is_spread then
+  elseif definition.version > machine.version or definition.spread ~= machine.is_spread or added and is_converting then
     return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
-  elseif is_fill_only and definition.migrate_row then
+  elseif not is_converting and steps.next(definition, "migrate_row", from) then
     return "indexes are still being filled; add `migrate_row` with a higher version when that has finished"
-  elseif not is_fill_only and not definition.migrate_row then
+  elseif is_converting and not steps.next(definition, "migrate_row", from) then
     return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
   end
 end

@@ -4,6 +4,7 @@
 --
 -- A limit can end a handler at any instruction of this module. Every method therefore keeps enough to roll back.
 
+local gaps = require "lunode.service.state.gaps"
 local key_index = require "lunode.service.state.key_index"
 local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
@@ -21,8 +22,10 @@ local M = {}
 ---@field private undo any[]  row, value, owner, row, …
 ---@field private undo_length integer
 ---@field private index lunode.service.key_index?  built by the first scan
----@field private added string[]?  rows that were written since the index was built; `indexed` of them are in it
+---@field package added string[]?  the writes since the index was built; `indexed` of them are in it
 ---@field private indexed integer
+---@field private deleted lunode.service.gaps?  valid with the index; knows of the first `filled` writes
+---@field private filled integer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.pending" }
 
@@ -31,7 +34,7 @@ local metatable = { __index = methods, __name = "lunode.service.pending" }
 function M.new(store)
   return setmetatable({
     store = store, values = {}, keys = {}, owners = {}, sealed = {}, sealed_rows = 0, mark = 0, undo = {},
-    undo_length = 0, index = nil, added = nil, indexed = 0, is_full = false,
+    undo_length = 0, index = nil, added = nil, indexed = 0, deleted = nil, filled = 0, is_full = false,
   }, metatable)
 end
 
@@ -115,7 +118,7 @@ end
 -- ---------------------------------------------------------------- scans
 
 ---The index, with every pending row in it.
----@private
+---@package
 ---@return lunode.service.key_index
 function methods:sorted()
   if not self.index then
@@ -123,6 +126,7 @@ function methods:sorted()
     for _, keys in ipairs(self.sealed) do
       table.move(keys, 1, #keys, #added + 1, added)
     end
+    self.deleted, self.filled = gaps.new(), #added
     self.added, self.indexed, self.index = added, 0, key_index.new()
   end
   local added = self.added --[[@as string[] ]]
@@ -133,13 +137,22 @@ function methods:sorted()
   return self.index
 end
 
----Like the store's scan: each step returns the next row as it is then, so a handler may write while it scans.
----REQUIRES: no write set is applied or rolled back during the scan.
----@param from string
----@param to string
----@param options? table
----@return fun(): string?, string?
-function methods:scan(from, to, options)
+---REQUIRES: a scan is in progress.
+---@return lunode.service.gaps
+function methods:gaps()
+  local deleted, added = assert(self.deleted), assert(self.added)
+  for i = self.filled + 1, deleted[1] and #added or 0 do
+    if self.values[added[i]] then
+      deleted:fill(added[i])
+    end
+  end
+  self.filled = #added
+  return deleted
+end
+
+-- Merges the pending rows into a scan of the store. A deleted row has no value.
+---@param self lunode.service.pending
+local function merge(self, from, to, options)
   local step, reverse, values = self.store:scan(from, to, options), options and options.reverse and true, self.values
   local stored, stored_value, is_stored_taken = nil, nil, true
   local pending, is_pending_known, seen = nil, false, 0
@@ -167,29 +180,32 @@ function methods:scan(from, to, options)
   end
 
   return function()
-    while true do
-      if is_stored_taken then
-        stored, stored_value = step()
-        is_stored_taken = false
-      end
-      next_pending()
-      local key = stored
-      if pending and (not key or (pending < key) ~= (reverse or false)) then
-        key = pending
-      end
-      if not key then
-        return nil
-      end
-      last, is_stored_taken, is_pending_known = key, key == stored, key ~= pending
-      local value = values[key] ---@type string|false|nil
-      if value == nil and is_stored_taken then
-        value = stored_value
-      end
-      if value then
-        return key, value
-      end
+    if is_stored_taken then
+      stored, stored_value = step()
+      is_stored_taken = false
     end
+    next_pending()
+    local key = stored
+    if pending and (not key or (pending < key) ~= (reverse or false)) then
+      key = pending
+    end
+    if not key then
+      return nil
+    end
+    last, is_stored_taken, is_pending_known = key, key == stored, key ~= pending
+    local value = values[key]
+    return key, value == nil and is_stored_taken and stored_value or value
   end
+end
+
+---Like the store's scan: each step returns the next row as it is then, so a handler may write while it scans.
+---REQUIRES: no write set is applied or rolled back during the scan.
+---@param from string
+---@param to string
+---@param options? table
+---@return fun(): string?, string?
+function methods:scan(from, to, options)
+  return gaps.scan(self, merge, from, to, options)
 end
 
 return M

@@ -3,6 +3,7 @@
 local deferred = require "lunode.service.state.deferred"
 local migration = require "lunode.service.state.migration"
 local rows = require "lunode.service.state.rows"
+local steps = require "lunode.service.state.steps"
 
 local M = {}
 
@@ -17,13 +18,14 @@ end
 ---@param machine lunode.service.machine
 ---@param view lunode.store_handle|lunode.service.pending
 ---@param definition lunode.service  of the new code
+---@param outdated? string  a member that may run release 0.3.0
 ---@return string? refusal
 ---@return function? migrate
 ---@return boolean? is_resharded  the service was not sharded before, and is now
-function M.plan(machine, view, definition)
+function M.plan(machine, view, definition, outdated)
   local to = definition.version
   local from = machine.version or to
-  local migrate = to > from and definition.migrate or nil
+  local migrate = steps.next(definition, "migrate", from) and definition.migrate or nil
   local is_other = machine.version ~= nil and machine.is_spread ~= definition.spread
   if is_other and has_rows(view) and not (definition.spread and migrate) then
     return definition.spread and WAS_WHOLE or WAS_SPREAD
@@ -31,7 +33,7 @@ function M.plan(machine, view, definition)
     return ("the rows have version %d, but the code has version %d; to roll back to this code, give it version %d")
       :format(from, to, from)
   end
-  local refusal = migration.refusal(machine, view, definition)
+  local refusal = migration.refusal(machine, view, definition, outdated)
   return refusal, not refusal and migrate or nil, is_other and definition.spread
 end
 

@@ -1,7 +1,7 @@
 -- `ctx.tables`: validated records with indexes, in the rows of `ctx.store`. Each write changes a record and its index
--- entries together, after all of its checks. Layout: tables/indexes.lua. Guide: docs/guide/tables.md.
+-- entries together, after all of its checks. Layout: state/indexes.lua. Guide: docs/guide/tables.md.
 
-local crypto = require "lunode.crypto"
+local cursors = require "lunode.service.tables.cursors"
 local indexes = require "lunode.service.state.indexes"
 local key_of = require("lunode.index_key").of
 local keyed = require "lunode.service.state.keyed"
@@ -17,7 +17,7 @@ local operation, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KE
 
 local M = {}
 
-local MAX_ID, MAX_RECORD, MAX_PAGE_BYTES, MAX_CURSOR = 256, 1 << 20, 4 << 20, 2048 -- bytes
+local MAX_ID, MAX_RECORD, MAX_PAGE_BYTES = 256, 1 << 20, 4 << 20 -- bytes
 local DEFAULT_LIMIT, MAX_LIMIT = 100, 1000
 local PAGE_OPTIONS = { "after", "from", "limit", "reverse", "to", "where" }
 local NONE, REVERSE = {}, { reverse = true }
@@ -105,7 +105,8 @@ local function write_entries(self, op, id, packed_id, old, new, at)
   elseif after and #after > MAX_KEY and #entry_of(index, "", new, "") - indexes.TAG_END > MAX_KEY then
     refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
       index.name, MAX_KEY))
-  elseif after and index.is_unique and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
+  elseif after and (index.is_unique or after:find("\0\xFF", 1, true)) -- see `position_of`
+    and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
     refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
   end
   write_entries(self, op, id, packed_id, old, new, at + 1)
@@ -153,12 +154,16 @@ function methods:insert(record)
   return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
 end
 
+local function replaced_by(self, record)
+  return type(record.id) == "string" and load(self, operation(), record.id)
+end
+
 ---Adds a record, or replaces the one with the same id.
 ---@param record table  with an `id`
 ---@return table record  a copy
 function methods:put(record)
   local op = operation(self, "put", true)
-  local new = schemas.validate(self, record)
+  local new = schemas.validate(self, record, nil, replaced_by)
   local row, old = stored(self, op, record.id)
   return write(self, op, record.id, row, old, new)
 end
@@ -171,7 +176,7 @@ function methods:update(id, changes)
   local op = operation(self, "update", true)
   local old = load(self, op, check_id(self, id))
   local new = old and schemas.validate(self, changes, old)
-  if new and changes.id ~= nil and changes.id ~= id then
+  if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
     refuse(self, "id", "EINVAL", "cannot be changed")
   end
   return new and write(self, op, id, op.prefix .. self.prefix .. id,
@@ -199,7 +204,7 @@ end
 local function prefix_of(self, op, index, values, count)
   for at = 1, count do
     local field, value = self.fields[index.parts[at]], values[at]
-    local wanted = field and (field.type == "integer" and "number" or field.type)
+    local wanted = field and indexes.key_type(field.type)
     if not field then
       refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
     elseif type(value) ~= wanted or value ~= value then -- "30" from a URL would sort after all numbers
@@ -225,6 +230,31 @@ local function index_of(self, op, name)
   return index
 end
 
+-- An id that starts with FF continues a string just as an escaped zero does. So in an index that is not unique, such an
+-- entry is stored among those of longer strings. Returns a key that compares with bounds as the entry's values do.
+local function position_of(row, id)
+  return id:byte() == 0xFF and row:sub(1, -#id - 1) .. "\xFE" or row
+end
+
+-- Returns the rows and ids of an index's entries whose values are between two bounds.
+local function scan_entries(op, index, low, high, from, to, reverse)
+  local step = op.rows:scan(from, from < to and to or from, reverse and REVERSE or nil)
+  return function()
+    for row, packed_id in rows.step, step do
+      local id = decode(packed_id)
+      local position = index.is_unique and row or position_of(row, id)
+      if position >= low and position < high then
+        return row, id
+      end
+    end
+  end
+end
+
+-- Where the entries end that have a prefix of `count` values.
+local function end_of(index, prefix, count)
+  return count == #index.parts and not index.is_unique and keyed.behind(prefix) or prefix .. "\xFF"
+end
+
 ---Returns the first record that has these values in the first fields of an index, or nil. Raises EAGAIN while the
 ---index is being filled.
 ---@param name string  of the index
@@ -234,14 +264,18 @@ function methods:find(name, ...)
   local op = operation(self, "find")
   local index, count = index_of(self, op, name), select("#", ...)
   local key = prefix_of(self, op, index, { ... }, count > 0 and count or 1)
-  local packed_id = index.is_unique and count == #index.parts and read(op, key)
-  if packed_id == false then -- only a prefix of the key is known
-    packed_id = select(2, rows.step(op.rows:scan(key, key .. "\xFF")))
+  local id
+  if index.is_unique and count == #index.parts then
+    id = read(op, key)
+    id = id and decode(id)
+  else
+    id = select(2, scan_entries(op, index, key, key .. "\xFF", key, end_of(index, key, count))())
   end
-  return packed_id and (load(self, op, decode(packed_id), true))
+  return id and (load(self, op, id, true))
 end
 
--- The prefix that all rows of a page have, and their range. Nil stands for the order of the ids.
+-- The prefix that all rows of a page have, the bounds of their values, and where the rows end. Nil stands for the order
+-- of the ids.
 local function range_of(self, op, index, options)
   local where, values, count = options.where or NONE, {}, 0
   if type(where) ~= "table" or where ~= NONE and (not index or where[1] == nil) then
@@ -256,7 +290,27 @@ local function range_of(self, op, index, options)
     values[count + 1] = value
     return value ~= nil and (index and prefix_of(self, op, index, values, count + 1) or prefix .. check_id(self, value))
   end
-  return prefix, bound(options.from) or prefix, bound(options.to) or index and prefix .. "\xFF" or keyed.behind(prefix)
+  local low, high = bound(options.from) or prefix, bound(options.to)
+  if not index then
+    return prefix, low, high or keyed.behind(prefix), high or keyed.behind(prefix)
+  elseif not high then
+    return prefix, low, prefix .. "\xFF", end_of(index, prefix, count)
+  end
+  local zero = count + 1 == #index.parts and not index.is_unique and type(options.to) == "string"
+    and options.to:find("\0", math.ceil(math.min(self.fields[index.parts[count + 1]].min or 0, MAX_KEY)) + 1, true)
+  return prefix, low, high, zero and keyed.behind(bound(options.to:sub(1, zero - 1))) or high
+end
+
+-- Null counts as absent, as in a record.
+local function options_of(given)
+  suggest.check("page", given, PAGE_OPTIONS, 3)
+  local options = {}
+  for name, value in next, given do
+    if value ~= msgpack.null then
+      options[name] = value
+    end
+  end
+  return options
 end
 
 ---Returns one page of records in the order of an index; equal keys are in the order of their ids. A page ends early
@@ -266,25 +320,27 @@ end
 ---@return lunode.service.page
 function methods:page(name, options)
   local op = operation(self, "page")
-  options = options or NONE
-  suggest.check("page", options, PAGE_OPTIONS, 2)
-  local index = name ~= nil and name ~= "id" and index_of(self, op, name) or nil
-  local prefix, from, to = range_of(self, op, index, options)
-  local limit, after = options.limit or DEFAULT_LIMIT, options.after
+  options = options and options ~= msgpack.null and options_of(options) or NONE
+  local index = name ~= nil and name ~= msgpack.null and name ~= "id" and index_of(self, op, name) or nil
+  local prefix, low, high, to = range_of(self, op, index, options)
+  local from, limit, reverse = low, options.limit or DEFAULT_LIMIT, options.reverse
+  local order = index and index.tag or self.prefix
   if not (type(limit) == "number" and limit >= 1 and limit <= MAX_LIMIT and limit % 1 == 0) then
     refuse(self, nil, "EINVAL", ("the limit must be an integer from 1 to %d"):format(MAX_LIMIT))
-  elseif after ~= nil then -- a cursor is relative to the prefix and only narrows the range, so a forged one is harmless
-    after = prefix .. (type(after) == "string" and #after <= MAX_CURSOR and crypto.from_base64url(after)
-      or refuse(self, nil, "EINVAL", "`after` is not a cursor"))
-    from = not options.reverse and after >= from and after .. "\0" or from
-    to = options.reverse and after < to and after or to
+  elseif options.after ~= nil and options.after ~= "" then
+    -- A cursor is relative to the prefix and only narrows the range, so a forged one is harmless.
+    local position, err = cursors.decode(order, options.after)
+    local after = prefix .. (position or refuse(self, nil, "EINVAL", err --[[@as string]]))
+    from = not reverse and after >= from and after .. "\0" or from
+    to = reverse and after < to and after or to
   end
   local records, room, last = msgpack.array {}, MAX_PAGE_BYTES, ""
-  for row, bytes in rows.step, op.rows:scan(from, from < to and to or from, options.reverse and REVERSE or nil) do
+  local step = not index and op.rows:scan(from, from < to and to or from, reverse and REVERSE or nil)
+  for row, id in index and scan_entries(op, index, low, high, from, to, reverse) or rows.step, step do
     if #records == limit or room <= 0 then
-      return { records = records, cursor = crypto.base64url(last:sub(#prefix + 1)) }
+      return { records = records, cursor = cursors.encode(order, last:sub(#prefix + 1), reverse) }
     end
-    local record, size = load(self, op, index and decode(bytes) or row:sub(#prefix + 1), index)
+    local record, size = load(self, op, index and id or row:sub(#prefix + 1), index)
     records[#records + 1], room, last = record, room - size, row
   end
   return { records = records }

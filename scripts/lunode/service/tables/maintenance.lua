@@ -26,6 +26,16 @@ function M.owner_of(view, prefix, index, entry)
     and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
 end
 
+-- Lookups take values of the declared type only, so they miss an entry of another one, and so does uniqueness.
+local function mistyped_part(index, record)
+  for _, part in ipairs(index.parts) do
+    local declared = index.table.fields[part].type
+    if type(record[part]) ~= indexes.key_type(declared) then
+      return ("its field %s is a %s, but is declared as %s"):format(part, type(record[part]), declared)
+    end
+  end
+end
+
 ---Adds a record to the new indexes, or deletes an entry that a removed index has left behind.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.pending  in which the row is already converted
@@ -43,9 +53,12 @@ function M.migrate(machine, view, row, key)
     if bytes and rows.expiry_of(bytes) then
       error("it expires, which a record with an index cannot", 0)
     end
-    local entry = bytes and indexes.entry(index, prefix, rows.value_of(bytes), id)
-    local owner = entry and index.is_unique and M.owner_of(view, prefix, index, entry)
-    if owner and owner ~= id then
+    local record = bytes and rows.value_of(bytes)
+    local entry = indexes.entry(index, prefix, record, id)
+    local owner, mistyped = entry and M.owner_of(view, prefix, index, entry), entry and mistyped_part(index, record)
+    if mistyped then
+      error(("%s, so the index %s would not find it"):format(mistyped, index.name), 0)
+    elseif owner and owner ~= id then
       error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
         index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
     elseif entry and #entry - #prefix - #index.tag - (index.is_unique and 0 or #id) > indexes.MAX_KEY then
@@ -60,9 +73,12 @@ local function check_index(store, prefix, index, report)
   local first = prefix .. index.table.prefix
   for row, bytes in store:scan(first, first:sub(1, -2) .. "0") do
     local id = row:sub(#first + 1)
-    local entry = indexes.entry(index, prefix, rows.value_of(bytes), id)
+    local record = rows.value_of(bytes)
+    local entry = indexes.entry(index, prefix, record, id)
     if entry and get(store, entry) ~= id then
       report(("lacks the record %q"):format(id))
+    elseif entry and mistyped_part(index, record) then
+      report(("does not find the record %q: %s"):format(id, mistyped_part(index, record)))
     end
   end
   for row, bytes in store:scan(prefix .. index.tag, prefix .. index.tag .. "\xFF") do

@@ -137,19 +137,27 @@ local function fault_of(field, value)
     or field.pattern and not value:find(field.pattern) and "must match " .. field.pattern
 end
 
+-- A field that is no longer declared may come back as it was read, or as null, and is then dropped.
+local function is_leftover(stored, name, value)
+  local old = stored and stored[name]
+  return stored and old ~= nil and (value == old or value == null or type(value) == "table" and type(old) == "table")
+end
+
 ---Returns the value to store, which lacks `id` and nulls. Raises EINVAL.
 ---@param self lunode.service.table
 ---@param record table
 ---@param base? table  has the fields that `record` does not mention
+---@param replaced_by? fun(self: lunode.service.table, record: table): any  the stored record, if `base` is not
 ---@return table
-function M.validate(self, record, base)
+function M.validate(self, record, base, replaced_by)
   if type(record) ~= "table" then
     M.refuse(self, nil, "EINVAL", "a record must be a map of fields, got " .. type(record))
   end
   local clean = { _1 = nil, _2 = nil, _3 = nil, _4 = nil } -- only sizes the table, which saves three rehashes
   local fields, names, unknown = self.fields, self.names, nil
   for name in next, record do
-    if not names[name] then -- the least one: the order must not show
+    if not names[name] and not is_leftover(base or replaced_by and replaced_by(self, record), name, record[name]) then
+      -- The least one: the order must not show.
       unknown = unknown and unknown < tostring(name) and unknown or tostring(name):sub(1, 64)
     end
   end
