@@ -90,6 +90,16 @@ find_library(OPENSSL_LIBRARY ssl HINTS ${OPENSSL_LIBRARY_DIRS} REQUIRED)
 file(REAL_PATH ${OPENSSL_LIBRARY} OPENSSL_FILE)
 get_filename_component(OPENSSL_SONAME ${OPENSSL_FILE} NAME) # loaded by tls.c
 
+# Optional, and loaded by heap.c. Without it, malloc serves Lua's small blocks too, which is slower.
+find_library(MIMALLOC_LIBRARY mimalloc)
+if(MIMALLOC_LIBRARY)
+  file(REAL_PATH ${MIMALLOC_LIBRARY} MIMALLOC_FILE)
+  string(REGEX MATCH "libmimalloc\\.so(\\.[0-9]+)?" MIMALLOC_SONAME ${MIMALLOC_FILE})
+  set_source_files_properties(bindings/heap.c PROPERTIES COMPILE_DEFINITIONS "LUNODE_MIMALLOC=\"${MIMALLOC_SONAME}\"")
+else()
+  message(STATUS "mimalloc was not found: Lua will use malloc, which is slower")
+endif()
+
 # Optional. Its header at build time, its library once a store asks for it.
 option(LUNODE_ROCKSDB "Know the engine RocksDB, where librocksdb-dev is installed" ON)
 pkg_search_module(ROCKSDB QUIET rocksdb)

@@ -1,25 +1,29 @@
-/* The allocator of the binary's Lua state.
+/* The allocator of the binary's Lua state: mimalloc for small blocks, and malloc for the others.
  *
- * Lua allocates mostly small blocks and passes a block's size when it frees it, so blocks of up to
- * 512 bytes come from runs of one size class, without a header. Empty runs return to the system.
- * Larger blocks come from malloc. So do all blocks under a sanitizer, which could not check ours,
- * and under a limit on the address space. Not thread-safe. */
+ * Most of Lua's blocks are small, and size classes make them cheap. But one live block keeps its
+ * page in its class, so the many sizes of strings and arrays are left to malloc, which reuses the
+ * space between survivors for any size. Thread-safe: lua_getallocf hands it to C modules. */
 #ifndef LUNODE_BINDINGS_HEAP_H
 #define LUNODE_BINDINGS_HEAP_H
 
 #include <stddef.h>
 
-/* Reserves address space for the runs. Until then, and if that fails, malloc serves all blocks. */
+/* Loads mimalloc. If that fails, under a sanitizer, and under a limit on the address space, malloc
+ * serves all blocks. REQUIRES: ln_heap_realloc has not been called. */
 void ln_heap_open(void);
 
-/* As a lua_Alloc. The block may also come from malloc. */
+/* As a lua_Alloc. `old` must be exact, because it tells which allocator owns the block. */
 void *ln_heap_realloc(void *block, size_t old, size_t size);
 
-/* Returns all empty runs to the system, including the reserve for the collector's next cycle. */
+/* Returns this thread's empty pages of small blocks to the system. */
 void ln_heap_trim(void);
 
-/* For simulations, which keep the heaps of many nodes in one state: from now on, use huge pages
- * and keep empty runs until ln_heap_trim. */
+/* For the main thread, when its heap has grown to this size. A large heap returns empty pages to
+ * the system at once. A small one is collected often, and keeps them for its next cycle. */
+void ln_heap_grown(size_t bytes);
+
+/* For simulations, which keep the heaps of many nodes in one state: from now on, keep empty pages
+ * as a small heap does. */
 void ln_heap_favor_speed(void);
 
 #endif

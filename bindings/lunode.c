@@ -125,15 +125,20 @@ static void handle_signals(void) {
  * large heap over more iterations of the loop. */
 enum { MIN_GROWTH = 8, DEFAULT_PAUSE = 200, MAX_PAUSE = 400, STEP_MULTIPLIER = 24 };
 
-static struct collector {
+/* Thread-local, because a C module may run states of its own with our allocator in other threads.
+ */
+static _Thread_local struct collector {
     lua_State *L; /* NULL: the state is closing, or a script has set the pause */
     size_t bytes, mebibytes;
     int pause;
+    bool is_main;
 } collector = {.pause = DEFAULT_PAUSE};
 
 /* Lua reads the pause at the end of a cycle, when the heap is as large as its live data. Setting
  * it only stores a number, so the allocator may do that. */
 static void adapt_pause(struct collector *c) {
+    if (c->is_main && c->bytes >> 20 > c->mebibytes)
+        ln_heap_grown(c->bytes);
     c->mebibytes = c->bytes >> 20;
     int pause = 100 + (int)((size_t)100 * MIN_GROWTH / (c->mebibytes + 1)) / 4 * 4; /* Lua's unit */
     pause = pause < DEFAULT_PAUSE ? DEFAULT_PAUSE : pause > MAX_PAUSE ? MAX_PAUSE : pause;
@@ -157,19 +162,41 @@ static void *allocate(void *arg, void *block, size_t old, size_t size) {
     return now;
 }
 
+/* luaL_newstate installs the next two, but cannot take an allocator. */
+static int panic(lua_State *L) {
+    (void)fprintf(stderr, "lunode: unprotected Lua error: %s\n",
+                  lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : luaL_typename(L, -1));
+    return 0;
+}
+
+struct warnings {
+    bool is_on, is_partial;
+};
+
+static void show_warning(void *data, const char *text, int continues) {
+    struct warnings *w = data;
+    if (!w->is_partial && !continues && text[0] == '@')
+        w->is_on = strcmp(text, "@on") == 0 || (w->is_on && strcmp(text, "@off") != 0);
+    else if (w->is_on)
+        (void)fprintf(stderr, "%s%s%s", w->is_partial ? "" : "Lua warning: ", text,
+                      continues ? "" : "\n");
+    w->is_partial = continues;
+}
+
 int main(int argc, char **argv) {
     keep_pages();
     raise_files();
-    lua_State *L = luaL_newstate();
+    ln_heap_open();
+    lua_State *L = lua_newstate(allocate, NULL);
     if (!L) {
         (void)fprintf(stderr, "lunode: out of memory\n");
         return EXIT_FAILURE;
     }
-    ln_heap_open();
     collector.L = L;
-    collector.bytes = (size_t)(lua_gc(L, LUA_GCCOUNT) + 1) << 10;
+    collector.is_main = true;
     (void)lua_gc(L, LUA_GCSETSTEPMUL, STEP_MULTIPLIER);
-    lua_setallocf(L, allocate, NULL);
+    lua_atpanic(L, panic);
+    lua_setwarnf(L, show_warning, &(struct warnings){0});
     handle_signals();
     lua_pushcfunction(L, add_traceback);
     lua_pushcfunction(L, protected_main);

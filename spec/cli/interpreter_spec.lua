@@ -25,6 +25,11 @@ describe("the interpreter", function()
     assert.equal(output { "lua5.4", "-e", script }, run(script))
   end)
 
+  it("shows warnings as the stock lua5.4 does", function()
+    local path = tmp.write(tmp.dir() .. "/w.lua", 'warn "a" warn "@on" warn("@b", "c") warn "@x" warn "@off" warn "d"')
+    assert.same({ process.run { "lua5.4", path } }, { process.run { lunode.bin, "run", path } })
+  end)
+
   it("exports the whole C API, and loads the system's C modules", function()
     local symbols, count = output { "nm", "--dynamic", "--defined-only", lunode.bin }, 0
     local headers = output { "pkg-config", "--cflags-only-I", "lua5.4" }:match "-I(%S+)"
@@ -63,6 +68,52 @@ describe("the Lua heap", function()
     assert.is_true(peak - before > 100, peak)
     assert.is_true(after - before < 40, after)
     assert.is_true(trimmed - before < 10, trimmed)
+  end)
+
+  it("reuses the space between surviving strings for strings of other sizes", function()
+    if is_sanitized then
+      return pending "the sanitizer has its own allocator"
+    end
+    local peak = run [[
+      local survivors = {}
+      for size = 100, 480, 32 do
+        local texts = {}
+        for i = 1, (10 << 20) // size do texts[i] = ("s"):rep(size) end
+        for i = 1, #texts, 64 do table.insert(survivors, texts[i]) end
+        texts = nil
+        collectgarbage()
+      end
+      print(io.open "/proc/self/status":read "a":match "VmHWM:%s*(%d+)" // 1024)
+    ]]
+    assert.is_true(tonumber(peak) < 60, peak)
+  end)
+
+  it("serves the states that a C module runs in other threads", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/threads.c", [[
+      #include <lauxlib.h>
+      #include <pthread.h>
+      static void *fill(void *L) {
+          return luaL_dostring(L, "list = {} for i = 1, 500000 do list[i % 9999] = { {}, i } end") ? L : NULL;
+      }
+      int luaopen_threads(lua_State *L) {
+          enum { COUNT = 4 };
+          void *data, *failed;
+          lua_Alloc allocator = lua_getallocf(L, &data);
+          lua_State *states[COUNT];
+          pthread_t threads[COUNT];
+          for (int i = 0; i < COUNT; i++)
+              pthread_create(&threads[i], NULL, fill, states[i] = lua_newstate(allocator, data));
+          for (int i = 0; i < COUNT; i++) {
+              if (pthread_join(threads[i], &failed) != 0 || failed)
+                  return luaL_error(L, "a thread has failed");
+              lua_close(states[i]);
+          }
+          return 0;
+      }
+    ]])
+    output { "sh", "-c", 'cc -shared -fPIC $(pkg-config --cflags lua5.4) -o "$0/threads.so" "$0/threads.c"', dir }
+    assert.equal("true\n", run(("package.cpath = %q print((require 'threads'))"):format(dir .. "/?.so")))
   end)
 
   it("keeps the contents of blocks of every size, also under a limit on the address space", function()
