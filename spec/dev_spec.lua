@@ -44,10 +44,9 @@ describe("./dev", function()
     assert.same({ 1, "" }, { code, out })
     -- All that a build needs, but cmake, which is "installed" above.
     local packages = assert(tmp.read("dev"):match("\nbuild_packages='([^']*)'")):gsub("%s+", " "):gsub("cmake ", "")
-    local by_release = err:match " (libyajl%-dev node%-llhttp)\n$" or err:match " (libyyjson%-dev libllhttp%-dev)\n$"
     assert.equal(
       "dev: there is no apt-get here; install these Debian packages (or your system's own) by hand, then set "
-        .. ("LUNODE_NO_INSTALL=1: %s %s\n"):format(packages, assert(by_release, err)),
+        .. ("LUNODE_NO_INSTALL=1: %s\n"):format(packages),
       err
     )
   end)
@@ -87,6 +86,27 @@ describe("./dev", function()
     assert.is_truthy(err:find("^no network\ndev: apt%-get failed %(see above%); install these"), err)
     assert.is_truthy(tmp.read(bin .. "/asked"):find("--no-install-recommends", 1, true))
     assert.is_truthy(tmp.read(bin .. "/asked"):find(" sh clang%-format\n$"))
+  end)
+
+  it("installs the alternative that apt offers, and finishes an installation that is interrupted", function()
+    local tree = tmp.dir()
+    tmp.write(tree .. "/dev", (tmp.read("dev"):gsub("/usr/sbin/policy%-rc%.d", tree .. "/policy")))
+    program("dpkg-query", 'for p; do case $p in *yyjson* | *yajl* | libllhttp* | redis-server) ;; *) '
+      .. 'echo "$p=installed" ;; esac; done')
+    program("sudo", 'exec "$@"')
+    program("apt-cache", 'case $2 in libyyjson-dev) echo "  Candidate: (none)" ;; *) echo "  Candidate: 1" ;; esac')
+    program("systemctl", 'echo "$@" >>calls')
+    program("apt-get", [[
+      case $* in *update | *--download-only*) exit ;; esac
+      kill -INT "-$(cat group)"
+      test -x policy && echo "$*" | sed 's/.*recommends //' >>calls]])
+    local code, _, err = process.run {
+      "setsid", "--wait", "env", "-C", tree, "--default-signal", "sh", "-c", "echo $$ >group; exec sh ./dev test",
+      env = { PATH = bin .. ":/usr/bin:/bin", LUNODE_NO_INSTALL = false },
+    }
+    assert.same({ 1, "dev: interrupted; no installation was left unfinished\n" }, { code, err })
+    assert.equal("libyajl-dev redis-server\ndisable redis-server.service\n", tmp.read(tree .. "/calls"))
+    assert.is_nil((tmp.read(tree .. "/policy")))
   end)
 
   it("wants Debian's Node.js and npm for tests where the system has brought none", function()
