@@ -86,6 +86,21 @@ function M.beside(script)
     :match "^;*(.-);*$", script
 end
 
+-- As package.searchpath, but the script itself comes last: bin/app.lua may require ./app/init.lua or a C module.
+local function search(name, search_path, script)
+  local path, tried = package.searchpath(name, search_path)
+  if path and path == script then
+    for template in search_path:gmatch "[^;]+" do
+      local other = package.searchpath(name, template)
+      if other and other ~= script then
+        return other
+      end
+    end
+    return not package.searchpath(name, package.cpath) and path or nil
+  end
+  return path, tried
+end
+
 ---Finds the texts of the modules that a script requires, other than lunode's.
 ---@param script string
 ---@return fun(name: string): string? find
@@ -93,7 +108,7 @@ end
 function M.finder(script)
   local search_path, resolved = M.beside(script)
   return function(name)
-    local path = not name:find "^lunode%f[%z.]" and package.searchpath(name, search_path)
+    local path = not name:find "^lunode%f[%z.]" and search(name, search_path, resolved)
     return path and M.read(path) or nil
   end, resolved
 end
@@ -109,9 +124,11 @@ function M.script(path)
 end
 
 ---Has `require` read scripts in this way, too.
-function M.install()
+---@param script string?  the main script
+function M.install(script)
+  script = script and require("lunode.file_io").resolve(script)
   package.searchers[2] = function(name)
-    local path, tried = package.searchpath(name, package.path)
+    local path, tried = search(name, package.path, script)
     if not path then
       return tried
     end

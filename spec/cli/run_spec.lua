@@ -34,6 +34,15 @@ describe("lunode run", function()
     assert.same({ 0, "7\n", "" }, { run [[print((require "beside"))]] })
   end)
 
+  it("does not take the script for a module of the same name that is elsewhere", function()
+    assert(os.execute(("cd %s && mkdir bin tool"):format(tmp.quote(dir))))
+    tmp.write(dir .. "/tool/init.lua", "return { answer = 7 }")
+    for name, field in pairs { tool = "answer", lfs = "mkdir" } do
+      local path = tmp.write(("%s/bin/%s.lua"):format(dir, name), ("print(require(%q).%s ~= nil)"):format(name, field))
+      assert.same({ 0, "true\n", "" }, { process.run { "env", "-C", dir, lunode.bin, "run", path } })
+    end
+  end)
+
   it("warns of a definition that was not passed to service.define", function()
     assert.matches("returns a plain table", (select(3, run [[return { name = "s", write = {} }]])))
     assert.same({ 0, "", "" }, { run [[return { name = "a module", write = print }]] })

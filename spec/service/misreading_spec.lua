@@ -15,6 +15,7 @@ local FIELDS = [[
   read = {
     get = function(ctx) return ctx.store:get "k" end,
     echo = function(_, ...) return { ... } end,
+    pair = function(_, a, b) return { a or "none", b or "none" } end,
     seats = function(_, ...)
       local seats = {}
       for _, number in ipairs { ... } do seats[tonumber(number)] = "x" end
@@ -56,6 +57,9 @@ describe("a service over HTTP", function()
     local cluster, name = start(world)
     for path, args in pairs { [""] = {}, ["/"] = { "" }, ["//b"] = { "", "b" }, ["/a//c/"] = { "a", "", "c", "" } } do
       assert.same(args, (cluster:http(name, "/echo" .. path)))
+    end
+    for path, args in pairs { ["/"] = { "none", "none" }, ["/a/"] = { "a", "none" }, ["/a//"] = { "a", "" } } do
+      assert.same(args, (cluster:http(name, "/pair" .. path)))
     end
   end)
 

@@ -134,7 +134,7 @@ function M.main(words)
   end
   arg = number_words(words, position)
   log.open(format)
-  text_file.install()
+  text_file.install(not from_stdin and file or nil)
   if not from_stdin and require("lunode.node.custom.code").is_node(text_file.read(file) or "") then
     return run_node(file, with_prompt)
   elseif not from_stdin and is_service(file) then

@@ -95,6 +95,10 @@ local function routes_of(member, allowed)
     elseif writes(member, name, args) then
       return refuse(errors.definite("EINVAL", name .. " is a write operation; use POST"), 405)
     end
+    local handler = args[#args] == "" and member:definition().read[name]
+    if handler and not debug.getinfo(handler, "u").isvararg then
+      args[#args] = nil -- a trailing slash must not replace the default of an optional parameter
+    end
     return invoke(member, name, args, {
       stale = YES[(request.query.stale or "no"):lower()] or false, caller = caller_of(request),
     })
