@@ -53,8 +53,8 @@ local NOTES = {
   ["memory|malloc-stats"] = "reports no statistics",
   migrate = "use `lunode import` to copy keys from a Redis server",
   module = "write [custom commands](guide/kv.md) in Lua",
-  monitor = "the output limits of subscribers apply. Short commands are shown in lower case, EXEC before its "
-    .. "commands, SELECT under the previous database, and a monitor's own commands before their replies",
+  monitor = "the output limits of subscribers apply. Short commands are shown in lower case, SELECT under the "
+    .. "previous database, a monitor's own commands before their replies, and on a shard EXEC before its commands",
   exec = "fails with EXECABORT if the user has lost the permission for a queued command; Redis refuses only that "
     .. "command",
   move = "copies a large collection, as COPY does; not available in a sharded deployment",
@@ -79,7 +79,8 @@ local NOTES = {
   slaveof = "replication uses Raft; see `lunode cluster`",
   ["slowlog|get"] = "one in 128 calls of a fast command is timed, unless `slowlog-log-slower-than` is below 10 ms or "
     .. "the latency monitor is on. So it is for SET, SETEX, PSETEX, DEL, HGETALL, HKEYS, HVALS, LRANGE, SMEMBERS, the "
-    .. "ZRANGE family, GEODIST, PFCOUNT and scripts; other commands are always timed. Names are in upper case",
+    .. "ZRANGE family, GEODIST, PFCOUNT and scripts; other commands are always timed. Names of commands with few "
+    .. "arguments can be in upper case, unless the threshold is 0",
   ["script|debug"] = "there is no debugger",
   ["function|kill"] = "see SCRIPT KILL",
   ["script|kill"] = "also kills a script that has written, and rolls it back; from a plain client, it reaches all "

@@ -182,6 +182,16 @@ describe("a command that calls others", function()
     assert.equal("int", client "SPEC.SEEN")
   end)
 
+  it("reads streams with XREAD, which returns at once", function()
+    client("XADD", "log", "1-1", "f", "v")
+    add("SPEC.TAIL", { arity = 2, flags = { "write" }, run = function(ctx, id)
+      ctx:call("SET", "seen", id)
+      return ctx:call("XREAD", "BLOCK", 0, "STREAMS", "log", id) or ctx:call("XREAD", "STREAMS", "log", id) or "none"
+    end })
+    assert.same({ { "log", { { "1-1", { "f", "v" } } } } }, client("SPEC.TAIL", "0"))
+    assert.equal("none", client("SPEC.TAIL", "1-1"))
+  end)
+
   it("raises what they raise, and refuses those that are none to be called", function()
     client("SET", "s", "x")
     add("SPEC.ONE", { arity = -2, variadic = true, flags = { "write" }, run = function(ctx, args)

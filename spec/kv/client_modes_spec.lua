@@ -107,6 +107,25 @@ for _, sync in ipairs { "no", "always" } do
         assert.same({ { { ok = "OK" } } }, all(client))
       end)
 
+      it("WRITE lets scripts and functions with the flag no-writes run, also in a transaction", function()
+        local reads = "#!lua flags=no-writes\nreturn 1"
+        other:send("SCRIPT", "LOAD", reads)
+        other:send("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function { function_name = 'one', "
+          .. "flags = { 'no-writes' }, callback = function() return 1 end }")
+        local sha = all(other)[1]
+        client("CLIENT", "PAUSE", "100000", "WRITE")
+        for _, words in ipairs { { "EVAL", reads, "0" }, { "EVALSHA", sha, "0" }, { "FCALL", "one", "0" } } do
+          other:send(table.unpack(words))
+          assert.same({ 1 }, all(other))
+          other:send "MULTI"
+          other:send(table.unpack(words))
+          other:send "EXEC"
+          assert.same({ "OK", "QUEUED", { 1 } }, all(other))
+        end
+        other:send("EVAL", "return 1", "0")
+        assert.same({}, all(other))
+      end)
+
       it("ALL holds back everything, new connections too, until its time is over", function()
         other("CLIENT", "PAUSE", "60")
         client:send "PING"
@@ -168,7 +187,7 @@ for _, sync in ipairs { "no", "always" } do
         end
         assert.same({
           [["SET" "a b" "x\"\\\n\r\t\a\b\x00\xff"]], [["get" "a b"]], [["AUTH" "(redacted)"]], [["MULTI"]],
-          [["EXEC"]], [["INCR" "n"]],
+          [["INCR" "n"]], [["EXEC"]],
         }, lines)
         client.conn.output = ""
         assert.equal("ERR Replica can't interact with the keyspace", client:err("GET", "a"))
@@ -344,6 +363,14 @@ describe("what takes long", function()
     assert.same({
       "CONFIG SET requirepass (redacted)", "AUTH (redacted)", "LPUSH a 1", "SET a 1", "GET a", "SLOWLOG RESET",
     }, words)
+  end)
+
+  it("is in the slow log as the client has spelled it", function()
+    client("CONFIG", "SET", "slowlog-log-slower-than", "0")
+    for _, words in ipairs { { "gEt", "a" }, { "set", "a", "1" }, { "Client", "id" } } do
+      client(table.unpack(words))
+      assert.same(words, client("SLOWLOG", "GET", "1")[1][4])
+    end
   end)
 
   it("is an event for LATENCY, where that is asked for", function()

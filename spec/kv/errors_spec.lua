@@ -91,15 +91,12 @@ describe("a user's command", function()
 
   local function assert_internal_error(command)
     local client = redis.connect("127.0.0.1", port)
-    client:send("SET mine 1\r\nDEL mine\r\n" .. command .. " key\r\nSET key late\r\nPING\r\n")
-    assert.same({ { ok = "OK" }, 1, INTERNAL }, { client:reply(), client:reply(), client:reply() })
-    client:wait_closed()
-    assert.equal("", client:bytes())
-    assert.is_nil(client.close_code)
+    assert.same({ { ok = "OK" }, INTERNAL, 1 },
+      client:pipeline { { "SET", "mine", 1 }, { command, "key" }, { "DEL", "mine" } })
     assert_unharmed()
   end
 
-  it("that raises is undone, answered, logged with its line, and closes its connection only", function()
+  it("that raises is undone, answered, logged with its line, and the rest of its pipeline runs", function()
     assert_internal_error("RAISE")
     local log = process:stderr()
     local line = line_of(SCRIPT, "-- the mistake")

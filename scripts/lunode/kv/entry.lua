@@ -35,6 +35,7 @@ local M = {}
 ---  it
 ---@field allows_busy boolean  the command is allowed during a long-running script (kv.path.lasting)
 ---@field lasts "SCRIPT"|"FUNCTION"|nil  set if the command runs a script; names the command whose KILL stops it
+---@field may_write? fun(session: lunode.kv.session, args: string[]): boolean  replaces `write` for CLIENT PAUSE
 ---@field becomes_another boolean?  `arrive` is always called, and returns the command to run
 ---@field replicated? fun(args: string[]): lunode.kv.entry?, any  returns the command and arguments to write to a
 ---  replicated log, or nil and an error

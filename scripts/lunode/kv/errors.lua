@@ -35,6 +35,12 @@ M.LASTS = setmetatable({}, { __name = "lunode.kv.lasts" })
 ---Raised by a custom command whose recording is not known yet: see kv.cluster.recordings. Its unit is undone.
 M.NEEDS_RECORDING = setmetatable({}, { __name = "lunode.kv.needs_recording" })
 
+---The metatable of the error that a custom command raises for a fault of its handler, with a `message`. That call is
+---undone and has left the node as it was, so its connection stays open.
+M.CUSTOM_FAILURE = { __name = "lunode.kv.custom.failure", __tostring = function(self)
+  return self.message
+end }
+
 ---An error that quotes what a client sent: each argument up to its first NUL, as C prints it; no line breaks
 ---around the whole.
 ---@param format string
@@ -122,7 +128,7 @@ function M.with_traceback(err)
   return type(err) == "string" and debug.traceback(err, 2) or err
 end
 
----What a command that raised is answered with, and whether that was a fault of its handler's.
+---The reply to a command that raised, and whether its connection must be closed.
 ---@param entry table?
 ---@param err any
 ---@param store lunode.store_handle
@@ -139,7 +145,7 @@ function M.answer_for(entry, err, store)
   local shown, text = pcall(tostring, err)
   logger.traceback(("command %s: %s"):format(entry and entry.name or "?",
     shown and text or "an error value that cannot be shown"))
-  return INTERNAL_ERROR, true
+  return INTERNAL_ERROR, getmetatable(err) ~= M.CUSTOM_FAILURE
 end
 
 return M

@@ -44,6 +44,16 @@ local function fcall(read_only)
   end
 end
 
+local function may_write(session, args)
+  local library = function_rows.find_by_function(session.node.db, args[1])
+  for _, one in ipairs(library and library.functions or {}) do
+    if one.name == args[1] then
+      return one.flags[1] ~= "no-writes"
+    end
+  end
+  return true
+end
+
 local FLAGS = { "noscript", "stale", "skip_monitor", "no_mandatory_keys" }
 local NOTES = "We cannot tell how the keys will be used so we assume the worst, "
 
@@ -60,6 +70,7 @@ local function add(name, read_only, summary)
   })
   local entry = command.find(name)
   entry.touches, entry.sampled, entry.lasts = "nothing", true, "FUNCTION" -- as EVAL
+  entry.may_write = not read_only and may_write or nil
 end
 
 add("FCALL", false, "Invoke a function")

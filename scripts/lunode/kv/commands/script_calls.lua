@@ -11,6 +11,7 @@ local executors = require "lunode.kv.path.executor"
 local resp = require "lunode.resp"
 local script_costs = require "lunode.kv.commands.script_costs"
 local sessions = require "lunode.kv.path.session"
+local timing = require "lunode.kv.node.timing"
 
 local list = executors.list
 
@@ -41,6 +42,7 @@ local OTHERS = { ping = true, echo = true, select = true, publish = true, spubli
 ---   about each command. When it has ended, begin(false, false)
 ---@field short fun(entry: lunode.kv.entry, a: any, b: any, c: any): any  runs a command that comes as a short message
 ---@field long fun(name: string, args: string[], protocol: 2|3): any  … any other
+---@field is_counted fun(reply: any): boolean  whether a script has passed on the error of its last failed command
 ---@field failed fun(err: any): any  one has raised: its reply; nil: the script has to begin again
 
 -- Whether scripts may call it: found out once for each command.
@@ -90,6 +92,28 @@ function M.new(node)
     only_reads, asks, caller, ctx.script_call = reads, more, nil, 0
   end
 
+  local last_error = nil -- of a command, encoded and without its line end
+  local function count_error(entry, value)
+    last_error = resp.encode(value):sub(1, -3)
+    executor:count_error(entry, errors.code(value) or "ERR")
+    if entry then
+      timing.enlist(entry)
+    end
+  end
+
+  local function counted(value)
+    if errors.code(value) then
+      count_error(caller, value)
+    end
+    return value
+  end
+
+  function self.is_counted(reply)
+    local text = last_error
+    last_error = nil
+    return text ~= nil and resp.encode(reply):sub(1, #text) == text
+  end
+
   local function keep_reply(value)
     self.replies = self.replies or {}
     self.replies[self.state:calls()] = value
@@ -98,6 +122,7 @@ function M.new(node)
   -- It reads, or publishes.
   local function run_reader(entry, handler, a, b, c)
     local walked = db.walked
+    caller = not entry.custom and entry or nil
     if entry.may_replicate then
       ctx.session = nil -- it is a part of the script, which the log has
     end
@@ -169,7 +194,7 @@ function M.new(node)
   function self.short(entry, a, b, c)
     local left = entry.left
     if asks or left <= 0 or not entry.scripted then
-      return run(entry, entry.short, a, b, c)
+      return counted(run(entry, entry.short, a, b, c))
     end
     entry.left = left - 1
     caller = entry
@@ -179,7 +204,8 @@ function M.new(node)
     return entry.short(ctx, a, b, c)
   end
 
-  function self.long(name, args, protocol)
+  local function long(name, args, protocol)
+    caller = nil
     local entry = command.find_logged(name)
     if entry and not entry.direct then
       entry = command.subcommand(entry, args[1] or "")
@@ -199,16 +225,20 @@ function M.new(node)
     return run(entry, entry.run, args, nil, nil, name)
   end
 
+  function self.long(name, args, protocol)
+    return counted(long(name, args, protocol))
+  end
+
   function self.failed(err)
-    local entry = caller and (caller.write or caller.custom) and caller or nil
+    local failing, entry = caller, caller and (caller.write or caller.custom) and caller or nil
     caller = nil
     if err == errors.NEEDS_RECORDING then
       self.needs_recording = true
       return nil
     end
     local value = errors.answer_for(entry, err, db.store)
+    count_error(failing, value)
     if entry then
-      executor:count_error(entry, errors.code(value) or "ERR")
       -- `opened_count` depends on this member's cache, so the other conditions must cover every write.
       if db.changes > changes or db.collections.opened_count > opened
         or db.format_5 and db.expired + db.expired_fields > expired then

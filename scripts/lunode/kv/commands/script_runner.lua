@@ -178,7 +178,8 @@ local function conclude(self, session, steps, ok, reply, failed, left)
   end
   local entry = session and session.command
   if failed then
-    self.executor:count_error(entry, errors.code(reply) or "ERR")
+    self.executor:count_error(entry, not calls.is_counted(reply) and (errors.code(reply) or "ERR") or nil)
+    self.executor.counted = reply
   end
   if entry and steps - left > LASTING then -- the next call is timed: see kv.node.timing
     entry.every, entry.left = entry.every - entry.left, 0

@@ -75,6 +75,12 @@ log_commands.add("script", function(ctx, text)
   script_rows.add(ctx.db, script.sha1(text), text, false)
 end, { touches = false })
 
+-- A script that does not exist or has an invalid header can only fail, but waits for the end of a pause as in Redis.
+local function may_write(text)
+  local ok, _, flags = pcall(script_rows.header, text)
+  return not (ok and flags and flags["no-writes"])
+end
+
 local FLAGS = { "noscript", "stale", "skip_monitor", "no_mandatory_keys" }
 
 local function add(name, make, options)
@@ -90,6 +96,9 @@ local function add(name, make, options)
   local entry = command.find(name)
   entry.touches = "nothing" -- what its commands change, they tell
   entry.lasts = "SCRIPT"
+  entry.may_write = not read_only and function(session, args)
+    return may_write(make == eval and args[1] or script_rows.find(session.node.db, args[1]:lower()) or "")
+  end or nil
   entry.sampled = true -- as small commands are; the runner sees to scripts that last
 end
 

@@ -3,6 +3,7 @@
 local collections = require "lunode.kv.custom.collections"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.node.context"
+local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -202,6 +203,12 @@ function ctx_methods:call(...)
     error(NESTED_SCRIPT, 0)
   elseif entry.lasts and run.on_script then
     run.on_script(run.ctx)
+  elseif entry.blocks then -- XREAD, which 0.3.0 cannot replay; its only effect is to delete expired keys
+    for _, key in ipairs(getkeys.find(entry, args) or {}) do
+      perform(run, "expiry", args[key.at])
+    end
+    check_usable(run)
+    return conclude(run, coroutine.resume(worker, run, nil, "call", name, table.unpack(args)))
   end
   return perform(run, "call", name, table.unpack(args))
 end

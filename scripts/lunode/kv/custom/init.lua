@@ -38,10 +38,6 @@ local registered = {} ---@type table<string, lunode.kv.entry>  the custom comman
 -- While a handler runs or its calls are replayed: "publishing" or "muted".
 local active = nil ---@type string?
 
-local failure_metatable = { __name = "lunode.kv.custom.failure", __tostring = function(self)
-  return self.message
-end }
-
 ---@param ctx lunode.kv.ctx
 ---@return integer  the number of the script's call that runs this command; 0 outside scripts
 local function take_call(ctx)
@@ -189,7 +185,7 @@ local function conclude(ctx, step, call)
   if kind == "returned" then
     return reply.restore(value)
   elseif kind == "failed" then
-    error(setmetatable({ message = value }, failure_metatable), 0)
+    error(setmetatable({ message = value }, errors.CUSTOM_FAILURE), 0)
   elseif kind ~= "raised" and ctx.db.writing then
     ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
   end

@@ -102,15 +102,17 @@ function M.callable(name, args, find)
   local entry, refusal = command.entry_for(name, args, find)
   if not entry then
     error(refusal, 0)
-  elseif not entry.may_replicate and (not (entry.write or entry.reads) or entry.blocks or entry.replicated) then
+  elseif not entry.may_replicate
+    and (not (entry.write or entry.reads) or entry.blocks and entry.write or entry.replicated) then
     error(("call: %s is no command that only reads or writes keys, or publishes"):format(entry.name), 3)
   end
   return entry
 end
 
 ---Runs another command as part of this one; their writes are committed or rolled back together. It accepts commands
----that read or write keys, by their original Redis names, but no blocking commands. PUBLISH delivers immediately, on
----each member to its own subscribers. The reply does not depend on the client, because the call also runs on replicas.
+---that read or write keys, by their original Redis names, but no blocking commands except XREAD, which returns at once.
+---PUBLISH delivers immediately, on each member to its own subscribers. The reply does not depend on the client, because
+---the call also runs on replicas.
 ---@param name string
 ---@param ... string|number
 ---@return any reply  as from resp.decode, but a status is unchanged (`resp.OK`) and null is nil. An error reply is

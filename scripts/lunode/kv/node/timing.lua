@@ -50,6 +50,15 @@ local timing_mt = {
 -- of a process, where there are several, take some of each other's.
 local entries = {} -- that were called
 
+---Includes a command's calls in the statistics, even if none of them has returned yet.
+---@param entry lunode.kv.entry
+function M.enlist(entry)
+  if entry.counted_as and not entry.is_listed then
+    entry.is_listed = true
+    entries[#entries + 1] = entry
+  end
+end
+
 ---@param node lunode.kv.node
 ---@return lunode.kv.timing
 function M.new(node)
@@ -62,10 +71,11 @@ end
 -- ---- the slow log
 
 -- The words of a command, cut as Redis cuts them.
-local function shorten(entry, args)
-  local words, count = {}, #args + 1
+local function shorten(entry, args, spelling)
+  local words, count, name = {}, #args + 1, (entry.called or entry.name):match("^[^|]*"):upper()
+  name = spelling and spelling:upper() == name and spelling or name
   for i = 1, math.min(count, MOST_WORDS) do
-    local word = i == 1 and (entry.called or entry.name):match("^[^|]*"):upper() or secrets.shown(entry, args, i - 1)
+    local word = i == 1 and name or secrets.shown(entry, args, i - 1)
     if i == MOST_WORDS and count > MOST_WORDS then
       word = ("... (%d more arguments)"):format(count - MOST_WORDS + 1)
     elseif #word > MOST_BYTES then
@@ -85,7 +95,8 @@ local function add_slow(self, session, entry, args, microseconds)
   local log = self.log
   session = session or self.node.ctx.session
   table.insert(log, 1, {
-    id = self.next_id, time = math.floor(loop.time()), microseconds = microseconds, words = shorten(entry, args),
+    id = self.next_id, time = math.floor(loop.time()), microseconds = microseconds,
+    words = shorten(entry, args, session and session.spelling),
     address = session and session.conn and address(session.conn) or "", name = session and session.name or "",
   })
   self.next_id = self.next_id + 1
@@ -204,10 +215,7 @@ function methods:took(entry, seconds, list, a, b, c)
     entry.left = entry.left - 1
   end
   local microseconds = math.floor(math.max(seconds, 0) * 1e6)
-  if entry.counted_as and not entry.is_listed then
-    entry.is_listed = true
-    entries[#entries + 1] = entry
-  end
+  M.enlist(entry)
   account(self, entry, microseconds)
   local is_closer = self:looks_closer()
   local untimed = entry.sampled and not is_closer and ONE_OF - 1 or 0
@@ -258,6 +266,9 @@ function methods:update()
   account_all(self)
   for _, entry in ipairs(entries) do
     entry.every, entry.left = 0, 0
+  end
+  for _, session in ipairs(self.node:list_sessions()) do
+    session:update()
   end
 end
 

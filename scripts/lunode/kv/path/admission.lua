@@ -103,14 +103,25 @@ M.SUBSCRIBERS_PING = entries.new("ping", { flags = { "fast" }, run = function(_,
   return { "pong", message or "" }
 end })
 
+---Whether CLIENT PAUSE WRITE holds a command.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return boolean
+function M.may_write(session, entry, args)
+  if entry.may_write then
+    return entry.may_write(session, args)
+  end
+  return entry.write or entry.may_replicate
+end
+
 ---Whether a pause of the node lets a command wait, which the session remembers. REQUIRES: there is one.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
+---@param args string[]
 ---@return boolean
-local function is_paused(session, entry)
-  local multi = entry.name == "exec" and session.multi
-  local waits = session.node.paused.mode == "ALL" or entry.write or entry.may_replicate
-    or multi and (multi.write or multi.free or multi.publish)
+local function is_paused(session, entry, args)
+  local waits = session.node.paused.mode == "ALL" or M.may_write(session, entry, args)
   session:set_held(waits)
   return waits
 end
@@ -194,7 +205,8 @@ local function apply_modes(session, entry, refusal, name, args)
   if session.multi then
     entry, reply = queue(session, entry, refusal, name, args)
   end
-  if entry and node.monitors.count > 0 and not entry.options.is_refusal then
+  if entry and node.monitors.count > 0 and not entry.options.is_refusal
+    and not node.monitors:defer(session, entry, name) then
     node.monitors:show(session, entry, name, args)
   end
   if entry and entry.arrive then
@@ -225,7 +237,7 @@ function M.authorize(session, name, args)
   elseif entry and node.lasting then
     waits, entry, reply = node.lasting:meet(session, entry)
   end
-  if waits or entry and node.paused and is_paused(session, entry) then
+  if waits or entry and node.paused and is_paused(session, entry, args) then
     return true
   end
   M.update_quiet(session, entry)

@@ -52,6 +52,7 @@ local M = {}
 ---@field ending any       the reply with which it ends once that has come to nothing
 ---@field gone boolean     its client has left
 ---@field quiet boolean    it wants no reply
+---@field is_counted boolean?  its reply is from the executor, which counts errors
 ---@field timer lunode.timer?
 ---@field deadline number  when that is due; loop.now's
 
@@ -66,7 +67,9 @@ function M.new(node)
   return setmetatable({
     node = node,
     count = 0,
-    queues = {}, -- key, tagged with its database → { first, last, busy: pops under way, [place] = waiter or nil }
+    -- key, tagged with its database → { first, last, busy: pops under way, groups: waiters that the key's deletion
+    -- ends, [place] = waiter or nil }
+    queues = {},
     ready = nil, -- tagged keys that may have elements, in order
     is_ready = {}, -- the same as a set
     released = {}, -- sessions whose held commands are to run
@@ -117,13 +120,14 @@ end
 local function enqueue(self, waiter, key)
   local queue = self.queues[key]
   if not queue then
-    queue = { first = 1, last = 0, busy = 0 }
+    queue = { first = 1, last = 0, busy = 0, groups = 0 }
     self.queues[key] = queue
   end
   if not waiter.places[key] then -- it may be named twice
     queue.last = queue.last + 1
     queue[queue.last] = waiter
     waiter.places[key] = queue.last
+    queue.groups = queue.groups + (waiter.name == "XREADGROUP" and 1 or 0)
   end
 end
 
@@ -189,7 +193,7 @@ end
 local function remove(self, waiter)
   for key, place in next, waiter.places do
     local queue = self.queues[key]
-    queue[place] = nil
+    queue[place], queue.groups = nil, queue.groups - (waiter.name == "XREADGROUP" and 1 or 0)
     while queue.first <= queue.last and not queue[queue.first] do
       queue.first = queue.first + 1
     end
@@ -219,6 +223,9 @@ function methods:finish(waiter, reply, refusal)
   remove(self, waiter)
   session.blocked = nil
   if not session.closed and not self.node.router:waits_on(waiter, refusal or errors.refusal_of(reply)) then
+    if not waiter.is_counted then
+      self.node.executor:look_for_error(waiter.entry, reply)
+    end
     if not waiter.quiet then
       session:write(resp.encode(reply, session.protocol))
     end
@@ -261,11 +268,7 @@ end
 function methods:count_keys()
   local count, of_groups = 0, 0
   for _, queue in pairs(self.queues) do -- in any order
-    local has_group = false
-    for place = queue.first, queue.last do
-      has_group = has_group or queue[place] ~= nil and queue[place].name == "XREADGROUP"
-    end
-    count, of_groups = count + 1, of_groups + (has_group and 1 or 0)
+    count, of_groups = count + 1, of_groups + (queue.groups > 0 and 1 or 0)
   end
   return count, of_groups
 end
@@ -362,7 +365,7 @@ local function serve_key(self, tagged)
     local waiter = queue[place]
     if waiter and not waiter.busy and is_here(waiter.session) then
       local served = is_served(self, waiter, key, queue.busy)
-      if served == nil then
+      if served == nil and queue.groups == 0 then
         return
       elseif served == true then
         attempt(self, waiter, key, tagged)
@@ -422,10 +425,15 @@ function methods:settle(waiter, bytes, refusal)
     waiter.busy = nil
     self.queues[busy].busy = self.queues[busy].busy - 1
   end
+  if not refusal then -- the call was counted when it began to wait
+    local stats = self.node.timing:stats_of(waiter.entry)
+    stats.calls = stats.calls - 1
+  end
   if refused then
     retry_later(self)
   elseif not waiter.proxy.missed then
     if not waiter.gone then
+      waiter.is_counted = true
       return self:finish(waiter, resp.raw(bytes), refusal)
     end
     put_back(self, waiter, bytes)

@@ -12,7 +12,7 @@
 --
 -- A handler returns its reply value. It may raise a resp.error: that is the reply, and what it wrote is undone. Any
 -- other error is a bug: its traceback is logged, its writes are undone, the client gets "-ERR internal error" and is
--- closed; the node lives.
+-- closed, unless the command is a custom one; the node lives.
 local acl = require "lunode.kv.acl"
 local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
@@ -47,6 +47,7 @@ local M = {}
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
+---@field counted any  the last error reply of a script, which its runner has counted
 ---@field run_short fun(entry: lunode.kv.entry, a: any, b: any, c: any): any
 ---@field running lunode.kv.entry?  the last command of `run_short`
 ---@field on_batch_error fun(err: any): any  the message handler for batch.run
@@ -438,16 +439,18 @@ end
 ---@param value any
 function methods:look_for_error(entry, value)
   local code = errors.code(value)
-  if code then
+  if code and value ~= self.counted then
     self:count_error(entry, code)
   end
 end
 
 ---A command has an error as its reply, with this first word.
 ---@param entry lunode.kv.entry?  nil: there is no such command
----@param code string
+---@param code string?  nil: the reply passes on an error that is counted already
 function methods:count_error(entry, code)
-  self.node.stats:count_error(code)
+  if code then
+    self.node.stats:count_error(code)
+  end
   if entry then
     local counted = self.node.timing:stats_of(entry)
     counted.failed = counted.failed + 1

@@ -99,6 +99,26 @@ function methods:show(session, entry, name, args, script_database)
   end
 end
 
+---EXEC is shown after its commands. A shard may forward those, so it shows EXEC on arrival.
+---@param session lunode.kv.session
+---@param entry lunode.kv.entry
+---@param name string
+---@return boolean is_deferred  until `show_deferred`
+function methods:defer(session, entry, name)
+  if entry.name ~= "exec" or not session.multi or session.multi.broken or self.node.router.is_sharded then
+    return false
+  end
+  session.deferred_exec = name
+  return true
+end
+
+---@param session lunode.kv.session
+function methods:show_deferred(session)
+  if self.count > 0 and session.deferred_exec and session.conn then
+    self:show(session, { name = "exec" }, session.deferred_exec, {})
+  end
+end
+
 command.command("MONITOR", {
   arity = 1, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "1.0.0",
   summary = "Listen for all requests received by the server in real time",

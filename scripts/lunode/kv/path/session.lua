@@ -21,6 +21,8 @@ M.UNBLOCK = "\0unblock"
 ---@field name string  "" if the client has set none
 ---@field library table<"lib-name"|"lib-ver", string>?  as CLIENT SETINFO has set them
 ---@field no_touch boolean?  its commands leave the idle times of keys unchanged
+---@field spelling string?  the last command name that arrived as a string, for the slow log
+---@field deferred_exec string?  how it spells EXEC, which MONITOR shows after the commands
 ---@field is_held boolean?  its next command waits for the end of CLIENT PAUSE
 ---@field authenticated boolean
 ---@field user_name string    who it is
@@ -126,7 +128,7 @@ end
 ---To be called when one of these has changed.
 function methods:update()
   local node = self.node
-  local gets_names = node.monitors.count > 0 -- they need all arguments as strings
+  local gets_names = node.monitors.count > 0 or node.settings.slower_than == 0 -- both show each name as it was sent
   self.has_mode = gets_names or self:is_listener() or self.silence or node.paused or node.lasting or self.no_touch
     or self.tracking or not self.authenticated or self.user or self.ticket or false
   self:set_multi(self.multi)

@@ -8,8 +8,8 @@
 -- looked at, or is not committed at all. So nobody else has to check it again.
 --
 --   args of exec = (count name argument…)…      count: of the words that follow
-local SUBSCRIBERS_PING = require("lunode.kv.path.admission").SUBSCRIBERS_PING
 local acl = require "lunode.kv.acl"
+local admission = require "lunode.kv.path.admission"
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
@@ -92,7 +92,10 @@ local function run_one(node, session, args, at, seed)
   if entry.custom and seed then
     node.executor:require_recording() -- a replay must know whether the command wrote
   end
-  entry = session and entry.name == "ping" and session:is_listener() and SUBSCRIBERS_PING or entry
+  entry = session and entry.name == "ping" and session:is_listener() and admission.SUBSCRIBERS_PING or entry
+  if session then
+    session.spelling = name
+  end
   if session and session.conn and node.monitors.count > 0 then
     node.monitors:show(session, entry, own == logged_args and name or entry.name, own)
   end
@@ -138,7 +141,7 @@ local function new_runner(node)
       end
       local count, protocol, bytes, faulty, err = 0, session and session.protocol or 2
       if not (ctx.notifies or executor.is_legacy or node.monitors.count > 0 or command.is_built_in_hidden()
-          or session and (session.tracking or session.no_touch)) then
+          or session and (session.tracking or session.no_touch or session.gets_names)) then
         options.names, first_seed, changed, db.writing, db.changed = names, seed, has_changed, false, false
         at, count, bytes, faulty, err = batch.run(args, at, MAX_UNPAUSED, protocol, options)
         has_changed = changed
@@ -153,6 +156,9 @@ local function new_runner(node)
       end
       replies[#replies + 1], total = bytes, total + count
       has_changed, is_faulty = has_changed or db.changed, is_faulty or faulty
+    end
+    if session and session.deferred_exec then
+      node.monitors:show_deferred(session)
     end
     if is_faulty and session then
       session:quit()
@@ -201,7 +207,10 @@ end
 
 -- What EXEC gets where a key that was watched has changed.
 local function guard(session)
-  return not session:unwatch() and resp.null_array or nil
+  if not session:unwatch() then
+    session.node.monitors:show_deferred(session)
+    return resp.null_array
+  end
 end
 
 -- The entries of a transaction that writes, one that reads, and one that does neither. Its commands tell of what they
@@ -396,6 +405,14 @@ command.command("EXEC", {
   summary = "Execute all commands issued after MULTI",
   immediate = true, arrive = exec, run = at_once(exec), refused = refused,
 })
+
+command.find("EXEC").may_write = function(session)
+  local writes = false
+  M.each(session.multi and session.multi.words or {}, function(entry, _, args)
+    writes = writes or admission.may_write(session, acl.decode(entry, args))
+  end)
+  return writes
+end
 
 command.command("DISCARD", {
   arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "2.0.0",
