@@ -23,6 +23,7 @@ M.MIN_PIPELINED = buggify.value("service jobs for pipelining", 64, 1, 1, 2)
 local MAX_IN_FLIGHT = buggify.value("service batches in flight", 4, 2, 16) -- batches
 local MAX_PENDING = buggify.value("service pending rows", 20000, 1, 10) -- rows; a job that scans has to sort them
 local PARTS_PER_ITERATION = buggify.value("service parts per iteration", 2, 1)
+local MAX_RESULTS = 1 << 20 -- bytes of results that end a batch: copying them takes time that no hook sees
 local BACKOFF = 0.05 -- seconds until jobs run again after the log has refused their batch
 local function nothing() end
 local PARKED = { run = nothing, done = nothing, frees = true } -- takes the place of a call that waits
@@ -327,7 +328,7 @@ function methods:run()
   end
   op.rows, op.is_writable, op.now, op.ids, op.has_seen_time = pending, true, self.time / 1000, self.ids, false
   local full, head, count, keys = self.full, self.head, 0, pending.keys
-  local job, write = queue[head], operations.write
+  local job, write, size = queue[head], operations.write, 0
   repeat
     if full or job.refusal then
       job.refusal = full and not frees(self, job) and full or nil
@@ -335,10 +336,10 @@ function methods:run()
     if not job.refusal and (job.run or write)(job, self) == "parked" then
       job = PARKED
     end
-    head, count = head + 1, count + 1
+    head, count, size = head + 1, count + 1, job.bytes and size + #job.bytes or size
     jobs[count], self.head, job = job, head, queue[head]
   until not job or job.entry or self.is_barrier or #keys >= MAX_PENDING or executor.slices ~= self.slice
-    or pending.is_full or count % executors.BETWEEN_CHECKS == 0 and runner:is_due()
+    or pending.is_full or size >= MAX_RESULTS or count % executors.BETWEEN_CHECKS == 0 and runner:is_due()
   self.open.has_entry = pending.keys[1] ~= nil or op.ids ~= self.ids or op.has_seen_time or self.open.effects ~= nil
   self.ids, self.open.ids = op.ids, op.ids
 end
