@@ -133,6 +133,7 @@ local PHRASES = {
   wrong_secret = "it does not know the secret of this cluster",
   no_tls = "does not speak TLS",
   not_sharded = "is in no group",
+  same_id = "^it has the id (%S+), the same as this member",
   not_sound = "is not sound",
   wait = "waits for up to ([%d.]+) s",
   unknown_export = "groups do not ask that of each other",

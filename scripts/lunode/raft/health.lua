@@ -155,7 +155,8 @@ function M.new(dir, store)
     dir = dir, store = store, causes = {}, worst = nil, state = "ok", handicap = 0, is_wrong = false, is_halted = false,
     needs_repair = false, refusal = nil, floor = nil, member = nil, group = nil, has_sound_leader = false,
     obstacle = nil, on_change = nil, repairs = 0, scrubs = 0, probes = {}, failures = 0, pass = nil,
-    scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil, always_refuses = false,
+    scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
+    always_refuses = false,
   }, metatable)
 end
 

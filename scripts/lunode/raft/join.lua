@@ -83,7 +83,7 @@ function M.answer(driver, id, frame, reply)
     reply { "joined", removed and "refused" or not err and change.kind == "promote" and "voter" or "waits",
       err and err.message or "it is a learner now", "" }
   end
-  if not change.address then
+  if not change.address or #driver:config().ids == 1 and id == driver.id then -- behind NAT it may not reach itself
     return driver:change(change, done)
   end
   probe.check(driver, id, address, function(fault)

@@ -1,6 +1,7 @@
 -- Checks that a server answers at an address, before the leader records that address in the configuration.
 
 local auth = require "lunode.raft.auth"
+local codes = require "lunode.codes"
 local encryption = require "lunode.raft.encryption"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
@@ -37,7 +38,7 @@ function M.check(driver, id, address, fn, without_tls)
       if verdict == "say" then
         return conn:write(msgpack.encode(value))
       end
-      found = verdict == "known" and value.id or nil
+      found = verdict == "known" and value.id or codes.cause(value, "same_id") -- a leader may have reached itself
       fault = found and ("%s answers there"):format(found) or value:sub(1, 500)
       conn:close()
     end,

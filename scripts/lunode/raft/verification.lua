@@ -176,8 +176,8 @@ local function compare_row(self, members, row, summaries)
   end
   self.is_confirmed = self.is_confirmed and right == (summaries[self.leader] or false)
   if right == nil and (#members < #self.members or self.has_copies) then
-    -- While a sound member is down or has no vote of its own, one that is known to have diverged must not take the other
-    -- sound ones with it.
+    -- While a sound member is down or has no vote of its own, one that is known to have diverged must not take the
+    -- other sound ones with it.
     right = majority(members, summaries, true)
   end
   for _, member in ipairs(members) do
