@@ -37,6 +37,8 @@ M.settings = settings.view(function() end)
 ---  config key; `service.settings` has the values
 ---@field serve? fun(node: lunode.service.node)  runs as a task on each member, and opens listeners. What it opens is
 ---  closed when the code is replaced or the member stops
+---@field stop? fun(node: lunode.service.node)  runs as a task on a member that shuts down, for at most two seconds,
+---  after the requests of `serve` have finished. It can still call operations
 ---@field write? table<string, fun(ctx: lunode.service.context, ...): any>  operations that run on the leader, which
 ---  replicates their writes. The return value is the result. If an operation raises an error, or returns nil and a
 ---  message, its writes are rolled back and the caller receives the error
@@ -81,6 +83,7 @@ M.settings = settings.view(function() end)
 ---@field migrate_row? function
 ---@field steps table<string, table<integer, function>>  of those two, if they were given by version
 ---@field serve? function
+---@field stop? function
 ---@field settings lunode.node.setting[]
 ---@field figures? function
 ---@field check? function
@@ -95,7 +98,7 @@ local metatable = codes.DEFINITION
 
 local FIELDS = {
   "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "private",
-  "read", "serve", "settings", "sharded", "spread", "tables", "tags", "timers", "version", "watch", "write",
+  "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers", "version", "watch", "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -118,7 +121,7 @@ local function fault_of_head(given)
       return ("%s must be true or false, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, what in ipairs { "metrics", "figures", "check", "serve" } do
+  for _, what in ipairs { "metrics", "figures", "check", "serve", "stop" } do
     if given[what] ~= nil and type(given[what]) ~= "function" then
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
@@ -267,7 +270,7 @@ function M.define(definition)
     figures = definition.metrics or definition.figures, check = check,
     tables = tables, tags = definition.tags ~= false,
     effects = definition.effects or {}, deferrable = deferrable,
-    serve = definition.serve, settings = declared,
+    serve = definition.serve, stop = definition.stop, settings = declared,
     frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
     keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,

@@ -74,12 +74,15 @@ local function console(member)
 end
 
 local function collect(member, writer)
-  local parts, clients = require "lunode.metrics.parts", member:clients()
+  local parts, clients = require "lunode.metrics.parts", 0
+  for _, port in ipairs(member:clients()) do
+    clients = clients + port.object:connections()
+  end
   parts.store(writer, stores.stats(member.store))
   if member.cluster then
     parts.raft(writer, member.cluster)
   end
-  writer:put("lunode_node_clients", "gauge", "Open client connections", clients and clients.object:connections() or 0)
+  writer:put("lunode_node_clients", "gauge", "Open client connections", clients)
   peer_status.collect(member.links, writer)
 end
 
@@ -103,7 +106,7 @@ end
 ---@param words string[]  the command line after the script
 ---@return integer code
 function M.main(file, words)
-  local source, list = M.source(words), nil
+  local source, list, running = M.source(words), nil, nil
   local code, err = codes.load(file)
   if code then
     list, err = source:options(code.settings)
@@ -116,7 +119,7 @@ function M.main(file, words)
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = view, changes = { cluster_init = function() end }, -- `renew` applies it
     options_now = function()
-      local new = codes.load(file)
+      local new = codes.load(file, nil, running.code)
       if new then
         new.resources:discard()
       end
@@ -131,11 +134,13 @@ function M.main(file, words)
       if fault then
         return nil, fault .. " (--data DIR)"
       end
-      return members.start({
+      local exit_code
+      running, fault, exit_code = members.start({
         file = file, settings = source, id = given.id or "n1", dir = given.data, engine = given.engine,
         listen = process.join(given.listen.host, given.listen.port), tls = given.tls, cluster = given.cluster,
         on_failure = on_failure,
       }, code)
+      return running, fault, exit_code
     end,
     greeting = function(member, given)
       return ("%s %s, with data in %s, is listening on %s"):format(code.name, member.id, given.data,
@@ -146,7 +151,9 @@ function M.main(file, words)
       return fault and "the old code stays: " .. fault
     end,
     set_tls = function(member, tls)
-      member:clients().object:set_tls(tls)
+      for _, port in ipairs(member:clients()) do
+        port.object:set_tls(tls)
+      end
     end,
   }, words)
 end

@@ -81,6 +81,9 @@ local function reload(path, on_interrupt)
     result.group and " of group " .. result.group or "",
     absent ~= "" and (" except %s, which cannot be reached"):format(absent) or "",
     result.group and "; reload each of the other groups too" or ""))
+  if result.is_unchanged then
+    print "serve was not restarted on this member: the script, its settings and the files that it has read are the same"
+  end
   return 0
 end
 

@@ -58,11 +58,6 @@ local function number_words(words, position)
   return arg
 end
 
-local function is_service(file)
-  local text = text_file.read(file) or ""
-  return text:find("lunode.service", 1, true) ~= nil and require("lunode.service.code").is_service(text)
-end
-
 -- A service's script runs as its members run it, and once.
 local function run_service(read_code, definition, file, with_prompt)
   if with_prompt then
@@ -135,9 +130,10 @@ function M.main(words)
   arg = number_words(words, position)
   log.open(format)
   text_file.install(not from_stdin and file or nil)
-  if not from_stdin and require("lunode.node.custom.code").is_node(text_file.read(file) or "") then
+  local kind = not from_stdin and require("lunode.node.script").kind(text_file.read(file) or "")
+  if kind == "node" then
     return run_node(file, with_prompt)
-  elseif not from_stdin and is_service(file) then
+  elseif kind == "service" then
     return run_service(require("lunode.service.code").reader(file), nil, file, with_prompt)
   end
   local search_path = package.path
@@ -151,7 +147,7 @@ function M.main(words)
   if service and service.is_service(result) then -- it was another script's, say
     package.path = search_path -- each reload resolves the script's directory again
     return run_service(require("lunode.service.code").reader(file), result, file, with_prompt)
-  elseif require("lunode.node.custom.code").is_definition(result) then
+  elseif package.loaded["lunode.node"] and require("lunode.node.custom.code").is_definition(result) then
     package.path = search_path
     return run_node(file, with_prompt)
   end

@@ -278,6 +278,7 @@ local function console(member)
     followed = followed.new(member),
     methods = {
       reload = function(_, seconds)
+        local before = member.machine.code
         local code, err, failure = member.upgrades:reload(seconds)
         if err then
           error(err, 0)
@@ -285,7 +286,7 @@ local function console(member)
         return {
           name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent(),
           group = member.groups and member.groups.name, serve_failure = failure,
-          warning = member.upgrades.warning,
+          warning = member.upgrades.warning, is_unchanged = code == before and code.definition.serve ~= nil,
         }
       end,
     },

@@ -116,7 +116,7 @@ end
 local function load_script(request)
   local script, custom = assert(request.script), require "lunode.node.custom.code"
   text_file.install()
-  request.is_custom = custom.is_node(text_file.read(script) or "")
+  request.is_custom = require("lunode.node.script").kind(text_file.read(script) or "") == "node"
   if request.is_custom then
     local code, err = custom.load(script)
     return code and code.resources:discard() or code, err

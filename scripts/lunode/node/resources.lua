@@ -3,10 +3,17 @@
 --
 -- An object belongs to the set of the task that opens it, and to the set of the code if no task does. What other tasks
 -- open, such as effects, is not tracked.
+--
+-- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains: the handlers
+-- that are running finish, with its outgoing connections and with the timers and tasks that they have started. It is
+-- closed: whatever its code still starts is stopped at once.
 
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
+local hash = require "lunode.hash"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local rpc_handlers = require "lunode.rpc.handlers"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
@@ -17,11 +24,14 @@ M.GRACE = 2 -- seconds that requests in progress get when their set is closed
 local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
 local ENDED = { done = true, failed = true, cancelled = true }
 local MIN_PRUNED = 64
+local POLL = 0.01 -- seconds
+local MAX_NOTED = 256 -- files
 local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 
 ---@class lunode.node.resource
 ---@field object any  a weak reference: the loop holds an object while it is active
----@field stop? fun(object: any)  ends it before the grace period
+---@field stop? fun(object: any, seconds: number?)  ends it before the grace period
+---@field holder any  the RPC request or the task that has opened it
 
 ---@class lunode.node.resources
 ---@field name string?  of the service, once its code is loaded
@@ -30,14 +40,19 @@ local MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 ---@field tasks lunode.task[]  some of them may have ended
 ---@field prune_at integer
 ---@field compact_at integer
----@field taken lunode.node.top_listener[]  of other code, closed to free their addresses
----@field files table<string, string|false>  what the script has read while it loaded, by path
+---@field taken (lunode.node.top_listener|lunode.node.listener)[]  of other code, closed to free their addresses
+---@field files table<string, integer|false>  hashes of the files that the code has read outside of handlers, by path
+---@field file_count integer
+---@field handlers table<lunode.task, true>  the tasks that answer requests
+---@field served table<table, true>  the method tables of the RPC servers that call its code
+---@field deadline number  when the handlers of a draining set are cancelled
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
 ---@field listeners table<string, lunode.node.listener>  by address; not those on port 0 or at the top level
 ---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over
 ---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
----@field is_discarded boolean
+---@field is_retired boolean
+---@field is_closed boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.resources" }
@@ -47,6 +62,8 @@ local metatable = { __index = methods, __name = "lunode.node.resources" }
 ---@field object any
 ---@field stop fun(object: any)
 ---@field heir lunode.node.listener?  has its socket
+---@field open? fun()  listens again after `stop`
+---@field inherit? fun()  of the heir to a UDP socket: starts to receive its datagrams
 
 ---@class lunode.node.top_listener
 ---@field set lunode.node.resources
@@ -57,13 +74,16 @@ local metatable = { __index = methods, __name = "lunode.node.resources" }
 local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.node.resources>
 local top_listeners = {} ---@type table<string, lunode.node.top_listener>  by address
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
+local receivers = setmetatable({}, WEAK_KEYS) ---@type table<lunode.udp_socket, function>
+local in_timer ---@type lunode.node.resources?  the set whose timer is calling back
 
 ---@return lunode.node.resources
 function M.new()
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
-    taken = {}, files = {}, is_discarded = false, is_displaced = false, listeners = {}, predecessors = {},
-    is_rehearsal = false,
+    taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {}, served = {},
+    handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
+    is_closed = false,
   }, metatable)
 end
 
@@ -71,7 +91,33 @@ local function close(object)
   object:close()
 end
 
+-- As `close`, but what is stopped with this function or with `cancel` stays while its holder runs.
+local function release(object)
+  object:close()
+end
+
+local function cancel(one)
+  one:cancel "the script is being replaced or stopped"
+end
+
+-- An RPC server reuses its tasks, so only the request tells when a handler has ended.
+local function caller()
+  local current = task.current()
+  return current and rpc_handlers.context_of(current) or current
+end
+
+local function is_running(holder)
+  if getmetatable(holder) == scheduler.metatable then
+    return not (holder.cancelled or ENDED[holder:status()])
+  end
+  return holder and holder.worker
+end
+
 local function add(self, stop, object, ...)
+  local holder = caller()
+  if self.is_closed and object and stop then
+    stop(object)
+  end
   if #self.opened >= self.compact_at then
     local kept = {}
     for _, resource in ipairs(self.opened) do
@@ -79,7 +125,9 @@ local function add(self, stop, object, ...)
     end
     self.opened, self.compact_at = kept, math.max(MIN_PRUNED, 2 * #kept)
   end
-  self.opened[#self.opened + 1] = object and setmetatable({ object = object, stop = stop }, WEAK_VALUES) or nil
+  self.opened[#self.opened + 1] = object and setmetatable({
+    object = object, stop = stop, holder = holder ~= object and holder or nil,
+  }, WEAK_VALUES) or nil
   return object, ...
 end
 
@@ -94,17 +142,13 @@ function methods:running()
   return list
 end
 
-local function cancel(one)
-  one:cancel "the service's code is being replaced or stopped"
-end
-
 local function adopt(self, one, stop)
   if owners[one] ~= self then
     if #self.tasks >= self.prune_at then
       self:running()
     end
     owners[one], self.tasks[#self.tasks + 1] = self, one
-    add(self, stop, one)
+    add(self, stop or self.is_closed and cancel or nil, one)
   end
   return one
 end
@@ -155,8 +199,12 @@ local function wait_for_tasks(self)
   end
 end
 
-local function drain(server)
-  server:close(M.GRACE)
+local function drain(server, seconds)
+  server:close(seconds or M.GRACE)
+end
+
+local function stop_listening(server)
+  server:stop_listening()
 end
 
 local function socket_of(listener)
@@ -171,11 +219,15 @@ local function each_listener(self)
   return ipairs(list)
 end
 
-local function stop_all(self, kept)
+local function stop_all(self, kept, seconds)
+  self.is_retired = true
   for _, resource in ipairs(self.opened) do
-    local object = resource.object
-    if object and resource.stop and not kept[object] then
-      resource.stop(object)
+    local object, stop = resource.object, resource.stop
+    if kept[object] == "moved" then
+      resource.object = nil
+    elseif object and stop and not (kept[object] or (stop == release or stop == cancel) and is_running(resource.holder))
+    then
+      stop(object, seconds)
     end
   end
 end
@@ -204,38 +256,104 @@ end
 ---Takes its listening sockets back from a successor that has failed.
 function methods:reclaim()
   for _, listener in each_listener(self) do
-    if listener.heir then
+    if listener.heir and not listener.heir.inherit then
       socket_of(listener):take(socket_of(listener.heir))
-      listener.heir = nil
+    end
+    listener.heir = nil
+  end
+end
+
+-- Returns a function that tells whether a handler of the set is running. RPC requests that start later do not count,
+-- because they may belong to a successor.
+local function watch_handlers(self)
+  local requests = {}
+  for one in next, scheduler.live do -- the order does not show
+    local ctx = rpc_handlers.context_of(one)
+    requests[#requests + 1] = ctx and self.served[ctx.conn.methods] and ctx or nil
+  end
+  return function()
+    while requests[1] and not is_running(requests[#requests]) do
+      requests[#requests] = nil
+    end
+    for _, one in ipairs(requests[1] and {} or self:running()) do
+      if self.handlers[one] and is_running(one) then
+        return true
+      end
+    end
+    return requests[1] ~= nil
+  end
+end
+
+local function cancel_tasks(self, spares_handlers)
+  for _, resource in ipairs(self.opened) do
+    local one = resource.object
+    if owners[one] == self and not (spares_handlers and (self.handlers[one] or is_running(resource.holder))) then
+      cancel(one)
     end
   end
 end
 
----Frees the addresses, stops the timers and cancels the tasks now. HTTP requests get the grace period to finish, and
----outgoing connections stay open for them.
+local function finish(self, has_handlers, last)
+  local grace = loop.now() + M.GRACE
+  while has_handlers() and loop.now() < self.deadline do
+    task.sleep(POLL)
+    if loop.now() >= grace and loop.now() < self.deadline then
+      cancel_tasks(self, true)
+      grace = loop.now() + M.GRACE
+    end
+  end
+  task.with_deadline(math.min(grace, self.deadline), wait_for_tasks, self)
+  if last then
+    cancel_tasks(self)
+    last()
+    task.with_timeout(M.GRACE, wait_for_tasks, self)
+  end
+  self.is_closed = true
+  close_all(self)
+  task.spawn(function() -- a cancelled task may open more while it cleans up
+    wait_for_tasks(self)
+    close_all(self)
+  end)
+end
+
+---Retires the set and frees its addresses now, lets it drain, and closes it.
+---@param seconds? number  for its handlers (default: GRACE)
+---@param last? fun()  runs in a task after the set has drained
 ---@return lunode.task  ends when all is closed
-function methods:close()
+function methods:close(seconds, last)
+  seconds = seconds or M.GRACE
   for address, listener in pairs(top_listeners) do -- only removes
     top_listeners[address] = listener.set ~= self and listener or nil
   end
+  local kept = {}
   for _, listener in each_listener(self) do
     local heir = listener.heir
-    if heir and heir.stop == drain and listener.stop == drain then
+    if heir and heir.inherit then
+      kept[listener.object] = "moved"
+      heir.inherit()
+    elseif heir and heir.stop == drain and listener.stop == drain then
       for _, one in ipairs(listener.object:hand_over(heir.object, M.GRACE)) do
         owners[one] = nil
       end
     end
   end
-  self.listeners, self.predecessors = {}, {}
-  stop_all(self, {})
-  return task.spawn(function()
-    task.with_timeout(M.GRACE, wait_for_tasks, self)
-    close_all(self)
-    task.spawn(function() -- a cancelled task may open more while it cleans up
-      wait_for_tasks(self)
-      close_all(self)
-    end)
-  end)
+  self.listeners, self.predecessors, self.deadline = {}, {}, loop.now() + seconds
+  stop_all(self, kept, seconds)
+  self.is_closed = self.is_closed or self.is_rehearsal
+  return task.spawn(finish, self, watch_handlers(self), last)
+end
+
+---Runs a script's `stop` hook as a task of the set, and waits for it for the grace period. It logs the hook's errors.
+---@param hook function
+---@param argument any
+function methods:run_stop(hook, argument)
+  local one = self:spawn(hook, argument)
+  if not pcall(one.join, one, M.GRACE) then
+    logger.traceback("stop failed: " .. scheduler.failure_text(one))
+  elseif is_running(one) then
+    logger.warn("stop did not return within %d seconds, and was cancelled", M.GRACE)
+    cancel(one)
+  end
 end
 
 ---Closes the sets of a service's code, except for those given.
@@ -253,10 +371,16 @@ end
 
 -- ---------------------------------------------------------------- loading
 
----The code will not run: closes what it has opened, and reopens the listeners that it has displaced.
+---The code will not run: closes what it has opened, and gives back the listeners that it has taken.
 function methods:discard()
   local taken = self.taken
-  self.name, self.taken, self.is_discarded = "", {}, true
+  self.name, self.taken, self.is_retired, self.is_closed = "", {}, true, true
+  for _, set in ipairs(self.predecessors) do
+    set:reclaim()
+  end
+  if self.is_whole and self.opened[1] then
+    self:close()
+  end
   M.close_unused ""
   for _, listener in ipairs(taken) do
     listener.open()
@@ -286,10 +410,8 @@ local function listen_at_top(self, address, stop, open)
     listener.object, top_listeners[address] = object, object and listener or top_listeners[address]
     return object, err, code
   end
-  if not self.is_whole then
-    logger.warn("the script listens on %s at its top level, so each version takes the address as soon as it is read; "
-      .. "open the listener in `serve = function(node) … end` instead", address)
-  end
+  logger.warn("the script listens on %s at its top level, so each version takes the address as soon as it is read; "
+    .. "open the listener in `serve = function(node) … end` instead", address)
   return listener.open()
 end
 
@@ -314,7 +436,7 @@ end
 
 -- `open(true)` listens on a free port instead. A new listener starts there, and then takes its predecessor's socket.
 local function open_after(self, before, listener, open)
-  if self.is_rehearsal or before.address == listener.address then
+  if self.is_rehearsal or before.address == listener.address and not before.address:find "^udp " then
     local object, err, code = open(true)
     listener.object = object
     if not object or self.is_rehearsal then
@@ -328,6 +450,7 @@ local function open_after(self, before, listener, open)
   local object, err, code = open()
   if code == "EADDRINUSE" then -- as when 127.0.0.1 becomes 0.0.0.0
     before.stop(before.object)
+    self.taken[#self.taken + 1] = before
     return open()
   end
   return object, err, code
@@ -335,7 +458,7 @@ end
 
 local function listen(self, address, stop, open)
   local is_fixed = not address:find ":0$"
-  if self.is_loading and is_fixed then
+  if self.is_loading and is_fixed and not (self.is_whole or self.is_rehearsal) then
     return listen_at_top(self, address, stop, open)
   end
   local listener, before = { address = address, stop = stop }, is_fixed and predecessor_on(self, address)
@@ -346,14 +469,50 @@ local function listen(self, address, stop, open)
     object, err, code = open()
   end
   if not object then
-    logger.warn("the service cannot listen on %s: %s", address, err)
+    logger.warn("the script cannot listen on %s: %s", address, err)
   elseif is_fixed then
     listener.object, self.listeners[address] = object, listener
+    function listener.open()
+      listener.object = add(self, stop, open())
+      self.listeners[address] = listener.object and listener
+    end
   end
   return add(self, stop, object, err, code)
 end
 
+local function digest(text)
+  return text and hash.of(0, text) or false
+end
+
+local function note_file(self, path, text)
+  self.file_count = self.file_count + (self.files[path] == nil and 1 or 0)
+  if self.files[path] ~= nil or self.is_loading or self.file_count <= MAX_NOTED then
+    self.files[path] = digest(text)
+  end
+end
+
+---Whether a file that the code has read outside of its handlers is different now.
+---@return boolean
+function methods:has_stale_files()
+  for path, noted in next, self.files do -- the result does not depend on the order
+    if digest((file_io.read_now(path, MAX_FILE))) ~= noted then
+      return true
+    end
+  end
+  return false
+end
+
+local function note_certificates(self, options)
+  local tls = not self.is_whole and type(options) == "table" and options.tls
+  for _, name in ipairs(type(tls) == "table" and { "cert", "key", "ca" } or {}) do
+    if type(tls[name]) == "string" then
+      note_file(self, tls[name], (file_io.read_now(tls[name], MAX_FILE)))
+    end
+  end
+end
+
 local function listen_on_address(self, stop, fn, address, first, second)
+  note_certificates(self, second)
   return listen(self, tostring(address), stop, function(is_spare)
     return fn(is_spare and (address:find "^unix:" and "127.0.0.1:0" or address:gsub("%d+$", "0")) or address, first,
       second)
@@ -361,24 +520,55 @@ local function listen_on_address(self, stop, fn, address, first, second)
 end
 
 local function listen_on_port(self, prefix, fn, host, port, first, second)
+  note_certificates(self, first)
   local is_unix = tostring(host):find "^unix:"
   return listen(self, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, function(is_spare)
     return fn(is_spare and is_unix and "127.0.0.1" or host, is_spare and 0 or port, first, second)
   end)
 end
 
+local function receive(socket, ...)
+  return receivers[socket](socket, ...)
+end
+
+-- A UDP port cannot have two sockets, so a successor gets the same one, and its datagrams once it has taken over.
+local function bind(self, fn, host, port, options)
+  local on_message = self.is_whole and type(options) == "table" and options.on_message
+  if type(on_message) ~= "function" then
+    return listen_on_port(self, "udp ", fn, host, port, options)
+  end
+  local address = ("udp %s:%s"):format(host, port)
+  local before = predecessor_on(self, address)
+  if before and before.address == address and receivers[before.object] and before.object:sock() then
+    before.heir = { address = address, object = before.object, stop = close, inherit = function()
+      receivers[add(self, close, before.object)] = on_message
+    end }
+    self.listeners[address] = before.heir
+    return before.object
+  end
+  options = collections.merge({}, options)
+  options.on_message = receive
+  return listen_on_port(self, "udp ", function(...)
+    local socket, err, code = fn(...)
+    if socket then
+      receivers[socket] = on_message
+    end
+    return socket, err, code
+  end, host, port, options)
+end
+
 -- ---------------------------------------------------------------- the wrapped functions
 
 local function in_set(self, handler, stop)
   return type(handler) == "function" and function(...)
-    adopt(self, task.current(), stop)
+    self.handlers[adopt(self, task.current(), stop)] = true
     return handler(...)
   end or handler
 end
 
 -- A rehearsal ends before anything has an effect outside of the process.
 local function outside(self, fn, ...)
-  if self.is_rehearsal then
+  if self.is_rehearsal and not self.is_loading then
     scheduler.check_wait()
   end
   return fn(...)
@@ -389,16 +579,45 @@ local function client(self, fn, ...)
 end
 
 local function callback(self, fn, ...)
-  return add(self, close, fn(...))
+  return add(self, release, fn(...))
+end
+
+local LEAVE_TIMER = setmetatable({}, { __close = function()
+  in_timer = nil
+end })
+
+-- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
+local function timer(self, fn, delay, on_time, ...)
+  local holder = caller()
+  return callback(self, fn, delay, type(on_time) == "function" and function(object)
+    if self.is_closed or self.is_retired and not is_running(holder) then
+      return object:close()
+    end
+    local _ <close> = LEAVE_TIMER
+    in_timer = self
+    on_time(object)
+  end or on_time, ...)
+end
+
+local function defer(self, fn, deferred)
+  return fn(type(deferred) == "function" and function()
+    return not self.is_closed and deferred()
+  end or deferred)
 end
 
 -- A script cannot wait while it loads, or in a rehearsal.
 local function read_file(self, fn, path, options)
-  if not (self.is_loading or self.is_rehearsal) or type(path) ~= "string" or options and options.callback then
+  local text, err, code
+  if type(path) ~= "string" or options and options.callback then
     return outside(self, fn, path, options)
+  elseif self.is_loading or self.is_rehearsal then
+    text, err, code = file_io.read_now(path, options and options.max or MAX_FILE)
+  else
+    text, err, code = fn(path, options)
   end
-  local text, err, code = file_io.read_now(path, options and options.max or MAX_FILE)
-  self.files[path] = text or false
+  if self.is_loading or not (self.is_whole or self.handlers[task.current()]) then
+    note_file(self, path, text)
+  end
   return text, err, code
 end
 
@@ -406,13 +625,16 @@ local WRAPPERS = {
   ["lunode.file"] = { read = read_file, write = outside },
   ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = client },
-  ["lunode.loop"] = { timer = callback, before_sleep = callback, signal = callback },
+  ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
   ["lunode.redis"] = { connect = client },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
   ["lunode.tcp_client"] = {
-    connect = function(self, fn, ...)
-      return add(self, close, outside(self, fn, ...))
+    connect = function(self, fn, host, port, options)
+      if self.is_closed then -- without its callbacks, because `on_close` would connect again
+        return add(self, close, fn(host, port, {}))
+      end
+      return add(self, not self.is_whole and release or nil, outside(self, fn, host, port, options))
     end,
   },
   ["socket.core"] = { tcp = client, connect = client }, -- as lunode.socket installs them
@@ -434,8 +656,9 @@ local WRAPPERS = {
   },
   ["lunode.rpc"] = {
     peer = client,
-    serve = function(self, fn, address, ...)
-      return listen_on_address(self, close, fn, address, ...)
+    serve = function(self, fn, address, served, options)
+      self.served[served or self] = true
+      return listen_on_address(self, stop_listening, fn, address, served, options)
     end,
   },
   ["lunode.task"] = {
@@ -460,17 +683,17 @@ local WRAPPERS = {
       return listen_on_port(self, "", fn, host, port, options)
     end,
   },
-  ["lunode.udp"] = {
-    bind = function(self, fn, host, port, options)
-      return listen_on_port(self, "udp ", fn, host, port, options)
-    end,
-  },
+  ["lunode.udp"] = { bind = bind },
 }
 
 local function set_of_caller(self)
-  local current = not (self.is_loading or self.is_whole) and task.current()
-  if current then
+  local current = not self.is_loading and task.current()
+  if self.is_whole then
+    return self
+  elseif current then
     return owners[current]
+  elseif in_timer and not self.is_loading then
+    return in_timer
   end
   for _, set in ipairs(in_use) do
     if set == self then

@@ -63,8 +63,8 @@ local function start_of(file)
   if not text then
     error(err, 0)
   end
-  return require("lunode.service.code").is_service(text) and start_service
-    or require("lunode.node.custom.code").is_node(text) and start_custom
+  local kind = require("lunode.node.script").kind(text)
+  return kind == "service" and start_service or kind == "node" and start_custom
     or error(("%s does not return node.define or service.define; a plain script runs in a sim_it test, which "
       .. "`lunode test --repl` opens"):format(file), 0)
 end

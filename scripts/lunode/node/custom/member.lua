@@ -18,6 +18,8 @@ local task = require "lunode.task"
 local M = {}
 
 local EXIT_USAGE = 2
+local HANDLER_GRACE = 30 -- seconds for which the running handlers of replaced code keep its resources
+local POLL = 0.01 -- seconds
 
 ---@class lunode.node.custom.options
 ---@field file string
@@ -42,13 +44,15 @@ local EXIT_USAGE = 2
 ---@field values table<string, any>?  of the settings
 ---@field store lunode.node.store
 ---@field links lunode.node.custom.links
----@field methods table<string, function>  the handlers of `self:serve`
----@field ports table<string, lunode.node.custom.port>  by the method that opened them
----@field shape table<string, string>  what the first `start` opened
+---@field ports table<string, lunode.node.custom.port>  by the method that opened them, and their name and number
+---@field shape table<string, string>  which of the unnamed ports and `peers` the script uses
 ---@field staged table<string, table>?  what a `start` that is running has registered
+---@field starting lunode.node.custom.code?  whose `start` is running
+---@field saved string[]?  during a reload: a snapshot of the state machine
+---@field draining table<lunode.node.resources, true>  of replaced code, whose handlers are still running
 ---@field cluster lunode.raft.driver?  of `self:replicate`
 ---@field replicated lunode.node.custom.replicated?
----@field alive lunode.timer?  keeps the process running if the script has opened nothing
+---@field alive lunode.timer?  keeps the process running even if the script has opened nothing
 ---@field is_stopping boolean
 ---@field closed boolean
 local methods = {}
@@ -61,6 +65,7 @@ local metatable = { __index = methods, __name = "lunode.node.custom.member" }
 ---@field id string  this member's id: --id, or "n1"
 ---@field members string[]  the ids of all members, including this one, sorted
 ---@field address string  "HOST:PORT" for clients: --listen
+---@field addresses table<string, string>  "HOST:PORT" of each named port, once `start` has returned
 ---@field settings table<string, any>  read-only
 ---@field state table  for the script's own use. A reload keeps it; a restart does not
 ---@field store lunode.node.store
@@ -73,22 +78,28 @@ local function member_of(self, what)
 end
 
 ---Accepts clients at `address`, with the callbacks and options of `tcp_server.listen`. Call it in `start`.
+---@param name string  optional: a setting of the type "port", which has the number of another port on the same host
 ---@param callbacks lunode.server_options
-function api:listen(callbacks)
-  member_of(self, "listen"):register("listen", callbacks)
+---@overload fun(self: lunode.node.self, callbacks: lunode.server_options)
+function api:listen(name, callbacks)
+  member_of(self, "listen"):register("listen", name, callbacks)
 end
 
----Answers RPC clients at `address`, as `rpc.serve` does. Call it in `start`, instead of `listen`.
+---Answers RPC clients at `address`, as `rpc.serve` does. Call it in `start`; a port has either this or `listen`.
+---@param name string  optional, as for `listen`
 ---@param handlers table<string, fun(ctx: lunode.rpc.context, ...): ...>
-function api:serve(handlers)
-  member_of(self, "serve"):register("serve", handlers)
+---@overload fun(self: lunode.node.self, handlers: table<string, fun(ctx: lunode.rpc.context, ...): ...>)
+function api:serve(name, handlers)
+  member_of(self, "serve"):register("serve", name, handlers)
 end
 
 ---Receives UDP datagrams at `address`. Call it in `start`.
+---@param name string  optional, as for `listen`
 ---@param callbacks lunode.udp_options
 ---@return lunode.udp_socket
-function api:bind(callbacks)
-  return (member_of(self, "bind"):register("bind", callbacks))
+---@overload fun(self: lunode.node.self, callbacks: lunode.udp_options): lunode.udp_socket
+function api:bind(name, callbacks)
+  return (member_of(self, "bind"):register("bind", name, callbacks))
 end
 
 ---@class lunode.node.machine: lunode.raft.machine
@@ -105,16 +116,16 @@ end
 
 local SAME_ADDRESS = { { "listen", "serve", "--listen" } }
 
-local function fault_of(staged, what, given)
+local function fault_of(staged, what, key, given)
   if not staged then
     return "can be called only while start runs"
   elseif type(given) ~= "table" then
     return ("expects a table, got a %s"):format(type(given))
-  elseif staged[what] then
+  elseif staged[key] then
     return "was called twice; pass everything in one table"
   end
   for _, pair in ipairs(SAME_ADDRESS) do
-    local other = pair[1] == what and pair[2] or pair[2] == what and pair[1]
+    local other = pair[1] == key and pair[2] or pair[2] == key and pair[1]
     if staged[other] then
       return ("cannot be used together with %s, because both need the address in %s"):format(other, pair[3])
     end
@@ -126,48 +137,69 @@ local function fault_of(staged, what, given)
   end
 end
 
+-- The key of a named port has its number, so that a reload with another number opens another port.
+local function named_key(self, what, name)
+  for _, setting in ipairs(self.starting and self.starting.settings or {}) do
+    if setting.name == name and setting.type == "port" then
+      return ("%s %s=%d"):format(what, name, self.values[name])
+    end
+  end
+  return self.starting and error(('%s: there is no port %s; declare it as settings = { %s = { type = "port", default '
+    .. "= 7100 } }"):format(what, name, name), 4) or what
+end
+
 ---Takes the callbacks of a `start` that is running. They take effect when it has succeeded.
 ---@param what string  the method that the script has called
----@param given table
+---@param name string|table  of a port; or, if there is none, the callbacks
+---@param given? table
 ---@return any object  of the port
-function methods:register(what, given)
-  local fault = fault_of(self.staged, what, given)
+function methods:register(what, name, given)
+  local key = what
+  if type(name) == "string" and given ~= nil then
+    key = named_key(self, what, name)
+  else
+    name, given = nil, name
+  end
+  local fault, port = fault_of(self.staged, what, key, given), self.ports[key]
   if fault then
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
     suggest.check(what, given, { "on_close", "on_connect", "on_members", "on_read", "on_writable" }, 3)
   end
-  self.staged[what] = given
-  if ports[what] and not self.code then
-    local ok, port = pcall(ports[what], self, given)
-    self.ports[what] = ok and port or error(what .. ": " .. tostring(port):gsub("^%S+%.lua:%d+: ", ""), 3)
-  elseif ports[what] and not self.ports[what] then
+  if ports[what] and not port and (name or not self.code) then
+    local ok, opened = pcall(ports[what], self, given, name)
+    port = ok and opened or error(what .. ": " .. tostring(opened):gsub("^%S+%.lua:%d+: ", ""), 3)
+  elseif ports[what] and not port then
     error(what .. " is new in this version, which requires a restart", 3)
+  elseif port and not port.methods and ports.shape(port.callbacks) ~= ports.shape(given) then
+    error(("%s changes from { %s } to { %s }, which requires a restart"):format(key, ports.shape(port.callbacks),
+      ports.shape(given)), 3)
+  elseif what == "replicate" then
+    ports.load_machine(port, given, self.saved)
   end
-  return self.ports[what] and self.ports[what].object
+  self.staged[key], self.ports[key] = given, port
+  return port and port.object
 end
 
 local function shape_of(staged)
-  local shape = { serve = staged.serve and "", peers = (staged["peers:serve"] or staged["peers:listen"]) and "" }
-  for _, what in ipairs { "listen", "bind", "replicate" } do
-    shape[what] = staged[what] and ports.shape(staged[what])
+  local shape = { peers = (staged["peers:serve"] or staged["peers:listen"]) and "" }
+  for _, what in ipairs { "listen", "serve", "bind", "replicate" } do
+    shape[what] = staged[what] and ""
   end
   return shape
 end
 
 local function check_shape(self, shape)
   for _, what in ipairs { "listen", "serve", "bind", "replicate", "peers" } do
-    local old, new = self.shape[what], shape[what]
-    if old ~= new then
-      return ("%s changes from %s to %s, which requires a restart"):format(what,
-        old and "{ " .. old .. " }" or "unused", new and "{ " .. new .. " }" or "unused")
+    if self.shape[what] ~= shape[what] then
+      return ("%s is %s in this version, which requires a restart"):format(what, shape[what] and "new" or "missing")
     end
   end
 end
 
 local function open_links(self, shape)
   local options = self.options
-  if options.tls and not (shape.listen or shape.serve) then
+  if options.tls and not self:clients()[1] then
     return "--tls-clients has no effect, because start calls neither self:listen nor self:serve"
   elseif not (shape.peers and options.cluster) then
     return nil
@@ -178,11 +210,52 @@ local function open_links(self, shape)
   end)
 end
 
-local function refill(target, source)
-  for name in pairs(target) do -- only removes
-    target[name] = nil
+-- Takes the ports that are not among `kept` out of service, and returns them.
+local function remove_ports(self, kept)
+  local removed = {}
+  for _, key in ipairs(sorted.keys(self.ports)) do
+    if not kept[key] then
+      self.ports[key].object:close()
+      removed[#removed + 1], self.ports[key] = self.ports[key], nil
+    end
   end
-  collections.merge(target, source)
+  return removed
+end
+
+local function switch(self, code, staged)
+  local old, removed, addresses = self.code and self.code.resources, remove_ports(self, staged), {}
+  for _, key in ipairs(sorted.keys(self.ports)) do
+    local port = self.ports[key]
+    ports.switch(port, staged[key])
+    if port.methods then
+      code.resources.served[port.methods] = true
+    end
+    if port.name then
+      addresses[port.name] = port.address
+    end
+  end
+  ports.refill(self.links.methods, staged["peers:serve"])
+  self.code, self.links.callbacks, self.self.addresses = code, staged["peers:listen"] or {}, addresses
+  code.resources.served[self.links.methods], code.resources.predecessors = true, {}
+  code.resources:was_loaded(self.name)
+  if old then
+    self.draining[old] = true
+    old:close(HANDLER_GRACE, function()
+      for _, port in ipairs(removed) do
+        ports.close(port)
+      end
+      self.draining[old] = nil
+    end)
+  end
+end
+
+-- The failed `start` may have changed state that both machines share.
+local function undo(self, old_ports)
+  remove_ports(self, old_ports)
+  if self.saved then
+    local ok, err = pcall(ports.load_machine, self.ports.replicate, self.ports.replicate.callbacks, self.saved)
+    return ok or self.options.on_failure("the state machine cannot restore its own snapshot: " .. tostring(err))
+  end
 end
 
 -- Runs `start`, and switches to what it has registered unless it fails.
@@ -190,30 +263,28 @@ local function run(self, code)
   local values, err, exit_code = self.options.settings:read(code.settings)
   if not values then
     return err, exit_code
+  elseif self.cluster and self.cluster.applies_on and not self.ports.replicate.callbacks.attach then
+    return "the state machine is in the middle of an entry; try again"
   end
-  local staged, old_values = {}, self.values
-  self.staged, self.values = staged, values
+  local staged, old_values, old_ports = {}, self.values, collections.merge({}, self.ports)
+  self.saved = self.cluster and ports.save_machine(self.ports.replicate)
+  self.staged, self.values, self.starting = staged, values, code
   local ok, failure = pcall(code.start, self.self)
-  self.staged = nil
+  self.staged, self.starting = nil, nil
   local shape = ok and shape_of(staged)
   err = not ok and tostring(failure) or membership.fault(self, self.is_member)
   exit_code = ok and err and EXIT_USAGE or nil
   err = err or (self.code and check_shape or open_links)(self, shape)
   if err then
     self.values = old_values
-    return err, exit_code
+    undo(self, self.code and old_ports or self.ports)
+  else
+    self.shape = shape
+    switch(self, code, staged)
+    membership.commit(self)
   end
-  for _, what in ipairs { "listen", "bind", "replicate" } do
-    if staged[what] then
-      ports.switch(self.ports[what], staged[what])
-    end
-  end
-  refill(self.methods, staged.serve)
-  refill(self.links.methods, staged["peers:serve"])
-  self.code, self.shape, self.links.callbacks = code, shape, staged["peers:listen"] or {}
-  code.resources:was_loaded(self.name)
-  resources.close_unused(self.name, code.resources)
-  membership.commit(self)
+  self.saved = nil
+  return err, exit_code
 end
 
 ---Reads the script and the settings again, and runs the new `start`. REQUIRES: the caller is not a task, so that
@@ -224,7 +295,7 @@ function methods:reload(list)
   if self.is_stopping then
     return "the node is shutting down"
   end
-  local code, err = codes.load(self.options.file, self.options.read)
+  local code, err = codes.load(self.options.file, self.options.read, self.code)
   if code and code.name ~= self.name then
     err = ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
   end
@@ -268,12 +339,12 @@ function M.start(options, code)
   end
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
-    links = links.new(options.id), methods = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
+    links = links.new(options.id), draining = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
     store = store,
   }, metatable)
   self.self = setmetatable({
     id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
-    peers = peers.new(self), settings = settings.view(function() return self.values end),
+    addresses = {}, peers = peers.new(self), settings = settings.view(function() return self.values end),
   }, { __index = api, __name = "lunode.node.self" })
   members[self.self] = self
   err, exit_code = run(self, code)
@@ -282,41 +353,76 @@ function M.start(options, code)
     self:close()
     return nil, err, exit_code
   end
-  self.alive = not next(self.ports) and loop.timer(3600, function() end, 3600) or nil
+  self.alive = loop.timer(3600, function() end, 3600)
   return self
 end
 
 -- ---------------------------------------------------------------- shutting down
 
----The port of TCP clients.
----@return lunode.node.custom.port?
+---The ports of TCP clients.
+---@return lunode.node.custom.port[]
 function methods:clients()
-  return self.ports.listen or self.ports.serve
+  local list = {}
+  for _, key in ipairs(sorted.keys(self.ports)) do
+    list[#list + 1] = self.ports[key].conns and self.ports[key] or nil
+  end
+  return list
 end
 
----Stops accepting clients, lets the calls in progress finish, and closes.
-function methods:stop()
-  local clients = self:clients()
-  self.is_stopping = true
-  if clients then
-    clients.object:close()
+-- Waits while `test` holds for a port of clients.
+local function wait_while(self, deadline, test)
+  for _, port in ipairs(self:clients()) do
+    while test(port) and loop.now() < deadline do
+      task.sleep(POLL)
+    end
   end
-  task.spawn(function()
-    local deadline = loop.now() + resources.GRACE
-    while clients and clients.server and clients.server:is_busy() and loop.now() < deadline do
-      task.sleep(0.01)
+end
+
+-- Closes the connections, and waits for their `on_close`. A client that does not read is cut off.
+local function disconnect(self)
+  for _, how in ipairs { "close", "abort" } do
+    for _, port in ipairs(self:clients()) do
+      ports.close(port, how)
     end
-    self.code.resources:close():join()
-    while self.links:is_busy() and loop.now() < deadline do
-      task.sleep(0.01)
+    wait_while(self, loop.now() + resources.GRACE, function(port) return next(port.conns) end)
+  end
+end
+
+local function shut_down(self)
+  local deadline, code = loop.now() + resources.GRACE, self.code
+  for set in pairs(self.draining) do -- the order does not show
+    set.deadline = math.min(set.deadline, deadline)
+  end
+  wait_while(self, deadline, function(port) return port.server and port.server:is_busy() end)
+  code.resources:close(nil, function()
+    while next(self.draining) do
+      task.sleep(POLL)
     end
-    if self.replicated and not self.closed then
-      return self.replicated.admin:hand_over(function()
-        self:close()
-      end)
+    if code.stop then
+      code.resources:run_stop(code.stop, self.self)
     end
-    self:close()
-  end)
+    disconnect(self)
+  end):join()
+  repeat -- at least once, for the cancelled tasks and for `on_close` of the script's own connections
+    task.sleep(POLL)
+  until not self.links:is_busy() or loop.now() >= deadline
+  if self.replicated and not self.closed then
+    return self.replicated.admin:hand_over(function()
+      self:close()
+    end)
+  end
+  self:close()
+end
+
+---Stops accepting clients, lets the handlers finish, runs the script's `stop`, and closes. The store closes last.
+function methods:stop()
+  if not self.is_stopping then
+    self.is_stopping = true
+    for _, port in ipairs(self:clients()) do
+      port.object:close()
+    end
+    task.spawn(shut_down, self)
+  end
 end
 
 function methods:close()
@@ -327,17 +433,17 @@ function methods:close()
   if self.alive then
     self.alive:close()
   end
-  stores.close(self.store)
+  if self.code and not self.code.resources.is_retired then
+    self.code.resources:discard()
+  end
   self.links:close()
   if self.replicated then
     self.replicated:close()
   end
-  for _, what in ipairs(sorted.keys(self.ports)) do
-    self.ports[what].object:close()
-    for conn in pairs(self.ports[what].conns or {}) do -- each closes later, in the loop's order
-      conn:close()
-    end
+  for _, key in ipairs(sorted.keys(self.ports)) do
+    ports.close(self.ports[key])
   end
+  stores.close(self.store)
 end
 
 return M

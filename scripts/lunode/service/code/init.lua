@@ -1,13 +1,13 @@
 -- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
 -- log, and all members switch to it at the same entry.
 
-local blame = require "lunode.blame"
-local file_io = require "lunode.file_io"
+local collections = require "lunode.collections"
 local globals = require "lunode.service.code.globals"
 local hash = require "lunode.hash"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
 local resources = require "lunode.node.resources"
+local scripts = require "lunode.node.script"
 local settings = require "lunode.node.settings"
 
 local M = {}
@@ -16,16 +16,12 @@ M.DEFINITION = { __name = "lunode.service" } -- the metatable of what service.de
 
 local MOST = 8 << 20 -- bytes: it has to fit into an entry
 local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the script returns
--- Lua's own list of the places that it has tried lacks the script's directory.
-local NOT_FOUND = "%1 beside the script, in the working directory, or in package.path and package.cpath"
 
----@class lunode.service.code
----@field file string    the script's name, without its folder
+---@class lunode.service.code: lunode.node.script  its `resources` are what it opens outside of `serve`
 ---@field packed string  all of it, as it is in the log
 ---@field id integer     the same for the same text
 ---@field definition lunode.service
----@field resources lunode.node.resources  what it has opened outside of `serve`
----@field modules table<string, any>  the values of its own modules, by name
+---@field served lunode.node.resources?  what its `serve` has opened
 ---@field settings table<string, any>?  on this member; nil until `configure` has read them
 
 ---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
@@ -40,36 +36,27 @@ end
 
 -- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
 -- this member's files then.
-local function run(code, text, scripts, find)
-  local file, loaded, own, texts = code.file, code.modules, nil, {}
-  local view = settings.view(function()
-    return code.settings
-  end)
-  for _, script in ipairs(scripts) do
+local function run(code, text, bundled, find)
+  local texts = {}
+  for _, script in ipairs(bundled) do
     texts[script[1]] = script[2]
   end
-  local function compile(source, name)
-    return load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", own)
-  end
-  own = globals.new(function(name)
-    if loaded[name] ~= nil then
-      return loaded[name]
-    elseif not texts[name] and find then
+  local function find_text(name)
+    if not texts[name] and find then
       texts[name] = find(name)
-      scripts[#scripts + 1] = texts[name] and { name, texts[name] }
+      bundled[#bundled + 1] = texts[name] and { name, texts[name] }
     end
-    if not texts[name] or is_replaced(name) then -- its text stays among the scripts, so all members agree on the id
-      local module = code.resources:require(name)
-      loaded[name] = name == "lunode.service" and rawset(module, "settings", view) or nil -- for the prompt, too
+    return not is_replaced(name) and texts[name] or nil -- its text stays in the bundle, so all members agree on the id
+  end
+  local result, own = scripts.run(code, text, find_text, function(require_one)
+    return globals.new(function(name)
+      local module = require_one(name)
+      if name == "lunode.service" and not code.modules[name] then -- the prompt finds it there, too
+        code.modules[name] = rawset(module, "settings", settings.view(function() return code.settings end))
+      end
       return module
-    end
-    local chunk, err = compile(texts[name], name:gsub("%.", "/") .. ".lua")
-    local value = (chunk or error(err, 0))(name)
-    loaded[name] = value == nil and true or value
-    return loaded[name]
+    end)
   end)
-  local chunk, err = compile(text, file)
-  local result = (chunk or error(err, 0))()
   if getmetatable(result) == M.DEFINITION and result.settings[1] then
     globals.redact_print(own)
   end
@@ -80,33 +67,34 @@ end
 
 local last -- what was loaded last: the log often brings what the file had, and no script runs twice for that
 
-local function evaluate(file, text, scripts, find, opened)
+local function evaluate(file, text, bundled, find, opened)
   local code = { file = file, packed = nil, id = nil, definition = nil, resources = opened, modules = {} }
-  local ok, result, traceback, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, scripts, find)
+  local ok, result, traceback, passed = limit.call(INSTRUCTIONS, BYTES, run, code, text, bundled, find)
   if passed then
     return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
       .. "check it for an infinite loop"):format(file)
   elseif not ok then
     local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
     result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
-    return nil, blame.line(result:gsub("(module '[^']*' not found):\n.*", NOT_FOUND), traceback, file)
+    return nil, scripts.explain(code, result, traceback)
   elseif getmetatable(result) ~= M.DEFINITION then
     return nil, ("%s returns %s: end it with `return service.define { … }`"):format(file,
       type(result) == "table" and "a plain table, and no service" or "no service")
   end
-  local packed = msgpack.encode { file, text, msgpack.array(scripts) }
+  local packed = msgpack.encode { file, text, msgpack.array(bundled) }
   if #packed > MOST then
     return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
   end
-  code.packed, code.id, code.definition, last = packed, hash.of(0, packed), result, code
+  code.packed, code.id, code.definition = packed, hash.of(0, packed), result
   return code
 end
 
-local function make(file, text, scripts, find)
+local function make(file, text, bundled, find, is_rehearsal)
   local opened = resources.new()
-  opened.is_loading = true
-  local code, err = evaluate(file, text, scripts, find, opened)
+  opened.is_loading, opened.is_rehearsal = true, is_rehearsal or false
+  local code, err = evaluate(file, text, bundled, find, opened)
   opened:was_loaded(code and code.definition.name)
+  last = not is_rehearsal and code or last
   return code, err
 end
 
@@ -120,28 +108,32 @@ function M.load(path, text, find)
   return make(path:match "[^/]+$" or path, text, {}, find or function() end)
 end
 
-local function load_packed(packed)
+local function load_packed(packed, is_rehearsal)
   local parts = msgpack.decode(packed)
-  return make(parts[1], parts[2], parts[3])
+  return make(parts[1], parts[2], parts[3], nil, is_rehearsal)
+end
+
+---Loads code again, with the same settings, so that a rehearsal cannot change the variables of the original. The caller
+---discards its resources.
+---@param code lunode.service.code
+---@return lunode.service.code?
+---@return string? err
+function M.copy(code)
+  local copy, err = load_packed(code.packed, true)
+  if copy then
+    copy.settings = code.settings
+  end
+  return copy, err
 end
 
 ---@param packed string  as in the log
 ---@return lunode.service.code?
 ---@return string? err
 function M.unpack(packed)
-  if last and last.packed == packed then
+  if last and last.packed == packed and not last.resources.is_retired then
     return last
   end
   return load_packed(packed)
-end
-
-local function is_equal(one, other)
-  for key, value in next, one do
-    if other[key] ~= value then
-      return false
-    end
-  end
-  return true
 end
 
 ---Gives code the settings of this member. The settings of loaded code never change: for other values the script runs
@@ -153,8 +145,9 @@ end
 ---@return string? err
 function M.configure(code, source, current)
   local values, err = source:read(code.definition.settings)
-  if values and current and current.id == code.id and is_equal(values, current.settings)
-    and is_equal(code.resources.files, current.resources.files) then
+  if values and current and current.id == code.id and collections.equal(values, current.settings)
+    and collections.equal(code.resources.files, current.resources.files)
+    and not (current.served and current.served:has_stale_files()) then
     return current
   elseif not values and not code.settings then
     code.resources:discard()
@@ -180,26 +173,7 @@ local function is_same(code, text, find)
       return false
     end
   end
-  for path, content in next, code.resources.files do -- the result does not depend on the order
-    if (file_io.read_now(path, content and #content + 1 or MOST) or false) ~= content then
-      return false
-    end
-  end
-  return true
-end
-
--- The name under which a script has lunode.service: the first one of a list has what is required first.
-local NAMED = "([%a_][%w_]*)[%w_%s,]-=%s*require%s*%(?%s*[\"']lunode%.service[\"']"
-local IN_PLACE = "require%s*%(?%s*[\"']lunode%.service[\"']%s*%)?%s*%.%s*define%f[^%w_]"
-
----Whether a script defines a service, as far as its text tells before it has run.
----@param text string
----@return boolean
-function M.is_service(text)
-  text = text:gsub("%-%-[^\n]*", ""):gsub("%f[%w_]local%f[^%w_]", "")
-  local name = text:match(NAMED)
-  return text:find(IN_PLACE) ~= nil
-    or name ~= nil and text:find("%f[%w_]" .. name .. "%s*%.%s*define%f[^%w_]") ~= nil
+  return not code.resources:has_stale_files()
 end
 
 ---Reads a script's file, each time that it is called; the same code comes again while nothing has changed.
@@ -213,7 +187,7 @@ function M.reader(path)
     M.find = find
     if not text then
       return nil, err
-    elseif not known or known.resources.is_discarded or not is_same(known, text, find) then
+    elseif not known or known.resources.is_retired or not is_same(known, text, find) then
       known, err = M.load(path, text, find)
     end
     return known, err

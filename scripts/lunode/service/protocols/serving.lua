@@ -5,6 +5,7 @@
 -- `serve`. And the old listeners serve until the new `serve` has started, and for as long as it fails to.
 
 local blame = require "lunode.blame"
+local codes = require "lunode.service.code"
 local limit = require "lunode.limit"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -47,13 +48,13 @@ function M.new(member)
   }, metatable)
 end
 
-local function close_set(self)
+local function close_set(self, last)
   local set = self.set
   if self.previous then
     self.previous:reclaim()
   end
   self.set, self.start = nil, nil
-  return set and set:close()
+  return set and set:close(nil, last)
 end
 
 local function close_previous(self)
@@ -106,18 +107,24 @@ local function run(self, set, serve)
   self.member.upgrades:announce()
 end
 
----Runs the `serve` of new code until it returns, or would first wait or connect, and closes what it has opened. No loop
----iteration passes meanwhile, so no client, timer or task of it is served.
+---Runs the `serve` of a copy of new code until it returns, or would first wait or connect, and closes what it has
+---opened. No loop iteration passes meanwhile, so no client, timer or task of it is served.
 ---@param code lunode.service.code
 ---@return string? err  why the code must not take over
 function methods:rehearse(code)
-  local serve, set, level, err = code.definition.serve, resources.new(), logger.level, nil
-  if not serve or self.is_stopped or not self.code or self:problem() then -- in the last case nothing can be lost
+  if not code.definition.serve or self.is_stopped or not self.code or self:problem() then -- then nothing can be lost
     return nil
   end
+  local set, level = resources.new(), logger.level
+  logger.level = "error"
+  local copy, err = codes.copy(code)
+  if not copy then
+    logger.level = level
+    return err
+  end
+  local serve = copy.definition.serve or code.definition.serve
   set.is_rehearsal, set.predecessors = true, { self.set or self.previous, self.set and self.previous }
   set:run_now(function()
-    logger.level = "error"
     scheduler.forbid_waiting "in the rehearsal of serve"
     local ok, raised, traceback, passed = coroutine.wrap(limit.call)(INSTRUCTIONS, BYTES, serve, nodes.new(self.member))
     logger.level = level
@@ -127,6 +134,7 @@ function methods:rehearse(code)
     end
   end)
   set:close()
+  copy.resources:discard()
   return err
 end
 
@@ -164,7 +172,7 @@ function methods:look()
     close_previous(self)
   elseif not self.set and loop.now() >= self.starts_at and member.machine.has_write_sets then
     self.set, self.start = resources.new(), { at = loop.now(), has_returned = false }
-    self.set.predecessors = { self.previous }
+    self.set.predecessors, code.served = { self.previous }, self.set
     self.set:spawn(run, self, self.set, serve)
   end
 end
@@ -181,18 +189,23 @@ function methods:look_soon()
   end)
 end
 
----Ends `serve` permanently. Its requests in progress can still call operations.
+---Ends `serve` permanently. Its requests in progress can still call operations, and so can the `stop` hook, which runs
+---after them if `on_end` is given.
 ---@param on_end? fun()  called later, if the result is false
 ---@return boolean has_ended
 function methods:stop(on_end)
-  self.is_stopped = true
+  local hook = on_end and not self.is_stopped and self.code and self.code.definition.stop
+  local set = self.set or hook and resources.new()
+  self.is_stopped, self.set = true, set or nil
   if self.opening then
     self.opening:cancel()
   end
   if self.member.upgrades then
     resources.close_unused(self.member.upgrades.own.definition.name)
   end
-  local closing = { close_set(self) }
+  local closing = { close_set(self, hook and function()
+    set:run_stop(hook, nodes.new(self.member))
+  end) }
   closing[#closing + 1] = close_previous(self)
   if closing[1] and on_end then
     self.is_draining = true

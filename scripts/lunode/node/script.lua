@@ -1,0 +1,107 @@
+-- Loads the script of a service or a custom node. Each load has its own globals, its own copies of the script's modules
+-- and its own resources (node/resources), so that a new version can fail beside the one that runs.
+
+local blame = require "lunode.blame"
+
+local M = {}
+
+-- Lua's own list of the places that it has tried lacks the script's directory.
+local NOT_FOUND = "%1 beside the script, in the working directory, or in package.path and package.cpath"
+
+---@class lunode.node.script
+---@field file string  the script's name in error messages
+---@field resources lunode.node.resources  what it has opened
+---@field modules table<string, any>  the values of its own modules, by name
+
+---Runs the top level of a script, and raises its errors.
+---@param script lunode.node.script
+---@param text string
+---@param find fun(name: string): string?  returns the text of one of the script's own modules
+---@param new_globals fun(require: fun(name: string): any): table
+---@return any result
+---@return table globals
+function M.run(script, text, find, new_globals)
+  local loaded, globals = script.modules, nil
+  local function compile(source, name)
+    local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
+    return chunk or error(err, 0)
+  end
+  local others = {}
+  globals = new_globals(function(name)
+    if loaded[name] == nil and others[name] == nil then
+      local source = find(name)
+      if source then
+        local value = compile(source, name:gsub("%.", "/") .. ".lua")(name)
+        loaded[name] = value == nil or value
+      else
+        others[name] = script.resources:require(name)
+      end
+    end
+    return others[name] or loaded[name]
+  end)
+  return compile(text, script.file)(), globals
+end
+
+---The message for an error that `run` has raised.
+---@param script lunode.node.script
+---@param message string
+---@param traceback string?
+---@return string
+function M.explain(script, message, traceback)
+  return blame.line(message:gsub("(module '[^']*' not found):\n.*", NOT_FOUND), traceback, script.file)
+end
+
+-- ---------------------------------------------------------------- the kind of a script
+
+-- The last position of the comment or string that starts at `at`, and the contents if it is a string.
+local function skip(text, at)
+  local dashes = text:match("^%-%-", at) or ""
+  local level, first = text:match("^%[(=*)%[()", at + #dashes)
+  if level then
+    local from, to = text:find("]" .. level .. "]", first, true)
+    return to or #text, dashes == "" and text:sub(first, (from or 0) - 1) or nil
+  elseif dashes ~= "" then
+    return text:find("\n", at, true) or #text
+  end
+  local quote, to = text:match("^[\"']", at), at
+  while quote do
+    to = text:find("[\\" .. quote .. "]", to + 1)
+    if not to or text:sub(to, to) == quote then
+      return to or #text, text:sub(at + 1, (to or 0) - 1)
+    end
+    to = to + 1
+  end
+end
+
+-- Removes the comments, and empties the strings other than the names of the two modules.
+local function code_of(text)
+  local parts, copied, at = {}, 0, text:find "[-\"'[]"
+  while at do
+    local last, contents = skip(text, at)
+    if last then
+      local name = (contents == "lunode.node" or contents == "lunode.service") and contents or ""
+      parts[#parts + 1], copied = text:sub(copied + 1, at - 1) .. (contents and '"' .. name .. '"' or " "), last
+    end
+    at = text:find("[-\"'[]", (last or at) + 1)
+  end
+  return table.concat(parts) .. text:sub(copied + 1)
+end
+
+-- The name under which a script has lunode.service: the first one of a list has what is required first.
+local NAMED = '([%a_][%w_]*)[%w_%s,]-=%s*require%s*%(?%s*"lunode%.service"'
+local IN_PLACE = 'require%s*%(?%s*"lunode%.service"%s*%)?%s*%.%s*define%f[^%w_]'
+
+---What a script defines, judged by its text, so that it does not have to run twice.
+---@param text string
+---@return "service"|"node"|nil
+function M.kind(text)
+  if not (text:find("lunode.service", 1, true) or text:find("lunode.node", 1, true)) then
+    return nil
+  end
+  text = code_of(text):gsub("%f[%w_]local%f[^%w_]", "")
+  local name = text:match(NAMED)
+  return text:find 'require%s*%(?%s*"lunode%.node"' and "node"
+    or (text:find(IN_PLACE) or name and text:find("%f[%w_]" .. name .. "%s*%.%s*define%f[^%w_]")) and "service" or nil
+end
+
+return M

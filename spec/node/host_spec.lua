@@ -1,0 +1,363 @@
+-- The script host: what a reload and a shutdown do to the code of a custom node and of a service.
+local scripts = require "lunode.node.script"
+local service = require "lunode.service"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local MODULES = [[
+local http, loop, rpc = require "lunode.http", require "lunode.loop", require "lunode.rpc"
+local task, udp = require "lunode.task", require "lunode.udp"
+]]
+
+local function node_script(body, more)
+  return tmp.write(tmp.dir() .. "/node.lua", MODULES
+    .. ('return require("lunode.node").define { name = "test", %s start = function(self) %s end }'):format(more or "",
+      body))
+end
+
+local function service_text(body, more)
+  return MODULES .. ('local once\nreturn require("lunode.service").define { name = "test", %s serve = function(self) '
+    .. "%s end }"):format(more or "", body)
+end
+
+local count = 0
+
+-- Starts a task on a node of its own, and returns a function that waits for its results.
+local function client(world, fn)
+  local results
+  count = count + 1
+  world:node("client" .. count, function()
+    local task, http, rpc = require "lunode.task", require "lunode.http", require "lunode.rpc"
+    task.spawn(function()
+      results = table.pack(fn({
+        task = task, require = require,
+        get = function(target)
+          local response, _, code = http.get("http://" .. target, { timeout = 60 })
+          return response and response.body or code
+        end,
+        call = function(address, name, ...)
+          local peer <close> = rpc.peer(address, { timeout = 60 })
+          local result, err = peer:call(name, { ... })
+          return err and err.code or result
+        end,
+      }))
+    end)
+  end)
+  return function()
+    assert(world:run_until(function() return results end, 120))
+    return table.unpack(results, 1, results.n)
+  end
+end
+
+local function get(world, target)
+  return client(world, function(c) return c.get(target) end)
+end
+
+local function call(world, address, name, argument)
+  return client(world, function(c) return c.call(address, name, argument) end)
+end
+
+local function printed(world, word)
+  local output = world:get "n1":output()
+  return select(2, (type(output) == "table" and table.concat(output, "\n") or output):gsub(word, ""))
+end
+
+-- Each starts one member whose `start` or `serve` is `body`, and returns a function that reloads it.
+local KINDS = {
+  ["a custom node"] = function(world, body, more)
+    local cluster = world:cluster(node_script(body, more), 1)
+    world:run(1)
+    return function(new)
+      cluster:reload(node_script(new, more))
+    end
+  end,
+  ["a service"] = function(world, body, more)
+    local _, files = service.simulate(world, tmp.write(tmp.dir() .. "/s.lua", service_text(body, more)), 1)
+    world:run(3)
+    return function(new)
+      files.n1 = service_text(new, more)
+      world:get "n1":signal "HUP"
+      world:run(0.2)
+    end
+  end,
+}
+
+for kind, start in pairs(KINDS) do
+  describe("the host of " .. kind, function()
+    for what, again in pairs {
+      ["sets a timer"] = "local function arm() loop.timer(0.1, function() print 'beat' arm() end) end",
+      ["restarts a timer"] = "local timer = loop.timer(9, function(t) print 'beat' t:again(0.1) end) "
+        .. "local function arm() timer:again(0.1) end",
+      ["spawns a task"] = "local function arm() task.spawn(function() "
+        .. "local _ <close> = setmetatable({}, { __close = arm }) task.sleep(0.1) print 'beat' end) end",
+    } do
+      it("ends old code whose running handler " .. what, function()
+        local world = sim.new()
+        local reload = start(world, again .. [[ arm()
+          assert(http.listen("0.0.0.0:80", { ["GET /"] = function() task.sleep(1) arm() return "old" end }))]])
+        local answer = get(world, "n1/")
+        world:run(0.2)
+        reload ""
+        assert.equal("old", answer())
+        world:run(5)
+        local beats = printed(world, "beat")
+        world:run(5)
+        assert.same({ true, beats }, { beats > 0, printed(world, "beat") })
+      end)
+    end
+
+    it("lets a running handler finish with its timer, its task and its connection", function()
+      local world = sim.new()
+      world:node("backend", function()
+        require("lunode.rpc").serve("0.0.0.0:90", { echo = function(_, value) return value end })
+      end)
+      local BODY = [[local backend = rpc.peer "backend:90"
+        local function slow()
+          local rung, helper = task.event(), task.spawn(task.sleep, 1)
+          loop.timer(1, function() rung:resolve(true) end)
+          rung:wait()
+          helper:join()
+          return assert(backend:call("echo", { "VERSION" }))
+        end
+        assert(http.listen("0.0.0.0:80", { ["GET /"] = slow }))
+        assert(rpc.serve("0.0.0.0:81", { slow = slow }))]]
+      local reload = start(world, (BODY:gsub("VERSION", "old")))
+      local answers = { get(world, "n1/"), kind == "a custom node" and call(world, "n1:81", "slow") or nil }
+      world:run(0.2)
+      reload((BODY:gsub("VERSION", "new")))
+      for _, answer in ipairs(answers) do
+        assert.equal("old", answer())
+      end
+      assert.same({ "new", "new" }, { get(world, "n1/")(), call(world, "n1:81", "slow")() })
+    end)
+
+    it("disturbs nothing if the new code fails", function()
+      local world = sim.new()
+      local BODY = [[assert(http.listen("0.0.0.0:80", { ["GET /"] = function() task.sleep(5) return "VERSION" end }))
+        local socket
+        socket = assert(udp.bind("0.0.0.0", 82, { on_message = function(_, _, ...) socket:send("VERSION", ...) end }))
+        loop.defer(function() print "VERSION runs" end)]]
+      local function datagram()
+        return client(world, function(c)
+          local answer = c.task.event()
+          local socket <close> = c.require("lunode.udp").bind("0.0.0.0", 0, {
+            on_message = function(_, data) answer:resolve(data) end,
+          })
+          socket:send("?", world:get "n1".address, 82)
+          return (answer:wait(5))
+        end)()
+      end
+      local reload = start(world, (BODY:gsub("VERSION", "old")))
+      local answer = get(world, "n1/")
+      world:run(0.2)
+      reload(BODY:gsub("VERSION", "bad") .. " error 'broken'")
+      assert.same({ "old", "old", "old", 0 }, { answer(), get(world, "n1/")(), datagram(), printed(world, "bad runs") })
+      reload((BODY:gsub("VERSION", "new")))
+      assert.same({ "new", "new", 1 }, { get(world, "n1/")(), datagram(), printed(world, "new runs") })
+    end)
+
+    for hook, line in pairs {
+      ["task.sleep(0.5) print 'has stopped'"] = "has stopped", ["error 'broken'"] = "stop failed: .*broken",
+      ["task.sleep(1e6)"] = "stop did not return",
+    } do
+      it("exits after a stop hook that does " .. hook, function()
+        local world = sim.new()
+        start(world, "", ("stop = function() %s end,"):format(hook))("local _")
+        assert.equal(0, printed(world, line))
+        world:get "n1":signal "TERM"
+        assert.equal(0, world:run_until(function() return world:get "n1".exit_code end, 10))
+        assert.equal(1, printed(world, line))
+      end)
+    end
+  end)
+end
+
+describe("a service", function()
+  it("is rehearsed without a change to the variables of its new code", function()
+    local world = sim.new()
+    local BODY = 'once = once or assert(http.listen("0.0.0.0:80", { ["GET /"] = function() return %q end }))'
+    KINDS["a service"](world, BODY:format "old")(BODY:format "new")
+    world:run(3)
+    assert.equal("new", get(world, "n1/")())
+  end)
+
+  it("restarts serve for the same script only if a file that serve has read has changed", function()
+    local world = sim.new()
+    local BODY = [[local file = require "lunode.file"
+      local secret = file.read "secret" or "none"
+      assert(http.listen("0.0.0.0:80", { ["GET /"] = function() return secret end,
+        ["GET /rotate"] = function() return tostring(assert(file.write("secret", "new"))) end }))
+      task.sleep(0)
+      print "serving"]]
+    local reload = KINDS["a service"](world, BODY)
+    reload(BODY)
+    get(world, "n1/rotate")()
+    assert.same({ "none", 1 }, { get(world, "n1/")(), printed(world, "serving") })
+    reload(BODY)
+    reload(BODY)
+    assert.same({ "new", 2 }, { get(world, "n1/")(), printed(world, "serving") })
+  end)
+
+  it("can call operations in its stop hook", function()
+    local world = sim.new()
+    KINDS["a service"](world, "", [[write = { leave = function() return "has left" end },
+      stop = function(node) print(node:call "leave") end,]])
+    world:get "n1":signal "TERM"
+    world:run(10)
+    assert.equal(1, printed(world, "has left"))
+  end)
+end)
+
+describe("a custom node", function()
+  it("keeps the resources of long handlers through two reloads, but not its background tasks", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script [[local backend = rpc.peer "n2:7000"
+      local function slow() task.sleep(10) return assert(backend:call "id") end
+      self.state.beats = self.state.beats or {}
+      local beats, own = self.state.beats, #self.state.beats + 1
+      beats[own] = 0
+      loop.defer(function() task.spawn(function() while true do task.sleep(0.1) beats[own] = loop.now() end end) end)
+      self.peers:serve { slow = slow }
+      self:serve { slow = slow, id = function() return self.id end,
+        ask = function(_, id) return self.peers:call(id, "slow", {}, { timeout = 20 }) end }
+      assert(http.listen("0.0.0.0:80", { ["GET /"] = slow }))]], 3)
+    for _, ask in ipairs {
+      function() return call(world, "n1:7000", "slow") end, function() return get(world, "n1/") end,
+      function() return call(world, "n3:7000", "ask", "n1") end,
+    } do
+      world:run(1)
+      local answer = ask()
+      world:run(1)
+      local beats = cluster:get "n1".state.beats
+      local own = #beats
+      assert(cluster:reload(nil, { id = "n1" }))
+      assert(cluster:reload(nil, { id = "n1" }))
+      assert.equal("n2", answer())
+      assert.is_true(beats[own] < beats[own + 2] - 6)
+    end
+    assert.equal(1, #cluster:get "n2".state.beats)
+  end)
+
+  for name, machine in pairs {
+    ["a store"] = [[local rows
+      local machine = { attach = function(store) rows = store return true end }
+      local function get() return tonumber(rows:get "n" or 0) end
+      local function set(n) rows:put("n", tostring(n)) end]],
+    ["a local variable"] = [[local sum = 0
+      local machine = { snapshot = function() return tostring(sum) end,
+        restore = function(pieces) sum = tonumber(pieces()) end }
+      local function get() return sum end
+      local function set(n) sum = n end]],
+    ["self.state, which start resets"] = [[self.state.sum = 0
+      local machine = { snapshot = function() return (tostring(self.state.sum):gmatch ".+") end,
+        restore = function(pieces) self.state.sum = tonumber(pieces()) end }
+      local function get() return self.state.sum end
+      local function set(n) self.state.sum = n end]],
+  } do
+    it("keeps the state of a Raft machine in " .. name, function()
+      local world = sim.new()
+      local body = machine .. [[ machine.forward = true
+        function machine.apply() set(get() + 1) return get() end
+        local raft = self:replicate(machine)
+        self:serve { add = function() return raft:propose "" end }]]
+      local cluster = world:cluster(node_script(body), 3)
+      world:run(5)
+      assert.equal(1, call(world, "n1:7000", "add")())
+      assert(cluster:reload())
+      assert.equal(2, call(world, "n2:7000", "add")())
+      assert.is_nil((cluster:reload(node_script(body .. " error 'broken'"))))
+      assert.same({ 3, 4 }, { call(world, "n1:7000", "add")(), call(world, "n3:7000", "add")() })
+    end)
+  end
+
+  it("opens, keeps and closes named ports", function()
+    local world = sim.new()
+    local function version(body, port)
+      return node_script("self:serve {} " .. body, ('settings = { size = 1, admin = { type = "port", default = %d } },')
+        :format(port or 7100))
+    end
+    local ADMIN = 'self:serve("admin", { name = function() return %q end })'
+    local cluster = world:cluster(version "", 1)
+    world:run(1)
+    assert.matches("broken", select(2, cluster:reload(version(ADMIN:format "bad" .. " error 'broken'"))))
+    assert.matches("there is no port size", select(2, cluster:reload(version 'self:serve("size", {})')))
+    assert(cluster:reload(version(ADMIN:format "one")))
+    assert.same({ admin = world:get "n1".address .. ":7100" }, cluster:get "n1".addresses)
+    local answers = client(world, function(c)
+      local peer <close> = c.require("lunode.rpc").peer "n1:7100"
+      local first = peer:call "name"
+      c.task.sleep(1)
+      return first, (peer:call "name")
+    end)
+    world:run(0.5)
+    assert(cluster:reload(version(ADMIN:format "two")))
+    assert.same({ "one", "two" }, { answers() })
+    assert.equal("ENOMETHOD", call(world, "n1:7000", "name")())
+    assert(cluster:reload(version(ADMIN:format "three", 7200)))
+    assert.equal("three", call(world, "n1:7200", "name")())
+    assert.matches("^E", call(world, "n1:7100", "name")())
+  end)
+
+  it("stores what stop and each on_close write at SIGTERM", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script([[
+      local function callbacks(key)
+        return { on_connect = function(conn) conn:write(("x"):rep(key == "deaf" and 3e7 or 1)) end, cap = 1 << 26,
+          on_close = function() self.store:put(key, true) end }
+      end
+      self:listen(callbacks "main")
+      self:listen("deaf", callbacks "deaf")
+      assert(require("lunode.tcp_server").listen("0.0.0.0", 80, callbacks "own"))
+      task.spawn(function()
+        local _ <close> = setmetatable({}, { __close = function() self.store:put("task", true) end })
+        task.sleep(1e6)
+      end)]], [[settings = { deaf = { type = "port", default = 81 } },
+      stop = function(self) task.sleep(0.1) self.store:put("stop", true) end,]]), 1)
+    world:run(1)
+    world:node("clients", function()
+      for _, port in ipairs { 7000, 80, 81 } do
+        require("lunode.tcp_client").connect("n1", port, { on_connect = function(conn) conn:pause() end })
+      end
+      require("lunode.loop").timer(1e6, print)
+    end)
+    world:run(1)
+    cluster:stop "n1"
+    assert.equal(0, world:get "n1".exit_code)
+    world:restart "n1"
+    world:run(1)
+    local keys = {}
+    for key in cluster:get "n1".store:scan() do
+      keys[#keys + 1] = key
+    end
+    assert.same({ "deaf", "main", "own", "stop", "task" }, keys)
+  end)
+
+  it("gets another member list at a reload, and keeps it at a restart", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script [[self.peers:serve { id = function() return self.id end }
+      self:serve { count = function() return #self.peers:all "id" end }]], 2)
+    world:run(1)
+    assert(cluster:reload(nil, { members = { "n1", "n3", "n4" } }))
+    cluster:stop "n2"
+    cluster:stop "n1"
+    world:restart "n1"
+    world:run(5)
+    assert.same({ { "n1", "n3", "n4" }, 3 }, { cluster:get "n1".members, call(world, "n1:7000", "count")() })
+  end)
+end)
+
+describe("the kind of a script", function()
+  for text, kind in pairs {
+    ['local node = require "lunode.node"'] = "node",
+    ["local a = '--' return require [[lunode.node]].define {}"] = "node",
+    ["local s = require 'lunode.service' print('\\'', a[1] - 1) return s.define {}"] = "service",
+    ['print [==[ ]] require("lunode.node").define ]==]'] = false,
+    ['print "require \'lunode.service\'.define"'] = false,
+    ['--[[\nrequire "lunode.node"\n]] print "unfinished'] = false,
+    ['local s = require "lunode.service" print "s.define" -- s.define'] = false,
+  } do
+    it(("is %s for %q"):format(kind or "plain", text), function()
+      assert.equal(kind, scripts.kind(text) or false)
+    end)
+  end
+end)
