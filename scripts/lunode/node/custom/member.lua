@@ -205,9 +205,7 @@ local function open_links(self, shape)
     return nil
   end
   self.links:set_members(self.is_member)
-  return self.links:open(self.name, options, function()
-    self.store:sync()
-  end)
+  return self.links:open(self.name, options)
 end
 
 -- Takes the ports that are not among `kept` out of service, and returns them.

@@ -107,7 +107,6 @@ function M.listen(member, callbacks, name)
   end
   function options.on_writable(conn)
     emit("on_writable", conn)
-    member.store:sync() -- the iteration's own sync has passed, and output is being sent
   end
   return open(member, port, name, tcp_server.listen, options)
 end
