@@ -69,7 +69,9 @@ local METHODS = [[
       task.sleep(seconds)
     end,
     bounce = function(ctx, depth, value)
-      return depth == 0 or assert(self.peers:call(ctx.peer, "bounce", { depth - 1, value }, { timeout = 30 }))
+      local function call() return self.peers:call(ctx.peer, "bounce", { depth - 1, value }, { timeout = 30 }) end
+      if depth == 2 then return task.spawn(call):join() end
+      return depth == 0 or assert(call())
     end,
   }]]
 local LONG, MIB = { timeout = 30 }, ("x"):rep(1 << 20)

@@ -20,6 +20,7 @@ local sorted = require "lunode.sorted"
 
 local pcall, xpcall, unpack = pcall, xpcall, table.unpack
 local now, current, null = loop.clock, scheduler.current, msgpack.null
+local has_ready, on_raise = scheduler.has_ready, scheduler.on_raise
 
 local M = {}
 
@@ -42,7 +43,7 @@ local is_direct = setmetatable({}, { __mode = "k" })
 ---@field stream lunode.rpc.stream|false
 ---@field private key integer
 ---@field private worker table|false  that runs it
-local methods = {}
+local methods = { cancelled = false, stream = false, key = false } -- with the defaults of fields
 local metatable = { __index = methods, __name = "lunode.rpc.context" }
 
 ---A request or a notification. A direct handler may keep it, and add fields.
@@ -106,12 +107,12 @@ end
 
 -- ---------------------------------------------------------------- the end of a handler
 
--- Answers, whatever the handler made of it.
+-- Answers, whatever the handler made of it. Returns true if that has sent a result.
 local function answer(conn, id, err, result)
   if err == nil then
     local ok, sent, why, code = pcall(conn.respond, conn, id, result)
     if ok and code ~= "EMSGSIZE" then
-      return
+      return sent
     end
     err = "the result cannot be sent: " .. tostring(ok and why or sent)
     loop.report("lunode.rpc: " .. err)
@@ -257,14 +258,44 @@ function M.context_of(task)
   return workers[task] and workers[task].ctx or nil
 end
 
+-- The request becomes the context, which saves a table.
+local function begin(worker, conn, request, deadline)
+  request.conn, request.id, request.peer, request.deadline = conn, request.msgid, conn.address, deadline
+  request.worker, worker.ctx, worker.scope.deadline = worker, request, deadline
+  return setmetatable(request, metatable)
+end
+
+-- Runs a handler. While handlers return a result without waiting, it continues with the next requests of the batch, up
+-- to `last`, as `admit` would start them; `batch.at` tells `start` how far it has come.
+local function serve(worker, task, handler, batch, last)
+  local ctx = worker.ctx
+  local conn = ctx.conn
+  while true do
+    local args = ctx.args
+    local ok, result, message, code = xpcall(handler, on_raise, ctx, unpack(args, 1, args.n))
+    local following = batch and ok and message == nil and batch.at < last and batch[batch.at + 1]
+    handler = following and conn.methods[following.name]
+    if not handler or is_direct[handler] or ctx.key or task.alarmed or conn.nested or conn.closed or has_ready()
+      or conn.queue.first or conn.gate.waiting.first or conn.running.entries[following.msgid] then
+      return finish(ctx, task, ok, result, message, code)
+    end
+    ctx.worker = false
+    if not answer(conn, ctx.id, nil, result) or conn.full then
+      return M.release(conn, 1)
+    end
+    local stats = conn.gate.stats
+    batch.at, stats.calls = batch.at + 1, stats.calls + 1
+    ctx = begin(worker, conn, following, now() + conn.handler_time)
+  end
+end
+
 local function work(worker)
   local task, scope = current(), worker.scope
   worker.task, scope.task, workers[task] = task, task, worker
   while true do
-    task.scope = scope
-    local ctx, handler, params = worker.ctx, worker.handler, worker.params
-    worker.handler, worker.params = false, false
-    finish(ctx, task, xpcall(handler, scheduler.on_raise, ctx, unpack(params, 1, params.n)))
+    local handler, batch = worker.handler, worker.batch
+    task.scope, task.origin, worker.handler, worker.batch = scope, worker.ctx.conn.gate, false, false
+    serve(worker, task, handler, batch, worker.last)
     worker.ctx, task.values, scope.expired = false, false, false
     if task.alarmed then
       scheduler.refresh_alarm(task)
@@ -289,17 +320,6 @@ local function take_idle()
   end
 end
 
----Whether the running task is a handler that the gate counts.
----@param gate table
----@return boolean
-function M.is_within(gate)
-  local scope = (current() or {}).scope
-  while scope and scope.parent do
-    scope = scope.parent
-  end
-  return scope and scope.gate == gate or false
-end
-
 -- Interrupts the handler with what its next wait, or the one it is in, raises.
 local function interrupt(ctx, message, code)
   local worker = ctx.worker
@@ -318,37 +338,27 @@ local function cancel_one(ctx, why)
   interrupt(ctx, why, "ECANCELED")
 end
 
--- Without a deadline the handler is direct; any other takes one request.
+-- Without a deadline the handler is direct; any other takes one request at a time. Returns the last one started.
 local function start(conn, handler, deadline, requests, first, last)
-  local gate, count = conn.gate, last - first + 1
+  local gate, count = conn.gate, deadline and 1 or last - first + 1
   conn.active, gate.active, gate.stats.calls = conn.active + count, gate.active + count, gate.stats.calls + count
   if not deadline then
-    return handler(conn, requests, first, last)
+    handler(conn, requests, first, last)
+    return last
   end
-  local request = requests[first]
-  local id = request.msgid
   local worker, running = take_idle(), current()
   local fresh = not worker
   if fresh then
     worker = {
       task = false,
-      scope = {
-        task = false, parent = false, deadline = 0, shield = false, expired = false, timer = false, gate = false,
-      },
+      scope = { task = false, parent = false, deadline = 0, shield = false, expired = false, timer = false },
     }
   end
-  local ctx = setmetatable({
-    conn = conn,
-    id = id,
-    peer = conn.address,
-    deadline = deadline,
-    cancelled = false,
-    stream = request.stream or false,
-    key = false,
-    worker = worker,
-  }, metatable)
-  worker.ctx, worker.handler, worker.params = ctx, handler, request.args
-  worker.scope.deadline, worker.scope.gate = deadline, gate
+  begin(worker, conn, requests[first], deadline)
+  worker.handler, worker.batch, worker.last = handler, first < last and requests, last
+  if first < last then
+    requests.at = first
+  end
   if fresh then
     worker.task = scheduler.spawn(work, worker)
     if not running then
@@ -359,13 +369,17 @@ local function start(conn, handler, deadline, requests, first, last)
   else
     scheduler.wake_now(worker.task, true)
   end
+  last = first < last and requests.at or first
+  local ctx = requests[last]
   if ctx.worker then -- it waits
-    ctx.key = key_in(conn, conn.running.entries, id)
+    ctx.key = key_in(conn, conn.running.entries, ctx.id)
     if conn.closed then -- by the handler itself
-      return cancel_one(ctx, "the connection is closed")
+      cancel_one(ctx, "the connection is closed")
+    else
+      conn.running:add(ctx.key, ctx)
     end
-    conn.running:add(ctx.key, ctx)
   end
+  return last
 end
 
 -- ---------------------------------------------------------------- which request runs when
@@ -494,7 +508,7 @@ local function admit(conn, requests, first, last)
   elseif stream then
     conn.incoming[id] = stream
   end
-  local taken = first
+  local taken = deadline and last or first
   if first < last and not deadline then
     for i = first + 1, math.min(last, first - 1 + math.min(conn.concurrency - conn.active, gate.limit - gate.active)) do
       local other = requests[i].name
@@ -504,8 +518,7 @@ local function admit(conn, requests, first, last)
       taken = i
     end
   end
-  start(conn, handler, deadline, requests, first, taken)
-  return taken
+  return start(conn, handler, deadline, requests, first, taken)
 end
 
 ---Runs the handlers of requests now, or when their turn comes.

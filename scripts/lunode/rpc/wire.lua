@@ -86,7 +86,9 @@ end
 -- Raises what cannot be encoded, and then nothing is sent; so do those that call it.
 local function send(self, message)
   local room, err, code = write(self.conn, message, self.max_sent)
-  if code == "EMSGSIZE" then
+  if room then
+    return true
+  elseif code == "EMSGSIZE" then
     return nil, too_large(self, #encode(message)), code
   end
   return written(self, room, err, code)

@@ -113,6 +113,11 @@ function M.current()
   return current
 end
 
+---Whether a task waits to be resumed in this turn.
+function M.has_ready()
+  return ready_count > 0 or batch_at < batch_count
+end
+
 local function step(task)
   local value, before = task.value, current
   task.value = false
@@ -527,6 +532,9 @@ local function make(fn, ...)
     cancelled = false, -- the interrupt
     hosted = false, -- who made it resumes it
   }, metatable)
+  if current and current.origin then -- the gate of the RPC handler that it works for
+    task.origin = current.origin
+  end
   made = made + 1
   live[task] = made
   return task

@@ -2,14 +2,13 @@
 --
 -- A receiver never stops reading and starts every handler at once, so that replies and pings always get through and a
 -- handler can call other members. The sender bounds the memory of both: it limits its unanswered calls, and further
--- ones wait. Calls made by a handler have a larger limit and their own queue, because the calls that fill the ordinary
--- limit may be waiting for them.
+-- ones wait. Calls made by a handler, or by its tasks, have a larger limit and their own queue, because the calls that
+-- fill the ordinary limit may be waiting for them.
 --
 -- A request is encoded once, and has the same msgid on all links.
 
 local deadlines = require "lunode.rpc.deadlines"
 local errors = require "lunode.rpc.errors"
-local handlers = require "lunode.rpc.handlers"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -149,7 +148,8 @@ function methods:send(request, bytes)
     table.insert(request.unencoded, self)
   end
   self.held[id] = entry
-  list.append(handlers.is_within(self.connection.gate) and self.nested or self.queue, entry)
+  local caller = scheduler.current()
+  list.append(caller and caller.origin == self.connection.gate and self.nested or self.queue, entry)
   self:pump()
 end
 

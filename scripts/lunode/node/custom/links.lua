@@ -240,9 +240,8 @@ end
 ---Listens, and connects to the members of `set_members`.
 ---@param name string
 ---@param options lunode.node.custom.options
----@param sync? fun()  syncs the store
 ---@return string? err
-function methods:open(name, options, sync)
+function methods:open(name, options)
   local cluster = assert(options.cluster)
   local opened, err = transport.open {
     id = self.id, cluster = "node " .. name, label = "peers", format = 1, patience = SILENCE, is_mutual = true,
@@ -255,10 +254,7 @@ function methods:open(name, options, sync)
     on_connected = function(id, who) on_connected(self, id, who) end,
     on_message = self.on_message,
     on_question = function() end,
-    on_writable = function(conn)
-      on_writable(self, conn)
-      return sync and sync() -- the iteration's own sync has passed, and output is being sent
-    end,
+    on_writable = function(conn) on_writable(self, conn) end,
     on_close = function(conn, why, code) on_close(self, conn, why, code) end,
   }
   if not opened then
