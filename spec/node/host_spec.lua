@@ -198,6 +198,24 @@ describe("a service", function()
     assert.same({ "new", 2 }, { get(world, "n1/")(), printed(world, "serving") })
   end)
 
+  it("keeps the code of another member in the same process running", function()
+    local world, text = sim.new(), service_text [[local function tick() print "tick" end
+      assert(udp.bind("0.0.0.0", PORT, { on_message = function() task.spawn(tick) end }))]]
+    world:node("n1", function()
+      local codes, members = require "lunode.service.code", require "lunode.service.member"
+      for port = 81, 82 do
+        assert(members.start(function() return codes.load("s.lua", (text:gsub("PORT", port))) end,
+          { dir = "d" .. port, listen = "127.0.0.1:0" }))
+      end
+      local socket = require("lunode.udp").bind("0.0.0.0", 0, {})
+      for at = 3, 6 do
+        require("lunode.loop").timer(at, function() socket:send("?", "127.0.0.1", 81 + at % 2) end)
+      end
+    end)
+    world:run(8)
+    assert.equal(4, printed(world, "tick"))
+  end)
+
   it("can call operations in its stop hook", function()
     local world = sim.new()
     KINDS["a service"](world, "", [[write = { leave = function() return "has left" end },
@@ -269,6 +287,23 @@ describe("a custom node", function()
       assert.same({ 3, 4 }, { call(world, "n1:7000", "add")(), call(world, "n3:7000", "add")() })
     end)
   end
+
+  it("answers a request on a port of task.listen through a reload, and closes the idle connections", function()
+    local world = sim.new()
+    local reload = KINDS["a custom node"](world, [[assert(task.listen("0.0.0.0", 80, nil, function(stream)
+      while stream:read_line() do task.sleep(1) stream:write "done\n" end
+    end))]])
+    local answers = client(world, function(c)
+      local idle, busy = c.task.connect("n1", 80), c.task.connect("n1", 80)
+      busy:write "work\n"
+      idle:read_line()
+      return world.now, (busy:read_line())
+    end)
+    world:run(0.2)
+    reload ""
+    local closed_at, answer = answers()
+    assert.same({ true, "done" }, { closed_at < 1.5, answer })
+  end)
 
   it("opens, keeps and closes named ports", function()
     local world = sim.new()

@@ -74,7 +74,9 @@ local metatable = { __index = methods, __name = "lunode.node.resources" }
 local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.node.resources>
 local top_listeners = {} ---@type table<string, lunode.node.top_listener>  by address
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
+local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 local receivers = setmetatable({}, WEAK_KEYS) ---@type table<lunode.udp_socket, function>
+local streams = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, any>  of the tasks of `task.listen`
 local in_timer ---@type lunode.node.resources?  the set whose timer is calling back
 
 ---@return lunode.node.resources
@@ -356,14 +358,21 @@ function methods:run_stop(hook, argument)
   end
 end
 
----Closes the sets of a service's code, except for those given.
+---Closes the sets of a service's code that no member uses any more. A process may have several members.
 ---@param name string
+---@param user? table  the member that calls; from now on it uses only the next two sets
 ---@param running? lunode.node.resources
 ---@param upcoming? lunode.node.resources
-function M.close_unused(name, running, upcoming)
+function M.close_unused(name, user, running, upcoming)
+  if user then
+    used[user] = { running, upcoming }
+  end
   for i = #in_use, 1, -1 do
-    local set = in_use[i]
-    if set.name == name and set ~= running and set ~= upcoming then
+    local set, is_used = in_use[i], false
+    for _, sets in next, used do -- the order does not show
+      is_used = is_used or name ~= "" and (sets[1] == set or sets[2] == set)
+    end
+    if set.name == name and not is_used then
       table.remove(in_use, i):close()
     end
   end
@@ -566,6 +575,19 @@ local function in_set(self, handler, stop)
   end or handler
 end
 
+-- A connection that waits for input is idle, and ends at once. Any other may be answering a request.
+local function cancel_idle(one)
+  return streams[one].reader == one and cancel(one)
+end
+
+local function with_grace(self, handler)
+  return type(handler) == "function" and function(stream)
+    streams[task.current()] = stream
+    adopt(self, task.current(), cancel_idle)
+    return handler(stream)
+  end or handler
+end
+
 -- A rehearsal ends before anything has an effect outside of the process.
 local function outside(self, fn, ...)
   if self.is_rehearsal and not self.is_loading then
@@ -667,7 +689,8 @@ local WRAPPERS = {
       return adopt(self, fn(...), (self.is_loading or not self.is_whole) and cancel or nil)
     end,
     listen = function(self, fn, host, port, options, handler)
-      return listen_on_port(self, "", fn, host, port, options, in_set(self, handler, cancel))
+      return listen_on_port(self, "", fn, host, port, options, self.is_whole and with_grace(self, handler)
+        or in_set(self, handler, cancel))
     end,
   },
   ["lunode.tcp_server"] = {

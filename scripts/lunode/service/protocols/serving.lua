@@ -165,7 +165,7 @@ function methods:look()
     self.failure = nil
     self.code, self.starts_at, self.backoff = code, 0, MIN_BACKOFF
   end
-  resources.close_unused(own.definition.name, code and code.resources, own.resources)
+  resources.close_unused(own.definition.name, self, code and code.resources, own.resources)
   local serve = code and code.definition.serve
   settle(self)
   if not serve then
@@ -201,7 +201,7 @@ function methods:stop(on_end)
     self.opening:cancel()
   end
   if self.member.upgrades then
-    resources.close_unused(self.member.upgrades.own.definition.name)
+    resources.close_unused(self.member.upgrades.own.definition.name, self)
   end
   local closing = { close_set(self, hook and function()
     set:run_stop(hook, nodes.new(self.member))
