@@ -61,6 +61,7 @@ local METHODS = [[
   self.peers:listen { on_close = function() state.lost = state.lost + 1 end }
   self.peers:serve {
     size = function(_, value) return #value end,
+    left = function(ctx) return math.floor((ctx.deadline - loop.now()) * 10 + 0.5) / 10 end,
     make = function(_, size) task.sleep(0.1) return ("x"):rep(size) end,
     hold = function(_, seconds)
       state.running = state.running + 1
@@ -103,6 +104,13 @@ describe("links under load", function()
     it("let a handler on " .. id .. " run as long as its caller waits", function()
       local _, _, run = start(METHODS, 2)
       assert.same({ ok = 1 }, run("n1", many(1, id, "hold", { 61 }, { timeout = 62 })))
+      assert.same({ 3, 3, 1, 0.5 }, run("n1", function(self)
+        local left = {}
+        for i, timeout in ipairs { 3, 3, 1, 0.5 } do
+          left[i] = self.peers:call(id, "left", {}, { timeout = timeout })
+        end
+        return left
+      end))
     end)
   end
 

@@ -5,7 +5,8 @@
 -- ones wait. Calls made by a handler, or by its tasks, have a larger limit and their own queue, because the calls that
 -- fill the ordinary limit may be waiting for them.
 --
--- A request is encoded once, and has the same msgid on all links.
+-- A request is encoded once, and has the same msgid on all links. The notification "$/timeout" sets the timeout of the
+-- requests that follow it.
 
 local deadlines = require "lunode.rpc.deadlines"
 local errors = require "lunode.rpc.errors"
@@ -36,7 +37,7 @@ local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 ---@field params table|false
 ---@field size integer  of its encoding
 ---@field deadline number
----@field tells boolean  the receiver cannot assume the default timeout
+---@field timeout number
 ---@field on_end lunode.node.custom.on_end  called once for each link that has taken it, unless it is withdrawn
 ---@field unencoded? lunode.node.custom.link[]  the links that need `params`
 ---@field [string] any  the caller's own state
@@ -49,6 +50,7 @@ local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 ---@field count integer  of unanswered calls
 ---@field private bytes integer  of unanswered calls
 ---@field private max_calls integer
+---@field private timeout number  seconds that the receiver gives each handler
 ---@field private held table<integer, table>  the entries of the two queues, by msgid
 ---@field private held_bytes integer
 ---@field private nested table  the queue of calls made by handlers
@@ -69,9 +71,10 @@ function M.request(name, params, timeout, on_end)
   if not ok then
     error(tostring(bytes):gsub("^[^\n]-:%d+: ", ""), 3)
   end
+  timeout = timeout or M.TIMEOUT
   return {
-    id = id, name = name, params = params, size = #bytes, deadline = loop.clock() + (timeout or M.TIMEOUT),
-    tells = timeout ~= nil and timeout ~= M.TIMEOUT, on_end = on_end, task = false, replies = false,
+    id = id, name = name, params = params, size = #bytes, deadline = loop.clock() + timeout, timeout = timeout,
+    on_end = on_end, task = false, replies = false,
   }, bytes
 end
 
@@ -85,10 +88,13 @@ local function has_room(self, factor)
 end
 
 -- If the write fails, the connection is closing, and `lose` ends the call.
-local function transmit(self, request, bytes, tells)
-  local connection = self.connection
-  if tells then
+local function transmit(self, request, bytes, has_waited)
+  local connection, is_other = self.connection, request.timeout ~= self.timeout
+  if has_waited or is_other and self.incarnation == "" then
     connection:send_notification("$/deadline", { request.id, math.max(request.deadline - loop.clock(), 0) })
+  elseif is_other then
+    self.timeout = request.timeout
+    connection:send_notification("$/timeout", { request.timeout })
   end
   self.count, self.bytes = self.count + 1, self.bytes + request.size
   if connection.conn:write(bytes) == false then
@@ -138,7 +144,7 @@ function methods:send(request, bytes)
   end
   calls:add(id, request)
   if not (self.queue.first or self.nested.first) and has_room(self, 1) then
-    return transmit(self, request, bytes, request.tells)
+    return transmit(self, request, bytes, false)
   end
   local entry = { request = request, bytes = self.held_bytes + #bytes < MAX_HELD and bytes }
   if entry.bytes then
@@ -238,7 +244,8 @@ function M.new(connection, incarnation)
   local self = setmetatable({
     id = connection.address, connection = connection, incarnation = incarnation, count = 0, bytes = 0,
     max_calls = incarnation == "" and 1024 or M.MAX_CALLS, -- release 0.3.0 stops reading if it gets more
-    held = {}, held_bytes = 0, nested = { first = false, last = false }, queue = { first = false, last = false },
+    timeout = M.TIMEOUT, held = {}, held_bytes = 0,
+    nested = { first = false, last = false }, queue = { first = false, last = false },
   }, metatable)
   self.calls = deadlines.new(function(_, request)
     expire(self, request)

@@ -108,7 +108,9 @@ local function receiver(self)
   local links = self.by_conn
   return function(conn, frame, count)
     local connection, kind = by_conn[conn], type(frame) == "table" and frame[1]
-    if not connection then -- the first frame of an incoming connection, or a late one of a dropped link
+    if kind == 1 and links[conn] and links[conn]:on_response(frame) then
+      return
+    elseif not connection then -- the first frame of an incoming connection, or a late one of a dropped link
       if not (conn.data.id and conn:is_open()) then
         return
       end
@@ -117,10 +119,12 @@ local function receiver(self)
     end
     if kind == "data" then
       self:emit("on_read", connection.address, frame[2])
+    elseif kind == 2 and frame[2] == "$/timeout" then
+      connection.handler_time = frame[3][1]
     elseif kind == 2 and frame[2] == "$/members" then
       self.lists[connection.address] = tostring(frame[3][1])
       compare(self, connection.address)
-    elseif not (kind == 1 and links[conn] and links[conn]:on_response(frame)) then
+    else
       dispatch.on_message(conn, frame, count)
     end
   end

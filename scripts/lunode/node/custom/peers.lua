@@ -144,11 +144,17 @@ local function on_reply(request, id, value, err, wake)
 end
 
 local function check_members(member, what, ids, count)
-  local seen = {}
+  local is_member = member.is_member
   for i = 1, #ids do
     local id = ids[i]
-    check_id(member, id, what, 5)
-    seen[id] = seen[id] and error(("%s: %s is listed twice in members"):format(what, id), 4) or true
+    if i == 1 or not is_member[id] then
+      check_id(member, id, what, 5)
+    end
+    for j = 1, ids == member.ids and 0 or i - 1 do -- for a few replicas, this is faster than a set
+      if ids[j] == id then
+        error(("%s: %s is listed twice in members"):format(what, id), 4)
+      end
+    end
   end
   if #ids < (count or 1) and not (member.cluster or next(member.links.former)) then
     error(("%s: needs at least %d members to call, got %d"):format(what, count or 1, #ids), 4)
