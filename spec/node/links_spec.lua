@@ -139,6 +139,14 @@ describe("links under load", function()
     assert.equal(15, #require("lunode.sorted").keys(slow.calls.entries))
   end)
 
+  it("stay connected while pings wait behind data on a slow network", function()
+    local world, cluster, run = start(METHODS, 2, { bandwidth = 1 << 20 })
+    local began = world.now
+    assert.same({ ok = 1 }, run("n1", many(1, "n2", "size", { MIB:rep(6) }, LONG)))
+    assert.is_true(world.now - began > 5)
+    assert.equal(0, cluster:get "n1".state.lost)
+  end)
+
   it("carry calls while a writer keeps the queue full", function()
     local _, _, run = start([[
       local function fill(id) while state.is_on and self.peers:write(id, ("x"):rep(1 << 18)) do end end
