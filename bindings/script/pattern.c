@@ -1,6 +1,7 @@
 /* string.find, match, gmatch, gfind, gsub: Lua's patterns, whose steps count. Those of the
  * library go on for hours with some patterns, and no hook is called meanwhile.
  *
+ * The matcher follows the structure of Lua's lstrlib.c: see share/debian/copyright.
  * This file is built twice: for the Lua 5.1 of EVAL, and for the Lua 5.4 of services. */
 #include <lua.h>
 

@@ -14,6 +14,7 @@
 --   })
 --
 -- A name such as "CLIENT|ID" adds a subcommand to CLIENT. With `variadic = true`, run gets one list: run(ctx, args).
+local descriptions = require "lunode.kv.descriptions"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
@@ -213,6 +214,10 @@ end
 ---@param options lunode.kv.command_options
 function M.command(name, options)
   return M.add(name, options, function(container)
+    local description = descriptions[name:lower()]
+    if description and not options.summary then
+      options.summary, options.complexity = description.summary, description.complexity
+    end
     return entries.new(name, options, container)
   end)
 end

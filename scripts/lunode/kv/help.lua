@@ -6,18 +6,18 @@ local M = {}
 
 ---Adds HELP to a container.
 ---@param container string
----@param options {group: string, since: string, acl: string[]?, summary: string?, only_if: (fun(run: fun()): fun())?}
+---@param options {group: string, since: string, acl: string[]?, only_if: (fun(run: fun()): fun())?}
 function M.command(container, options)
   local only_if = options.only_if or function(run)
     return run
   end
   command.command(container .. "|HELP", {
     arity = 2, flags = { "loading", "stale" }, group = options.group, acl = options.acl,
-    since = options.since, complexity = "O(1)",
-    summary = options.summary or "Show helpful text about the different subcommands",
+    since = options.since, complexity = "Linear in the number of subcommands",
+    summary = "Lists the subcommands of " .. container .. " with their summaries",
     run = only_if(function()
       local lines = {
-        resp.status(container .. " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"),
+        resp.status(container .. " <subcommand> [argument ...], with one of these subcommands:"),
       }
       for _, entry in ipairs(command.list(command.find(container).subcommands)) do
         if entry.name ~= container:lower() .. "|help" then
@@ -26,7 +26,7 @@ function M.command(container, options)
         end
       end
       lines[#lines + 1] = resp.status("HELP")
-      lines[#lines + 1] = resp.status("    Prints this help.")
+      lines[#lines + 1] = resp.status("    Returns this list")
       return lines
     end),
   })

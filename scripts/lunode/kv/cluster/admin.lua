@@ -32,8 +32,7 @@ local function subcommand(name, arity, syntax, summary, complexity, run)
 end
 
 command.command("RAFT", {
-  arity = -2, group = "server", since = VERSION, complexity = "Depends on subcommand.",
-  summary = "A container for cluster management commands",
+  arity = -2, group = "server", since = VERSION,
 })
 
 local KINDS = {

@@ -10,8 +10,7 @@ local of_member = slots.of_member
 local HANDSHAKE = { "loading", "stale", "fast" }
 
 command.command("READONLY", {
-  arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", complexity = "O(1)", acl = { "connection" },
-  summary = "Enables read queries for a connection to a cluster replica node",
+  arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", acl = { "connection" },
   run = of_member(function(ctx)
     ctx.session:set_read_mode("stale", nil, true)
     return resp.OK
@@ -19,8 +18,7 @@ command.command("READONLY", {
 })
 
 command.command("READWRITE", {
-  arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", complexity = "O(1)", acl = { "connection" },
-  summary = "Disables read queries for a connection to a cluster replica node",
+  arity = 1, flags = HANDSHAKE, group = "cluster", since = "3.0.0", acl = { "connection" },
   run = of_member(function(ctx)
     ctx.session:set_read_mode(nil, nil, true)
     return resp.OK
@@ -28,8 +26,7 @@ command.command("READWRITE", {
 })
 
 command.command("ASKING", {
-  arity = 1, flags = { "fast" }, group = "cluster", since = "3.0.0", complexity = "O(1)", acl = { "connection" },
-  summary = "Sent by cluster clients after an -ASK redirect",
+  arity = 1, flags = { "fast" }, group = "cluster", since = "3.0.0", acl = { "connection" },
   run = of_member(function() -- no slot ever moves
     return resp.OK
   end),
@@ -46,8 +43,7 @@ end
 
 -- On a node by itself all three are the same.
 command.command("READMODE", {
-  arity = -1, flags = HANDSHAKE, group = "cluster", since = "1.0.0", complexity = "O(1)", acl = { "connection" },
-  summary = "Set the read consistency level of this connection",
+  arity = -1, flags = HANDSHAKE, group = "cluster", since = "1.0.0", acl = { "connection" },
   syntax = "[LINEARIZABLE|LEADER|STALE [milliseconds]]",
   run = function(ctx, mode, age, ...)
     local session = ctx.session

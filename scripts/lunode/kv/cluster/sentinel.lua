@@ -97,8 +97,7 @@ local function describe_sentinels(_, view)
 end
 
 command.command("SENTINEL", {
-  arity = -2, gated = true, group = "sentinel", since = "2.8.4", complexity = "Depends on subcommand.",
-  summary = "A container for the discovery commands of Redis Sentinel",
+  arity = -2, gated = true, group = "sentinel", since = "2.8.4",
 })
 
 local function subcommand(name, syntax, summary, run)

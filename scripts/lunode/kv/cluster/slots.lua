@@ -40,63 +40,60 @@ local DEPRECATED = {
   SLOTS = { since = "7.0.0", replaced_by = "`CLUSTER SHARDS`" },
 }
 
-local function subcommand(name, arity, since, complexity, summary, run)
+local function subcommand(name, arity, since, run)
   command.command("CLUSTER|" .. name, {
     arity = arity, flags = OF_ADMINS[name] and { "admin", "stale" } or FLAGS, group = "cluster", since = since,
-    complexity = complexity, tips = not SAME_FOR_LONG[name] and { "nondeterministic_output" } or nil,
-    gated = since >= "7.2.0", summary = summary, deprecated = DEPRECATED[name], run = of_member(run),
+    tips = not SAME_FOR_LONG[name] and { "nondeterministic_output" } or nil,
+    gated = since >= "7.2.0", deprecated = DEPRECATED[name], run = of_member(run),
   })
 end
 
 command.command("CLUSTER", {
-  arity = -2, group = "cluster", since = "3.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for cluster commands",
+  arity = -2, group = "cluster", since = "3.0.0",
 })
 
 -- ---------------------------------------------------------------- who there is
 
-subcommand("MYID", 2, "3.0.0", "O(1)", "Return the node id", function(ctx)
+subcommand("MYID", 2, "3.0.0", function(ctx)
   return members.node_id(ctx.node, ctx.node.cluster.id)
 end)
 
-subcommand("MYSHARDID", 2, "7.2.0", "O(1)", "Return the id of the node's shard", function(ctx)
+subcommand("MYSHARDID", 2, "7.2.0", function(ctx)
   return members.node_id(ctx.node, "")
 end)
 
-subcommand("SLOTS", 2, "3.0.0", "O(N) where N is the total number of Cluster nodes",
-  "Get array of Cluster slot to node mappings", function(ctx)
-    local rows = {}
-    for _, shard in ipairs(shards.list(ctx.node)) do
-      local nodes = {}
-      for i, member in ipairs(shards.master_first(shard, true)) do -- clients try all that are named here
-        nodes[i] = { member.host, member.port, member.node_id, {} }
-      end
-      for _, range in ipairs(nodes[1] and shard.ranges or {}) do
-        rows[#rows + 1] = { range[1], range[2], table.unpack(nodes) }
-      end
+subcommand("SLOTS", 2, "3.0.0", function(ctx)
+  local rows = {}
+  for _, shard in ipairs(shards.list(ctx.node)) do
+    local nodes = {}
+    for i, member in ipairs(shards.master_first(shard, true)) do -- clients try all that are named here
+      nodes[i] = { member.host, member.port, member.node_id, {} }
     end
-    return rows
-  end)
+    for _, range in ipairs(nodes[1] and shard.ranges or {}) do
+      rows[#rows + 1] = { range[1], range[2], table.unpack(nodes) }
+    end
+  end
+  return rows
+end)
 
-subcommand("SHARDS", 2, "7.0.0", "O(N) where N is the total number of cluster nodes",
-  "Get array of cluster slots to node mappings", function(ctx)
-    local list = {}
-    for _, shard in ipairs(shards.list(ctx.node)) do
-      local nodes, slots = {}, {}
-      for i, member in ipairs(shards.master_first(shard)) do
-        nodes[i] = resp.map {
-          "id", member.node_id, "port", member.port, "ip", member.host, "endpoint", member.host,
-          "role", i == 1 and "master" or "replica", "replication-offset", member.applied or 0,
-          "health", member.up and "online" or "failed",
-        }
-      end
-      for _, range in ipairs(shard.ranges) do
-        table.move(range, 1, 2, #slots + 1, slots)
-      end
-      list[#list + 1] = nodes[1] and resp.map { "slots", slots, "nodes", nodes } or nil
+subcommand("SHARDS", 2, "7.0.0", function(ctx)
+  local list = {}
+  for _, shard in ipairs(shards.list(ctx.node)) do
+    local nodes, slots = {}, {}
+    for i, member in ipairs(shards.master_first(shard)) do
+      nodes[i] = resp.map {
+        "id", member.node_id, "port", member.port, "ip", member.host, "endpoint", member.host,
+        "role", i == 1 and "master" or "replica", "replication-offset", member.applied or 0,
+        "health", member.up and "online" or "failed",
+      }
     end
-    return list
-  end)
+    for _, range in ipairs(shard.ranges) do
+      table.move(range, 1, 2, #slots + 1, slots)
+    end
+    list[#list + 1] = nodes[1] and resp.map { "slots", slots, "nodes", nodes } or nil
+  end
+  return list
+end)
 
 local function master_id(shard)
   for _, member in ipairs(shard.members) do
@@ -137,10 +134,9 @@ local function nodes_text(node, wanted)
   return lines
 end
 
-subcommand("NODES", 2, "3.0.0", "O(N) where N is the total number of Cluster nodes",
-  "Get Cluster config for the node", function(ctx)
-    return resp.verbatim(table.concat(nodes_text(ctx.node), "\n") .. "\n")
-  end)
+subcommand("NODES", 2, "3.0.0", function(ctx)
+  return resp.verbatim(table.concat(nodes_text(ctx.node), "\n") .. "\n")
+end)
 
 local function replicas(ctx, id)
   for _, shard in ipairs(shards.list(ctx.node)) do
@@ -157,8 +153,8 @@ local function replicas(ctx, id)
   return errors.quoting("ERR Unknown node %s", id)
 end
 
-subcommand("REPLICAS", 3, "5.0.0", "O(1)", "List replica nodes of the specified master node", replicas)
-subcommand("SLAVES", 3, "3.0.0", "O(1)", "List replica nodes of the specified master node", replicas)
+subcommand("REPLICAS", 3, "5.0.0", replicas)
+subcommand("SLAVES", 3, "3.0.0", replicas)
 
 -- How many slots have an owner, how many of them this node can tell to be served, how many nodes and shards there are.
 local function count_slots(node)
@@ -173,7 +169,7 @@ local function count_slots(node)
   return assigned, served, nodes, size
 end
 
-subcommand("INFO", 2, "3.0.0", "O(1)", "Provides info about Redis Cluster node state", function(ctx)
+subcommand("INFO", 2, "3.0.0", function(ctx)
   local term, assigned, served, nodes, size = ctx.node.cluster:term(), count_slots(ctx.node)
   local lines = {
     "cluster_state:" .. (served == keys.SLOTS and "ok" or "fail"),
@@ -192,26 +188,24 @@ subcommand("INFO", 2, "3.0.0", "O(1)", "Provides info about Redis Cluster node s
   return resp.verbatim(table.concat(lines, "\r\n") .. "\r\n")
 end)
 
-subcommand("LINKS", 2, "7.0.0", "O(N) where N is the total number of Cluster nodes",
-  "Returns a list of all TCP links to and from peer nodes in cluster", function(ctx)
-    local links = {}
-    for _, member in ipairs(members.list(ctx.node)) do
-      for _, link in ipairs(ctx.node.cluster:links(member.id)) do
-        links[#links + 1] = resp.map {
-          "direction", link.direction, "node", member.node_id, "create-time", ctx.node.started, "events", "rw",
-          "send-buffer-allocated", link.queued, "send-buffer-used", link.queued,
-        }
-      end
+subcommand("LINKS", 2, "7.0.0", function(ctx)
+  local links = {}
+  for _, member in ipairs(members.list(ctx.node)) do
+    for _, link in ipairs(ctx.node.cluster:links(member.id)) do
+      links[#links + 1] = resp.map {
+        "direction", link.direction, "node", member.node_id, "create-time", ctx.node.started, "events", "rw",
+        "send-buffer-allocated", link.queued, "send-buffer-used", link.queued,
+      }
     end
-    return links
-  end)
+  end
+  return links
+end)
 
 -- ---------------------------------------------------------------- keys and slots
 
-subcommand("KEYSLOT", 3, "3.0.0", "O(N) where N is the number of bytes in the key",
-  "Returns the hash slot of the specified key", function(_, key)
-    return slot.of(key)
-  end)
+subcommand("KEYSLOT", 3, "3.0.0", function(_, key)
+  return slot.of(key)
+end)
 
 local function parse_slot(text)
   local n = numbers.parse(text)
@@ -229,29 +223,27 @@ local function walk(db, at, visit)
   end)
 end
 
-subcommand("COUNTKEYSINSLOT", 3, "3.0.0", "O(N) where N is the number of keys in the slot",
-  "Return the number of local keys in the specified hash slot", function(ctx, text)
-    local count = 0
-    walk(ctx.db, parse_slot(text), function()
-      count = count + 1
-    end)
-    return count
+subcommand("COUNTKEYSINSLOT", 3, "3.0.0", function(ctx, text)
+  local count = 0
+  walk(ctx.db, parse_slot(text), function()
+    count = count + 1
   end)
+  return count
+end)
 
-subcommand("GETKEYSINSLOT", 4, "3.0.0", "O(N) where N is the number of requested keys",
-  "Return local key names in the specified hash slot", function(ctx, text, most)
-    local at, limit, list = parse_slot(text), numbers.parse(most), {}
-    if not limit or limit < 0 then
-      return BAD_COUNT
+subcommand("GETKEYSINSLOT", 4, "3.0.0", function(ctx, text, most)
+  local at, limit, list = parse_slot(text), numbers.parse(most), {}
+  if not limit or limit < 0 then
+    return BAD_COUNT
+  end
+  walk(ctx.db, at, function(row)
+    if #list == limit then
+      return true
     end
-    walk(ctx.db, at, function(row)
-      if #list == limit then
-        return true
-      end
-      list[#list + 1] = keys.key(row)
-    end)
-    return list
+    list[#list + 1] = keys.key(row)
   end)
+  return list
+end)
 
 help.command("CLUSTER", { group = "cluster", since = "5.0.0", only_if = of_member })
 

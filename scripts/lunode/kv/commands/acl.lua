@@ -25,8 +25,7 @@ local ANYBODY = { "noscript", "loading", "stale" }
 local MOST_BITS = 4096
 
 command.command("ACL", {
-  arity = -2, group = "server", since = "6.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for Access List Control commands ",
+  arity = -2, group = "server", since = "6.0.0",
 })
 
 local function add(name, options)
@@ -76,21 +75,17 @@ local function add_change(name, options)
 end
 
 add_change("SETUSER", {
-  arity = -3, complexity = "O(N). Where N is the number of rules provided.",
-  summary = "Modify or create the rules for a specific ACL user",
+  arity = -3,
 })
 add_change("DELUSER", {
-  arity = -3, complexity = "O(1) amortized time considering the typical user.",
-  summary = "Remove the specified ACL users and the associated rules",
+  arity = -3,
 })
 add_change("LOAD", {
-  arity = 2, complexity = "O(N). Where N is the number of configured users.",
-  summary = "Reload the ACLs from the configured ACL file",
+  arity = 2,
 })
 
 add("SAVE", {
-  arity = 2, flags = ADMIN, complexity = "O(N). Where N is the number of configured users.",
-  summary = "Save the current ACL rules in the configured ACL file",
+  arity = 2, flags = ADMIN,
   run = function(ctx)
     local ok, err = subcommands.save(host_of(ctx.node))
     if not ok and ctx.node.aclfile then
@@ -104,37 +99,33 @@ add("SAVE", {
 -- ---------------------------------------------------------------- what there is
 
 add("GETUSER", {
-  arity = 3, flags = ADMIN, complexity = "O(N). Where N is the number of password, command and pattern rules that the "
-    .. "user has.",
-  summary = "Get the rules for a specific ACL user",
+  arity = 3, flags = ADMIN,
   run = function(ctx, name)
     return subcommands.get_user(host_of(ctx.node), name)
   end,
 })
 
-local function add_list(name, summary)
+local function add_list(name)
   add(name, {
-    arity = 2, flags = ADMIN, complexity = "O(N). Where N is the number of configured users.", summary = summary,
+    arity = 2, flags = ADMIN,
     run = function(ctx)
       return subcommands.list(host_of(ctx.node), name == "USERS")
     end,
   })
 end
 
-add_list("LIST", "List the current ACL rules in ACL config file format")
-add_list("USERS", "List the username of all the configured ACL rules")
+add_list "LIST"
+add_list "USERS"
 
 add("WHOAMI", {
-  arity = 2, flags = ANYBODY, complexity = "O(1)",
-  summary = "Return the name of the user associated to the current connection",
+  arity = 2, flags = ANYBODY,
   run = function(ctx)
     return ctx.session.user_name or "default"
   end,
 })
 
 add("CAT", {
-  arity = -2, flags = ANYBODY, complexity = "O(1) since the categories and commands are a fixed set.",
-  summary = "List the ACL categories or the commands inside a category",
+  arity = -2, flags = ANYBODY,
   run = function(ctx, category, more)
     if more then
       return errors.subcommand_syntax(ctx, "ACL")
@@ -148,8 +139,7 @@ add("CAT", {
 })
 
 add("GENPASS", {
-  arity = -2, flags = ANYBODY, complexity = "O(1)",
-  summary = "Generate a pseudorandom secure password to use for ACL users",
+  arity = -2, flags = ANYBODY,
   run = function(ctx, text, more)
     local bits = not text and 256 or numbers.parse(text) or error(errors.NOT_INTEGER, 0)
     if more then
@@ -166,8 +156,7 @@ add("GENPASS", {
 })
 
 add("LOG", {
-  arity = -2, flags = ADMIN, complexity = "O(N) with N being the number of entries shown.",
-  summary = "List latest events denied because of ACLs in place",
+  arity = -2, flags = ADMIN,
   run = function(ctx, text, more)
     if more then
       return errors.subcommand_syntax(ctx, "ACL")
@@ -181,8 +170,7 @@ add("LOG", {
 })
 
 add("DRYRUN", {
-  arity = -4, variadic = true, flags = ADMIN, since = "7.0.0", complexity = "O(1).",
-  summary = "Returns whether the user can execute the given command without executing the command.",
+  arity = -4, variadic = true, flags = ADMIN, since = "7.0.0",
   run = function(ctx, args)
     local user = ctx.node.acl:find(args[1])
     if not user then

@@ -202,10 +202,8 @@ end
 
 command.command("BITFIELD", {
   arity = -2, variadic = true, flags = { "write", "denyoom" }, keys = KEY, access = "RW access update variable_flags",
-  notes = "This command allows both access and modification of the key", group = "bitmap", since = "3.2.0",
+  notes = "GET only reads; SET and INCRBY also write", group = "bitmap", since = "3.2.0",
   getkeys = keys_of_call,
-  complexity = "O(1) for each subcommand specified",
-  summary = "Perform arbitrary bitfield integer operations on strings",
   run = function(ctx, args)
     local operations, size = parse(args)
     local db = ctx.db
@@ -224,8 +222,7 @@ command.command("BITFIELD", {
 
 command.command("BITFIELD_RO", {
   arity = -2, variadic = true, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "bitmap",
-  since = "6.0.0", complexity = "O(1) for each subcommand specified",
-  summary = "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
+  since = "6.0.0",
   run = function(ctx, args)
     local operations, size = parse(args)
     return size > 0 and ONLY_GET or (perform_all(ctx.db, strings.find(ctx.db, args[1], true), operations, 0))

@@ -39,7 +39,6 @@ end
 
 command.command("SETBIT", {
   arity = 4, flags = WRITE, keys = KEY, access = "RW access update", group = "bitmap", since = "2.2.0",
-  complexity = "O(1)", summary = "Sets or clears the bit at offset in the string value stored at key",
   run = function(ctx, key, at, bit)
     local db, offset = ctx.db, M.offset(at)
     if bit ~= "0" and bit ~= "1" then
@@ -59,7 +58,7 @@ command.command("SETBIT", {
 
 command.command("GETBIT", {
   arity = 3, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.2.0",
-  complexity = "O(1)", summary = "Returns the bit value at offset in the string value stored at key", views = true,
+  views = true,
   run = function(ctx, key, at)
     local offset = M.offset(at)
     local byte = strings.read(ctx.db, strings.find(ctx.db, key, true), offset >> 3, 1):byte() or 0
@@ -107,7 +106,6 @@ end
 
 command.command("BITCOUNT", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.6.0",
-  complexity = "O(N)", summary = "Count set bits in a string",
   run = function(ctx, key, from, to, unit, ...)
     local is_7_4 = checks_arguments_first(ctx.db)
     if not is_7_4 and not is_string(ctx.db, key) then
@@ -126,7 +124,6 @@ command.command("BITCOUNT", {
 
 command.command("BITPOS", {
   arity = -3, flags = { "readonly" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.8.7",
-  complexity = "O(N)", summary = "Find first bit set or clear in a string",
   run = function(ctx, key, which, from, to, unit, ...)
     local bit = integer(which)
     if bit ~= 0 and bit ~= 1 then
@@ -157,7 +154,7 @@ local OPERATIONS = { AND = "and", OR = "or", XOR = "xor", NOT = "not" }
 
 command.command("BITOP", {
   arity = -4, variadic = true, flags = WRITE, keys = { 2, -1, 1 }, access = { "OW update", "RO access" },
-  group = "bitmap", since = "2.6.0", complexity = "O(N)", summary = "Perform bitwise operations between strings",
+  group = "bitmap", since = "2.6.0",
   listed = false,
   run = function(ctx, args)
     local db, operation = ctx.db, OPERATIONS[args[1]:upper()]

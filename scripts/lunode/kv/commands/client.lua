@@ -16,8 +16,7 @@ local FLAGS = { "noscript", "loading", "stale" }
 local TYPES = { normal = "normal", master = "master", slave = "slave", replica = "slave", pubsub = "pubsub" }
 
 command.command("CLIENT", {
-  arity = -2, group = "connection", since = "2.4.0", complexity = "Depends on subcommand.",
-  summary = "A container for client connection commands",
+  arity = -2, group = "connection", since = "2.4.0",
 })
 
 -- Another group's node is none of the clients that people mean.
@@ -26,16 +25,14 @@ local function class_of(session)
 end
 
 command.command("CLIENT|ID", {
-  arity = 2, flags = FLAGS, group = "connection", since = "5.0.0", complexity = "O(1)",
-  summary = "Returns the client ID for the current connection",
+  arity = 2, flags = FLAGS, group = "connection", since = "5.0.0",
   run = function(ctx)
     return ctx.session.id
   end,
 })
 
 command.command("CLIENT|GETNAME", {
-  arity = 2, flags = FLAGS, group = "connection", since = "2.6.9", complexity = "O(1)",
-  summary = "Get the current connection name",
+  arity = 2, flags = FLAGS, group = "connection", since = "2.6.9",
   run = function(ctx)
     local name = ctx.session.name
     return name ~= "" and name or nil
@@ -43,8 +40,7 @@ command.command("CLIENT|GETNAME", {
 })
 
 command.command("CLIENT|SETNAME", {
-  arity = 3, flags = FLAGS, group = "connection", since = "2.6.9", complexity = "O(1)",
-  summary = "Set the current connection name",
+  arity = 3, flags = FLAGS, group = "connection", since = "2.6.9",
   run = function(ctx, name)
     connection.check_name(name)
     ctx.session:set_name(name)
@@ -53,9 +49,8 @@ command.command("CLIENT|SETNAME", {
 })
 
 command.command("CLIENT|SETINFO", {
-  arity = 4, gated = true, flags = FLAGS, group = "connection", since = "7.2.0", complexity = "O(1)",
+  arity = 4, gated = true, flags = FLAGS, group = "connection", since = "7.2.0",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Set the name or the version of the connection's client library",
   run = function(ctx, word, value)
     local attribute = word:lower()
     if attribute ~= "lib-name" and attribute ~= "lib-ver" then
@@ -69,9 +64,8 @@ command.command("CLIENT|SETINFO", {
 })
 
 command.command("CLIENT|INFO", {
-  arity = 2, flags = FLAGS, group = "connection", since = "6.2.0", complexity = "O(1)",
+  arity = 2, flags = FLAGS, group = "connection", since = "6.2.0",
   tips = { "nondeterministic_output" },
-  summary = "Returns information about the current client connection.",
   run = function(ctx)
     return resp.verbatim(ctx.session:describe(ctx.now))
   end,
@@ -123,8 +117,7 @@ end
 
 command.command("CLIENT|LIST", {
   arity = -2, flags = { "admin", "noscript", "loading", "stale" }, group = "connection", since = "2.4.0",
-  complexity = "O(N) where N is the number of client connections", tips = { "nondeterministic_output" },
-  summary = "Get the list of client connections",
+  tips = { "nondeterministic_output" },
   run = function(ctx, ...)
     local lines = {}
     for i, session in ipairs(selected(ctx, ...)) do
@@ -169,8 +162,7 @@ end
 
 command.command("CLIENT|KILL", {
   arity = -3, variadic = true, flags = { "admin", "noscript", "loading", "stale" }, group = "connection",
-  since = "2.4.0", complexity = "O(N) where N is the number of client connections",
-  summary = "Kill the connection of a client",
+  since = "2.4.0",
   run = function(ctx, args)
     if #args == 1 then -- as it was once: an address
       return kill(ctx, false, args[1]) > 0 and resp.OK or NO_CLIENT
@@ -183,8 +175,6 @@ local BAD_REASON = resp.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ER
 
 command.command("CLIENT|UNBLOCK", {
   arity = -3, flags = { "admin", "noscript", "loading", "stale" }, group = "connection", since = "5.0.0",
-  complexity = "O(log N) where N is the number of client connections",
-  summary = "Unblock a client blocked in a blocking command from a different connection",
   run = function(ctx, id, how, ...)
     if ... then
       return errors.subcommand_syntax(ctx, "CLIENT")

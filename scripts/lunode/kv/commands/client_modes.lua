@@ -27,8 +27,7 @@ local function reply_mode(session, word)
 end
 
 command.command("CLIENT|REPLY", {
-  arity = 3, flags = FLAGS, group = "connection", since = "3.2.0", complexity = "O(1)",
-  summary = "Instruct the server whether to reply to commands",
+  arity = 3, flags = FLAGS, group = "connection", since = "3.2.0",
   arrive = function(session, args)
     return reply_mode(session, args[2])
   end,
@@ -73,8 +72,7 @@ end
 local MODES = { WRITE = true, ALL = true }
 
 command.command("CLIENT|PAUSE", {
-  arity = -3, flags = ADMIN, group = "connection", since = "2.9.50", complexity = "O(1)",
-  summary = "Stop processing commands from clients for some time",
+  arity = -3, flags = ADMIN, group = "connection", since = "2.9.50",
   run = function(ctx, text, mode, ...)
     if ... then
       return errors.subcommand_syntax(ctx, "CLIENT")
@@ -97,8 +95,6 @@ command.command("CLIENT|PAUSE", {
 
 command.command("CLIENT|UNPAUSE", {
   arity = 2, flags = ADMIN, group = "connection", since = "6.2.0",
-  complexity = "O(N) Where N is the number of paused clients",
-  summary = "Resume processing of clients that were paused",
   run = function(ctx)
     unpause(ctx.node)
     return resp.OK
@@ -110,8 +106,7 @@ command.command("CLIENT|UNPAUSE", {
 local is_on = grammar.choice { ON = true, OFF = false }
 
 command.command("CLIENT|NO-TOUCH", {
-  arity = 3, gated = true, flags = FLAGS, group = "connection", since = "7.2.0", complexity = "O(1)",
-  summary = "Set whether the connection's commands change the idle times of keys",
+  arity = 3, gated = true, flags = FLAGS, group = "connection", since = "7.2.0",
   run = function(ctx, word)
     ctx.session:set_no_touch(is_on(word))
     return resp.OK
@@ -120,8 +115,7 @@ command.command("CLIENT|NO-TOUCH", {
 
 -- Nothing is evicted here: it is remembered for CLIENT LIST.
 command.command("CLIENT|NO-EVICT", {
-  arity = 3, flags = ADMIN, group = "connection", since = "7.0.0", complexity = "O(1)",
-  summary = "Set client eviction mode for the current connection",
+  arity = 3, flags = ADMIN, group = "connection", since = "7.0.0",
   run = function(ctx, word)
     ctx.session:set_no_evict(is_on(word))
     return resp.OK
@@ -199,8 +193,6 @@ end
 
 command.command("CLIENT|TRACKING", {
   arity = -3, variadic = true, flags = FLAGS, group = "connection", since = "6.0.0",
-  complexity = "O(1). Some options may introduce additional complexity.",
-  summary = "Enable or disable server assisted client side caching support",
   run = function(ctx, args)
     local given = { node = ctx.node, prefixes = {} }
     local bcast, optin, optout, noloop = parse_modes(args, 2, given)
@@ -223,8 +215,7 @@ local ONLY_OPTIN = resp.error("ERR CLIENT CACHING YES is only valid when trackin
 local ONLY_OPTOUT = resp.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
 
 command.command("CLIENT|CACHING", {
-  arity = 3, flags = FLAGS, group = "connection", since = "6.0.0", complexity = "O(1)",
-  summary = "Instruct the server about tracking or not keys in the next request",
+  arity = 3, flags = FLAGS, group = "connection", since = "6.0.0",
   run = function(ctx, word)
     local modes = ctx.session.tracking
     word = word:lower()
@@ -243,8 +234,7 @@ command.command("CLIENT|CACHING", {
 })
 
 command.command("CLIENT|GETREDIR", {
-  arity = 2, flags = FLAGS, group = "connection", since = "6.0.0", complexity = "O(1)",
-  summary = "Get tracking notifications redirection client ID if any",
+  arity = 2, flags = FLAGS, group = "connection", since = "6.0.0",
   run = function(ctx)
     local modes = ctx.session.tracking
     return modes and modes.redirect or -1
@@ -252,8 +242,7 @@ command.command("CLIENT|GETREDIR", {
 })
 
 command.command("CLIENT|TRACKINGINFO", {
-  arity = 2, flags = FLAGS, group = "connection", since = "6.2.0", complexity = "O(1)",
-  summary = "Return information about server assisted client side caching for the current connection",
+  arity = 2, flags = FLAGS, group = "connection", since = "6.2.0",
   run = function(ctx)
     local modes = ctx.session.tracking
     if not modes then

@@ -14,14 +14,11 @@ local NO_FILE = resp.error("ERR The server is running without a config file")
 local NO_CLIENT = resp.error("ERR CONFIG REWRITE needs a client connection that can wait for the reply")
 
 command.command("CONFIG", {
-  arity = -2, group = "server", since = "2.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for server configuration commands",
+  arity = -2, group = "server", since = "2.0.0",
 })
 
 command.command("CONFIG|GET", {
   arity = -3, variadic = true, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "2.0.0",
-  complexity = "O(N) when N is the number of configuration parameters provided",
-  summary = "Get the values of configuration parameters",
   run = function(ctx, patterns)
     local list, seen = {}, {}
     local function add(name, parameter)
@@ -78,9 +75,7 @@ end
 
 command.command("CONFIG|SET", {
   arity = -4, variadic = true, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "2.0.0",
-  complexity = "O(N) when N is the number of configuration parameters provided",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Set configuration parameters to the given values",
   run = function(ctx, args)
     check_all(ctx.node, args)
     for i = 1, #args, 2 do
@@ -94,7 +89,6 @@ command.command("CONFIG|SET", {
 
 command.command("CONFIG|RESETSTAT", {
   arity = 2, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "2.0.0",
-  complexity = "O(1)", summary = "Reset the stats returned by INFO",
   run = function(ctx)
     ctx.node:reset_stats()
     return resp.OK
@@ -103,7 +97,6 @@ command.command("CONFIG|RESETSTAT", {
 
 command.command("CONFIG|REWRITE", {
   arity = 2, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "2.8.0",
-  complexity = "O(1)", summary = "Rewrite the configuration file with the in memory configuration",
   run = function(ctx)
     local session = ctx.session
     if not ctx.node.config_file then

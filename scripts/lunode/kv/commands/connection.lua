@@ -41,9 +41,9 @@ function M.check_name(name)
 end
 
 command.command("PING", {
-  arity = -1, flags = { "fast" }, group = "connection", since = "1.0.0", complexity = "O(1)",
+  arity = -1, flags = { "fast" }, group = "connection", since = "1.0.0",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
-  summary = "Ping the server", views = true,
+  views = true,
   run = function(ctx, message, ...)
     if message == nil then
       return PONG
@@ -55,8 +55,7 @@ command.command("PING", {
 })
 
 command.command("ECHO", {
-  arity = 2, flags = { "loading", "stale", "fast" }, group = "connection", since = "1.0.0", complexity = "O(1)",
-  summary = "Echo the given string",
+  arity = 2, flags = { "loading", "stale", "fast" }, group = "connection", since = "1.0.0",
   run = function(_, message)
     return message
   end,
@@ -79,8 +78,7 @@ local function take_hello_options(session, args, at)
 end
 
 command.command("HELLO", {
-  arity = -1, flags = HANDSHAKE, group = "connection", since = "6.0.0", complexity = "O(1)",
-  summary = "Handshake with Redis",
+  arity = -1, flags = HANDSHAKE, group = "connection", since = "6.0.0",
   run = function(ctx, version, ...)
     local session, protocol = ctx.session, nil
     if version then
@@ -106,8 +104,6 @@ command.command("HELLO", {
 
 command.command("AUTH", {
   arity = -2, flags = HANDSHAKE, group = "connection", since = "1.0.0",
-  complexity = "O(N) where N is the number of passwords defined for the user",
-  summary = "Authenticate to the server",
   run = function(ctx, user, password, ...)
     if ... then
       return errors.SYNTAX
@@ -123,8 +119,8 @@ command.command("AUTH", {
 })
 
 command.command("QUIT", {
-  arity = -1, flags = HANDSHAKE, group = "connection", since = "1.0.0", complexity = "O(1)",
-  summary = "Close the connection", immediate = true,
+  arity = -1, flags = HANDSHAKE, group = "connection", since = "1.0.0",
+  immediate = true,
   run = function(ctx)
     ctx.session:quit()
     return resp.OK
@@ -132,8 +128,8 @@ command.command("QUIT", {
 })
 
 command.command("RESET", {
-  arity = 1, flags = HANDSHAKE, group = "connection", since = "6.2.0", complexity = "O(1)",
-  summary = "Reset the connection", immediate = true,
+  arity = 1, flags = HANDSHAKE, group = "connection", since = "6.2.0",
+  immediate = true,
   run = function(ctx)
     transactions.reset(ctx.session)
     ctx.session:reset()
@@ -161,8 +157,7 @@ local SELECTED = entries.new("select", { variadic = true, run = function(_, args
 end })
 
 command.command("SELECT", {
-  arity = 2, flags = { "loading", "stale", "fast" }, group = "connection", since = "1.0.0", complexity = "O(1)",
-  summary = "Change the selected database for the current connection",
+  arity = 2, flags = { "loading", "stale", "fast" }, group = "connection", since = "1.0.0",
   arrive = function(session, args) -- what follows is about that one, whatever the reply has to wait for
     local _, reply = pcall(select, session.node, session, args[1])
     return nil, SELECTED, { reply = reply }

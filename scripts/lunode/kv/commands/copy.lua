@@ -69,8 +69,7 @@ end
 command.command("COPY", {
   arity = -3, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
   access = { "RO access", "OW update" }, group = "generic", since = "6.2.0",
-  complexity = "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
-  summary = "Copy a key", listed = false,
+  listed = false,
   touches = false, grammar = { "string string [DB database] [REPLACE]", database = parse_database },
   run = function(ctx, source, target, database, replace)
     database = database or ctx.db.number
@@ -93,7 +92,7 @@ command.command("COPY", {
 -- The elements of a large collection are copied, as they lie with their database.
 command.command("MOVE", {
   arity = 3, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW access update", group = "generic",
-  since = "1.0.0", complexity = "O(1)", summary = "Move a key to another database",
+  since = "1.0.0",
   touches = false,
   run = function(ctx, key, index)
     if not ctx.node.writes:has_databases() then
@@ -128,8 +127,6 @@ end
 
 command.command("SWAPDB", {
   arity = 3, flags = { "write", "fast" }, group = "server", acl = { "keyspace", "dangerous" }, since = "4.0.0",
-  complexity = "O(N) where N is the count of clients watching or blocking on keys from both databases.",
-  summary = "Swaps two Redis databases",
   touches = false,
   run = function(ctx, first, second)
     if not ctx.node.writes:has_databases() then

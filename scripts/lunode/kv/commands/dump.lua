@@ -54,10 +54,6 @@ end
 command.command("DUMP", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "generic", since = "2.6.0",
   tips = { "nondeterministic_output" },
-  complexity = "O(1) to access the key and additional O(N*M) to serialize it, where N is the number of Redis objects "
-    .. "composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) "
-    .. "where M is small, so simply O(1).",
-  summary = "Return a serialized version of the value stored at the specified key.",
   run = function(ctx, key)
     local db = ctx.db
     local _, value = db:find(key)
@@ -141,11 +137,6 @@ end
 command.command("RESTORE", {
   arity = -4, flags = { "write", "denyoom" }, keys = KEY, access = "OW update", group = "generic",
   since = "2.6.0", acl = { "dangerous" }, listed = false,
-  complexity = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the "
-    .. "number of Redis objects composing the value and M their average size. For small string values the time "
-    .. "complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity "
-    .. "is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).",
-  summary = "Create a key using the provided serialized value, previously obtained using DUMP.",
   grammar = {
     "string string string [REPLACE] [ABSTTL] [IDLETIME idle|FREQ frequency]",
     idle = grammar.range(0, nil, BAD_IDLE_TIME, errors.NOT_INTEGER),

@@ -37,15 +37,15 @@ local function expiring(name, unit)
 end
 
 for name, entry in pairs {
-  EXPIRE = { "EX", "1.0.0", "Set a key's time to live in seconds" },
-  PEXPIRE = { "PX", "2.6.0", "Set a key's time to live in milliseconds" },
-  EXPIREAT = { "EXAT", "1.2.0", "Set the expiration for a key as a UNIX timestamp" },
-  PEXPIREAT = { "PXAT", "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds" },
+  EXPIRE = { "EX", "1.0.0" },
+  PEXPIRE = { "PX", "2.6.0" },
+  EXPIREAT = { "EXAT", "1.2.0" },
+  PEXPIREAT = { "PXAT", "2.6.0" },
 } do
-  local unit, since, summary = table.unpack(entry)
+  local unit, since = table.unpack(entry)
   command.command(name, {
     arity = -3, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
-    since = since, complexity = "O(1)", summary = summary,
+    since = since,
     grammar = "view view [NX] [XX] [GT] [LT] ...", run = expiring(name:lower(), unit),
   })
 end
@@ -55,24 +55,24 @@ local function seconds(milliseconds) -- rounded; n + 500 could overflow
 end
 
 for name, entry in pairs {
-  TTL = { "1.0.0", "Get the time to live for a key in seconds", function(expiry, now)
+  TTL = { "1.0.0", function(expiry, now)
     return seconds(expiry - now)
   end },
-  PTTL = { "2.6.0", "Get the time to live for a key in milliseconds", function(expiry, now)
+  PTTL = { "2.6.0", function(expiry, now)
     return expiry - now
   end },
-  EXPIRETIME = { "7.0.0", "Get the expiration Unix timestamp for a key", function(expiry)
+  EXPIRETIME = { "7.0.0", function(expiry)
     return seconds(expiry)
   end },
-  PEXPIRETIME = { "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds", function(expiry)
+  PEXPIRETIME = { "7.0.0", function(expiry)
     return expiry
   end },
 } do
-  local since, summary, from = table.unpack(entry)
+  local since, from = table.unpack(entry)
   command.command(name, {
     arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO access", group = "generic",
     tips = name:find("TTL") and { "nondeterministic_output" } or nil,
-    since = since, complexity = "O(1)", summary = summary, views = true,
+    since = since, views = true,
     run = function(ctx, key)
       local exists, expiry = ctx.db:expiry(key)
       return expiry and from(expiry, ctx.now) or exists and -1 or -2
@@ -82,7 +82,7 @@ end
 
 command.command("PERSIST", {
   arity = 2, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = "RW update", group = "generic",
-  since = "2.2.0", complexity = "O(1)", summary = "Remove the expiration from a key", views = true,
+  since = "2.2.0", views = true,
   run = function(ctx, key)
     local _, expiry = ctx.db:expiry(key)
     if not expiry then

@@ -55,17 +55,15 @@ local function may_write(session, args)
 end
 
 local FLAGS = { "noscript", "stale", "skip_monitor", "no_mandatory_keys" }
-local NOTES = "We cannot tell how the keys will be used so we assume the worst, "
+local NOTES = "A function may use its keys in any way that its command permits"
 
-local function add(name, read_only, summary)
+local function add(name, read_only)
   local handler = fcall(read_only)
   command.command(name, {
     arity = -3, variadic = true, flags = read_only and { "readonly", table.unpack(FLAGS) } or FLAGS,
     effect = not read_only and "write" or nil, group = "scripting", acl = { "scripting" },
-    numkeys = {
-      2, read_only and "RO access" or "RW access update", NOTES .. (read_only and "RO and ACCESS" or "RW and UPDATE"),
-    },
-    since = "7.0.0", complexity = "Depends on the function that is executed.", summary = summary,
+    numkeys = { 2, read_only and "RO access" or "RW access update", NOTES },
+    since = "7.0.0",
     views = true, run = handler,
   })
   local entry = command.find(name)
@@ -73,8 +71,8 @@ local function add(name, read_only, summary)
   entry.may_write = not read_only and may_write or nil
 end
 
-add("FCALL", false, "Invoke a function")
-add("FCALL_RO", true, "Invoke a read-only function")
+add("FCALL", false)
+add("FCALL_RO", true)
 
 -- ---- FUNCTION
 
@@ -87,8 +85,7 @@ local function add_subcommand(name, options)
 end
 
 command.command("FUNCTION", {
-  arity = -2, group = "scripting", since = "7.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for function commands",
+  arity = -2, group = "scripting", since = "7.0.0",
 })
 
 -- Runs a library, to see which functions it registers. Raises what is wrong with it.
@@ -109,8 +106,6 @@ end
 
 add_subcommand("LOAD", {
   arity = -3, flags = { "write", "denyoom", "noscript" }, tips = ALL_SHARDS,
-  complexity = "O(1) (considering compilation time is redundant)",
-  summary = "Create a function with the given arguments (name, code, description)",
   run = function(ctx, args)
     local replace = false
     for i = 1, #args - 1 do
@@ -135,8 +130,7 @@ add_subcommand("LOAD", {
 })
 
 add_subcommand("DELETE", {
-  arity = 3, flags = { "write", "noscript" }, tips = ALL_SHARDS, complexity = "O(1)",
-  summary = "Delete a function by name",
+  arity = 3, flags = { "write", "noscript" }, tips = ALL_SHARDS,
   run = function(ctx, args)
     runners.of(ctx).cache:forget()
     return function_rows.delete(ctx.db, args[1]) and resp.OK or NO_LIBRARY
@@ -145,7 +139,6 @@ add_subcommand("DELETE", {
 
 add_subcommand("FLUSH", {
   arity = -2, flags = { "write", "noscript" }, tips = ALL_SHARDS,
-  complexity = "O(N) where N is the number of functions deleted", summary = "Deleting all functions",
   run = function(ctx, args)
     local mode = args[1] and args[1]:upper()
     if #args > 1 then
@@ -160,8 +153,7 @@ add_subcommand("FLUSH", {
 })
 
 add_subcommand("DUMP", {
-  arity = 2, flags = { "noscript" }, effect = "readonly", complexity = "O(N) where N is the number of functions",
-  summary = "Dump all functions into a serialized binary payload",
+  arity = 2, flags = { "noscript" }, effect = "readonly",
   run = function(ctx)
     local texts = {}
     for i, library in ipairs(function_rows.list(ctx.db)) do
@@ -175,8 +167,6 @@ local POLICIES = { FLUSH = true, APPEND = true, REPLACE = true }
 
 add_subcommand("RESTORE", {
   arity = -3, flags = { "write", "denyoom", "noscript" }, tips = ALL_SHARDS,
-  complexity = "O(N) where N is the number of functions on the payload",
-  summary = "Restore all the functions on the given payload",
   run = function(ctx, args)
     local policy = args[2] and args[2]:upper() or "APPEND"
     if #args > 2 then
@@ -214,7 +204,6 @@ end
 
 add_subcommand("LIST", {
   arity = -2, flags = { "noscript" }, effect = "readonly", tips = { "nondeterministic_output_order" },
-  complexity = "O(N) where N is the number of functions", summary = "List information about all the functions",
   grammar = "[WITHCODE!] [LIBRARYNAME! string] ...",
   run = function(ctx, with_code, pattern, args, at)
     if args then
@@ -233,8 +222,7 @@ add_subcommand("LIST", {
 
 add_subcommand("STATS", {
   arity = 2, flags = { "noscript", "allow_busy" }, effect = "readonly",
-  tips = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" }, complexity = "O(1)",
-  summary = "Return information about the function currently running (name, description, duration)",
+  tips = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" },
   run = function(ctx)
     local running = ctx.node.lasting
     running = running and not running.is_hold and running or nil
@@ -253,9 +241,8 @@ add_subcommand("STATS", {
 })
 
 add_subcommand("KILL", {
-  arity = 2, flags = { "noscript", "allow_busy" }, complexity = "O(1)",
+  arity = 2, flags = { "noscript", "allow_busy" },
   tips = { "request_policy:all_shards", "response_policy:one_succeeded" },
-  summary = "Kill the function currently in execution.",
   run = function(ctx)
     return lasting.kill(ctx, "FUNCTION")
   end,

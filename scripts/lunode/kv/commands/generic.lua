@@ -40,19 +40,12 @@ end
 command.command("DEL", {
   arity = -2, flags = { "write" }, keys = ALL, access = "RM delete", group = "generic",
   since = "1.0.0", tips = SUM,
-  complexity = "O(N) where N is the number of keys that will be removed. When a key to remove holds a value other "
-    .. "than a string, the individual complexity for this key is O(M) where M is the number of elements in the list, "
-    .. "set, sorted set or hash. Removing a single key that holds a string value is O(1).",
-  summary = "Delete a key",
   grammar = "view ...", run = delete,
 })
 
 command.command("UNLINK", {
   arity = -2, flags = { "write", "fast" }, keys = ALL, access = "RM delete", group = "generic",
   since = "4.0.0", tips = SUM,
-  complexity = "O(1) for each key removed regardless of its size. Then the command does O(N) work in a different "
-    .. "thread in order to reclaim memory, where N is the number of allocations the deleted objects where composed of.",
-  summary = "Delete a key asynchronously in another thread. Otherwise it is just as DEL, but non blocking.",
   grammar = "view ...", run = delete,
 })
 
@@ -66,21 +59,19 @@ end
 
 command.command("EXISTS", {
   arity = -2, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
-  since = "1.0.0", tips = SUM, complexity = "O(N) where N is the number of keys to check.",
-  summary = "Determine if a key exists",
+  since = "1.0.0", tips = SUM,
   grammar = "view ...", run = count_existing,
 })
 
 command.command("TOUCH", {
   arity = -2, flags = { "readonly", "fast" }, keys = ALL, access = "RO", group = "generic",
-  since = "3.2.1", tips = SUM, complexity = "O(N) where N is the number of keys that will be touched.",
-  summary = "Alters the last access time of a key(s). Returns the number of existing keys specified.",
+  since = "3.2.1", tips = SUM,
   grammar = "view ...", run = count_existing,
 })
 
 command.command("TYPE", {
   arity = 2, flags = { "readonly", "fast" }, keys = { 1, 1, 1 }, access = "RO", group = "generic", since = "1.0.0",
-  complexity = "O(1)", summary = "Determine the type stored at key", views = true,
+  views = true,
   run = function(ctx, key)
     return TYPES[ctx.db:type(key)] or NONE
   end,
@@ -110,7 +101,7 @@ end
 
 command.command("RENAME", {
   arity = 3, flags = { "write" }, keys = { 1, 2, 1 }, access = { "RW access delete", "OW update" }, group = "generic",
-  since = "1.0.0", complexity = "O(1)", summary = "Rename a key",
+  since = "1.0.0",
   run = function(ctx, from, to)
     rename(ctx, from, to, true)
     return resp.OK
@@ -119,8 +110,7 @@ command.command("RENAME", {
 
 command.command("RENAMENX", {
   arity = 3, flags = { "write", "fast" }, keys = { 1, 2, 1 }, access = { "RW access delete", "OW insert" },
-  group = "generic", since = "1.0.0", complexity = "O(1)",
-  summary = "Rename a key, only if the new key does not exist",
+  group = "generic", since = "1.0.0",
   run = function(ctx, from, to)
     return rename(ctx, from, to, false) and 1 or 0
   end,
@@ -146,9 +136,8 @@ local function random_start(ctx)
 end
 
 command.command("RANDOMKEY", {
-  arity = 1, flags = { "readonly" }, group = "generic", since = "1.0.0", complexity = "O(1)",
+  arity = 1, flags = { "readonly" }, group = "generic", since = "1.0.0",
   tips = { "request_policy:all_shards", "nondeterministic_output" },
-  summary = "Return a random key from the keyspace",
   run = function(ctx)
     local rows, count, slot, hash = {}, random_start(ctx)
     sampler.walk_around(ctx.db, slot, hash, function(row)
@@ -162,9 +151,6 @@ command.command("RANDOMKEY", {
 command.command("KEYS", {
   arity = 2, flags = { "readonly" }, group = "generic", since = "1.0.0", acl = { "dangerous" },
   tips = { "request_policy:all_shards", "nondeterministic_output_order" },
-  complexity = "O(N) with N being the number of keys in the database, under the assumption that the key names in the "
-    .. "database and the given pattern have limited length.",
-  summary = "Find all keys matching the given pattern",
   run = function(ctx, pattern)
     local list, all = {}, pattern == "*"
     ctx.db:walk(0, 0, function(row)
@@ -186,9 +172,6 @@ end
 command.command("SCAN", {
   arity = -2, variadic = true, flags = { "readonly" }, group = "generic", since = "2.8.0",
   tips = { "nondeterministic_output", "request_policy:special" },
-  complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
-    .. "return back to 0. N is the number of elements inside the collection.",
-  summary = "Incrementally iterate the keys space",
   run = function(ctx, args)
     local cursor = cursors.parse(args[1])
     local count, pattern, type_name = cursors.options(args, 2, true)

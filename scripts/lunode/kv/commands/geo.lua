@@ -87,14 +87,12 @@ end
 
 command.command("GEOADD", {
   arity = -5, variadic = true, flags = { "write", "denyoom" }, keys = KEY, access = "RW update", group = "geo",
-  since = "3.2.0", complexity = "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
-  summary = "Add one or more geospatial items in the geospatial index represented using a sorted set",
+  since = "3.2.0",
   run = add,
 })
 
 command.command("GEODIST", {
-  arity = -4, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0", complexity = "O(log(N))",
-  summary = "Returns the distance between two members of a geospatial index",
+  arity = -4, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
   grammar = "view view view string",
   run = function(ctx, key, a, b, unit)
     local metres = unit and M.unit(unit) or 1
@@ -105,8 +103,6 @@ command.command("GEODIST", {
 
 command.command("GEOHASH", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
-  complexity = "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
-  summary = "Returns members of a geospatial index as standard geohash strings",
   run = function(ctx, args)
     return members.find(ctx, args, keys.ZSET, null, geo.hash)
   end,
@@ -114,8 +110,6 @@ command.command("GEOHASH", {
 
 command.command("GEOPOS", {
   arity = -2, variadic = true, flags = READ, keys = KEY, access = "RO access", group = "geo", since = "3.2.0",
-  complexity = "O(N) where N is the number of members requested.",
-  summary = "Returns longitude and latitude of members of a geospatial index",
   run = function(ctx, args)
     return members.find(ctx, args, keys.ZSET, resp.null_array, M.position)
   end,

@@ -176,13 +176,9 @@ local function search_by_options(ctx, name, key, args, first, target)
   return answer(search, "geosearchstore")
 end
 
-local OF_SEARCH = "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the "
-  .. "shape provided as the filter and M is the number of items inside the shape"
-
 command.command("GEOSEARCH", {
   arity = -7, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access", group = "geo",
-  since = "6.2.0", complexity = OF_SEARCH,
-  summary = "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle.",
+  since = "6.2.0",
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCH", args[1], args, 2)
   end,
@@ -190,9 +186,7 @@ command.command("GEOSEARCH", {
 
 command.command("GEOSEARCHSTORE", {
   arity = -8, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
-  access = { "OW update", "RO access" }, group = "geo", since = "6.2.0", complexity = OF_SEARCH,
-  summary = "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, "
-    .. "and store the result in another key.",
+  access = { "OW update", "RO access" }, group = "geo", since = "6.2.0",
   run = function(ctx, args)
     return search_by_options(ctx, "GEOSEARCHSTORE", args[2], args, 3, args[1])
   end,
@@ -220,33 +214,22 @@ local function search_around(place, parse)
   end
 end
 
-local OF_RADIUS = "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area "
-  .. "delimited by center and radius and M is the number of items inside the index."
-
 for name, about in pairs {
-  GEORADIUS = {
-    true, -6, "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum "
-      .. "distance from a point",
-    "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
-  },
-  GEORADIUSBYMEMBER = {
-    false, -5, "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum "
-      .. "distance from a member",
-    "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
-  },
+  GEORADIUS = { true, -6, "3.2.0", " FROMLONLAT BYRADIUS" },
+  GEORADIUSBYMEMBER = { false, -5, "3.2.0", " FROMMEMBER BYRADIUS" },
 } do
-  local place, arity, since, summary, replaced_by = table.unpack(about)
+  local place, arity, since, options = table.unpack(about)
   command.command(name, {
     arity = arity, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, access = "RO access",
     behind = { { "STORE", -arity, "OW update" }, { "STOREDIST", -arity, "OW update" } }, group = "geo",
-    since = since, complexity = OF_RADIUS, summary = summary,
-    deprecated = { since = "6.2.0", replaced_by = replaced_by },
+    since = since,
+    deprecated = { since = "6.2.0", replaced_by = "`GEOSEARCH" .. options .. "`, or `GEOSEARCHSTORE`" },
     run = search_around(place, parser "[STORE string/STOREDIST string]"),
   })
   command.command(name .. "_RO", {
     arity = arity, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access", group = "geo",
-    since = "3.2.10", complexity = OF_RADIUS, summary = "A read-only variant for " .. name,
-    deprecated = { since = "6.2.0", replaced_by = (replaced_by:gsub(" and `GEOSEARCHSTORE`", "")) },
+    since = "3.2.10",
+    deprecated = { since = "6.2.0", replaced_by = "`GEOSEARCH" .. options .. "`" },
     run = search_around(place, parser ""),
   })
 end

@@ -21,11 +21,10 @@ local NEGATIVE_TIME = resp.error("ERR invalid expire time, must be >= 0")
 -- The replies for one field.
 local NO_FIELD, NO_DEADLINE, UNCHANGED, CHANGED, DELETED = -2, -1, 0, 1, 2
 
-local function define(name, arity, flags, syntax, summary, run)
+local function define(name, arity, flags, syntax, run)
   command.command(name, {
     arity = arity, variadic = true, gated = true, flags = flags, keys = { 1, 1, 1 },
     access = flags[1] == "write" and "RW update" or "RO access", group = "hash", since = "7.4.0",
-    complexity = "O(N) where N is the number of specified fields", summary = summary,
     syntax = ("key %sFIELDS numfields field..."):format(syntax), run = run,
   })
 end
@@ -119,12 +118,12 @@ local function expire(ctx, name, unit, args)
 end
 
 for name, of in pairs {
-  HEXPIRE = { "EX", "seconds", "Set the time to live of hash fields in seconds" },
-  HPEXPIRE = { "PX", "milliseconds", "Set the time to live of hash fields in milliseconds" },
-  HEXPIREAT = { "EXAT", "unix-time-seconds", "Set the expiry of hash fields as a Unix time in seconds" },
-  HPEXPIREAT = { "PXAT", "unix-time-milliseconds", "Set the expiry of hash fields as a Unix time in milliseconds" },
+  HEXPIRE = { "EX", "seconds" },
+  HPEXPIRE = { "PX", "milliseconds" },
+  HEXPIREAT = { "EXAT", "unix-time-seconds" },
+  HPEXPIREAT = { "PXAT", "unix-time-milliseconds" },
 } do
-  define(name, -6, { "write", "denyoom", "fast" }, of[2] .. " [NX|XX|GT|LT] ", of[3], function(ctx, args)
+  define(name, -6, { "write", "denyoom", "fast" }, of[2] .. " [NX|XX|GT|LT] ", function(ctx, args)
     return expire(ctx, name, of[1], args)
   end)
 end
@@ -133,7 +132,7 @@ local function persist_field(db, c, field)
   return not db.members:has(c.prefix, field) and NO_FIELD or deadlines.clear(db, c, field) and CHANGED or NO_DEADLINE
 end
 
-define("HPERSIST", -5, { "write", "fast" }, "", "Remove the expiry of hash fields", function(ctx, args)
+define("HPERSIST", -5, { "write", "fast" }, "", function(ctx, args)
   local db, key = ctx.db, args[1]
   local c = db.collections:open(key, HASH)
   local reply, greatest = each_field(db, c, persist_field, nil, nil, parse_fields(args, 2))
@@ -146,14 +145,14 @@ end)
 
 -- ---- reading
 
-for name, of in pairs {
-  HTTL = { "EX", "Get the time to live of hash fields in seconds" },
-  HPTTL = { "PX", "Get the time to live of hash fields in milliseconds" },
-  HEXPIRETIME = { "EXAT", "Get the expiry of hash fields as a Unix time in seconds" },
-  HPEXPIRETIME = { "PXAT", "Get the expiry of hash fields as a Unix time in milliseconds" },
+for name, unit in pairs {
+  HTTL = "EX",
+  HPTTL = "PX",
+  HEXPIRETIME = "EXAT",
+  HPEXPIRETIME = "PXAT",
 } do
-  define(name, -5, { "readonly", "fast" }, "", of[2], function(ctx, args)
+  define(name, -5, { "readonly", "fast" }, "", function(ctx, args)
     local c = ctx.db.collections:read(args[1], HASH)
-    return (each_field(ctx.db, c, report_field, deadline.UNITS[of[1]], nil, parse_fields(args, 2)))
+    return (each_field(ctx.db, c, report_field, deadline.UNITS[unit], nil, parse_fields(args, 2)))
   end)
 end

@@ -94,17 +94,12 @@ end
 
 command.command("HSET", {
   arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
-  complexity = "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called "
-    .. "with multiple field/value pairs.",
-  summary = "Set the string value of a hash field",
   grammar = "view view view ...", member = 2, run = set_fields,
 })
 
 command.command("HMSET", {
   arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "hash", since = "2.0.0",
-  complexity = "O(N) where N is the number of fields being set.",
-  summary = "Set multiple hash fields to multiple values",
-  deprecated = { since = "4.0.0", replaced_by = "`HSET` with multiple field-value pairs" },
+  deprecated = { since = "4.0.0", replaced_by = "`HSET`" },
   grammar = "view view view ...", member = 2,
   run = function(ctx, key, field, value, args)
     if args and #args % 2 == 0 then
@@ -117,7 +112,6 @@ command.command("HMSET", {
 
 command.command("HSETNX", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "hash", since = "2.0.0",
-  complexity = "O(1)", summary = "Set the value of a hash field, only if the field does not exist",
   run = function(ctx, key, field, value)
     return old_value(ctx.db, key, field) and 0 or set_fields(ctx, key, field, value)
   end,
@@ -125,38 +119,33 @@ command.command("HSETNX", {
 
 command.command("HGET", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
-  complexity = "O(1)", summary = "Get the value of a hash field",
   views = true, member = 2, run = get,
 })
 
 command.command("HMGET", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
-  complexity = "O(N) where N is the number of fields being requested.",
-  summary = "Get the values of all the given hash fields",
   run = function(ctx, args)
     return members.find(ctx, args, HASH, null)
   end,
 })
 
 command.command("HEXISTS", {
-  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "2.0.0", complexity = "O(1)",
-  summary = "Determine if a hash field exists", views = true, member = 2,
+  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "2.0.0",
+  views = true, member = 2,
   run = function(ctx, key, field)
     return get(ctx, key, field) and 1 or 0
   end,
 })
 
 command.command("HSTRLEN", {
-  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "3.2.0", complexity = "O(1)",
-  summary = "Get the length of the value of a hash field",
+  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "3.2.0",
   run = function(ctx, key, field)
     return #(get(ctx, key, field) or "")
   end,
 })
 
 command.command("HLEN", {
-  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "2.0.0", complexity = "O(1)",
-  summary = "Get the number of fields in a hash",
+  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "hash", since = "2.0.0",
   run = function(ctx, key)
     return ctx.db.collections:count(key, HASH)
   end,
@@ -164,8 +153,7 @@ command.command("HLEN", {
 
 command.command("HDEL", {
   arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
-  since = "2.0.0", complexity = "O(N) where N is the number of fields to be removed.",
-  summary = "Delete one or more hash fields",
+  since = "2.0.0",
   grammar = "string view ...",
   run = small.remover(HASH, "h", "hdel", function(db, c, args)
     if c.more ~= 0 then
@@ -225,29 +213,25 @@ end
 
 command.command("HGETALL", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
-  complexity = "O(N) where N is the size of the hash.", summary = "Get all the fields and values in a hash",
   tips = UNORDERED,
   views = true, run = all("both", "map", resp.map {}),
 })
 
 command.command("HKEYS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
-  complexity = "O(N) where N is the size of the hash.", summary = "Get all the fields in a hash", tips = UNORDERED,
+  tips = UNORDERED,
   views = true, run = all("keys", "array", {}),
 })
 
 command.command("HVALS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "2.0.0",
-  complexity = "O(N) where N is the size of the hash.", summary = "Get all the values in a hash", tips = UNORDERED,
+  tips = UNORDERED,
   views = true, run = all("values", "array", {}),
 })
 
 command.command("HSCAN", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash",
   since = "2.8.0", tips = RANDOM,
-  complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
-    .. "return back to 0. N is the number of elements inside the collection..",
-  summary = "Incrementally iterate hash fields and associated values",
   run = function(ctx, args)
     return members.scan(ctx, args, HASH, "", tostring)
   end,
@@ -273,8 +257,7 @@ end
 
 command.command("HRANDFIELD", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "hash", since = "6.2.0",
-  tips = RANDOM, complexity = "O(N) where N is the number of fields returned",
-  summary = "Get one or multiple random fields from a hash",
+  tips = RANDOM,
   grammar = { "string count [WITHVALUES!]", count = members.COUNT },
   run = function(ctx, key, wanted, option)
     local few = members.random_small(ctx, key, HASH, wanted, option ~= nil)
@@ -300,7 +283,6 @@ command.command("HRANDFIELD", {
 
 command.command("HINCRBY", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "hash", since = "2.0.0",
-  complexity = "O(1)", summary = "Increment the integer value of a hash field by the given number",
   run = function(ctx, key, field, by)
     local n = numbers.integer(by)
     local old = old_value(ctx.db, key, field)
@@ -319,7 +301,6 @@ command.command("HINCRBY", {
 
 command.command("HINCRBYFLOAT", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "hash", since = "2.6.0",
-  complexity = "O(1)", summary = "Increment the float value of a hash field by the given amount",
   run = function(ctx, key, field, by)
     local addend = longdouble.parse(by)
     if not addend then

@@ -40,8 +40,7 @@ end
 
 command.command("PFADD", {
   arity = -2, variadic = true, flags = { "write", "denyoom", "fast" }, keys = { 1, 1, 1 }, access = "RW insert",
-  group = "hyperloglog", since = "2.8.9", complexity = "O(1) to add every element.",
-  summary = "Adds the specified elements to the specified HyperLogLog.",
+  group = "hyperloglog", since = "2.8.9",
   views = true,
   run = function(ctx, args)
     local db, changed, created = ctx.db
@@ -104,19 +103,15 @@ end
 
 command.command("PFCOUNT", {
   arity = -2, flags = { "readonly" }, effect = "write", keys = { 1, -1, 1 }, access = "RW access",
-  notes = "RW because it may change the internal representation of the key, and propagate to replicas",
+  notes = "A standalone node caches the estimate in the value",
   group = "hyperloglog", since = "2.8.9",
-  complexity = "O(1) with a very small average constant time when called with a single key. O(N) with N being the "
-    .. "number of keys, and much bigger constant times, when called with multiple keys.",
-  summary = "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).",
   grammar = "view ...", run = count,
 })
 
 command.command("PFMERGE", {
   arity = -2, variadic = true, flags = { "write", "denyoom" }, keys = { 1, -1, 1 },
   access = { "RW access insert", "RO access" }, group = "hyperloglog", since = "2.8.9",
-  complexity = "O(N) to merge N HyperLogLogs, but with high constant times.",
-  summary = "Merge N different HyperLogLogs into a single one.", listed = false,
+  listed = false,
   run = function(ctx, args)
     local db, registers, dense = ctx.db, hll.registers(), false
     for _, key in ipairs(args) do

@@ -131,8 +131,6 @@ end
 
 command.command("ONCE", {
   arity = -3, variadic = true, flags = { "write", "denyoom" }, getkeys = keys_of, group = "generic", since = "1.0.0",
-  complexity = "Depends on the command that is executed.",
-  summary = "Execute a command exactly once, even if it is retried with the same id",
   syntax = "id command [arg...]", listed = false,
   run = once,
 })

@@ -131,15 +131,13 @@ end
 
 command.command("COMMAND", {
   arity = -1, flags = FLAGS, group = "server", acl = { "connection" }, since = "2.8.13",
-  complexity = "O(N) where N is the total number of Redis commands", tips = { "nondeterministic_output_order" },
-  summary = "Get array of Redis command details",
+  tips = { "nondeterministic_output_order" },
   run = describe_all,
 })
 
 command.command("COMMAND|INFO", {
   arity = -2, variadic = true, flags = FLAGS, group = "server", acl = { "connection" }, since = "2.8.13",
-  complexity = "O(N) where N is the number of commands to look up", tips = { "nondeterministic_output_order" },
-  summary = "Get array of specific Redis command details, or all when no argument is given.",
+  tips = { "nondeterministic_output_order" },
   run = function(_, names)
     if #names == 0 then
       return describe_all()
@@ -154,8 +152,7 @@ command.command("COMMAND|INFO", {
 })
 
 command.command("COMMAND|COUNT", {
-  arity = 2, flags = FLAGS, group = "server", acl = { "connection" }, since = "2.8.13", complexity = "O(1)",
-  summary = "Get total number of Redis commands",
+  arity = 2, flags = FLAGS, group = "server", acl = { "connection" }, since = "2.8.13",
   run = function()
     return #command.list()
   end,
@@ -194,8 +191,7 @@ end
 
 command.command("COMMAND|DOCS", {
   arity = -2, variadic = true, flags = FLAGS, group = "server", acl = { "connection" }, since = "7.0.0",
-  complexity = "O(N) where N is the number of commands to look up", tips = { "nondeterministic_output_order" },
-  summary = "Get array of specific Redis command documentation",
+  tips = { "nondeterministic_output_order" },
   run = function(_, names)
     local entries = {}
     for _, name in ipairs(names) do
@@ -238,8 +234,7 @@ end
 
 command.command("COMMAND|LIST", {
   arity = -2, flags = FLAGS, group = "server", acl = { "connection" }, since = "7.0.0",
-  complexity = "O(N) where N is the total number of Redis commands", tips = { "nondeterministic_output_order" },
-  summary = "Get an array of Redis command names",
+  tips = { "nondeterministic_output_order" },
   run = function(_, filterby, kind, argument, ...)
     local filter = filters[kind and kind:upper()]
     if filterby and (filterby:upper() ~= "FILTERBY" or not filter or not argument or ...) then
@@ -274,8 +269,6 @@ end
 
 command.command("COMMAND|GETKEYS", {
   arity = -4, variadic = true, flags = FLAGS, group = "server", acl = { "connection" }, since = "2.8.13",
-  complexity = "O(N) where N is the number of arguments to the command",
-  summary = "Extract keys given a full Redis command",
   run = function(_, words)
     local found, args = find_keys(words)
     local list = {}
@@ -288,8 +281,6 @@ command.command("COMMAND|GETKEYS", {
 
 command.command("COMMAND|GETKEYSANDFLAGS", {
   arity = -4, variadic = true, flags = FLAGS, group = "server", acl = { "connection" }, since = "7.0.0",
-  complexity = "O(N) where N is the number of arguments to the command",
-  summary = "Extract keys and access flags given a full Redis command",
   run = function(_, words)
     local found, args = find_keys(words)
     local list = {}

@@ -9,13 +9,11 @@ local ADMIN = { "admin", "noscript", "loading", "stale" }
 local TIPS = { "nondeterministic_output", "request_policy:all_nodes", "response_policy:special" }
 
 command.command("LATENCY", {
-  arity = -2, group = "server", since = "2.8.13", complexity = "Depends on subcommand.",
-  summary = "A container for latency diagnostics commands",
+  arity = -2, group = "server", since = "2.8.13",
 })
 
 command.command("LATENCY|LATEST", {
-  arity = 2, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)", tips = TIPS,
-  summary = "Return the latest latency samples for all events.",
+  arity = 2, flags = ADMIN, group = "server", since = "2.8.13", tips = TIPS,
   run = function(ctx)
     local events, list = ctx.node.timing.events, {}
     for i, name in ipairs(sorted.keys(events)) do
@@ -28,8 +26,7 @@ command.command("LATENCY|LATEST", {
 })
 
 command.command("LATENCY|HISTORY", {
-  arity = 3, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)", tips = TIPS,
-  summary = "Return timestamp-latency samples for the event.",
+  arity = 3, flags = ADMIN, group = "server", since = "2.8.13", tips = TIPS,
   run = function(ctx, name)
     local event, list = ctx.node.timing.events[name], {}
     for i, sample in ipairs(event and event.samples or {}) do
@@ -40,9 +37,8 @@ command.command("LATENCY|HISTORY", {
 })
 
 command.command("LATENCY|RESET", {
-  arity = -2, variadic = true, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)",
+  arity = -2, variadic = true, flags = ADMIN, group = "server", since = "2.8.13",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Reset latency data for one or more events.",
   run = function(ctx, names)
     local events, count = ctx.node.timing.events, 0
     for _, name in ipairs(#names > 0 and names or sorted.keys(events)) do
@@ -81,8 +77,7 @@ local function draw(name, event)
 end
 
 command.command("LATENCY|GRAPH", {
-  arity = 3, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)", tips = TIPS,
-  summary = "Return a latency graph for the event.",
+  arity = 3, flags = ADMIN, group = "server", since = "2.8.13", tips = TIPS,
   run = function(ctx, name)
     local event = ctx.node.timing.events[name]
     if not event then
@@ -96,8 +91,7 @@ local OFF = "The latency monitor is off. CONFIG SET latency-monitor-threshold N 
   .. "milliseconds.\n"
 
 command.command("LATENCY|DOCTOR", {
-  arity = 2, flags = ADMIN, group = "server", since = "2.8.13", complexity = "O(1)", tips = TIPS,
-  summary = "Return a human readable latency analysis report.",
+  arity = 2, flags = ADMIN, group = "server", since = "2.8.13", tips = TIPS,
   run = function(ctx)
     local node, lines = ctx.node, {}
     if node.settings.latency_threshold == 0 then
@@ -134,8 +128,7 @@ end
 
 command.command("LATENCY|HISTOGRAM", {
   arity = -2, variadic = true, flags = ADMIN, group = "server", since = "7.0.0",
-  complexity = "O(N) where N is the number of commands with latency information being retrieved.", tips = TIPS,
-  summary = "Return the cumulative distribution of latencies of a subset of commands or all.",
+  tips = TIPS,
   run = function(ctx, names)
     local commands, list = ctx.node.timing:commands(), {}
     local function add(name)
@@ -159,5 +152,5 @@ command.command("LATENCY|HISTOGRAM", {
 })
 
 help.command("LATENCY", {
-  group = "server", since = "2.8.13", summary = "Show helpful text about the different subcommands.",
+  group = "server", since = "2.8.13",
 })

@@ -45,8 +45,7 @@ end
 
 command.command("LCS", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = { 1, 2, 1 }, access = "RO access", group = "string",
-  since = "7.0.0", complexity = "O(N*M) where N and M are the lengths of s1 and s2, respectively",
-  summary = "Find longest common substring",
+  since = "7.0.0",
   run = function(ctx, args)
     local a, b = string_at(ctx.db, args[1]), string_at(ctx.db, args[2])
     local wants_indexes, wants_length, with_length, least = parse(args, 3)

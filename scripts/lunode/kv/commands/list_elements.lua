@@ -26,7 +26,6 @@ local KEY = { 1, 1, 1 }
 
 command.command("LLEN", {
   arity = 2, flags = { "readonly", "fast" }, keys = KEY, access = "RO", group = "list", since = "1.0.0",
-  complexity = "O(1)", summary = "Get the length of a list",
   run = function(ctx, key)
     return ctx.db.collections:count(key, LIST)
   end,
@@ -43,9 +42,6 @@ end
 
 command.command("LINDEX", {
   arity = 3, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list", since = "1.0.0",
-  complexity = "O(N) where N is the number of elements to traverse to get to the element at index. This makes asking "
-    .. "for the first or the last element of the list O(1).",
-  summary = "Get an element from a list by its index",
   run = function(ctx, key, index)
     local number, db = parse_integer(index), ctx.db
     local there, element
@@ -64,9 +60,6 @@ command.command("LINDEX", {
 
 command.command("LSET", {
   arity = 4, flags = WRITE, keys = KEY, access = "RW update", group = "list", since = "1.0.0",
-  complexity = "O(N) where N is the length of the list. Setting either the first or the last element of the list is "
-    .. "O(1).",
-  summary = "Set the value of an element in a list by its index",
   run = function(ctx, key, index, value)
     local db = ctx.db
     local count = db.lists:count(db.now, key)
@@ -97,9 +90,7 @@ end
 
 command.command("LRANGE", {
   arity = 4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list", since = "1.0.0",
-  complexity = "O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or "
-    .. "TAIL) for large lists; and N is the number of elements in the specified range.",
-  summary = "Get a range of elements from a list", views = true,
+  views = true,
   run = function(ctx, key, from, to)
     local first, last = integer(from), integer(to)
     local db = ctx.db
@@ -139,8 +130,6 @@ end
 
 command.command("LTRIM", {
   arity = 4, flags = { "write" }, keys = KEY, access = "RW delete", group = "list", since = "1.0.0",
-  complexity = "O(N) where N is the number of elements to be removed by the operation.",
-  summary = "Trim a list to the specified range",
   run = function(ctx, key, from, to)
     local first, last = integer(from), integer(to)
     if trim_small(ctx, key, first, last) then
@@ -198,8 +187,6 @@ end
 
 command.command("LREM", {
   arity = 4, flags = { "write" }, keys = KEY, access = "RW delete", group = "list", since = "1.0.0",
-  complexity = "O(N+M) where N is the length of the list and M is the number of elements removed.",
-  summary = "Remove elements from a list",
   run = function(ctx, key, count, value)
     local most = integer(count)
     local gone = remove_small(ctx, key, most, value)
@@ -222,10 +209,6 @@ command.command("LREM", {
 
 command.command("LINSERT", {
   arity = 5, flags = WRITE, keys = KEY, access = "RW insert", group = "list", since = "2.2.0",
-  complexity = "O(N) where N is the number of elements to traverse before seeing the value pivot. This means that "
-    .. "inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the "
-    .. "right end (tail) is O(N).",
-  summary = "Insert an element before or after another element in a list",
   grammar = { "string side string string", side = grammar.choice { BEFORE = 0, AFTER = 1 } },
   run = function(ctx, key, shift, pivot, value)
     local db = ctx.db
@@ -288,10 +271,6 @@ end
 command.command("LPOS", {
   arity = -3, flags = { "readonly" }, keys = KEY, access = "RO access", group = "list",
   since = "6.0.6",
-  complexity = "O(N) where N is the number of elements in the list, for the average case. When searching for elements "
-    .. "near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant "
-    .. "time.",
-  summary = "Return the index of matching elements on a list",
   grammar = {
     "string string [RANK rank] [COUNT count] [MAXLEN length]", rank = parse_rank,
     count = grammar.range(0, nil, NEGATIVE_COUNT), length = grammar.range(0, nil, NEGATIVE_LENGTH),

@@ -26,14 +26,10 @@ end, { variadic = true, keys = { 1, 1, 1 } })
 
 local SIDE = { [true] = "LEFT", [false] = "RIGHT" }
 
-for name, about in pairs {
-  BLPOP = { at_left = true, summary = "Remove and get the first element in a list, or block until one is available" },
-  BRPOP = { at_left = false, summary = "Remove and get the last element in a list, or block until one is available" },
-} do
-  local at_left = about.at_left
+for name, at_left in pairs { BLPOP = true, BRPOP = false } do
   command.command(name, {
     arity = -3, variadic = true, flags = FLAGS, keys = { 1, -2, 1 }, access = "RW access delete", group = "list",
-    since = "2.0.0", complexity = "O(N) where N is the number of provided keys.", summary = about.summary,
+    since = "2.0.0",
     run = function(ctx, args)
       local timeout = blocking.timeout(args[#args])
       for i = 1, #args - 1 do
@@ -70,8 +66,6 @@ end
 
 command.command("BLMOVE", {
   arity = 6, flags = MOVE_FLAGS, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "6.2.0",
-  complexity = "O(1)",
-  summary = "Pop an element from a list, push it to another list and return it; or block until one is available",
   run = function(ctx, source, target, from, to, timeout)
     local from_left, to_left = lists.side(from), lists.side(to)
     return move(ctx, "BLMOVE", { source, target, from, to, timeout }, from_left, to_left)
@@ -80,9 +74,7 @@ command.command("BLMOVE", {
 
 command.command("BRPOPLPUSH", {
   arity = 4, flags = MOVE_FLAGS, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "2.2.0",
-  complexity = "O(1)",
-  summary = "Pop an element from a list, push it to another list and return it; or block until one is available",
-  deprecated = { since = "6.2.0", replaced_by = "`BLMOVE` with the `RIGHT` and `LEFT` arguments" },
+  deprecated = { since = "6.2.0", replaced_by = "`BLMOVE source destination RIGHT LEFT timeout`" },
   run = function(ctx, source, target, timeout)
     return move(ctx, "BRPOPLPUSH", { source, target, timeout }, false, true)
   end,
@@ -91,8 +83,6 @@ command.command("BRPOPLPUSH", {
 command.command("BLMPOP", {
   arity = -5, variadic = true, flags = { "write", "blocking" }, numkeys = { 2, "RW access delete" }, group = "list",
   since = "7.0.0",
-  complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
-  summary = "Pop elements from a list, or block until one is available",
   run = function(ctx, args)
     local names, at_left, count = small.mpop_options(args, 2, lists.side)
     local timeout = blocking.timeout(args[1])

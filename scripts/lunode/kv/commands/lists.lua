@@ -53,19 +53,11 @@ end
 
 local PUSH = { [true] = pusher(true), [false] = pusher(false) }
 
-local PUSH_COMPLEXITY = "O(1) for each element added, so O(N) to add N elements when the command is called with "
-  .. "multiple arguments."
-
-for name, about in pairs {
-  LPUSH = { true, "Prepend one or multiple elements to a list" },
-  RPUSH = { false, "Append one or multiple elements to a list" },
-  LPUSHX = { true, "Prepend an element to a list, only if the list exists" },
-  RPUSHX = { false, "Append an element to a list, only if the list exists" },
-} do
-  local push, creates = PUSH[about[1]], not name:find "X"
+for name, at_left in pairs { LPUSH = true, RPUSH = false, LPUSHX = true, RPUSHX = false } do
+  local push, creates = PUSH[at_left], not name:find "X"
   command.command(name, {
     arity = -3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "list", grammar = "view view ...",
-    since = creates and "1.0.0" or "2.2.0", complexity = PUSH_COMPLEXITY, summary = about[2],
+    since = creates and "1.0.0" or "2.2.0",
     run = creates and push or function(ctx, key, element, args)
       return list.exists(ctx.db, (words(key))) and push(ctx, key, element, args) or 0
     end,
@@ -110,11 +102,8 @@ end
 ---@type table<boolean, fun(ctx: lunode.kv.ctx, key: any): any>
 M.POP = {}
 
-for name, about in pairs {
-  LPOP = { at_left = true, summary = "Remove and get the first elements in a list" },
-  RPOP = { at_left = false, summary = "Remove and get the last elements in a list" },
-} do
-  local at_left, event = about.at_left, POPPED[about.at_left]
+for name, at_left in pairs { LPOP = true, RPOP = false } do
+  local event = POPPED[at_left]
   local wrong_arity = resp.error(("ERR wrong number of arguments for '%s' command"):format(name:lower()))
   M.POP[at_left] = function(ctx, key, count, excess)
     if count then
@@ -134,7 +123,6 @@ for name, about in pairs {
   end
   command.command(name, {
     arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "list", since = "1.0.0",
-    complexity = "O(N) where N is the number of elements returned", summary = about.summary,
     views = true, run = M.POP[at_left],
   })
 end
@@ -185,14 +173,12 @@ local MOVE_ACCESS = { "RW access delete", "RW insert" }
 
 command.command("LMOVE", {
   arity = 5, flags = WRITE, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "6.2.0",
-  complexity = "O(1)", summary = "Pop an element from a list, push it to another list and return it",
   grammar = { "string string side side", side = M.side }, run = M.move,
 })
 
 command.command("RPOPLPUSH", {
   arity = 3, flags = WRITE, keys = { 1, 2, 1 }, access = MOVE_ACCESS, group = "list", since = "1.2.0",
-  complexity = "O(1)", summary = "Remove the last element in a list, prepend it to another list and return it",
-  deprecated = { since = "6.2.0", replaced_by = "`LMOVE` with the `RIGHT` and `LEFT` arguments" },
+  deprecated = { since = "6.2.0", replaced_by = "`LMOVE source destination RIGHT LEFT`" },
   run = function(ctx, source, target)
     return M.move(ctx, source, target, false, true)
   end,
@@ -216,8 +202,6 @@ end
 command.command("LMPOP", {
   arity = -4, variadic = true, flags = { "write" }, numkeys = { 1, "RW access delete" }, group = "list",
   since = "7.0.0",
-  complexity = "O(N+M) where N is the number of provided keys and M is the number of elements returned.",
-  summary = "Pop elements from a list",
   run = function(ctx, args)
     return M.pop_first(ctx, small.mpop_options(args, 1, M.side)) or null_array
   end,

@@ -15,8 +15,7 @@ local SAMPLES = 5 -- elements looked at, as in Redis; 0: all
 local TIPS = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" }
 
 command.command("MEMORY", {
-  arity = -2, group = "server", since = "4.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for memory diagnostics commands",
+  arity = -2, group = "server", since = "4.0.0",
 })
 
 -- The size of `count` elements, from the mean of the first ones. A script can store the result, so it must stay the
@@ -31,7 +30,6 @@ end
 
 command.command("MEMORY|USAGE", {
   arity = -3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO", group = "server", since = "4.0.0",
-  complexity = "O(N) where N is the number of samples.", summary = "Estimate the memory usage of a key",
   grammar = { "string [SAMPLES samples]", samples = grammar.range(0, nil, errors.SYNTAX, errors.NOT_INTEGER) },
   run = function(ctx, key, samples)
     local row, value, size = ctx.db:find_prefix(key)
@@ -52,8 +50,7 @@ function M.parts(node)
 end
 
 command.command("MEMORY|STATS", {
-  arity = 2, group = "server", since = "4.0.0", complexity = "O(1)", tips = TIPS,
-  summary = "Show memory usage details",
+  arity = 2, group = "server", since = "4.0.0", tips = TIPS,
   run = function(ctx)
     local of, count = M.parts(ctx.node), ctx.db.keys
     return resp.map {
@@ -64,8 +61,7 @@ command.command("MEMORY|STATS", {
 })
 
 command.command("MEMORY|DOCTOR", {
-  arity = 2, group = "server", since = "4.0.0", complexity = "O(1)", tips = TIPS,
-  summary = "Outputs memory problems report",
+  arity = 2, group = "server", since = "4.0.0", tips = TIPS,
   run = function(ctx)
     local of, store = M.parts(ctx.node), ctx.db.store:stats()
     local lines = {}
@@ -85,16 +81,13 @@ command.command("MEMORY|DOCTOR", {
 
 command.command("MEMORY|MALLOC-STATS", {
   arity = 2, group = "server", since = "4.0.0", tips = TIPS,
-  complexity = "Depends on how much memory is allocated, could be slow", summary = "Show allocator internal stats",
   run = function()
-    return resp.verbatim "Stats not supported for the current allocator"
+    return resp.verbatim "The node's allocators report no statistics; see MEMORY STATS."
   end,
 })
 
 command.command("MEMORY|PURGE", {
   arity = 2, group = "server", since = "4.0.0", tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
-  complexity = "Depends on how much memory is allocated, could be slow",
-  summary = "Ask the allocator to release memory",
   run = function()
     collectgarbage()
     loop.trim()

@@ -88,7 +88,7 @@ end
 local function about_key(name, options)
   command.command("OBJECT|" .. name, {
     arity = 3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO", group = "generic", since = options.since,
-    complexity = "O(1)", summary = options.summary, tips = { "nondeterministic_output" },
+    tips = { "nondeterministic_output" },
     run = function(ctx, key)
       local idle = name == "IDLETIME" and not ctx.db.writing and key_use.idle_seconds(ctx.db, key)
       local _ <close> = key_use.preserve(ctx.db, { key })
@@ -99,33 +99,32 @@ local function about_key(name, options)
 end
 
 command.command("OBJECT", {
-  arity = -2, group = "generic", since = "2.2.3", complexity = "Depends on subcommand.",
-  summary = "A container for object introspection commands",
+  arity = -2, group = "generic", since = "2.2.3",
 })
 
 about_key("ENCODING", {
-  since = "2.2.3", summary = "Inspect the internal encoding of a Redis object",
+  since = "2.2.3",
   run = function(ctx, value, key)
     return encodings[keys.type(value)](ctx, value, key)
   end,
 })
 
 about_key("FREQ", {
-  since = "4.0.0", summary = "Get the logarithmic access frequency counter of a Redis object",
+  since = "4.0.0",
   run = function()
     return NO_LFU
   end,
 })
 
 about_key("IDLETIME", {
-  since = "2.2.3", summary = "Get the time since a Redis object was last accessed",
+  since = "2.2.3",
   run = function() -- in a logged command: members have different idle times
     return 0
   end,
 })
 
 about_key("REFCOUNT", {
-  since = "2.2.3", summary = "Get the number of references to the value of the key",
+  since = "2.2.3",
   run = function(ctx, value)
     local n = keys.type(value) == keys.STRING and integer_in(ctx.db, value)
     return n and n >= 0 and n < SHARED and MANY_REFERENCES or 1

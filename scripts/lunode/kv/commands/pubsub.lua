@@ -62,37 +62,27 @@ local function add(name, kind, entry)
   command.command(name, {
     arity = entry.arity, variadic = true, flags = FLAGS, group = "pubsub",
     keys = shard and { 1, -1, 1 } or nil, access = shard and "not_key" or nil, since = entry.since,
-    complexity = entry.complexity, summary = entry.summary,
     run = entry.arity < -1 and subscribe(word, kind) or unsubscribe(word, kind),
   })
 end
 
 add("SUBSCRIBE", "channels", {
-  arity = -2, since = "2.0.0", complexity = "O(N) where N is the number of channels to subscribe to.",
-  summary = "Listen for messages published to the given channels",
+  arity = -2, since = "2.0.0",
 })
 add("PSUBSCRIBE", "patterns", {
-  arity = -2, since = "2.0.0", complexity = "O(N) where N is the number of patterns the client is already subscribed "
-    .. "to.",
-  summary = "Listen for messages published to channels matching the given patterns",
+  arity = -2, since = "2.0.0",
 })
 add("SSUBSCRIBE", "shards", {
-  arity = -2, since = "7.0.0", complexity = "O(N) where N is the number of shard channels to subscribe to.",
-  summary = "Listen for messages published to the given shard channels",
+  arity = -2, since = "7.0.0",
 })
 add("UNSUBSCRIBE", "channels", {
-  arity = -1, since = "2.0.0", complexity = "O(N) where N is the number of clients already subscribed to a channel.",
-  summary = "Stop listening for messages posted to the given channels",
+  arity = -1, since = "2.0.0",
 })
 add("PUNSUBSCRIBE", "patterns", {
-  arity = -1, since = "2.0.0", complexity = "O(N+M) where N is the number of patterns the client is already subscribed "
-    .. "and M is the number of total patterns subscribed in the system (by any client).",
-  summary = "Stop listening for messages posted to channels matching the given patterns",
+  arity = -1, since = "2.0.0",
 })
 add("SUNSUBSCRIBE", "shards", {
   arity = -1, since = "7.0.0",
-  complexity = "O(N) where N is the number of clients already subscribed to a shard channel.",
-  summary = "Stop listening for messages posted to the given shard channels",
 })
 
 -- ---- messages
@@ -127,9 +117,7 @@ end)
 
 command.command("PUBLISH", {
   arity = 3, flags = { "pubsub", "loading", "stale", "fast" }, group = "pubsub", since = "2.0.0",
-  complexity = "O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number "
-    .. "of subscribed patterns (by any client).",
-  summary = "Post a message to a channel", may_replicate = true, run = run,
+  may_replicate = true, run = run,
 })
 command.find("PUBLISH").replicated = replicated
 
@@ -140,16 +128,14 @@ end, { 1, 1, 1 })
 command.command("SPUBLISH", {
   arity = 3, flags = { "pubsub", "loading", "stale", "fast" }, keys = { 1, 1, 1 }, access = "not_key",
   group = "pubsub", since = "7.0.0",
-  complexity = "O(N) where N is the number of clients subscribed to the receiving shard channel.",
-  summary = "Post a message to a shard channel", may_replicate = true, run = run,
+  may_replicate = true, run = run,
 })
 command.find("SPUBLISH").replicated = replicated
 
 -- ---- PUBSUB
 
 command.command("PUBSUB", {
-  arity = -2, group = "pubsub", since = "2.8.0", complexity = "Depends on subcommand.",
-  summary = "A container for Pub/Sub commands",
+  arity = -2, group = "pubsub", since = "2.8.0",
 })
 
 -- In cluster mode, socket.io adds up the counts of all members that ioredis knows. Its connection to the leader looks
@@ -220,20 +206,16 @@ local READ = { "pubsub", "loading", "stale" }
 
 command.command("PUBSUB|CHANNELS", {
   arity = -2, flags = READ, group = "pubsub", since = "2.8.0",
-  complexity = "O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively "
-    .. "short channels and patterns)",
-  summary = "List active channels", run = names_of("channels", "channels"),
+  run = names_of("channels", "channels"),
 })
 
 command.command("PUBSUB|NUMSUB", {
   arity = -2, variadic = true, flags = READ, group = "pubsub", since = "2.8.0",
-  complexity = "O(N) for the NUMSUB subcommand, where N is the number of requested channels",
-  summary = "Get the count of subscribers for channels", run = counts_of("numsub", "channels"),
+  run = counts_of("numsub", "channels"),
 })
 
 command.command("PUBSUB|NUMPAT", {
-  arity = 2, flags = READ, group = "pubsub", since = "2.8.0", complexity = "O(1)",
-  summary = "Get the count of unique patterns pattern subscriptions",
+  arity = 2, flags = READ, group = "pubsub", since = "2.8.0",
   run = function(ctx)
     return with_subscribers(ctx, "numpat", { "patterns", "matching" }, function(counts)
       return #sorted.keys(counts)
@@ -243,15 +225,12 @@ command.command("PUBSUB|NUMPAT", {
 
 command.command("PUBSUB|SHARDCHANNELS", {
   arity = -2, flags = READ, group = "pubsub", since = "7.0.0",
-  complexity = "O(N) where N is the number of active shard channels, and assuming constant time pattern matching "
-    .. "(relatively short shard channels).",
-  summary = "List active shard channels", run = names_of("shardchannels", "shards"),
+  run = names_of("shardchannels", "shards"),
 })
 
 command.command("PUBSUB|SHARDNUMSUB", {
   arity = -2, variadic = true, flags = READ, group = "pubsub", since = "7.0.0",
-  complexity = "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels",
-  summary = "Get the count of subscribers for shard channels", run = counts_of("shardnumsub", "shards"),
+  run = counts_of("shardnumsub", "shards"),
 })
 
 help.command("PUBSUB", { group = "pubsub", since = "6.2.0" })

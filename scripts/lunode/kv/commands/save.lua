@@ -119,7 +119,6 @@ end
 
 command.command("BGSAVE", {
   arity = -1, flags = { "admin", "noscript", "no_async_loading" }, group = "server", since = "1.0.0",
-  complexity = "O(1)", summary = "Asynchronously save the dataset to disk",
   run = function(ctx, option, ...)
     if ... or option and option:upper() ~= "SCHEDULE" then
       return errors.SYNTAX
@@ -133,8 +132,6 @@ command.command("BGSAVE", {
 
 command.command("SAVE", {
   arity = 1, flags = { "admin", "noscript", "no_async_loading", "no_multi" }, group = "server", since = "1.0.0",
-  complexity = "O(N) where N is the total number of keys in all databases",
-  summary = "Synchronously save the dataset to disk",
   run = function(ctx) -- as BGSAVE, but for its client alone it takes until the copy is there
     local session, save = ctx.session, ctx.node.save
     if save.copies:is_busy() then
@@ -152,8 +149,7 @@ command.command("SAVE", {
 
 command.command("LASTSAVE", {
   arity = 1, flags = { "loading", "stale", "fast" }, group = "server", acl = { "admin", "dangerous" },
-  since = "1.0.0", complexity = "O(1)", tips = { "nondeterministic_output" },
-  summary = "Get the UNIX time stamp of the last successful save to disk",
+  since = "1.0.0", tips = { "nondeterministic_output" },
   run = function(ctx)
     return ctx.node.save.last
   end,

@@ -90,7 +90,6 @@ local function add(name, make, options)
     arity = -3, variadic = true, flags = read_only and { "readonly", table.unpack(FLAGS) } or FLAGS,
     effect = not read_only and "write" or nil, group = "scripting", acl = { "scripting" },
     numkeys = { 2, read_only and "RO access" or "RW access update", options.notes }, since = options.since,
-    complexity = "Depends on the script that is executed.", summary = options.summary,
     views = true, run = handler,
   })
   local entry = command.find(name)
@@ -102,33 +101,23 @@ local function add(name, make, options)
   entry.sampled = true -- as small commands are; the runner sees to scripts that last
 end
 
-local NOTES = "We cannot tell how the keys will be used so we assume the worst, "
+local NOTES = "A script may use its keys in any way that its command permits"
 
-add("EVAL", eval, {
-  since = "2.6.0", summary = "Execute a Lua script server side", notes = NOTES .. "RW and UPDATE",
-})
-add("EVALSHA", evalsha, { since = "2.6.0", summary = "Execute a Lua script server side" })
-add("EVAL_RO", eval, {
-  since = "7.0.0", summary = "Execute a read-only Lua script server side", notes = NOTES .. "RO and ACCESS",
-  read_only = true,
-})
-add("EVALSHA_RO", evalsha, {
-  since = "7.0.0", summary = "Execute a read-only Lua script server side", read_only = true,
-})
+add("EVAL", eval, { since = "2.6.0", notes = NOTES })
+add("EVALSHA", evalsha, { since = "2.6.0" })
+add("EVAL_RO", eval, { since = "7.0.0", notes = NOTES, read_only = true })
+add("EVALSHA_RO", evalsha, { since = "7.0.0", read_only = true })
 
 -- ---- SCRIPT
 
 command.command("SCRIPT", {
-  arity = -2, group = "scripting", since = "2.6.0", complexity = "Depends on subcommand.",
-  summary = "A container for Lua scripts management commands",
+  arity = -2, group = "scripting", since = "2.6.0",
 })
 
 command.command("SCRIPT|LOAD", {
   arity = 3, flags = { "noscript", "stale" }, effect = "write", group = "scripting", acl = { "scripting" },
   since = "2.6.0",
-  complexity = "O(N) with N being the length in bytes of the script body.",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Load the specified Lua script into the script cache.",
   run = function(ctx, text)
     local sha = script.sha1(text)
     local cache = runner_of(ctx).cache
@@ -141,10 +130,8 @@ command.command("SCRIPT|LOAD", {
 
 command.command("SCRIPT|EXISTS", {
   arity = -3, variadic = true, flags = { "noscript" }, effect = "readonly", group = "scripting", acl = { "scripting" },
-  since = "2.6.0", complexity = "O(N) with N being the number of scripts to check (so checking a single script is an "
-    .. "O(1) operation).",
+  since = "2.6.0",
   tips = { "request_policy:all_shards", "response_policy:agg_logical_and" },
-  summary = "Check existence of scripts in the script cache.",
   run = function(ctx, list)
     local found = {}
     for i, sha in ipairs(list) do
@@ -156,9 +143,7 @@ command.command("SCRIPT|EXISTS", {
 
 command.command("SCRIPT|FLUSH", {
   arity = -2, flags = { "noscript" }, effect = "write", group = "scripting", acl = { "scripting" }, since = "2.6.0",
-  complexity = "O(N) with N being the number of scripts in cache",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Remove all the scripts from the script cache.",
   run = function(ctx, mode, more)
     mode = mode and mode:upper()
     if more or mode and mode ~= "SYNC" and mode ~= "ASYNC" then
@@ -172,8 +157,7 @@ command.command("SCRIPT|FLUSH", {
 
 command.command("SCRIPT|KILL", {
   arity = 2, flags = { "noscript", "allow_busy" }, group = "scripting", acl = { "scripting" }, since = "2.6.0",
-  complexity = "O(1)", tips = { "request_policy:all_shards", "response_policy:one_succeeded" },
-  summary = "Kill the script currently in execution.",
+  tips = { "request_policy:all_shards", "response_policy:one_succeeded" },
   run = function(ctx)
     return lasting.kill(ctx, "SCRIPT")
   end,

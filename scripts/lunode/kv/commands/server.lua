@@ -14,9 +14,8 @@ local version = require "lunode.version"
 local NO_SHUTDOWN = resp.error("ERR No shutdown in progress.")
 
 command.command("TIME", {
-  arity = 1, flags = { "loading", "stale", "fast" }, group = "server", since = "2.6.0", complexity = "O(1)",
+  arity = 1, flags = { "loading", "stale", "fast" }, group = "server", since = "2.6.0",
   tips = { "nondeterministic_output" },
-  summary = "Return the current server time",
   run = function()
     local microseconds = math.floor(loop.time() * 1000000)
     return { tostring(microseconds // 1000000), tostring(microseconds % 1000000) }
@@ -25,8 +24,7 @@ command.command("TIME", {
 
 command.command("DBSIZE", {
   arity = 1, flags = { "readonly", "fast" }, group = "server", acl = { "keyspace" }, since = "1.0.0",
-  complexity = "O(1)", tips = { "request_policy:all_shards", "response_policy:agg_sum" },
-  summary = "Return the number of keys in the selected database",
+  tips = { "request_policy:all_shards", "response_policy:agg_sum" },
   run = function(ctx)
     return ctx.db.keys
   end,
@@ -37,9 +35,7 @@ local FLUSH_MODE = "[ASYNC!|SYNC!]"
 
 command.command("FLUSHDB", {
   arity = -1, flags = { "write" }, group = "server", acl = { "keyspace", "dangerous" }, since = "1.0.0",
-  complexity = "O(N) where N is the number of keys in the selected database",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
-  summary = "Remove all keys from the current database",
   touches = false, grammar = FLUSH_MODE,
   run = function(ctx)
     ctx.db:flush()
@@ -50,9 +46,7 @@ command.command("FLUSHDB", {
 
 command.command("FLUSHALL", {
   arity = -1, flags = { "write" }, group = "server", acl = { "keyspace", "dangerous" }, since = "1.0.0",
-  complexity = "O(N) where N is the total number of keys in all databases",
   tips = { "request_policy:all_shards", "response_policy:all_succeeded" },
-  summary = "Remove all keys from all databases",
   touches = false, grammar = FLUSH_MODE,
   run = function(ctx)
     ctx.db:flush(true)
@@ -66,9 +60,6 @@ command.command("FLUSHALL", {
 command.command("SHUTDOWN", {
   arity = -1, flags = { "admin", "noscript", "loading", "stale", "no_multi", "allow_busy" }, group = "server",
   since = "1.0.0",
-  complexity = "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise "
-    .. "O(1)",
-  summary = "Synchronously save the dataset to disk and then shut down the server",
   grammar = "[SAVE|NOSAVE] [NOW] [FORCE] [ABORT]",
   run = function(ctx, save, now, force, abort)
     if abort then
@@ -84,9 +75,7 @@ command.command("SHUTDOWN", {
 
 command.command("INFO", {
   arity = -1, flags = { "loading", "stale" }, group = "server", acl = { "dangerous" }, since = "1.0.0",
-  complexity = "O(1)",
   tips = { "nondeterministic_output", "request_policy:all_shards", "response_policy:special" },
-  summary = "Get information and statistics about the server",
   run = function(ctx, ...)
     return resp.verbatim(info.text(ctx, ...))
   end,
@@ -99,8 +88,7 @@ local NEGATIVE_TIME = resp.error("ERR timeout is negative")
 
 command.command("ROLE", {
   arity = 1, flags = { "noscript", "loading", "stale", "fast" }, group = "server", acl = { "admin", "dangerous" },
-  since = "2.8.12", complexity = "O(1)",
-  summary = "Return the role of the instance in the context of replication",
+  since = "2.8.12",
   run = function(ctx)
     return replication.role(ctx.node)
   end,
@@ -119,10 +107,8 @@ end
 -- A write that is acknowledged is on a quorum of a cluster, so there is nothing to wait for; and where there is nobody
 -- else, nothing to come.
 command.command("WAIT", {
-  arity = 3, flags = { "noscript" }, group = "generic", acl = { "connection" }, since = "3.0.0", complexity = "O(1)",
+  arity = 3, flags = { "noscript" }, group = "generic", acl = { "connection" }, since = "3.0.0",
   tips = { "request_policy:all_shards", "response_policy:agg_min" },
-  summary = "Wait for the synchronous replication of all the write commands sent in the context of the current "
-    .. "connection",
   run = function(ctx, replicas, text)
     numbers.integer(replicas)
     parse_timeout(text)
@@ -155,8 +141,7 @@ end
 -- In a cluster, an acknowledged write is synced on a quorum, which the two numbers of the reply add up to.
 command.command("WAITAOF", {
   arity = 4, gated = true, flags = { "blocking" }, group = "generic", acl = { "connection" },
-  since = "7.2.0", complexity = "O(1)", tips = { "request_policy:all_shards", "response_policy:agg_min" },
-  summary = "Wait until the connection's earlier writes are synced to disk",
+  since = "7.2.0", tips = { "request_policy:all_shards", "response_policy:agg_min" },
   run = function(ctx, locals, replicas, text)
     local node, session, wanted = ctx.node, ctx.session, numbers.integer(locals)
     if wanted < 0 or wanted > 1 then
@@ -178,7 +163,6 @@ command.command("WAITAOF", {
 
 command.command("LOLWUT", {
   arity = -1, variadic = true, flags = { "readonly", "fast" }, group = "server", since = "5.0.0",
-  summary = "Display some computer art and the Redis version",
   run = function(ctx, args)
     if #args >= 2 and args[1]:upper() == "VERSION" then
       numbers.integer(args[2]) -- of whichever version: there is one picture

@@ -35,9 +35,6 @@ end
 command.command("SADD", {
   arity = -3, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW insert",
   group = "set", since = "1.0.0",
-  complexity = "O(1) for each element added, so O(N) to add N elements when the command is called with multiple "
-    .. "arguments.",
-  summary = "Add one or more members to a set",
   grammar = "view view ...", member = 2,
   run = function(ctx, key, member, args)
     local db = ctx.db
@@ -70,8 +67,7 @@ end
 
 command.command("SREM", {
   arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "set",
-  since = "1.0.0", complexity = "O(N) where N is the number of members to be removed.",
-  summary = "Remove one or more members from a set",
+  since = "1.0.0",
   grammar = "string view ...",
   run = small.remover(SET, "s", "srem", function(db, c, args)
     local deleted = 0
@@ -89,7 +85,7 @@ command.command("SREM", {
 
 command.command("SMOVE", {
   arity = 4, flags = { "write", "fast" }, keys = { 1, 2, 1 }, access = { "RW access delete", "RW insert" },
-  group = "set", since = "1.0.0", complexity = "O(1)", summary = "Move a member from one set to another",
+  group = "set", since = "1.0.0",
   run = function(ctx, from, to, member)
     local db = ctx.db
     local source = db.collections:open(from, SET)
@@ -116,8 +112,7 @@ command.command("SMOVE", {
 })
 
 command.command("SISMEMBER", {
-  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0", complexity = "O(1)",
-  summary = "Determine if a given value is a member of a set",
+  arity = 3, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0",
   views = true, member = 2,
   run = function(ctx, key, member)
     local db = ctx.db
@@ -137,16 +132,13 @@ end
 
 command.command("SMISMEMBER", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "set", since = "6.2.0",
-  complexity = "O(N) where N is the number of elements being checked for membership",
-  summary = "Returns the membership associated with the given elements for a set",
   run = function(ctx, args)
     return members.find(ctx, args, SET, 0, one)
   end,
 })
 
 command.command("SCARD", {
-  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0", complexity = "O(1)",
-  summary = "Get the number of members in a set",
+  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "set", since = "1.0.0",
   run = function(ctx, key)
     return ctx.db.collections:count(key, SET)
   end,
@@ -154,7 +146,7 @@ command.command("SCARD", {
 
 command.command("SMEMBERS", {
   arity = 2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set", since = "1.0.0",
-  complexity = "O(N) where N is the set cardinality.", summary = "Get all the members in a set", tips = UNORDERED,
+  tips = UNORDERED,
   views = true,
   run = function(ctx, key)
     local db = ctx.db
@@ -171,9 +163,6 @@ command.command("SMEMBERS", {
 command.command("SSCAN", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set",
   since = "2.8.0", tips = RANDOM,
-  complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
-    .. "return back to 0. N is the number of elements inside the collection..",
-  summary = "Incrementally iterate Set elements",
   run = function(ctx, args)
     return members.scan(ctx, args, SET, "")
   end,
@@ -185,8 +174,6 @@ local parse_count = grammar.new("count", { count = members.COUNT })
 
 command.command("SRANDMEMBER", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "set", since = "1.0.0", tips = RANDOM,
-  complexity = "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed count.",
-  summary = "Get one or multiple random members from a set",
   run = function(ctx, key, count, excess)
     if excess then
       return errors.SYNTAX
@@ -246,8 +233,7 @@ end
 command.command("SPOP", {
   arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "set", since = "1.0.0",
   tips = RANDOM,
-  complexity = "Without the count argument O(1), otherwise O(N) where N is the value of the passed count.",
-  summary = "Remove and return one or multiple random members from a set", views = true,
+  views = true,
   run = function(ctx, key, count, excess)
     if excess then
       return errors.SYNTAX
@@ -330,19 +316,16 @@ local function store(ctx, key, how, event, sets, most)
   return count
 end
 
-local WORST = "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets."
-local TOTAL = "O(N) where N is the total number of elements in all given sets."
-
 for name, entry in pairs {
-  INTER = { "intersection", WORST, "Intersect multiple sets", "RW update" },
-  UNION = { "union", TOTAL, "Add multiple sets", "OW update" },
-  DIFF = { "difference", TOTAL, "Subtract multiple sets", "OW update" },
+  INTER = { "intersection", "RW update" },
+  UNION = { "union", "OW update" },
+  DIFF = { "difference", "OW update" },
 } do
-  local how, complexity, summary, access = table.unpack(entry)
+  local how, access = table.unpack(entry)
   local event = "s" .. name:lower() .. "store"
   command.command("S" .. name, {
     arity = -2, variadic = true, flags = { "readonly" }, keys = ALL, access = "RO access", group = "set",
-    since = "1.0.0", complexity = complexity, summary = summary, tips = UNORDERED,
+    since = "1.0.0", tips = UNORDERED,
     run = function(ctx, args)
       local db = ctx.db
       local sets = open_all(db, how, args, 1, #args)
@@ -351,8 +334,7 @@ for name, entry in pairs {
   })
   command.command("S" .. name .. "STORE", {
     arity = -3, variadic = true, flags = { "write", "denyoom" }, keys = ALL, access = { access, "RO access" },
-    group = "set", since = "1.0.0", complexity = complexity,
-    summary = summary .. " and store the resulting set in a key",
+    group = "set", since = "1.0.0",
     run = function(ctx, args)
       return store(ctx, args[1], how, event, open_all(ctx.db, how, args, 2, #args))
     end,
@@ -361,7 +343,6 @@ end
 
 command.command("SINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, "RO access" }, group = "set", since = "7.0.0",
-  complexity = WORST, summary = "Intersect multiple sets and return the cardinality of the result",
   run = function(ctx, args)
     local count = numbers.parse(args[1])
     if not count or count < 1 then

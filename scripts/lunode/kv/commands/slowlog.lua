@@ -11,14 +11,12 @@ local DEFAULT_COUNT = 10
 local FLAGS = { "admin", "loading", "stale" }
 
 command.command("SLOWLOG", {
-  arity = -2, group = "server", since = "2.2.12", complexity = "Depends on subcommand.",
-  summary = "A container for slow log commands",
+  arity = -2, group = "server", since = "2.2.12",
 })
 
 command.command("SLOWLOG|GET", {
   arity = -2, flags = FLAGS, group = "server", since = "2.2.12",
-  complexity = "O(N) where N is the number of entries returned",
-  tips = { "request_policy:all_nodes", "nondeterministic_output" }, summary = "Get the slow log's entries",
+  tips = { "request_policy:all_nodes", "nondeterministic_output" },
   run = function(ctx, text, ...)
     if ... then
       return errors.subcommand_syntax(ctx, "SLOWLOG")
@@ -37,9 +35,8 @@ command.command("SLOWLOG|GET", {
 })
 
 command.command("SLOWLOG|LEN", {
-  arity = 2, flags = FLAGS, group = "server", since = "2.2.12", complexity = "O(1)",
+  arity = 2, flags = FLAGS, group = "server", since = "2.2.12",
   tips = { "request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output" },
-  summary = "Get the slow log's length",
   run = function(ctx)
     return #ctx.node.timing.log
   end,
@@ -47,9 +44,7 @@ command.command("SLOWLOG|LEN", {
 
 command.command("SLOWLOG|RESET", {
   arity = 2, flags = FLAGS, group = "server", since = "2.2.12",
-  complexity = "O(N) where N is the number of entries in the slowlog",
   tips = { "request_policy:all_nodes", "response_policy:all_succeeded" },
-  summary = "Clear all entries from the slow log",
   run = function(ctx)
     ctx.node.timing.log = {}
     return resp.OK

@@ -216,23 +216,13 @@ local function first_key()
   return { { at = 1, access = "RO access" } }
 end
 
-local BY_OR_GET = {
-  "RO access", "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the content "
-    .. "of the key we sort",
-}
-local STORE = {
-  "OW update", "For the optional STORE keyword. It is marked 'unknown' because the keyword can appear anywhere in the "
-    .. "argument array",
-}
-
-local COMPLEXITY = "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of "
-  .. "returned elements. When the elements are not sorted, complexity is O(N)."
+local BY_OR_GET = { "RO access", "BY and GET build key names from the elements, so the call does not show them" }
+local STORE = { "OW update", "The key after STORE, which has no fixed position" }
 local CATEGORIES = { "set", "sortedset", "list", "dangerous" }
 
 command.command("SORT", {
   arity = -2, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, access = "RO access",
   more_keys = { BY_OR_GET, STORE }, getkeys = keys_of_call, group = "generic", acl = CATEGORIES, since = "1.0.0",
-  complexity = COMPLEXITY, summary = "Sort the elements in a list, set or sorted set",
   listed = false,
   run = function(ctx, args)
     return sort(ctx, args, false)
@@ -242,7 +232,6 @@ command.command("SORT", {
 command.command("SORT_RO", {
   arity = -2, variadic = true, flags = { "readonly" }, keys = { 1, 1, 1 }, access = "RO access",
   more_keys = { BY_OR_GET }, getkeys = first_key, group = "generic", acl = CATEGORIES, since = "7.0.0",
-  complexity = COMPLEXITY, summary = "Sort the elements in a list, set or sorted set. Read-only variant of SORT.",
   listed = false,
   run = function(ctx, args)
     return sort(ctx, args, true)

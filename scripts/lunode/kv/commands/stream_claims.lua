@@ -93,9 +93,6 @@ end
 command.command("XCLAIM", {
   arity = -6, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW update", group = "stream",
   since = "5.0.0", tips = { "nondeterministic_output" }, touches = false,
-  complexity = "O(log N) with N being the number of messages in the PEL of the consumer group.",
-  summary = "Changes (or acquires) ownership of a message in a consumer group, as if the message was delivered to the "
-    .. "specified consumer.",
   run = function(ctx, args)
     local db = ctx.db
     local c, group = open(db, args[1], args[2])
@@ -127,9 +124,7 @@ local MOST = math.maxinteger // 16
 
 command.command("XAUTOCLAIM", {
   arity = -6, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "stream",
-  since = "6.2.0", tips = { "nondeterministic_output" }, touches = false, complexity = "O(1) if COUNT is small.",
-  summary = "Changes (or acquires) ownership of messages in a consumer group, as if the messages were delivered to the "
-    .. "specified consumer.",
+  since = "6.2.0", tips = { "nondeterministic_output" }, touches = false,
   grammar = {
     "string string string idle start [COUNT count] [JUSTID]", idle = integer("min-idle-time", "XAUTOCLAIM"),
     count = grammar.range(1, MOST, BAD_COUNT),

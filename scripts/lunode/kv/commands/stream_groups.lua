@@ -23,8 +23,7 @@ local KEY = { 1, 1, 1 }
 -- ---- XGROUP
 
 command.command("XGROUP", {
-  arity = -2, group = "stream", since = "5.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for consumer groups commands",
+  arity = -2, group = "stream", since = "5.0.0",
 })
 
 local READ = grammar.range(groups.UNKNOWN, nil, BAD_READ, errors.NOT_INTEGER)
@@ -59,8 +58,7 @@ local function subcommand(name, options)
 end
 
 subcommand("CREATE", {
-  arity = -5, flags = { "write", "denyoom" }, access = "RW insert", complexity = "O(1)",
-  summary = "Create a consumer group.",
+  arity = -5, flags = { "write", "denyoom" }, access = "RW insert",
   grammar = { "string string string [ENTRIESREAD read] [MKSTREAM] ...", read = READ },
   run = function(ctx, key, name, text, read, makes, unknown)
     local db = unknown and error(errors.subcommand_syntax(ctx, "XGROUP"), 0) or ctx.db
@@ -82,8 +80,7 @@ subcommand("CREATE", {
 })
 
 subcommand("SETID", {
-  arity = -5, flags = { "write" }, access = "RW update", complexity = "O(1)",
-  summary = "Set a consumer group to an arbitrary last delivered ID value.",
+  arity = -5, flags = { "write" }, access = "RW update",
   grammar = { "string string string [ENTRIESREAD read] ...", read = READ },
   run = function(ctx, key, name, text, read, unknown)
     local db = unknown and error(errors.subcommand_syntax(ctx, "XGROUP"), 0) or ctx.db
@@ -97,8 +94,7 @@ subcommand("SETID", {
 })
 
 subcommand("DESTROY", {
-  arity = 4, flags = { "write" }, access = "RW delete", summary = "Destroy a consumer group.",
-  complexity = "O(N) where N is the number of entries in the group's pending entries list (PEL).",
+  arity = 4, flags = { "write" }, access = "RW delete",
   run = function(ctx, key, name)
     local db = ctx.db
     local c = stream.open(db, key) or error(NO_KEY, 0)
@@ -114,8 +110,7 @@ subcommand("DESTROY", {
 })
 
 subcommand("CREATECONSUMER", {
-  arity = 5, flags = { "write", "denyoom" }, access = "RW insert", since = "6.2.0", complexity = "O(1)",
-  summary = "Create a consumer in a consumer group.",
+  arity = 5, flags = { "write", "denyoom" }, access = "RW insert", since = "6.2.0",
   run = function(ctx, key, name, member)
     local db = ctx.db
     local c, group = open(db, key, name)
@@ -130,8 +125,7 @@ subcommand("CREATECONSUMER", {
 })
 
 subcommand("DELCONSUMER", {
-  arity = 5, flags = { "write" }, access = "RW delete", complexity = "O(1)",
-  summary = "Delete a consumer from a consumer group.",
+  arity = 5, flags = { "write" }, access = "RW delete",
   run = function(ctx, key, name, member)
     local db = ctx.db
     local c, group = open(db, key, name)
@@ -151,10 +145,7 @@ help.command("XGROUP", { group = "stream", since = "5.0.0" })
 
 command.command("XACK", {
   arity = -4, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW update", group = "stream",
-  since = "5.0.0", touches = false, complexity = "O(1) for each message ID processed.",
-  summary = "Marks a pending message as correctly processed, effectively removing it from the pending entries list of "
-    .. "the consumer group. Return value of the command is the number of messages successfully acknowledged, that is, "
-    .. "the IDs we were actually able to resolve in the PEL.",
+  since = "5.0.0", touches = false,
   run = function(ctx, args)
     local db = ctx.db
     local c = stream.open(db, args[1])
@@ -213,12 +204,6 @@ end
 command.command("XPENDING", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "stream",
   since = "5.0.0", tips = { "nondeterministic_output" },
-  complexity = "O(N) with N being the number of elements returned, so asking for a small fixed number of entries per "
-    .. "call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the "
-    .. "command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an "
-    .. "additional O(N) time for iterating every consumer.",
-  summary = "Return information and entries from a stream consumer group pending entries list, that are messages "
-    .. "fetched but never acknowledged.",
   run = function(ctx, args)
     local db, key, name = ctx.db, args[1], args[2]
     local idle, from, to, most, consumer

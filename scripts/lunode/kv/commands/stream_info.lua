@@ -14,8 +14,7 @@ local null = resp.null
 local NODE = 100 -- entries, in Redis
 
 command.command("XINFO", {
-  arity = -2, group = "stream", since = "5.0.0", complexity = "Depends on subcommand.",
-  summary = "A container for stream introspection commands",
+  arity = -2, group = "stream", since = "5.0.0",
 })
 
 -- The first or the last entry.
@@ -92,7 +91,7 @@ end
 
 command.command("XINFO|STREAM", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO access", group = "stream",
-  since = "5.0.0", complexity = "O(1)", summary = "Get information about a stream",
+  since = "5.0.0",
   run = function(ctx, args)
     local db = ctx.db
     local c = stream.read(db, args[1])
@@ -123,7 +122,6 @@ command.command("XINFO|STREAM", {
 
 command.command("XINFO|GROUPS", {
   arity = 3, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO access", group = "stream", since = "5.0.0",
-  complexity = "O(1)", summary = "List the consumer groups of a stream",
   run = function(ctx, key)
     local db, list = ctx.db, {}
     local c = stream.read(db, key)
@@ -143,7 +141,7 @@ command.command("XINFO|GROUPS", {
 
 command.command("XINFO|CONSUMERS", {
   arity = 4, flags = { "readonly" }, keys = { 2, 2, 1 }, access = "RO access", group = "stream", since = "5.0.0",
-  tips = { "nondeterministic_output" }, complexity = "O(1)", summary = "List the consumers in a consumer group",
+  tips = { "nondeterministic_output" },
   run = function(ctx, key, name)
     local db, list = ctx.db, {}
     local c = stream.read(db, key)

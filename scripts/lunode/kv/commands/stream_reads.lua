@@ -126,11 +126,6 @@ end
 command.command("XREAD", {
   arity = -4, flags = { "readonly", "blocking" }, keyword = { "STREAMS", 1, "RO access" },
   group = "stream", since = "5.0.0",
-  complexity = "For each stream mentioned: O(N) with N being the number of elements being returned, it means that "
-    .. "XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) time in "
-    .. "order to serve the M clients blocked on the stream getting new data.",
-  summary = "Return never seen elements in multiple streams, with IDs greater than the ones reported by the caller for "
-    .. "each stream. Can block.",
   grammar = { "[BLOCK timeout] [COUNT integer] ...", timeout = TIMEOUT },
   run = function(ctx, timeout, count, args, at)
     local db, read, is_map, has_reply = ctx.db, new_read(args, at, timeout, count), ctx:protocol() == 3, false
@@ -224,12 +219,6 @@ end
 command.command("XREADGROUP", {
   arity = -7, flags = { "write", "blocking" }, keyword = { "STREAMS", 4, "RO access" },
   group = "stream", since = "5.0.0",
-  complexity = "For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. "
-    .. "always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when "
-    .. "XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the stream getting "
-    .. "new data.",
-  summary = "Return new entries from a stream using a consumer group, or access the history of the pending entries for "
-    .. "a given consumer. Can block.",
   grammar = { "[BLOCK timeout] [COUNT integer] [GROUP string string] [NOACK] ...", timeout = TIMEOUT },
   run = function(ctx, timeout, count, name, member, unacknowledged, args, at)
     local db, read = ctx.db, new_read(args, at, timeout, count, name, member, unacknowledged)

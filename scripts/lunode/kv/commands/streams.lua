@@ -104,10 +104,8 @@ end
 
 command.command("XADD", {
   arity = -5, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update",
-  notes = "UPDATE instead of INSERT because of the optional trimming feature", group = GROUP, since = SINCE,
+  notes = "MAXLEN and MINID delete entries", group = GROUP, since = SINCE,
   tips = { "nondeterministic_output" },
-  complexity = "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
-  summary = "Appends a new entry to a stream",
   grammar = trimming("string " .. TRIM .. " [NOMKSTREAM] string encoded"), run = add,
 })
 
@@ -115,7 +113,6 @@ command.command("XADD", {
 
 command.command("XLEN", {
   arity = 2, flags = { "readonly", "fast" }, keys = KEY, access = "RO", group = GROUP, since = SINCE,
-  complexity = "O(1)", summary = "Return the number of entries in a stream",
   run = function(ctx, key)
     local c = stream.read(ctx.db, key)
     return c and stream.length(c) or 0
@@ -133,21 +130,13 @@ local function ranger(first, reverse)
   end
 end
 
-local ABOUT_RANGE = "O(N) with N being the number of elements %s. If N is constant (e.g. always asking for the first "
-  .. "10 elements with COUNT), you can consider it O(1)."
-
 command.command("XRANGE", {
   arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = GROUP, since = SINCE,
-  complexity = ABOUT_RANGE:format "being returned",
-  summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval",
   run = ranger(2, false),
 })
 
 command.command("XREVRANGE", {
   arity = -4, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = GROUP, since = SINCE,
-  complexity = ABOUT_RANGE:format "returned",
-  summary = "Return a range of elements in a stream, with IDs matching the specified IDs interval, in reverse order "
-    .. "(from greater to smaller IDs) compared to XRANGE",
   run = ranger(3, true),
 })
 
@@ -155,9 +144,7 @@ command.command("XREVRANGE", {
 
 command.command("XDEL", {
   arity = -3, variadic = true, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = GROUP,
-  since = SINCE, complexity = "O(1) for each single item to delete in the stream, regardless of the stream size.",
-  summary = "Removes the specified entries from the stream. Returns the number of items actually deleted, that may be "
-    .. "different from the number of IDs passed in case certain IDs do not exist.",
+  since = SINCE,
   run = function(ctx, args)
     local db = ctx.db
     local c = stream.open(db, args[1])
@@ -176,9 +163,6 @@ command.command("XDEL", {
 command.command("XTRIM", {
   arity = -4, flags = { "write" }, keys = KEY, access = "RW delete", group = GROUP, since = SINCE,
   tips = { "nondeterministic_output" },
-  complexity = "O(N), with N being the number of evicted entries. Constant times are very small however, since entries "
-    .. "are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
-  summary = "Trims the stream to (approximately if '~' is passed) a certain size",
   grammar = trimming("string " .. TRIM),
   run = function(ctx, key, way, sign, threshold, limit)
     local trim = assert(check_trim(way, sign, threshold, limit, true))
@@ -210,7 +194,7 @@ local parse_state = grammar.new("[ENTRIESADDED added] [MAXDELETEDID deleted]", {
 
 command.command("XSETID", {
   arity = -3, variadic = true, flags = { "write", "denyoom", "fast" }, keys = KEY, access = "RW update", group = GROUP,
-  since = SINCE, complexity = "O(1)", summary = "An internal command for replicating stream values",
+  since = SINCE,
   run = function(ctx, args)
     local db, id = ctx.db, ids.parse(args[2])
     local added, deleted = parse_state(args, 3, id)

@@ -30,7 +30,7 @@ local KEY = { 1, 1, 1 }
 
 command.command("GET", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO access", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Get the value of a key", views = true,
+  views = true,
   run = function(ctx, key)
     return ctx.db:get(key)
   end,
@@ -81,8 +81,8 @@ end
 command.command("SET", {
   arity = -3, flags = WRITE, keys = KEY, access = "RW access update variable_flags", group = "string",
   getkeys = keys_of_set,
-  notes = "RW and ACCESS due to the optional `GET` argument",
-  since = "1.0.0", complexity = "O(1)", summary = "Set the string value of a key",
+  notes = "With GET, the previous value is read",
+  since = "1.0.0",
   grammar = "view view [NX|XX|IFEQ! string] [GET] [KEEPTTL|" .. TIMES .. "]",
   run = function(ctx, key, text, condition, expected, get, unit, time)
     if condition or get or unit or ctx.notifies then
@@ -95,7 +95,7 @@ command.command("SET", {
 
 command.command("SETNX", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "OW insert", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Set the value of a key, only if the key does not exist", views = true,
+  views = true,
   run = function(ctx, key, text)
     local db = ctx.db
     if db:expiry(key) then
@@ -108,14 +108,14 @@ command.command("SETNX", {
 })
 
 for name, entry in pairs {
-  SETEX = { "EX", "2.0.0", "Set the value and expiration of a key" },
-  PSETEX = { "PX", "2.6.0", "Set the value and expiration in milliseconds of a key" },
+  SETEX = { "EX", "2.0.0" },
+  PSETEX = { "PX", "2.6.0" },
 } do
-  local unit, since, summary = table.unpack(entry)
+  local unit, since = table.unpack(entry)
   local lower = name:lower()
   command.command(name, {
     arity = 4, flags = WRITE, keys = KEY, access = "OW update", group = "string", since = since,
-    complexity = "O(1)", summary = summary, views = true,
+    views = true,
     run = function(ctx, key, time, text)
       ctx.db:set_expiry(key, deadline.parse(lower, unit, time, ctx.now), text)
       if ctx.notifies then
@@ -129,8 +129,7 @@ end
 
 command.command("GETSET", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-  complexity = "O(1)", summary = "Set the string value of a key and return its old value",
-  deprecated = { since = "6.2.0", replaced_by = "`SET` with the `!GET` argument" }, views = true,
+  deprecated = { since = "6.2.0", replaced_by = "`SET key value GET`" }, views = true,
   run = function(ctx, key, text)
     local previous = ctx.db:get(key)
     ctx.db:set(key, text)
@@ -141,7 +140,7 @@ command.command("GETSET", {
 
 command.command("GETDEL", {
   arity = 2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "string", since = "6.2.0",
-  complexity = "O(1)", summary = "Get the value of a key and delete the key", views = true,
+  views = true,
   run = function(ctx, key)
     local text = ctx.db:get(key)
     if text then
@@ -179,8 +178,8 @@ end
 
 command.command("GETEX", {
   arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access update", group = "string",
-  notes = "RW and UPDATE because it changes the TTL",
-  since = "6.2.0", complexity = "O(1)", summary = "Get the value of a key and optionally set its expiration",
+  notes = "Its options change the expiry",
+  since = "6.2.0",
   grammar = "view [PERSIST|" .. TIMES .. "]", run = get_and_expire,
 })
 
@@ -189,7 +188,6 @@ command.command("GETEX", {
 command.command("MGET", {
   arity = -2, variadic = true, flags = FAST_READ, keys = { 1, -1, 1 }, access = "RO access", group = "string",
   tips = { "request_policy:multi_shard" }, since = "1.0.0",
-  complexity = "O(N) where N is the number of keys to retrieve.", summary = "Get the values of all the given keys",
   views = true,
   run = function(ctx, args)
     local db = ctx.db
@@ -227,7 +225,6 @@ end
 command.command("MSET", {
   arity = -3, variadic = true, flags = WRITE, keys = { 1, -1, 2 }, access = "OW update", group = "string",
   tips = { "request_policy:multi_shard", "response_policy:all_succeeded" }, since = "1.0.1",
-  complexity = "O(N) where N is the number of keys to set.", summary = "Set multiple keys to multiple values",
   views = true,
   run = function(ctx, args)
     check_pairs("mset", args)
@@ -239,8 +236,6 @@ command.command("MSET", {
 command.command("MSETNX", {
   arity = -3, variadic = true, flags = WRITE, keys = { 1, -1, 2 }, access = "OW insert", group = "string",
   tips = { "request_policy:multi_shard", "response_policy:agg_min" }, since = "1.0.1",
-  complexity = "O(N) where N is the number of keys to set.",
-  summary = "Set multiple keys to multiple values, only if none of the keys exist",
   run = function(ctx, args)
     check_pairs("msetnx", args)
     for i = 1, #args, 2 do
@@ -259,7 +254,7 @@ local length = strings.length
 
 command.command("STRLEN", {
   arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "string", since = "2.2.0",
-  complexity = "O(1)", summary = "Get the length of the value stored in a key", views = true,
+  views = true,
   run = function(ctx, key)
     return length((strings.find(ctx.db, key, true)))
   end,
@@ -267,10 +262,6 @@ command.command("STRLEN", {
 
 command.command("APPEND", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW insert", group = "string", since = "2.0.0",
-  complexity = "O(1). The amortized time complexity is O(1) assuming the appended value is small and the already "
-    .. "present value is of any size, since the dynamic string library used by Redis will double the free space "
-    .. "available on every reallocation.",
-  summary = "Append a value to a key",
   run = function(ctx, key, text)
     local db = ctx.db
     local old, row = strings.find(db, key)
@@ -304,20 +295,12 @@ for name, about in pairs {
   command.command(name, {
     arity = 4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "string", since = about.since,
     deprecated = about.deprecated,
-    complexity = "O(N) where N is the length of the returned string. The complexity is ultimately determined by the "
-      .. "returned length, but because creating a substring from an existing string is very cheap, it can be "
-      .. "considered O(1) for small strings.",
-    summary = "Get a substring of the string stored at a key",
     run = get_range,
   })
 end
 
 command.command("SETRANGE", {
   arity = 4, flags = WRITE, keys = KEY, access = "RW update", group = "string", since = "2.2.0",
-  complexity = "O(1), not counting the time taken to copy the new string in place. Usually, this string is very small "
-    .. "so the amortized complexity is O(1). Otherwise, complexity is O(M) with M being the length of the value "
-    .. "argument.",
-  summary = "Overwrite part of a string at key starting at the specified offset",
   run = function(ctx, key, at, text)
     local db, offset = ctx.db, integer(at)
     if offset < 0 then
@@ -339,15 +322,15 @@ command.command("SETRANGE", {
 -- ---- counters
 
 for name, of in pairs {
-  INCR = { 2, 1, "Increment the integer value of a key by one" },
-  DECR = { 2, -1, "Decrement the integer value of a key by one" },
-  INCRBY = { 3, 1, "Increment the integer value of a key by the given amount" },
-  DECRBY = { 3, -1, "Decrement the integer value of a key by the given number" },
+  INCR = { 2, 1 },
+  DECR = { 2, -1 },
+  INCRBY = { 3, 1 },
+  DECRBY = { 3, -1 },
 } do
   local sign = of[2]
   command.command(name, {
     arity = of[1], flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "1.0.0",
-    complexity = "O(1)", summary = of[3], views = true,
+    views = true,
     run = function(ctx, key, amount)
       local db, by = ctx.db, amount and sign * integer(amount) or sign
       if amount and sign < 0 and by == math.mininteger then -- it has no negative
@@ -372,7 +355,6 @@ end
 
 command.command("INCRBYFLOAT", {
   arity = 3, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "string", since = "2.6.0",
-  complexity = "O(1)", summary = "Increment the float value of a key by the given amount",
   run = function(ctx, key, by)
     local db = ctx.db
     local row, old = db:find(key)

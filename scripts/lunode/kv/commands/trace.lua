@@ -26,8 +26,7 @@ end
 
 command.command("RAFT|TRACE", {
   arity = -2, syntax = "[key seconds]", flags = { "admin", "noscript", "loading", "stale", "no_multi" },
-  group = "server", since = "0.1.0", complexity = "O(1)",
-  summary = "Trace the commands on a key (0 seconds stops the trace), or report this member's events for them",
+  group = "server", since = "0.1.0",
   run = function(ctx, key, text)
     local node = ctx.node
     if not node.cluster then

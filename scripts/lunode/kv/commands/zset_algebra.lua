@@ -82,24 +82,18 @@ end
 -- ---- commands
 
 local READ = "RO access"
-local UNION = "O(N)+O(M%s) with N being the sum of the sizes of the input sorted sets, and M being the number of "
-  .. "elements in the resulting sorted set."
-local INTER = "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of input "
-  .. "sorted sets and M being the number of elements in the resulting sorted set."
-local DIFF = "O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of "
-  .. "the first set, and K is the size of the result set."
 
 for name, entry in pairs {
-  ZUNION = { "union", "2.0.0", UNION:format("*log(M)"), UNION:format(" log(M)"), "Add", OPTIONS },
-  ZINTER = { "intersection", "2.0.0", INTER, INTER, "Intersect", OPTIONS },
-  ZDIFF = { "difference", "6.2.0", DIFF, DIFF, "Subtract", "" },
+  ZUNION = { "union", "2.0.0", OPTIONS },
+  ZINTER = { "intersection", "2.0.0", OPTIONS },
+  ZDIFF = { "difference", "6.2.0", "" },
 } do
-  local how, since, complexity, store_complexity, verb, options = table.unpack(entry)
+  local how, since, options = table.unpack(entry)
   local parse, parse_store = grammar.new("[WITHSCORES] " .. options, TYPES), grammar.new(options, TYPES)
   local lower = name:lower()
   command.command(name, {
     arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set",
-    since = "6.2.0", complexity = complexity, summary = verb .. " multiple sorted sets",
+    since = "6.2.0",
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower, args, 1)
       local with_scores, aggregate = parse(args, first, inputs)
@@ -109,8 +103,7 @@ for name, entry in pairs {
   })
   command.command(name .. "STORE", {
     arity = -4, variadic = true, flags = { "write", "denyoom" }, keys = { 1, 1, 1 }, numkeys = { 2, READ },
-    access = "OW update", group = "sorted-set", since = since, complexity = store_complexity,
-    summary = verb .. " multiple sorted sets and store the resulting sorted set in a new key",
+    access = "OW update", group = "sorted-set", since = since,
     run = function(ctx, args)
       local inputs, first = parse_inputs(ctx.db, lower .. "store", args, 2)
       local result <close> = combine(ctx.db, how, inputs, (parse_store(args, first, inputs)))
@@ -121,8 +114,6 @@ end
 
 command.command("ZINTERCARD", {
   arity = -3, variadic = true, flags = { "readonly" }, numkeys = { 1, READ }, group = "sorted-set", since = "7.0.0",
-  complexity = "O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.",
-  summary = "Intersect multiple sorted sets and return the cardinality of the result",
   run = function(ctx, args)
     local inputs, first = parse_inputs(ctx.db, "zintercard", args, 1)
     local limit, sets = small.limit(args, first), { nil, nil, nil, nil }

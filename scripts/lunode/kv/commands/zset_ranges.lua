@@ -217,34 +217,24 @@ local function zrange(fixed_by, fixed_reverse)
   end
 end
 
-local MANY = "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements "
-local RETURNED = MANY .. "returned."
-local LIMITED = MANY .. "being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), "
-  .. "you can consider it O(log(N))."
-
 command.command("ZRANGE", {
   arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
-  since = "1.2.0", complexity = RETURNED, summary = "Return a range of members in a sorted set",
+  since = "1.2.0",
   grammar = "view view view [LIMIT integer integer] [WITHSCORES]" .. ORDERS, run = zrange(),
 })
 
 for name, entry in pairs {
-  ZREVRANGE = { "1.2.0", RETURNED, "RANK", true, "REV` argument",
-    "Return a range of members in a sorted set, by index, with scores ordered from high to low" },
-  ZRANGEBYSCORE = { "1.0.5", LIMITED, "SCORE", false, "BYSCORE` argument",
-    "Return a range of members in a sorted set, by score" },
-  ZREVRANGEBYSCORE = { "2.2.0", LIMITED, "SCORE", true, "REV` and `BYSCORE` arguments",
-    "Return a range of members in a sorted set, by score, with scores ordered from high to low" },
-  ZRANGEBYLEX = { "2.8.9", LIMITED, "LEX", false, "BYLEX` argument",
-    "Return a range of members in a sorted set, by lexicographical range" },
-  ZREVRANGEBYLEX = { "2.8.9", LIMITED, "LEX", true, "REV` and `BYLEX` arguments",
-    "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings." },
+  ZREVRANGE = { "1.2.0", "RANK", true, "REV" },
+  ZRANGEBYSCORE = { "1.0.5", "SCORE", false, "BYSCORE" },
+  ZREVRANGEBYSCORE = { "2.2.0", "SCORE", true, "BYSCORE REV" },
+  ZRANGEBYLEX = { "2.8.9", "LEX", false, "BYLEX" },
+  ZREVRANGEBYLEX = { "2.8.9", "LEX", true, "BYLEX REV" },
 } do
-  local since, complexity, by, reverse, replacement, summary = table.unpack(entry)
+  local since, by, reverse, replacement = table.unpack(entry)
   command.command(name, {
     arity = -4, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
-    since = since, complexity = complexity, summary = summary,
-    deprecated = { since = "6.2.0", replaced_by = "`ZRANGE` with the `" .. replacement },
+    since = since,
+    deprecated = { since = "6.2.0", replaced_by = "`ZRANGE " .. replacement .. "`" },
     grammar = (by == "LEX" and "string " or "view "):rep(3) .. "[LIMIT integer integer] [WITHSCORES]",
     views = true, run = zrange(by, reverse),
   })
@@ -253,8 +243,6 @@ end
 command.command("ZRANGESTORE", {
   arity = -5, flags = { "write", "denyoom" }, keys = { 1, 2, 1 },
   access = { "OW update", "RO access" }, group = "sorted-set", since = "6.2.0",
-  complexity = MANY .. "stored into the destination key.",
-  summary = "Store a range of members from sorted set into another key",
   grammar = "string string string string [LIMIT integer integer]" .. ORDERS,
   run = function(ctx, target, key, min, max, offset, limit, reverse, option)
     local db, by = ctx.db, BY[option] or "RANK"
@@ -274,14 +262,12 @@ command.command("ZRANGESTORE", {
 -- ---- counting and removing
 
 for name, entry in pairs {
-  ZCOUNT = { "2.0.0", "SCORE", "Count the members in a sorted set with scores within the given values" },
-  ZLEXCOUNT = { "2.8.9", "LEX",
-    "Count the number of members in a sorted set between a given lexicographical range" },
+  ZCOUNT = { "2.0.0", "SCORE" },
+  ZLEXCOUNT = { "2.8.9", "LEX" },
 } do
-  local since, by, summary = table.unpack(entry)
+  local since, by = table.unpack(entry)
   command.command(name, {
     arity = 4, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "sorted-set", since = since,
-    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = summary,
     views = by == "SCORE",
     run = function(ctx, key, min, max)
       local db, from, to = ctx.db, parse_range(by, min, max)
@@ -305,15 +291,14 @@ local function remove_large(db, c, by, from, to)
 end
 
 for name, entry in pairs {
-  ZREMRANGEBYRANK = { "2.0.0", "RANK", "Remove all members in a sorted set within the given indexes" },
-  ZREMRANGEBYSCORE = { "1.2.0", "SCORE", "Remove all members in a sorted set within the given scores" },
-  ZREMRANGEBYLEX = { "2.8.9", "LEX", "Remove all members in a sorted set between the given lexicographical range" },
+  ZREMRANGEBYRANK = { "2.0.0", "RANK" },
+  ZREMRANGEBYSCORE = { "1.2.0", "SCORE" },
+  ZREMRANGEBYLEX = { "2.8.9", "LEX" },
 } do
-  local since, by, summary = table.unpack(entry)
+  local since, by = table.unpack(entry)
   local event = name:lower()
   command.command(name, {
     arity = 4, flags = { "write" }, keys = KEY, access = "RW delete", group = "sorted-set", since = since,
-    complexity = MANY .. "removed by the operation.", summary = summary,
     run = function(ctx, key, min, max)
       local db, from, to = ctx.db, parse_range(by, min, max)
       local first, last = small_range(db, key, by, from, to, false, 0, -1)

@@ -30,23 +30,10 @@ local function encoded(value)
   return type(value) == "number" and score.encode(value) or score.read(value)
 end
 
-for name, about in pairs {
-  BZPOPMIN = {
-    highest = false,
-    summary = "Remove and return the member with the lowest score from one or more sorted sets, or block until one is "
-      .. "available",
-  },
-  BZPOPMAX = {
-    highest = true,
-    summary = "Remove and return the member with the highest score from one or more sorted sets, or block until one "
-      .. "is available",
-  },
-} do
-  local highest = about.highest
+for name, highest in pairs { BZPOPMIN = false, BZPOPMAX = true } do
   command.command(name, {
     arity = -3, variadic = true, flags = { "write", "blocking", "fast" }, keys = { 1, -2, 1 },
     access = "RW access delete", group = "sorted-set", since = "5.0.0",
-    complexity = "O(log(N)) with N being the number of elements in the sorted set.", summary = about.summary,
     run = function(ctx, args)
       local timeout = blocking.timeout(args[#args])
       for i = 1, #args - 1 do
@@ -71,9 +58,6 @@ end
 command.command("BZMPOP", {
   arity = -5, variadic = true, flags = { "write", "blocking" }, numkeys = { 2, "RW access delete" },
   group = "sorted-set", since = "7.0.0",
-  complexity = "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the "
-    .. "sorted set, and M being the number of elements popped.",
-  summary = "Remove and return members with scores in a sorted set or block until one is available",
   run = function(ctx, args)
     local sets, highest, limit = small.mpop_options(args, 2, zsets.is_highest)
     local timeout = blocking.timeout(args[1])

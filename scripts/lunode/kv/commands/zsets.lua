@@ -157,8 +157,7 @@ end
 
 command.command("ZADD", {
   arity = -4, flags = FAST_WRITE, keys = KEY, access = "RW update", group = "sorted-set",
-  since = "1.2.0", complexity = "O(log(N)) for each item added, where N is the number of elements in the sorted set.",
-  summary = "Add one or more members to a sorted set, or update its score if it already exists",
+  since = "1.2.0",
   grammar = "view view view ...", member = 3,
   run = function(ctx, key, text, member, args)
     local number = not args and parse_score(text)
@@ -171,8 +170,6 @@ command.command("ZADD", {
 
 command.command("ZINCRBY", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "sorted-set", since = "1.2.0",
-  complexity = "O(log(N)) where N is the number of elements in the sorted set.",
-  summary = "Increment the score of a member in a sorted set",
   run = function(ctx, key, by, member)
     local db, increment = ctx.db, score.parse(by) or error(errors.NOT_FLOAT, 0)
     local set = open_set(db, key)
@@ -187,9 +184,6 @@ command.command("ZINCRBY", {
 command.command("ZREM", {
   arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "sorted-set",
   since = "1.2.0",
-  complexity = "O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be "
-    .. "removed.",
-  summary = "Remove one or more members from a sorted set",
   grammar = "string view ...",
   run = small.remover(ZSET, "z", "zrem", function(db, c, args)
     local removed = 0
@@ -220,22 +214,19 @@ end
 
 command.command("ZSCORE", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "1.2.0",
-  complexity = "O(1)", summary = "Get the score associated with the given member in a sorted set",
   views = true, run = M.score,
 })
 
 command.command("ZMSCORE", {
   arity = -3, variadic = true, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set",
-  since = "6.2.0", complexity = "O(N) where N is the number of members being requested.",
-  summary = "Get the score associated with the given members in a sorted set",
+  since = "6.2.0",
   run = function(ctx, args)
     return members.find(ctx, args, ZSET, null)
   end,
 })
 
 command.command("ZCARD", {
-  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "sorted-set", since = "1.2.0", complexity = "O(1)",
-  summary = "Get the number of members in a sorted set",
+  arity = 2, flags = FAST_READ, keys = KEY, access = "RO", group = "sorted-set", since = "1.2.0",
   run = function(ctx, key)
     return ctx.db.collections:count(key, ZSET)
   end,
@@ -280,14 +271,11 @@ end
 
 command.command("ZRANK", {
   arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
-  complexity = "O(log(N))", summary = "Determine the index of a member in a sorted set",
   grammar = "string view ...", member = 2, run = ranking("ZRANK", false),
 })
 
 command.command("ZREVRANK", {
   arity = -3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "2.0.0",
-  complexity = "O(log(N))",
-  summary = "Determine the index of a member in a sorted set, with scores ordered from high to low",
   grammar = "string view ...", member = 2, run = ranking("ZREVRANK", true),
 })
 
@@ -300,9 +288,6 @@ end
 command.command("ZSCAN", {
   arity = -3, variadic = true, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set",
   since = "2.8.0", tips = { "nondeterministic_output" },
-  complexity = "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to "
-    .. "return back to 0. N is the number of elements inside the collection..",
-  summary = "Incrementally iterate sorted sets elements and associated scores",
   run = function(ctx, args)
     return members.scan(ctx, args, ZSET, "m", score_text)
   end,
@@ -345,8 +330,7 @@ end
 
 command.command("ZRANDMEMBER", {
   arity = -2, flags = { "readonly" }, keys = KEY, access = "RO access", group = "sorted-set", since = "6.2.0",
-  tips = { "nondeterministic_output" }, complexity = "O(N) where N is the number of elements returned",
-  summary = "Get one or multiple random elements from a sorted set",
+  tips = { "nondeterministic_output" },
   grammar = { "string count [WITHSCORES!]", count = members.COUNT },
   run = function(ctx, key, wanted, option)
     local few = members.random_small(ctx, key, ZSET, wanted, option ~= nil)
@@ -411,16 +395,10 @@ function M.pop(ctx, key, highest, limit, protocol)
   return list
 end
 
-for name, entry in pairs {
-  ZPOPMIN = { false, "Remove and return members with the lowest scores in a sorted set" },
-  ZPOPMAX = { true, "Remove and return members with the highest scores in a sorted set" },
-} do
-  local highest, summary = table.unpack(entry)
+for name, highest in pairs { ZPOPMIN = false, ZPOPMAX = true } do
   command.command(name, {
     arity = -2, flags = { "write", "fast" }, keys = KEY, access = "RW access delete", group = "sorted-set",
-    since = "5.0.0", summary = summary,
-    complexity = "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of "
-      .. "elements popped.",
+    since = "5.0.0",
     run = function(ctx, key, count, excess)
       if excess then
         return errors.SYNTAX
@@ -457,9 +435,6 @@ end
 command.command("ZMPOP", {
   arity = -4, variadic = true, flags = { "write" }, numkeys = { 1, "RW access delete" }, group = "sorted-set",
   since = "7.0.0",
-  complexity = "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the "
-    .. "sorted set, and M being the number of elements popped.",
-  summary = "Remove and return members with scores in a sorted set",
   run = function(ctx, args)
     return M.pop_first(ctx, small.mpop_options(args, 1, M.is_highest)) or resp.null_array
   end,

@@ -32,8 +32,7 @@ local function subcommand(name, arity, syntax, summary, complexity, run)
 end
 
 command.command("GROUPS", {
-  arity = -2, group = "cluster", since = VERSION, complexity = "Depends on subcommand.",
-  summary = "A container for sharding commands",
+  arity = -2, group = "cluster", since = VERSION,
 })
 
 subcommand("MAP", 2, "", "Return the shard map as JSON: members, slots and migrations",

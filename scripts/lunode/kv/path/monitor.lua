@@ -121,7 +121,6 @@ end
 
 command.command("MONITOR", {
   arity = 1, flags = { "admin", "noscript", "loading", "stale" }, group = "server", since = "1.0.0",
-  summary = "Listen for all requests received by the server in real time",
   run = function(ctx)
     if ctx.in_transaction then
       return NOT_INSIDE

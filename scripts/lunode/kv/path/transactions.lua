@@ -394,15 +394,13 @@ end
 local FLAGS = { "noscript", "loading", "stale", "fast", "allow_busy" }
 
 command.command("MULTI", {
-  arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "1.2.0", complexity = "O(1)",
-  summary = "Mark the start of a transaction block",
+  arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "1.2.0",
   immediate = true, arrive = multi, run = at_once(multi),
 })
 
 command.command("EXEC", {
   arity = 1, flags = { "noscript", "loading", "stale", "skip_slowlog" }, group = "transactions",
-  acl = { "transaction" }, since = "1.2.0", complexity = "Depends on commands in the transaction",
-  summary = "Execute all commands issued after MULTI",
+  acl = { "transaction" }, since = "1.2.0",
   immediate = true, arrive = exec, run = at_once(exec), refused = refused,
 })
 
@@ -416,15 +414,12 @@ end
 
 command.command("DISCARD", {
   arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "2.0.0",
-  complexity = "O(N), when N is the number of queued commands",
-  summary = "Discard all commands issued after MULTI",
   immediate = true, arrive = discard, run = at_once(discard),
 })
 
 command.command("WATCH", {
   arity = -2, variadic = true, flags = FLAGS, keys = { 1, -1, 1 }, access = "RO", group = "transactions",
-  acl = { "transaction" }, since = "2.2.0", complexity = "O(1) for every key.",
-  summary = "Watch the given keys to determine execution of the MULTI/EXEC block",
+  acl = { "transaction" }, since = "2.2.0",
   immediate = true, arrive = watch,
   run = function(ctx, keys)
     local session = ctx.session
@@ -437,8 +432,7 @@ command.command("WATCH", {
 })
 
 command.command("UNWATCH", {
-  arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "2.2.0", complexity = "O(1)",
-  summary = "Forget about all watched keys",
+  arity = 1, flags = FLAGS, group = "transactions", acl = { "transaction" }, since = "2.2.0",
   run = function(ctx)
     ctx.session:unwatch()
     return resp.OK
