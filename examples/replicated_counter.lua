@@ -2,7 +2,8 @@
 --
 --   lunode up examples/replicated_counter.lua
 --
--- Clients call `add` with a name and a number, or `get` with a name, over RPC, on any member.
+-- Clients call `add` with a name and a number, or `get` with a name, over RPC. Any member answers `get`; on a follower,
+-- `add` fails with ENOTLEADER, unless you add `forward = true` to the machine.
 local msgpack = require "lunode.msgpack"
 local node = require "lunode.node"
 
@@ -11,7 +12,6 @@ local function start(self)
   state.counters = state.counters or {}
 
   local raft = self:replicate {
-    forward = true, -- a follower sends its proposals to the leader
     apply = function(entry)
       local add = msgpack.decode(entry.payload) -- validated before it was proposed, so this cannot raise
       state.counters[add.name] = (state.counters[add.name] or 0) + add.n

@@ -115,7 +115,7 @@ describe("lunode run, of a custom node,", function()
     refuses(1, "data belongs to a custom node", "kv", "--listen", "127.0.0.1:0")
     refuses(2, "%-%-size: \"x\" is not acceptable", "run", "test.lua", "--size", "x")
     refuses(2, "unknown option %-%-requirepass", "run", "test.lua", "--requirepass", "x")
-    refuses(2, "needs %-%-cluster%-init", "run", "test.lua", "--id", "a", "--cluster-listen", "127.0.0.1:1")
+    refuses(2, "needs %-%-cluster%-init", "run", "test.lua", "--id", "n1", "--cluster-listen", "127.0.0.1:1")
     assert.matches("%-%-size N", (select(2, lunode.run { "run", "test.lua", "--help", cwd = dir })))
 
     member, address = run(dir)

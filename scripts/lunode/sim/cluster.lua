@@ -15,6 +15,7 @@ local OPTIONS, RELOAD_OPTIONS = fields.set "settings env files programs pure", f
 ---@field addresses string[]  the members' addresses for clients, in the same order
 ---@field package world lunode.sim.world
 ---@field package options lunode.sim.cluster_options
+---@field package is_replicated boolean?  the script calls `self:replicate`
 ---@field package configs table<string, { file: string, listen: string, members: table<string, string> }>  by id: what
 ---  a member reads when it starts or reloads
 local methods = {}
@@ -40,7 +41,7 @@ local function main(given, values, on_start)
     print("error: " .. err)
     os.exit(1)
   end
-  options.cluster = { listen = given.cluster_listen, init = given.members }
+  options.cluster = { listen = given.cluster_listen, join = given.join, init = not given.join and given.members or nil }
   options.settings = need("node.settings").given(values, os.getenv)
   local member, err = need("node.custom.member").start(options)
   on_start(member or error(err, 0))
@@ -67,12 +68,14 @@ end
 local function add_member(self, id, path, members)
   local world, options = self.world, self.options
   local given = { file = path, id = id, dir = ".", members = members }
+  given.join = self.is_replicated and self.configs[self.ids[1]].cluster_listen or nil
   function given.read()
     return text_file.script(given.file)
   end
   local function on_start(member)
     local node = world:get(id)
     node.member, node.member_boot, node.self = member, node.boot, member.self
+    self.is_replicated = member.cluster ~= nil
   end
   local node = world:node(id, main, { given, options.settings or {}, on_start } --[[@as table]], {
     env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure,
@@ -113,7 +116,7 @@ end
 ---@class lunode.sim.reload_options
 ---@field id? string  reload only this member
 ---@field members? string[]  the new list of ids. A new id is started; a member that is left out keeps running with its
----  old list until it is stopped
+---  old list until it is stopped. With `self:replicate`, a new member joins, and only `change` removes one
 
 ---Reloads the running members, as `lunode reload` does. Members that restart later load the same script and list.
 ---@param path? string  another script (default: the same file again)
@@ -131,6 +134,7 @@ function methods:reload(path, options)
     error(("cluster:reload: members must have 1 to %d ids"):format(MAX_MEMBERS), 2)
   end
   local members = ids and list_members(self, ids, path or self.configs[options.id or self.ids[1]].file)
+  members = not self.is_replicated and members or nil -- --cluster-init only bootstraps a Raft cluster
   local chosen, previous = options.id and { options.id } or self.ids, {}
   for i, id in ipairs(chosen) do
     local config = self.configs[id]

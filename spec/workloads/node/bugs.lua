@@ -1,0 +1,41 @@
+-- Bugs that custom nodes have had, as patches: see spec/support/mutation.lua.
+
+return {
+  {
+    name = "output that precedes its sync, when a before_sleep hook syncs the store",
+    module = "lunode.node.custom.store",
+    from = "  self.bytes = self.bytes + bytes + ROW_OVERHEAD\n",
+    to = [[
+  self.is_dirty = true
+  self.hook = self.hook or loop.before_sleep(function()
+    local was_dirty = self.is_dirty
+    self.is_dirty = false
+    return was_dirty and not self.handle:commit(true) and fail(self, "it has failed")
+  end)
+  do return end
+]],
+    violation = "^a write is lost",
+  },
+  {
+    name = "a deadlock of nested calls, when a receiver limits its running handlers",
+    module = "lunode.node.custom.links",
+    from = "  concurrency = link.MAX_CALLS * link.NESTED_FACTOR,",
+    to = "",
+    violation = "^a burst fails in a healthy cluster",
+  },
+  {
+    name = "a reloaded state machine that does not get its store",
+    module = "lunode.node.custom.member",
+    from = "ports.load_machine(port, given, self.saved)",
+    to = "",
+    violation = "upvalue 'rows'",
+  },
+  {
+    name = "a timer that a running handler sets again after a reload",
+    module = "lunode.node.resources",
+    from = "local function timer(self, fn, delay, on_time, ...)\n",
+    to = "local function timer(self, fn, delay, on_time, ...) "
+      .. "if self.is_retired then return fn(delay, on_time, ...) end\n",
+    violation = "^not exactly one version of the script runs",
+  },
+}

@@ -1,0 +1,234 @@
+-- The whole-product workload of custom nodes: script.lua under explored faults, while an operator reloads members,
+-- restarts them with SIGTERM and changes the member list. It checks that
+--
+-- - the register is linearizable, and the journal has each acknowledged entry once, at its place;
+-- - each local write that was acknowledged, or made during a graceful shutdown, is on its member's disk;
+-- - after the faults, bursts of nested calls and bulk transfers succeed, one version of the script runs in each member,
+--   and all members know and reach each other.
+
+local clients = require "spec.workloads.node.clients"
+
+local M = {}
+
+local SCRIPT = "spec/workloads/node/script.lua"
+local CORE = { "n1", "n2", "n3" }
+local DURATION, QUIET = 8, 2 -- seconds
+
+local function is_running(node)
+  return node.state == "up" or node.state == "paused"
+end
+
+-- Calls members from the clients' node at the same time, and waits for all. A job is { id, timeout, method, … }.
+local function call_all(run, jobs)
+  table.move(jobs, 1, #jobs, #run.jobs + 1, run.jobs)
+  for _, job in ipairs(jobs) do
+    assert(run.world:run_until(function() return job.is_done end, job[2] + 5), "a call does not time out")
+  end
+  return jobs
+end
+
+local function call(run, id, ...)
+  local job = call_all(run, { { id, 15, ... } })[1]
+  return job.result, job.err
+end
+
+-- ---------------------------------------------------------------- the operator
+
+local actions = {}
+
+function actions.reload(run)
+  local ok, err = run.cluster:reload(nil, run.rng:chance(0.5) and { id = run.rng:pick(CORE) } or nil)
+  assert(ok or err:find "shutting down" or err:find "is broken", err)
+end
+
+function actions.failed_reload(run)
+  local id = run.rng:pick(CORE)
+  local member = run.world:get(id).state == "up" and run.cluster:get(id)
+  if member then
+    member.state.is_broken = true
+    run.cluster:reload(nil, { id = id })
+  end
+end
+
+function actions.restart(run)
+  local world, id = run.world, run.rng:pick(CORE)
+  local node, member = world:get(id), run.cluster:get(id)
+  if not member then
+    return
+  end
+  local boot, state = node.boot, member.state
+  state.farewell = ("farewell%s%d"):format(id, boot)
+  run.cluster:stop(id)
+  if node.boot == boot and node.state == "ended" and node.exit_code == 0 then
+    run.marks[#run.marks + 1] = { name = state.farewell, id = id }
+    for _, name in ipairs(state.sessions) do
+      run.marks[#run.marks + 1] = { name = name, id = id }
+    end
+    world:sometimes("a graceful stop", true)
+    world:run(run.rng:between(0, 0.3))
+    if not is_running(node) then
+      world:restart(id)
+    end
+  end
+end
+
+local function set_members(run, ids)
+  local ok, err = run.cluster:reload(nil, { members = ids })
+  assert(ok or err:find "shutting down" or err:find "is broken", err)
+  return ok
+end
+
+-- Adds a member, or takes it out of the list again. Raft drops it once the faults are over.
+function actions.change_members(run)
+  local ids = { table.unpack(CORE) }
+  if #run.cluster.ids == #CORE then
+    ids[#ids + 1] = "n" .. #CORE + #run.retired + 1
+  else
+    run.retired[#run.retired + 1] = run.cluster.ids[#CORE + 1]
+  end
+  set_members(run, ids)
+end
+
+local function operate(run)
+  local world, rng, names = run.world, run.rng, {}
+  for _, name in ipairs { "reload", "failed_reload", "restart", "change_members" } do
+    for _ = 1, rng:pick { 0, 1, 1, 3 } do
+      names[#names + 1] = name
+    end
+  end
+  while names[1] and world.now < DURATION - QUIET do
+    world:run(rng:between(0.01, 2, 2))
+    actions[rng:pick(names)](run)
+  end
+end
+
+-- ---------------------------------------------------------------- the checks
+
+local function retry(run, what, fn)
+  local deadline, ok, why = run.world.now + 60, fn()
+  while not ok and run.world.now < deadline do
+    run.world:run(0.5)
+    ok, why = fn()
+  end
+  assert(ok, ("%s: %s"):format(what, why))
+end
+
+local function retire(run, id)
+  retry(run, id .. " cannot be removed", function()
+    local err
+    for _, through in ipairs(run.machine ~= "none" and run.cluster.ids or {}) do
+      err = select(2, call(run, through, "change", { kind = "remove", id = id }))
+      if not err or err.code == "EREFUSED" and not err.message:find "progress" then
+        break
+      end
+    end
+    local member = run.cluster:get "n1"
+    for _, other in ipairs(member and member.members or { id }) do
+      if other == id then
+        return false, err
+      end
+    end
+    return true
+  end)
+  if is_running(run.world:get(id)) then
+    run.cluster:stop(id)
+  end
+end
+
+local function check_members(run)
+  local cluster = run.cluster
+  local wanted = table.concat(cluster.ids, " ")
+  retry(run, "the last reload fails", function() return set_members(run, cluster.ids) end)
+  for _, id in ipairs(run.retired) do
+    if run.machine ~= "none" then -- or else it might join after its removal was found unnecessary
+      retry(run, id .. " does not join", function() return call(run, id, "journal") end)
+    end
+    retire(run, id)
+  end
+  for _, id in ipairs(cluster.ids) do
+    retry(run, id .. " does not reach exactly the members " .. wanted, function()
+      local reached, err = call(run, id, "reached")
+      return reached == wanted, reached or err
+    end)
+    local member = cluster:get(id)
+    assert(table.concat(member.members, " ") == wanted and (member.state.announced or wanted) == wanted,
+      id .. " has not learned of a change of members")
+  end
+end
+
+local function check_load(run)
+  local rng, jobs = run.rng, {}
+  local count, size = rng:pick { 20, 20, 450 }, rng:pick { 0, 0, 10000 }
+  for i, id in ipairs(CORE) do
+    jobs[i] = { id, 60, "burst", count, size, 20 }
+  end
+  jobs[#jobs + 1] = { rng:pick(CORE), 60, "transfer", "last", rng:pick(CORE), 30, rng:pick { 10, 100000 } }
+  for _, job in ipairs(call_all(run, jobs)) do
+    assert(job.result, ("a %s fails in a healthy cluster: %s"):format(job[3], job.err))
+  end
+end
+
+local function check_journal(run)
+  local journal
+  for _, id in ipairs(run.cluster.ids) do
+    retry(run, id .. " cannot read the journal", function()
+      local text, err = call(run, id, "journal")
+      assert(not (journal and text) or text:sub(1, #journal) == journal, "the members' journals differ")
+      journal = text or journal
+      return text, err
+    end)
+  end
+  local ends = {}
+  for name, after in journal:gmatch "(%S+) ()" do
+    assert(not ends[name], name .. " is in the journal twice")
+    ends[name] = after - 1
+  end
+  for _, entry in ipairs(run.entries) do
+    assert(not entry.length or entry.length == ends[entry.name], "an acknowledged entry is lost: " .. entry.name)
+    assert(not (entry.is_refused and ends[entry.name]), "a refused entry is in the journal: " .. entry.name)
+  end
+  retry(run, "the journal takes no entry", function() return call(run, run.rng:pick(CORE), "append", "end") end)
+end
+
+---@param world lunode.sim.world
+function M.run(world)
+  local rng = world:stream "workload"
+  local run = {
+    world = world, rng = rng, core = CORE, machine = rng:pick { "none", "store", "snapshot" },
+    pause = rng:pick { 0.01, 0.05 }, tokens = 0, marks = {}, entries = {}, jobs = {}, retired = {},
+  }
+  local strikes = rng:integer(0, 3)
+  function run.on_mark(name, id)
+    run.marks[#run.marks + 1] = { name = name, id = id }
+    if strikes > 0 and world.now < DURATION - QUIET - 0.5 and rng:chance(0.02) then
+      strikes = strikes - 1
+      world:at(world.now, function()
+        world:fault { kind = "crash", nodes = { id }, duration = 0.1 }
+      end)
+    end
+  end
+  run.cluster = world:cluster(SCRIPT, #CORE, { settings = { machine = run.machine } })
+  local workload = run.cluster:workload("register", { clients = 2 })
+  world:node("clients", clients, { run })
+  world:explore { duration = DURATION, quiet = QUIET, nodes = CORE }
+  operate(run)
+  world:eventually("the faults end", function() return true end)
+  run.is_over = true
+  workload:check()
+  check_members(run)
+  world:run(12) -- the calls that began during the faults end, and with them the old versions of the script
+  check_load(run)
+  for _, id in ipairs(CORE) do
+    assert(call(run, id, "versions") == 1, "not exactly one version of the script runs in " .. id)
+  end
+  for _, mark in ipairs(run.marks) do
+    assert(run.cluster:get(mark.id).store:get("mark/" .. mark.name),
+      ("a write is lost: %s on %s"):format(mark.name, mark.id))
+  end
+  if run.machine ~= "none" then
+    check_journal(run)
+  end
+  assert(#run.marks > 0, "no local write was acknowledged")
+end
+
+return M
