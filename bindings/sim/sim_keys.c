@@ -106,8 +106,19 @@ static int keys_list(lua_State *L) {
     return 1;
 }
 
+/* Whether the table has a key that is not in the list. */
+static bool has_grown(lua_State *L, int table, int keys) {
+    lua_Integer unknown = 0;
+    for (lua_pushnil(L); lua_next(L, table) != 0; lua_pop(L, 1))
+        unknown++;
+    for (lua_Integer i = 1; lua_rawgeti(L, keys, i) != LUA_TNIL; i++, lua_pop(L, 1))
+        unknown -= lua_rawget(L, table) != LUA_TNIL;
+    lua_pop(L, 1);
+    return unknown > 0;
+}
+
 static int next_pair(lua_State *L) {
-    enum { TABLE = 1, KEYS, POSITION };
+    enum { TABLE = 1, KEYS, ON_GROWTH, POSITION };
     lua_Integer i = lua_tointeger(L, lua_upvalueindex(POSITION));
     for (; lua_rawgeti(L, lua_upvalueindex(KEYS), ++i) != LUA_TNIL; lua_pop(L, 2)) {
         lua_pushvalue(L, -1);
@@ -117,16 +128,22 @@ static int next_pair(lua_State *L) {
             return 2;
         }
     }
+    if (lua_toboolean(L, lua_upvalueindex(ON_GROWTH)) &&
+        has_grown(L, lua_upvalueindex(TABLE), lua_upvalueindex(KEYS))) {
+        lua_pushvalue(L, lua_upvalueindex(ON_GROWTH));
+        lua_call(L, 0, 0);
+    }
     return 1;
 }
 
-/* iterator(t, keys): returns a function that gives one key and its value at each call. */
+/* iterator(t, keys, on_growth): returns a function that gives one key and its value at each call.
+ * At the end, it calls `on_growth`, if there is one, when keys have been added. */
 static int keys_iterator(lua_State *L) {
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checktype(L, 2, LUA_TTABLE);
-    lua_settop(L, 2);
+    lua_settop(L, 3);
     lua_pushinteger(L, 0);
-    lua_pushcclosure(L, next_pair, 3);
+    lua_pushcclosure(L, next_pair, 4);
     return 1;
 }
 

@@ -215,6 +215,47 @@ local function with_luassert(environment, outer)
   return setmetatable({ assert = both }, { __index = environment, __newindex = environment })
 end
 
+-- With `clones`, the functions of the same file that it calls get the globals too.
+local function with_globals(fn, environment, clones)
+  local clone, source = assert(load(string.dump(fn), "=clone", "b", environment)), debug.getinfo(fn, "S").source
+  if clones then
+    clones[fn] = clone
+  end
+  for i = 1, 255 do
+    local name, value = debug.getupvalue(fn, i)
+    local own = name == "_ENV" and with_luassert(environment, value)
+      or clones and type(value) == "function" and debug.getinfo(value, "S").source == source
+      and (clones[value] or with_globals(value, environment, clones))
+    if not name then
+      break
+    elseif own then
+      debug.upvaluejoin(clone, i, function() return own end, 1)
+    else
+      debug.upvaluejoin(clone, i, fn, i)
+    end
+  end
+  return clone
+end
+
+---A callback of a spec with the globals of a running node. Its `math.random` and `os.time` follow the simulation.
+---@param fn function
+---@param node lunode.sim.node
+---@return function
+function M.adopt(fn, node)
+  local loop, rng = node.loop.module, node.world:stream("callbacks " .. node.name)
+  local function random(low, high)
+    return not low and rng:float() or rng:integer(high and low or 1, high or low)
+  end
+  local function time()
+    return math.floor(loop.time())
+  end
+  local environment = setmetatable({
+    math = setmetatable({ random = random }, { __index = node.env.math }),
+    os = setmetatable({ time = time, clock = loop.clock }, { __index = node.env.os }),
+  }, { __index = node.env, __newindex = node.env })
+  return debug.getinfo(fn, "S").what == "C" and fn or with_globals(fn, environment, {})
+end
+
 ---A function of the caller's as a node's code: it shares its upvalues, and has globals of its own.
 ---@param fn function
 ---@param environment table
@@ -230,22 +271,7 @@ function M.clone(fn, environment)
     return nil, ("%s:%d: the function's upvalue '%s' is %s from outside the simulation; require the module inside the "
       .. "function, so that the node gets the simulated one"):format(info.short_src, info.linedefined, upvalue, door)
   end
-  local clone = assert(load(string.dump(fn), "=clone", "b", environment))
-  local function holder()
-    return environment
-  end
-  for i = 1, 255 do
-    local name, value = debug.getupvalue(fn, i)
-    if not name then
-      break
-    elseif name == "_ENV" then
-      environment = with_luassert(environment, value)
-      debug.upvaluejoin(clone, i, holder, 1)
-    else
-      debug.upvaluejoin(clone, i, fn, i)
-    end
-  end
-  return clone
+  return with_globals(fn, environment)
 end
 
 return M

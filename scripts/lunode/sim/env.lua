@@ -75,10 +75,10 @@ local function math_library(node)
   return library
 end
 
-local function coroutine_library(orders)
+local function coroutine_library(world, orders)
   local library = collections.merge({}, coroutine)
   library.create = function(fn)
-    return orders:take(coroutine.create(fn))
+    return orders:take(world:add_thread(coroutine.create(fn)))
   end
   library.resume, library.wrap, library.close = watchdog.resume, watchdog.wrap, watchdog.close
   return library
@@ -187,7 +187,7 @@ function M.new(node, doors, globals)
     pcall = errors.pcall, xpcall = errors.xpcall, collectgarbage = collectgarbage_function,
     pairs = orders.pairs, next = orders.next, setmetatable = orders.setmetatable, tostring = orders.tostring,
     string = orders.string, table = orders.table,
-    coroutine = coroutine_library(orders), math = math_library(node), os = os_library(node),
+    coroutine = coroutine_library(node.world, orders), math = math_library(node), os = os_library(node),
     debug = guard(node, "debug", { traceback = errors.traceback, getinfo = debug.getinfo }),
   }
   environment._G = environment

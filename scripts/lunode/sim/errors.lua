@@ -30,6 +30,15 @@ local function count_as_method(text)
   end))
 end
 
+local last_assertion -- the message of the latest failure of luassert in a node
+
+---Whether an error that a node reports is a failed assertion of the spec, which no `loop.on_error` may swallow.
+---@param text string
+---@return boolean
+function M.is_assertion(text)
+  return last_assertion ~= nil and text:find(last_assertion, 1, true) ~= nil
+end
+
 local THIS = debug.getinfo(1, "S").source
 
 ---The same error, blamed on the line of the script that called into the simulator. To be called while the stack is
@@ -38,6 +47,10 @@ local THIS = debug.getinfo(1, "S").source
 ---@param thread? thread
 ---@return any err
 function M.blame(err, thread)
+  if type(err) == "table" and (getmetatable(err) or err).__type == "failure" then
+    last_assertion = tostring(err) -- servers take a table for a handler's answer, and a string for its bug
+    return last_assertion
+  end
   local text = type(err) == "string" and err:match("^[^\n]-" .. OURS .. "[%w_]+%.lua:%d+: (.*)$")
   if not text then
     return err
@@ -121,7 +134,7 @@ end
 ---@param err any
 ---@return string
 function M.handle(err)
-  return trim(debug.traceback(M.blame(M.describe(err)), 2))
+  return trim(debug.traceback(M.describe(M.blame(err)), 2))
 end
 
 ---A message handler: strings with their traceback, other values as they are.
@@ -136,7 +149,7 @@ end
 ---@param err any
 ---@return string
 function M.of_thread(thread, err)
-  return trim(debug.traceback(thread, M.blame(M.describe(err), thread)), true)
+  return trim(debug.traceback(thread, M.describe(M.blame(err, thread))), true)
 end
 
 ---pcall and xpcall as a node has them. A handler does not run under a budget that is spent: the error goes on as it is.

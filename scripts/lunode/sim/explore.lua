@@ -11,6 +11,7 @@ local conditions = require "lunode.sim.explore.conditions"
 local fields = require "lunode.sim.fields"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
+local traffic = require "lunode.sim.explore.traffic"
 local triggers = require "lunode.sim.explore.triggers"
 
 local M = {}
@@ -35,15 +36,22 @@ local DEFAULT = {
 local ON_REQUEST = {
   read_error = "reads from the disk of %s fail", bit_rot = "a bit flips on the disk of %s",
   disk_lost = "%s loses its disk", disk_rollback = "the disk of %s is put back to an older copy",
+  host_lost = "%s loses its power and stays down",
 }
+-- Members of world:cluster get these by default, and other nodes on request. A plain "reload" is always on request: a
+-- node that survives restarts need not survive the calls and connections that its old code leaves behind.
+local OF_MEMBERS = { "idle_reload", "terminate", "clock_step", "outage" }
+local MEMBER_WEIGHT, MEMBER_SHARES = 4, { 0.06, 0.12, 0.12, 0.15 } -- of the seeds
+-- Other faults would leave calls in progress, or restart the timers that an outage has to outlast.
+local ALONE = fields.set "idle_reload outage"
 local ON_REQUEST_WEIGHT = 8
 local SEVERAL = {
   crash = "power cut of %s", kill = "%s killed", pause = "%s paused", reset = "connections of %s reset",
-  half_open = "connections of %s become half-open",
+  half_open = "connections of %s become half-open", reload = "%s reloaded", terminate = "%s stopped by SIGTERM",
 }
 local STOPS = fields.set "crash kill"
-local AT_ONCE = fields.set "reset half_open bit_rot"
-local LASTING = fields.set "bit_rot disk_lost disk_rollback" -- the node needs time to recover from each
+local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
+local LASTING = fields.set "bit_rot disk_lost disk_rollback host_lost idle_reload" -- each needs time for recovery
 local SHORT = { crash = 0.5, kill = 0.5, reset = 0.7, pause = 0.3, latency = 0.3 } -- shares of their series
 
 -- ---------------------------------------------------------------- one fault
@@ -62,6 +70,13 @@ local function aim(plan, series, rng, subject)
   local kind = series.kind
   if ON_REQUEST[kind] then
     return { nodes = { plan.victim } }, ON_REQUEST[kind]:format(plan.victim.name)
+  elseif kind == "clock_step" then
+    local seconds = rng:spread(0.05, 30)
+    return { nodes = { subject }, seconds = -seconds, restarts = series.restarts },
+      ("the clock of %s steps back by %.2f s%s"):format(subject.name, seconds,
+        series.restarts and " while it is killed" or "")
+  elseif kind == "idle_reload" then
+    return { nodes = { subject } }, ("%s reloaded, once its clients have left"):format(subject.name)
   elseif SEVERAL[kind] then
     local hit, share = {}, rng:chance(series.several) and rng:pick { 0.5, 1 } or 0
     for _, node in ipairs(plan.nodes) do
@@ -91,12 +106,21 @@ local function describe(plan, series, entry, subject, cause)
 end
 
 local function restart_early(node, boot)
-  if node.boot == boot then
+  if node.boot == boot and not node.is_lost then
     node.world:restart(node)
   end
 end
 
 local function begin(world, options)
+  if options.kind == "clock_step" then
+    if options.restarts then
+      world:fault { kind = "kill", nodes = options.nodes, id = options.id, duration = math.min(options.duration, 0.01) }
+    end
+    options.kind, options.restarts = "clock_jump", nil
+  elseif options.kind == "idle_reload" then
+    options.kind = "reload"
+    return world.traffic.when_idle and world.traffic.when_idle(function() world:fault(options) end)
+  end
   local fault = world:fault(options)
   if STOPS[options.kind] and #fault.nodes > 1 then -- hosts do not all return at once
     local rng = random.new(world.seed, "restarts " .. options.id)
@@ -129,6 +153,16 @@ local function enlist(plan, entry)
   entry.id = #schedule + 1
   schedule[entry.id] = entry
   return not plan.keep or plan.keep[entry.id] or false
+end
+
+local function add_conditions(plan, list)
+  for _, condition in ipairs(list) do
+    local entry, rng = { at = plan.world.now, kind = condition.kind }, plan.world:stream("explore " .. condition.kind)
+    entry.text = condition.text
+    if rng:chance(condition.share) and enlist(plan, entry) then
+      condition.apply(plan, rng, entry)
+    end
+  end
 end
 
 local function add_fault(plan, series, at, duration, delay)
@@ -165,8 +199,26 @@ local function draw_series(plan, rng, kind)
   return series, count, longest
 end
 
+-- Nodes stop one after the other, each in the middle of an exchange, and stay down for most of the run. That outlasts
+-- the timers after which the others give up on them or forget them.
+local function add_outage(plan, rng)
+  local span, trigger = plan.to - plan.from, triggers.draw_rare_send(rng)
+  local series, at = { kind = rng:pick { "kill", "crash" }, trigger = trigger, several = 0 }, plan.from
+  for _ = 1, math.max(1, #plan.nodes - rng:pick { 1, 1, 1, 2 }) do
+    at = at + span * rng:between(0, 0.25 / #plan.nodes)
+    add_fault(plan, series, at, (plan.to - at) * rng:between(0.9, 1), 0)
+  end
+  return trigger
+end
+
 local function add_series(plan, rng, kind)
+  if kind == "outage" then
+    return add_outage(plan, rng)
+  end
   local series, count, longest = draw_series(plan, rng, kind)
+  if kind == "clock_step" then
+    series.restarts, longest = plan.allowed.kill and rng:chance(0.4), (plan.to - plan.from) / 2
+  end
   local delay = series.trigger and series.trigger.delay or 0
   local times = {}
   for i = 1, count do
@@ -183,7 +235,7 @@ end
 local function supervise(plan)
   local world = plan.world
   local function restart(node, boot)
-    if node.boot ~= boot then
+    if node.boot ~= boot or node.is_lost then
       return
     elseif node.disk:is_failing() then
       world:at(world.now + 0.05, restart, node, boot)
@@ -229,17 +281,21 @@ end
 
 -- Returns the names of the kinds, each as often as it weighs.
 local function choose(options, count)
-  local weights, names, list = { udp = 3 }, {}, {}
+  local weights, names, list = { udp = 3, reload = MEMBER_WEIGHT }, {}, {}
   for i, pair in ipairs(DEFAULT) do
     names[i], weights[pair[1]] = pair[1], pair[2]
+  end
+  for _, name in ipairs(OF_MEMBERS) do
+    weights[name] = MEMBER_WEIGHT
   end
   for _, wanted in ipairs { options.kinds or names, options.also or {} } do
     for _, name in ipairs(wanted) do
       local weight = weights[name] or ON_REQUEST[name] and ON_REQUEST_WEIGHT
-      local needs = weight and not SEVERAL[name] and not ON_REQUEST[name] and swarm.catalog[name].needs or 1
+      local needs = not SEVERAL[name] and (swarm.catalog[name] or {}).needs or 1
       if not weight then
         error(("world:explore: there is no fault '%s'; there are %s, udp, and on request read_error, bit_rot, "
-          .. "disk_lost, disk_rollback"):format(tostring(name), table.concat(names, ", ")), 4)
+          .. "disk_lost, disk_rollback, host_lost, reload, %s"):format(tostring(name), table.concat(names, ", "),
+          table.concat(OF_MEMBERS, ", ")), 4)
       elseif count < needs and wanted ~= names then
         error(("world:explore: '%s' needs %d nodes, and there are %d"):format(name, needs, count), 4)
       end
@@ -251,6 +307,21 @@ local function choose(options, count)
   return list
 end
 
+-- Draws the one kind of OF_MEMBERS that this seed has by default, if any.
+local function draw_member_kind(plan, options)
+  local rng, are_members = plan.world:stream "explore members", not options.kinds
+  for _, node in ipairs(plan.nodes) do
+    are_members = are_members and collections.index_of(plan.world.member_ids or {}, node.name) ~= nil
+  end
+  local draw = are_members and rng:float() or math.huge
+  for i, share in ipairs(MEMBER_SHARES) do
+    draw = draw - share
+    if draw < 0 then
+      return OF_MEMBERS[i], rng
+    end
+  end
+end
+
 ---@class lunode.sim.explore_options
 ---@field duration? number  virtual seconds from now on (default 10)
 ---@field quiet? number  seconds without faults at the end of the duration (default: a quarter of it)
@@ -258,7 +329,9 @@ end
 ---  a workload)
 ---@field kinds? string[]  the kinds of fault that seeds choose from (default: all that a crash-recovery protocol
 ---  survives)
----@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback". They hit one node.
+---@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback" and "host_lost",
+---  which hit one node; "reload"; and "idle_reload", "terminate", "clock_step" and "outage", which are the default
+---  for the members of `world:cluster`
 
 ---@param world lunode.sim.world
 ---@param options lunode.sim.explore_options
@@ -281,6 +354,10 @@ function M.plan(world, options)
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
   plan.allowed = collections.set_of(kinds)
   local is_chase = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split) and rng:chance(0.45)
+  local member_kind, member_rng = draw_member_kind(plan, options)
+  if ALONE[member_kind or false] then
+    is_chase, kinds = false, {}
+  end
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }
@@ -292,6 +369,9 @@ function M.plan(world, options)
   for _ = 1, #kinds > 0 and rng:pick(on_send and { 0, 0, 1 } or { 0, 1, 1, 2, 2, 2, 2, 3, 3, 5 }) or 0 do
     waiting[#waiting + 1] = add_series(plan, rng, rng:pick(kinds))
   end
+  waiting[#waiting + 1] = member_kind and add_series(plan, member_rng, member_kind)
+  add_conditions(plan, conditions.wall_clocks(plan))
+  add_conditions(plan, traffic.conditions(plan, not options.kinds))
   if #waiting > 0 or on_send then
     world.activity = triggers.listener(plan, waiting, on_send)
   end

@@ -18,8 +18,19 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.fault" }
 
+---Counts a fault for the runner's report, or marks the end of one.
+---@param world lunode.sim.world
+---@param begins boolean
+function M.count(world, begins)
+  local counts = world.counts
+  counts.faults = counts.faults + (begins and 1 or 0)
+  counts.before_faults = counts.faults > 0 and (counts.before_faults or counts.succeeded) or nil
+  counts.until_calm = counts.succeeded
+end
+
 local function note(fault, phase)
   local world = fault.world
+  M.count(world, phase == "begin")
   world:record {
     t = world.now,
     kind = "fault",

@@ -75,12 +75,14 @@ end
 ---@param which lunode.sim.node|string
 function methods:kill(which)
   checked(self):get(which):stop("kill", nil, "SIGKILL")
+  fault_objects.count(self, true)
 end
 
----Cuts the host's power: nothing more is sent, and unsynced data may be lost.
+---Cuts the host's power: nothing more is sent, and unsynced data may be lost, also that of a process that has ended.
 ---@param which lunode.sim.node|string
 function methods:crash(which)
-  checked(self):get(which):stop "crash"
+  checked(self):get(which):cut_power()
+  fault_objects.count(self, true)
 end
 
 ---Restarts a node's process with the files that survived. A running process is killed first.
@@ -88,6 +90,7 @@ end
 function methods:restart(which)
   local node = checked(self):get(which)
   node:stop("kill", nil, "SIGKILL")
+  fault_objects.count(self, false)
   local ok, err = node:start()
   if not ok then
     error(err, 2)
@@ -98,11 +101,13 @@ end
 ---@param which lunode.sim.node|string
 function methods:pause(which)
   checked(self):get(which):pause()
+  fault_objects.count(self, true)
 end
 
 ---@param which lunode.sim.node|string
 function methods:resume(which)
   checked(self):get(which):resume()
+  fault_objects.count(self, false)
 end
 
 ---Moves a node's wall clock forward or back. The monotonic clock does not change.
@@ -142,16 +147,18 @@ end
 
 -- Nodes that were up when a fault ended them: it starts these again, and no others.
 local function end_lives(how)
-  return function(world, node, fault)
+  return function(_, node, fault)
     if node.state == "up" or node.state == "paused" then
       fault.ended[node] = node.boot
-      world[how](world, node)
+      node:stop(how, nil, how == "kill" and "SIGKILL" or nil)
+    elseif how == "crash" and node.state == "ended" and not fault.id then -- a schedule has plain power cuts for this
+      node.disk:cut()
     end
   end
 end
 
 local function start_again(world, node, fault)
-  if fault.ended[node] == node.boot and (node.state == "crashed" or node.state == "ended") then
+  if fault.ended[node] == node.boot and not node.is_lost and (node.state == "crashed" or node.state == "ended") then
     world:restart(node)
   end
 end
@@ -160,6 +167,38 @@ local cut_power = end_lives "crash"
 
 add_kind("crash", { begin = cut_power, finish = start_again })
 add_kind("kill", { begin = end_lives "kill", finish = start_again })
+
+-- As a supervisor does, the end of the fault kills a process that has not exited by then.
+add_kind("terminate", {
+  begin = function(_, node, fault)
+    fault.ended[node] = node.state == "up" and node.boot or nil
+    if fault.ended[node] then
+      node:signal "TERM"
+    end
+  end,
+  finish = function(world, node, fault)
+    if fault.ended[node] == node.boot and not node.is_lost then
+      world:restart(node)
+    end
+  end,
+})
+
+add_kind("reload", {
+  at_once = true,
+  begin = function(_, node)
+    if node.loop:catches "HUP" then
+      node:signal "HUP"
+    end
+  end,
+})
+
+add_kind("host_lost", {
+  at_once = true,
+  begin = function(_, node)
+    node.is_lost = true
+    node:cut_power()
+  end,
+})
 
 add_kind("pause", {
   begin = function(_, node, fault)
@@ -285,7 +324,8 @@ end
 ---@field text? string  its description in the trace
 ---@field id? integer  its number in the trace
 
----Injects a fault. Node and disk faults: "crash", "kill" (until the restart), "pause", "clock_jump" (seconds;
+---Injects a fault. Node and disk faults: "crash", "kill", "terminate" (SIGTERM; each until the restart), "host_lost" (a
+---power cut without a restart), "reload" (SIGHUP, if the process handles it), "pause", "clock_jump" (seconds;
 ---instantaneous), "clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc",
 ---"disk_torn", "read_error" (reads that miss the caches fail with EIO), "bit_rot" (instantaneous: one of the next rows
 ---or log entries that are read from the disk fails with ECORRUPT from then on), "disk_lost" (a power cut; the node
@@ -343,6 +383,7 @@ end
 ---@return lunode.sim.planned[]
 function methods:swarm(options)
   local schedule = swarm.plan(checked(self), options or {}) -- no tail call: errors name the caller of this
+  self.planned_at = self.now
   return schedule
 end
 
@@ -352,6 +393,7 @@ end
 ---@param options? lunode.sim.explore_options
 function methods:explore(options)
   explore.plan(checked(self), options or {})
+  self.planned_at = self.now
 end
 
 return M

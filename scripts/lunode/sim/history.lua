@@ -135,6 +135,9 @@ function methods:invoke(process, name, key, ...)
   self.busy[process] = op
   self.operations[#self.operations + 1] = op
   note(self, op, "invoke", diagram.call)
+  if self.world and #self.operations == 1 then
+    (self.world.unchecked_histories or {})[self] = true
+  end
   return op
 end
 
@@ -146,6 +149,10 @@ local function complete(self, op, status, result)
   op.status, op.result = status, result
   self.busy[op.process] = nil
   note(self, op, status, diagram.label)
+  local counts = status == "ok" and self.world and self.world.counts
+  if counts then
+    counts.succeeded = counts.succeeded + 1
+  end
 end
 
 ---Records that the operation succeeded, with the result that the caller received.
@@ -259,34 +266,52 @@ local function not_decided(group, result, budget)
 end
 
 -- The report of a failed seed shows the transcript around this operation's end.
-local function mark_violation(self, text, op)
+local function mark_violation(self, text, op, needles)
   if self.world and op then
-    self.world.violation = { text = text, at = op.returned_at or op.called_at }
+    self.world.violation = { text = text, at = op.returned_at or op.called_at, needles = needles or {} }
+  end
+end
+
+local BLIND = { register = "write", list = "append" } -- by model: the operation whose result is ignored
+
+local function count_check(self, model, code)
+  local counts, is_empty = decide.counts, true
+  for _, op in ipairs(self.operations) do
+    local is_blind = op.name == BLIND[model] or type(model) == "string" and op.name ~= "read" and op.result == nil
+    is_empty = is_empty and (op.status ~= "ok" or is_blind)
+  end
+  counts.histories, counts.empty = counts.histories + 1, counts.empty + (is_empty and 1 or 0)
+  counts.undecided = counts.undecided + (code == "EUNDECIDED" and 1 or 0)
+  counts.violated = counts.violated + (code == "EVIOLATED" and 1 or 0)
+  if self.world then
+    (self.world.unchecked_histories or {})[self] = nil
   end
 end
 
 local function check(self, model, options)
   local make, split = model_of(model, options)
   local budget = { steps = options.steps or STEPS, configurations = options.configurations or CONFIGURATIONS }
-  local verdicts, texts, worst, code = {}, {}, nil, nil
+  local verdicts, texts, worst, code, first, first_group = {}, {}, nil, nil, nil, nil
   for i, group in ipairs(by_key(self.operations)) do
     local result = decide.key(group, make, split, budget)
     verdicts[i] = { key = group.key, verdict = result.verdict, operations = #group, steps = result.steps }
     if result.verdict == "violated" then
-      if code ~= "EVIOLATED" then
-        worst, code = title("not linearizable", group) .. "\n" .. explain.explain(result.failure, budget), "EVIOLATED"
-        mark_violation(self, worst, result.failure.blocked.op)
+      if decide.is_earlier(result.failure, first) then
+        first, first_group = result.failure, group
       end
       texts[#texts + 1] = values.show(group.key)
     elseif result.verdict == "undecided" and not code then
       worst, code = not_decided(group, result, budget), "EUNDECIDED"
     end
   end
+  if first then
+    worst, code = title("not linearizable", first_group) .. "\n" .. explain.explain(first, budget), "EVIOLATED"
+    mark_violation(self, worst, first.blocked.op, explain.needles(first))
+  end
   if #texts > 1 then
     worst = worst .. ("\nKeys that are not linearizable: %s\n"):format(table.concat(texts, ", "))
   end
-  decide.counts.histories = decide.counts.histories + 1
-  decide.counts.undecided = decide.counts.undecided + (code == "EUNDECIDED" and 1 or 0)
+  count_check(self, model, code)
   return not code or nil, worst and worst:gsub("\n$", "") or verdicts, code
 end
 
@@ -314,7 +339,7 @@ end
 ---@return "EVIOLATED"? code
 function methods:check_transactions()
   local fine, anomaly, op = pcall(serializable.check, self.operations)
-  decide.counts.histories = decide.counts.histories + 1
+  count_check(self, nil, fine and anomaly and "EVIOLATED")
   if not fine then
     error(anomaly, 2)
   elseif anomaly then

@@ -111,10 +111,11 @@ function methods:report(err)
   local text, handler = errors.describe(err), debug.getuservalue(self.process, 1)
   if handler then
     local ok, second = self:try(handler, text)
-    if ok or self.dead then
+    if not ok and not self.dead then
+      text = ("%s\nand on_error failed: %s"):format(text, tostring(second))
+    elseif not errors.is_assertion(text) then
       return
     end
-    text = ("%s\nand on_error failed: %s"):format(text, tostring(second))
   end
   self.node:fail(text)
 end
@@ -352,6 +353,12 @@ local SIGNALS = {
   XFSZ = "ends", ABRT = "ends", TRAP = "ends", SYS = "ends", BUS = "ends", FPE = "ends", ILL = "ends", SEGV = "ends",
   STKFLT = "ends", POLL = "ends", KILL = false, STOP = false,
 }
+
+---@param name string  of a signal
+---@return boolean
+function methods:catches(name)
+  return not self.dead and processes.catches(self.process, name)
+end
 
 ---A signal for the process: its callbacks get it in the next turn; without any it does what signals do.
 ---@param name string

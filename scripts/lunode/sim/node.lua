@@ -32,6 +32,8 @@ local ENDED = setmetatable({}, { __name = "lunode.sim.ended", __tostring = funct
 ---@field member lunode.node.custom.member?  of `world:cluster`, as started in the life `member_boot`
 ---@field member_boot integer?
 ---@field self lunode.node.self?  of that member, for the prompt
+---@field stopped_boot integer?  the last life that was asked to stop
+---@field is_lost boolean?  no fault restarts it
 ---@field is_client boolean?  of a workload; `explore` does not target it by default
 ---@field waiting false|"run"|"step"|"end"  what its main chunk does: "end" when it has returned
 ---@field package monotonic {origin: number, rate: number}  the host's monotonic clock is origin + rate * world.now
@@ -142,7 +144,7 @@ function methods:start()
     self.waiting = "driven"
     return true
   end
-  self.main = coroutine.create(chunk)
+  self.main = world:add_thread(coroutine.create(chunk))
   local loop = self.loop
   self.waiting = "start"
   loop.holds = loop.holds + 1
@@ -275,6 +277,16 @@ function methods:stop(how, exit_code, text)
   end
 end
 
+---Cuts the power of the host, also if its process has ended before.
+function methods:cut_power()
+  if self.state ~= "ended" then
+    return self:stop "crash"
+  end
+  self.state = "crashed"
+  self:note "crash"
+  self.world:tell_crash(self, "crash")
+end
+
 ---os.exit.
 ---@param exit_code integer
 function methods:exit(exit_code)
@@ -324,6 +336,7 @@ function methods:signal(name)
     return self:resume()
   elseif self.state == "up" or self.state == "paused" then
     self:note("signal", name)
+    self.stopped_boot = (name == "TERM" or name == "INT") and self.boot or self.stopped_boot
     self.loop:signal(name)
   end
 end

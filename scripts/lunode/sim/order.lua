@@ -9,7 +9,7 @@ local hash = require "lunode.hash"
 ---bindings/sim/sim_keys.c
 ---@class lunode.sim.keys
 ---@field list fun(t: table, bits: integer|false, objects: any[]?): any[]?
----@field iterator fun(t: table, keys: any[]): function
+---@field iterator fun(t: table, keys: any[], on_growth: function|false): function
 local key_lists = require "lunode.sim.keys"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
@@ -73,11 +73,21 @@ local function check_table(t, name, level)
   end
 end
 
+local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)sim/order%.lua$" or "\0"
+
+-- Called by an iterator. The copy of the keys would hide what a real traversal does then.
+local function on_growth()
+  if debug.getinfo(3, "S").source:sub(1, #LIBRARY) ~= LIBRARY then
+    error("a key was added to this table during its traversal, so a real process may skip or repeat keys, or raise "
+      .. "an error; traverse a copy of the keys", 3)
+  end
+end
+
 local function make_pairs(self)
   return function(t)
     local meta = getmetatable(t)
     if meta == nil and type(t) == "table" then
-      return key_lists.iterator(t, ordered_keys(self, t)), t, nil
+      return key_lists.iterator(t, ordered_keys(self, t), self.bits and on_growth), t, nil
     end
     local custom = type(meta) == "table" and rawget(meta, "__pairs")
     if custom then
@@ -88,7 +98,7 @@ local function make_pairs(self)
         self.node:where()), 2)
     end
     check_table(t, "for iterator", 2)
-    return key_lists.iterator(t, ordered_keys(self, t)), t, nil
+    return key_lists.iterator(t, ordered_keys(self, t), self.bits and on_growth), t, nil
   end
 end
 
@@ -131,6 +141,11 @@ local function make_next(self)
       end
     end
     last = nil
+    for other in next, self.bits and key ~= nil and t or {} do
+      if not place_of(walk, other) then
+        on_growth()
+      end
+    end
     return nil
   end
 end

@@ -163,17 +163,38 @@ function methods:when(match, fn)
       end)
     end
   end
-  local seen = self.log:subscribe()
+  local seen, caller = self.log:subscribe(), debug.getinfo(2, "Sl") or {}
+  local warning = ("no event matched the world:when at %s:%s"):format(caller.short_src, caller.currentline)
+  self.exercised[warning] = self.exercised[warning] or false
   table.insert(self.checks, function()
     for _, record in ipairs(seen) do
       if matches(match, record) then
         self.log:unsubscribe(seen)
+        self.exercised[warning] = true
         fn(record)
         return true
       end
     end
     table.move(seen, #seen + 1, 2 * #seen, 1)
   end)
+end
+
+---Raises the error of a node that no run has raised, and adds what the test has left idle to `world.exercised`.
+---@param world lunode.sim.world
+function M.finish(world)
+  local failure, exercised = world.failure, world.exercised
+  if failure then
+    error(("node %s, virtual time %.6f s: %s"):format(failure.node, failure.t, failure.text), 0)
+  end
+  for _, node in ipairs(world.nodes) do
+    exercised[("node %s never ran"):format(node.name)] = node.boot > 1 or node.waiting ~= "start"
+    exercised[("node %s had exited with an error at the end"):format(node.name)] = (node.exit_code or 0) == 0
+  end
+  if world.planned_at then
+    exercised["the world did not run after explore or swarm"] = world.now > world.planned_at
+    exercised["no fault of explore or swarm fired"] = world.counts.faults > 0 or world.now == world.planned_at
+  end
+  exercised["a history was recorded and never checked"] = not next(world.unchecked_histories)
 end
 
 ---Holds back the TCP data and UDP datagrams from one node to another, including those in flight. The result's `stop()`,

@@ -141,6 +141,7 @@ function methods:accept(fd)
     return nil, code
   end
   local world = self.node.world
+  socket.send_buffer = socket.peer.host.node.is_client and world.traffic.send_buffer or socket.send_buffer
   world:record { t = world.now, kind = "accept", node = self.node.name, conn = socket.id, text = socket.peer.host.name }
   return add(self, socket)
 end

@@ -194,6 +194,15 @@ function M.describe(record)
   return text
 end
 
+---Whether a record's text or data contains a string. "v1" is not found in "v12".
+---@param record lunode.sim.record
+---@param needle string
+---@return boolean
+function M.carries(record, needle)
+  local pattern = needle:gsub("%p", "%%%0") .. (needle:find "%d$" and "%f[%D]" or "")
+  return (record.data or record.text or ""):find(pattern) ~= nil
+end
+
 local function is_wanted(record, nodes, kinds)
   return (not nodes or not record.node or nodes[record.node] or nodes[record.from] or nodes[record.to] or false)
     and (not kinds or kinds[record.kind] or false)

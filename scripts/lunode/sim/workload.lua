@@ -1,6 +1,9 @@
 -- Ready-made clients for a cluster. They call the operations of one of the history checker's models on random members,
 -- and record what they see.
 
+local client = require "lunode.sim.workload_client"
+local code = require "lunode.sim.code"
+local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local histories = require "lunode.sim.history"
 
@@ -9,7 +12,7 @@ local M = {}
 local OPTIONS = fields.set "check clients protocol"
 -- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
 local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
-local RECOVERY = 60 -- virtual seconds
+local RECOVERY, SETTLE = 60, 3 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
 local MODELS = {
@@ -34,66 +37,119 @@ local MODELS = {
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.workload" }
 
--- The main chunk of a client.
-local function client(plan, number)
-  local loop, task = require "lunode.loop", require "lunode.task"
-  local model, connections, protocols = plan.model, {}, {}
-  local process = plan.name(number) -- a restarted client is a new process, whose last operation stays open
-  function protocols.rpc(address, name, key, value)
-    connections[address] = connections[address] or require("lunode.rpc").peer(address, { timeout = 2 })
-    return connections[address]:call(name, { key, value })
-  end
-  function protocols.redis(address, name, key, value)
-    connections[address] = connections[address] or require("lunode.redis").connect(address, { timeout = 2 })
-    local words = model.redis[name] == "LRANGE" and { key, 0, -1 } or { key, value }
-    local reply, err = connections[address]:call(model.redis[name], table.unpack(words))
-    return model.empty == 0 and tonumber(reply) or reply, err
-  end
-  local call, at = protocols[plan.protocol] or plan.protocol, loop.random(1, #plan.addresses)
-  local function attempt(name, key, value)
-    local _, err = plan.history:attempt(process, name, key, { value }, function()
-      local result, failure = call(plan.addresses[at], name, key, value)
-      if name == "read" and result == nil then
-        result = model.empty
-      end
-      return name == "read" and result or nil, failure
-    end)
-    plan.errors[name] = err or false
-    if err and name ~= "read" and not (type(err) == "table" and err.definite) then
-      plan.count = plan.count + UNKNOWN_WRITE
-    end
-    -- A member that works keeps its client for a while, so that systems with a leader make progress too.
-    at = (err or loop.random(1, 3) == 1) and loop.random(1, #plan.addresses) or at
-    return not err
-  end
-  task.spawn(function()
-    while not plan.unread do
-      -- All clients start their bursts at about the same time, because most bugs need concurrent operations.
-      task.sleep(0.1 - plan.now() % 0.1 + loop.random(0, 1000) / 1e6)
-      for _ = 1, loop.random(1, 3) do
-        plan.count = plan.count + 1
-        local key, is_write = "k" .. plan.count // PER_KEY + 1, loop.random(1, 2) == 1
-        local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. plan.count) or nil
-        local ok = attempt(is_write and model.write or "read", key, value)
-        plan.written = plan.written + (ok and is_write and 1 or 0)
-      end
-    end
-    while plan.unread[1] do -- the last reads find writes that were lost after the clients had moved on
-      local key = plan.unread[loop.random(1, #plan.unread)]
-      if attempt("read", key) then
-        plan.was_read(key)
-      else
-        task.sleep(0.1)
-      end
-    end
-    for _, connection in pairs(connections) do -- each closes later, in the loop's order
-      connection:close()
-    end
-  end)
+local function node_at(world, address)
+  return world.by_address[address:match "^[^:]*"]
 end
 
----Runs the world until the faults have ended, lets the clients write for another second and read every key, and stops
----them. Raises an error if the history is not linearizable, or if writes or reads do not succeed within a minute.
+-- Whether a member has ended although neither the test nor a fault of its disk has made it.
+local function has_given_up(node)
+  return node.exit_code ~= nil and node.stopped_boot ~= node.boot and not node.disk.failed
+end
+
+-- Returns the state that the clients share. Its functions run outside of the nodes' globals.
+local function new_plan(world, addresses, model, protocol, clients)
+  local plan = {
+    model = MODELS[model], addresses = addresses, protocol = protocol, history = histories.new { world = world },
+    traffic = world.traffic, keys = {}, written = 0, errors = {}, has_served = {},
+    unread = nil, -- a set of keys, once the final reads have begun
+    failed_at = -math.huge, -- when a call last failed
+    pause = nil, -- while the clients disconnect: see when_idle
+    reads = 0, -- pipelines of final reads that have succeeded
+    visits = {}, -- of those reads to each member: {address, client, is_done, error}
+  }
+  local lanes, serial = {}, 0 -- each position in a pipeline has its own key, which keeps the checker's search small
+
+  function plan.now()
+    return world.now
+  end
+  function plan.is_stormy()
+    return world.now < (world.calm_at or 0)
+  end
+  function plan.identify(number) -- a restarted client is a new process, whose last operation stays open
+    local node = world:get("client" .. number)
+    return node.boot > 1 and ("%s.%d"):format(node.name, node.boot) or node.name,
+      type(protocol) == "function" and code.adopt(protocol, node)
+  end
+  function plan.next_key(lane)
+    if not lanes[lane] or lanes[lane].uses >= PER_KEY then
+      plan.keys[#plan.keys + 1] = "k" .. #plan.keys + 1
+      lanes[lane] = { key = plan.keys[#plan.keys], uses = 0 }
+    end
+    lanes[lane].uses, serial = lanes[lane].uses + 1, serial + 1
+    return lanes[lane].key, serial
+  end
+  function plan.count_write(lane, err)
+    plan.written = plan.written + (err and 0 or 1)
+    if err and not (type(err) == "table" and err.definite) then
+      lanes[lane].uses = lanes[lane].uses + UNKNOWN_WRITE
+    end
+  end
+  -- A call that has failed may still have a handler running, so a recent failure cancels `fn`.
+  function plan.when_idle(fn)
+    plan.pause = plan.pause or { waiting = clients, fn = fn }
+  end
+  function plan.on_idle(pause)
+    pause.waiting = pause.waiting - 1
+    if pause.waiting == 0 then
+      plan.pause = nil
+      return world.now > plan.failed_at + SETTLE and plan.is_stormy() and world:at(world.now, pause.fn)
+    end
+  end
+  function plan.next_visit(number)
+    for _, visit in ipairs(plan.visits) do
+      if not visit.is_done and (visit.client or number) == number then
+        visit.client = number
+        return visit
+      end
+    end
+  end
+  function plan.is_reachable(address)
+    return node_at(world, address).state == "up"
+  end
+  -- While the test keeps a fault active or a member down, the others need not answer.
+  function plan.is_silence(address, err)
+    for _, other in ipairs(addresses) do
+      if not plan.is_reachable(other) or world.faults[1] or world.net.active[1] then
+        return false
+      end
+    end
+    if not (world.net:host(node_at(world, address)).listeners[tonumber(address:match "%d+$")] or {})[1] then
+      return plan.has_served[address]
+    end
+    return type(err) == "table" and err.code == "ETIMEDOUT" or tostring(err):find "timed? ?out" ~= nil
+  end
+  return plan
+end
+
+-- Returns a sentence about the first member that is dead or does not answer.
+local function find_broken_member(world, plan)
+  for _, visit in ipairs(plan.visits) do
+    local node = node_at(world, visit.address)
+    world.exercised[("no operation succeeded through %s"):format(node.name)] = plan.has_served[visit.address] or false
+    if has_given_up(node) then
+      return ("%s is down after the faults: it has exited with code %d; its last output: %s"):format(node.name,
+        node.exit_code, node.last_output or "none")
+    elseif visit.client and not visit.is_done then
+      return ("read does not succeed within %d s after the faults through %s%s; its last error: %s"):format(RECOVERY,
+        node.name, plan.traffic.depth and (", in pipelines of %d"):format(plan.traffic.depth) or "",
+        tostring(visit.error or "none, it does not return"))
+    end
+  end
+end
+
+local function has_read_all(plan)
+  for _, visit in ipairs(plan.visits) do
+    if not visit.is_done then
+      return false
+    end
+  end
+  return not next(plan.unread)
+end
+
+---Runs the world until the faults have ended, lets the clients write for another second and read every key through
+---every member, and stops them. Raises an error if the history is not linearizable, if writes or reads do not succeed
+---within a minute, or if a member has exited or does not answer. A member may refuse calls, or be down because of the
+---test.
 function methods:check()
   local world, plan = self.world, self.plan
   if plan.unread then
@@ -103,15 +159,22 @@ function methods:check()
   world:eventually("the faults end", function() return true end)
   local written, least = plan.written, world.now + 1
   local writes = world:run_until(function() return plan.written > written and world.now >= least end, RECOVERY)
-  plan.unread = {}
-  for i = 1, writes and plan.count // PER_KEY + 1 or 0 do
-    plan.unread[i] = "k" .. i
+  plan.unread = collections.set_of(writes and plan.keys or {})
+  for i, address in ipairs(plan.addresses) do
+    plan.visits[i] = { address = address, is_done = not writes }
   end
-  local reads = world:run_until(function() return not plan.unread[1] end, RECOVERY)
+  local reads, progress
+  repeat -- many keys take a slow system more than one period
+    progress = plan.reads
+    reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
+  until reads or progress == plan.reads
   local ok, why = self.history:check(self.model)
+  local broken = find_broken_member(world, plan)
   if not ok then
     error(why, 2)
-  elseif not (writes and reads) then
+  elseif broken then
+    error(broken, 2)
+  elseif not writes or next(plan.unread) then
     local name = writes and "read" or plan.model.write
     error(("%s does not succeed within %d s after the faults; its last error: %s"):format(name, RECOVERY,
       tostring(plan.errors[name] or "none, it does not return")), 2)
@@ -135,22 +198,9 @@ function M.start(world, addresses, model, options)
   elseif world.by_name.client1 then
     error("cluster:workload: a world can have one workload, and no other node named client1", 3)
   end
-  local plan = {
-    model = MODELS[model], addresses = addresses, protocol = protocol, history = histories.new { world = world },
-    count = 0, written = 0, errors = {}, unread = nil,
-    now = function() return world.now end,
-    name = function(number)
-      local node = world:get("client" .. number)
-      return node.boot > 1 and ("%s.%d"):format(node.name, node.boot) or node.name
-    end,
-  }
-  function plan.was_read(key)
-    for i = #plan.unread, 1, -1 do
-      if plan.unread[i] == key then
-        table.remove(plan.unread, i)
-      end
-    end
-  end
+  local plan = new_plan(world, addresses, model, protocol, count)
+  world.traffic.port = type(protocol) == "string" and math.tointeger(addresses[1]:match "%d+$") or nil
+  world.traffic.when_idle = world.traffic.port and plan.when_idle
   for i = 1, count do
     world:node("client" .. i, client, { plan, i } --[[@as table]]).is_client = true
   end

@@ -43,6 +43,13 @@ local M = {}
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
+---@field counts {faults: integer, succeeded: integer, before_faults: integer?, until_calm: integer}  for the runner's
+---  report: faults, and the successful operations of histories in all, before the first fault and until the last
+---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
+---@field member_ids string[]?  of `world:cluster`
+---@field traffic lunode.sim.traffic  how the clients of a workload behave
+---@field event table?  the agenda's latest entry
+---@field on_thread? fun(thread: thread)  for a debugger: called with each coroutine that a node creates
 ---@field is_unchecked? boolean  whether a workload still waits for its `check`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.world" }
@@ -112,8 +119,13 @@ function M.new(options)
     final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
     processes = {}, -- of histories, as a set of names
     reached = {}, -- the conditions of `sometimes`, by name
+    exercised = {},
+    unchecked_histories = {}, -- as a set
+    planned_at = nil, -- when explore or swarm was last called
+    counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },
+    traffic = {},
     timed_out_at = nil, -- when run_until last gave up
-    violation = nil, -- {text, at}: where a history's check has failed
+    violation = nil, -- {text, at, needles}: where a history's check has failed
     log = traces.new(options.trace or 20000),
     net = nil,
     replicas = options.compare ~= false and replicas.new() or nil,
@@ -175,6 +187,15 @@ end
 ---@param fn fun(node: lunode.sim.node, name: string, module: any): any
 function methods:on_load(fn)
   self.load_listeners[#self.load_listeners + 1] = fn
+end
+
+---@param thread thread  that a node has created
+---@return thread
+function methods:add_thread(thread)
+  if self.on_thread then
+    self.on_thread(thread)
+  end
+  return thread
 end
 
 function methods:tell_crash(node, how)
@@ -240,7 +261,9 @@ end
 ---@param options? lunode.sim.cluster_options
 ---@return lunode.sim.cluster
 function methods:cluster(path, members, options)
-  return (require("lunode.sim.cluster").start(self, path, members or 3, options or {}))
+  local cluster = require("lunode.sim.cluster").start(self, path, members or 3, options or {})
+  self.member_ids = cluster.ids
+  return cluster
 end
 
 ---Returns a node, given its name, its address or the node itself.
@@ -272,7 +295,7 @@ local function spin(self, limit, predicate)
       return nil
     end
     if not entry.cancelled then
-      self.now, self.steps = at, self.steps + 1
+      self.now, self.steps, self.event = at, self.steps + 1, entry
       entry.fn(entry.a, entry.b)
       if checks[1] and not self.failure then
         properties.run_checks(checks)

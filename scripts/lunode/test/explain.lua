@@ -12,6 +12,7 @@ local M = {}
 local DEFAULT_TIMEOUT = 30
 local LAST = 30 -- records at the end of a transcript
 local BEFORE, AFTER = 40, 10 -- records around a violation
+local CARRIERS = 12 -- records at each end of the list of those that carried a value
 local MAX_FAULTS, MAX_STACKS, MAX_FRAMES = 40, 12, 8
 local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)test/explain%.lua$" or "\0"
 
@@ -126,6 +127,26 @@ local function transcript(failure)
   return "the transcript around the violation (--trace prints all of it):\n" .. table.concat(lines, "\n")
 end
 
+-- The cause of a violation often lies far before it, where the value was written, copied or lost.
+local function carriers(failure)
+  local at, list, node_events = M.violated_at(failure), {}, collections.set_of { "boot", "crash", "kill", "signal" }
+  local needles = at and failure.world.violation.needles or {}
+  for _, record in ipairs(needles[1] and failure.world:records() or {}) do
+    local is_wanted = list[1] and (node_events[record.kind] or record.phase == "begin")
+    for _, needle in ipairs(needles) do
+      is_wanted = is_wanted or record.kind ~= "send" and traces.carries(record, needle)
+    end
+    list[#list + 1] = is_wanted and record.t <= at and record or nil
+  end
+  local lines = traces.lines(list, 1, #list)
+  if #lines > 2 * CARRIERS then
+    local last = table.concat(lines, "\n", #lines - CARRIERS + 1)
+    lines = { table.concat(lines, "\n", 1, CARRIERS), ("    … %d more"):format(#lines - 2 * CARRIERS), last }
+  end
+  return lines[1] and ('the events that carried "%s", and the faults between them:\n%s'):format(
+    table.concat(needles, '" or "'), table.concat(lines, "\n"))
+end
+
 local function replay_command(failure, name)
   local words = { "lunode", "test", "--seed", tostring(failure.seed) }
   if failure.keep then
@@ -152,6 +173,7 @@ function M.failure(failure, drawn, name)
   local hangs = failure.late or world.timed_out_at == world.now and not M.violated_at(failure)
   parts[#parts + 1] = hangs and stopped_nodes(world) or nil
   parts[#parts + 1] = hangs and waiting_tasks(world) or nil
+  parts[#parts + 1] = carriers(failure)
   parts[#parts + 1] = transcript(failure)
   local command = replay_command(failure, name)
   parts[#parts + 1] = ("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command)

@@ -84,6 +84,7 @@ local function check_finished(world)
   elseif world.calm_at and world.steps == 0 then
     error("world:explore only plans faults, and the world has not run; call world:run(seconds) after it", 0)
   end
+  properties.finish(world)
 end
 
 ---@return lunode.test.attempt
@@ -233,11 +234,18 @@ end
 
 local function run_seed(self, name, seed)
   local counts, cpu = decide.counts, os.clock()
-  counts.histories, counts.undecided = 0, 0
+  counts.histories, counts.undecided, counts.violated, counts.empty = 0, 0, 0, 0
   local result = attempt(self, seed, options_of_run.keep)
+  local world, done = result.world, result.world.counts
+  local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
   channel.emit {
-    kind = "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(result.world.reached),
-    histories = counts.histories, undecided = counts.undecided,
+    kind = "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),
+    exercised = msgpack.map(result.failed and {} or world.exercised),
+    counts = {
+      histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
+      violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,
+      during_faults = until_calm - (done.before_faults or until_calm),
+    },
   }
   if not result.failed then
     return show(result, name)
@@ -293,6 +301,16 @@ local function check(name, options, fn)
   end
 end
 
+-- The spec that is being loaded. It may define its tests through a helper module.
+local function defining_file()
+  for level = 2, 200 do
+    local info = debug.getinfo(level, "S")
+    if info and collections.index_of(options_of_run.files, info.source:sub(2)) then
+      return info.source:sub(2)
+    end
+  end
+end
+
 ---@param name string
 ---@param options lunode.test.sim_options|fun(world: table)|nil
 ---@param fn? fun(world: table)
@@ -302,11 +320,12 @@ function M.it(name, options, fn)
   end
   check(name, options or {}, fn)
   local self = { options = options or {}, fn = fn, is_used = false }
+  local file = options_of_run.repl and defining_file() or ""
   local function test()
     if options_of_run.repl then
       return require("lunode.test.debug").test(harness.current_name(), function(attach, keep)
         return attempt(self, options_of_run.seed, keep, PROMPT_RECORDS, attach)
-      end)
+      end, file)
     end
     local share = options_of_run.share
     local run = share and search or run_all

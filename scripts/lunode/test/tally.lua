@@ -9,8 +9,8 @@ local M = {}
 ---@field seeds integer
 ---@field cpu number  seconds
 ---@field reached table<string, boolean>  the conditions of world:sometimes
----@field histories integer
----@field undecided integer
+---@field exercised table<string, boolean>  as in a world
+---@field counts table<string, integer>  of histories, faults and operations
 
 ---@class lunode.test.tally
 ---@field tests table<string, lunode.test.coverage_of_seeds>  by title
@@ -31,32 +31,51 @@ function methods:add(file, event)
   local title = ("%s: %s"):format(file, event.name)
   local test = self.tests[title]
   if not test then
-    test = { title = title, seeds = 0, cpu = 0, reached = {}, histories = 0, undecided = 0 }
+    test = { title = title, seeds = 0, cpu = 0, reached = {}, exercised = {}, counts = {} }
     self.tests[title], self.count = test, self.count + 1
   end
   self.seeds, self.cpu = self.seeds + 1, self.cpu + event.cpu
   test.seeds, test.cpu = test.seeds + 1, test.cpu + event.cpu
-  test.histories, test.undecided = test.histories + event.histories, test.undecided + event.undecided
-  for name, is_reached in pairs(event.reached) do
-    test.reached[name] = test.reached[name] or is_reached
+  for name, count in pairs(event.counts) do
+    test.counts[name] = (test.counts[name] or 0) + count
+  end
+  for _, field in ipairs { "reached", "exercised" } do
+    for name, is_true in pairs(event[field]) do
+      test[field][name] = test[field][name] or is_true
+    end
   end
 end
 
----@param is_search boolean  list every test and the total; otherwise only tests whose seeds left a gap
+local HISTORIES = {
+  { "undecided", "were undecided" },
+  { "empty", "were empty: no operation returned a result that could have been wrong" },
+  { "violated", "had a violation that did not fail the test" },
+}
+
+local function work_of(counts)
+  if counts.faults == 0 then
+    return counts.succeeded > 0 and ("; no faults, %d operations succeeded"):format(counts.succeeded) or ""
+  end
+  return ("; %d faults"):format(counts.faults) .. (counts.succeeded == 0 and ""
+    or (", %d operations succeeded, %d of them during the faults"):format(counts.succeeded, counts.during_faults))
+end
+
+---@param is_search boolean  also list the total
 ---@return string[]
 function methods:lines(is_search)
   local lines = {}
   for _, title in ipairs(sorted.keys(self.tests)) do
-    local test, gaps = self.tests[title], {}
+    local test = self.tests[title]
+    lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
     for _, name in ipairs(sorted.keys(test.reached)) do
-      gaps[#gaps + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
+      lines[#lines + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
     end
-    if test.undecided > 0 then
-      gaps[#gaps + 1] = ("  %d of %d histories were undecided"):format(test.undecided, test.histories)
+    for _, kind in ipairs(HISTORIES) do
+      local count = test.counts[kind[1]]
+      lines[#lines + 1] = count > 0 and ("  %d of %d histories %s"):format(count, test.counts.histories, kind[2]) or nil
     end
-    if is_search or #gaps > 0 then
-      lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s"):format(title, test.seeds, test.cpu)
-      table.move(gaps, 1, #gaps, #lines + 1, lines)
+    for _, warning in ipairs(sorted.keys(test.exercised)) do
+      lines[#lines + 1] = not test.exercised[warning] and "  in every seed, " .. warning or nil
     end
   end
   lines[#lines + 1] = is_search and ("searched %d seeds in %.1f CPU s"):format(self.seeds, self.cpu) or nil

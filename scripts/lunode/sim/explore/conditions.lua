@@ -114,6 +114,22 @@ condition("buggify", 0.8, "buggify", function(plan, rng, entry)
   }
 end)
 
+local function offset_wall_clocks(plan, rng, entry)
+  local limit = rng:spread(0.003, 0.1)
+  entry.text = ("wall clocks differ by up to %.1f ms"):format(limit * 1000)
+  for _, node in ipairs(plan.nodes) do
+    node:set_clock(rng:between(-limit / 2, limit / 2))
+  end
+end
+
+---A test whose `kinds` exclude clock faults may rely on synchronized clocks.
+---@param plan lunode.sim.plan
+---@return lunode.sim.condition[]
+function M.wall_clocks(plan)
+  local share = plan.allowed.clock_jump and 0.6 or 0
+  return { { kind = "wall_clocks", share = share, text = "wall clocks differ", apply = offset_wall_clocks } }
+end
+
 local function check_name(name)
   if type(name) ~= "string" then
     error(("buggify: the name must be a string, got %s"):format(type(name)), 3)

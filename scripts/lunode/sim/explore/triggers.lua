@@ -100,4 +100,13 @@ function M.draw(rng, at_sync)
   }
 end
 
+---@param rng lunode.sim.random
+---@return lunode.sim.trigger  right after a kind of message that the node has not sent for a while
+function M.draw_rare_send(rng)
+  return {
+    on = set "send", gap = rng:spread(0.1, 0.5), one_in = rng:pick { 1, 2, 3 }, salt = rng:integer(0, math.maxinteger),
+    armed = {}, delay = 0,
+  }
+end
+
 return M

@@ -4,8 +4,9 @@ local search = require "lunode.sim.history.search"
 
 local M = {}
 
--- For the test runner's report: the histories that this process has checked, and those of them that were undecided.
-M.counts = { histories = 0, undecided = 0 }
+-- For the test runner's report: the histories that this process has checked, and how many of them were undecided,
+-- violated, or empty: without a result that could have been wrong.
+M.counts = { histories = 0, undecided = 0, violated = 0, empty = 0 }
 
 -- What is known not to have happened is not looked at.
 local function entries_of(ops)
@@ -110,16 +111,23 @@ local function decide(entries, make, budget)
   return result
 end
 
--- Each part by itself; the first that is violated says it all.
+---Whether a failure precedes another one, if there is another.
+---@param failure lunode.sim.history.failure
+---@param other lunode.sim.history.failure?
+---@return boolean
+function M.is_earlier(failure, other)
+  return not other or failure.blocked.ret < other.blocked.ret
+end
+
+-- Decides each part separately, and keeps the earliest violation.
 local function decide_parts(parts, make, budget)
   local all = { verdict = "linearizable", steps = 0, failure = nil }
   for _, part in ipairs(parts) do
     local result = decide(part, make, budget)
     all.steps = all.steps + result.steps
-    if result.verdict == "violated" then
+    if result.verdict == "violated" and M.is_earlier(result.failure, all.failure) then
       all.verdict, all.failure = result.verdict, result.failure
-      return all
-    elseif result.verdict == "undecided" then
+    elseif result.verdict == "undecided" and not all.failure then
       all.verdict = "undecided"
     end
   end

@@ -4,6 +4,7 @@
 local collections = require "lunode.collections"
 local diagram = require "lunode.sim.history.diagram"
 local search = require "lunode.sim.history.search"
+local sorted = require "lunode.sorted"
 local values = require "lunode.sim.history.values"
 
 local M = {}
@@ -144,6 +145,94 @@ local function show_states(states, instance)
   return table.concat(words, ", ", 1, #words - 1) .. " or " .. words[#words]
 end
 
+local function elements_of(text)
+  local list = {}
+  for element in (text:match "^{(.+)}$" or ""):gsub("$", ", "):gmatch "(.-), " do
+    list[#list + 1] = element ~= "" and element or nil
+  end
+  return list
+end
+
+local function without(list, others)
+  local rest, counts = {}, {}
+  for _, element in ipairs(others) do
+    counts[element] = (counts[element] or 0) + 1
+  end
+  for _, element in ipairs(list) do
+    counts[element] = (counts[element] or 0) - 1
+    rest[#rest + 1] = counts[element] < 0 and element or nil
+  end
+  return rest
+end
+
+-- The elements that were added before the blocked operation began, if no operation removes any.
+local function acknowledged(failure)
+  local list = {}
+  for _, entry in ipairs(failure.entries) do
+    if entry.name ~= "append" and entry.name ~= "add" and entry.name ~= "read" then
+      return {}
+    elseif entry.name ~= "read" and entry.ret < failure.blocked.call and type(entry.args[1]) ~= "table" then
+      list[#list + 1] = values.show(entry.args[1])
+    end
+  end
+  return list
+end
+
+-- Compares a result that is a table with the acknowledged elements, or else with the closest state. Models keep their
+-- states in forms of their own, so this compares the elements as they are shown.
+local function difference(failure)
+  local result, best = failure.blocked.op.result, nil
+  local found = type(result) == "table" and elements_of(values.show(result))
+  local added = found and acknowledged(failure) or {}
+  local lost = without(sorted.keys(collections.set_of(added)), found or {})
+  if lost[1] then
+    return { lacks = lost, extra = {}, found = found, expected = added }
+  end
+  for _, state in ipairs(found and failure.found.states or {}) do
+    local text = failure.instance.show(state)
+    local expected = elements_of(text)
+    local lacks, extra = without(expected, found), without(found, expected)
+    if text:find "^{" and (not best or #lacks + #extra < #best.lacks + #best.extra) then
+      best = { lacks = lacks, extra = extra, found = found, expected = expected }
+    end
+  end
+  return best
+end
+
+local function some(list)
+  local rest = #list - MOST_STATES
+  return table.concat(list, ", ", 1, math.min(#list, MOST_STATES)) .. (rest > 0 and (" and %d more"):format(rest) or "")
+end
+
+local function difference_text(failure)
+  local diff, parts = difference(failure), {}
+  if not diff or #diff.found + #diff.expected <= 2 * MOST_STATES then -- short values speak for themselves
+    return ""
+  end
+  parts[1] = diff.lacks[1] and "lacks " .. some(diff.lacks)
+  parts[#parts + 1] = diff.extra[1] and "has the unexpected " .. some(diff.extra)
+  for i, element in ipairs(diff.found) do
+    if not parts[1] and element ~= diff.expected[i] then
+      parts[1] = ("has %s at position %d, instead of %s"):format(element, i, diff.expected[i])
+    end
+  end
+  return parts[1] and (" The result %s."):format(table.concat(parts, ", and ")) or ""
+end
+
+---The strings to look for in the trace: the values that were expected or found, or else the key.
+---@param failure lunode.sim.history.failure
+---@return string[]
+function M.needles(failure)
+  local op, diff, needles = failure.blocked.op, difference(failure), {}
+  local state = failure.found.states[1]
+  local shown = diff and { diff.lacks[1] or "", diff.extra[1] or "" }
+    or { state ~= nil and failure.instance.show(state) or "", values.show(op.result) }
+  for _, text in ipairs(shown) do
+    needles[#needles + 1] = text:match '^"([^"\\][^"\\]+)'
+  end
+  return needles[1] and needles or { type(op.key) == "string" and #op.key > 1 and op.key or nil }
+end
+
 local function sentence_of(failure)
   local blocked = failure.blocked
   local op = blocked.op
@@ -159,7 +248,7 @@ local function sentence_of(failure)
     local states = show_states(failure.found.states, failure.instance)
     text = text .. ": by then, the completed operations have left " .. states
   end
-  return text .. "."
+  return text .. "." .. difference_text(failure)
 end
 
 local function last_order(failure)

@@ -69,6 +69,7 @@ function M.new(host, id, family)
     unsent = buffers.new(), -- the peer's window is full
     outstanding = 0, -- bytes taken from the process and not acknowledged
     fin = false,
+    send_buffer = SEND_BUFFER,
     in_flight = 0,
     segments = {},
     times = {},
@@ -177,14 +178,14 @@ end
 ---@return boolean readable, boolean writable, boolean trouble
 function methods:events()
   if self.calm then -- the hottest code of the network, so may_read is called only if there is input
-    return self.received.size > 0 and may_read(self), self.outstanding * 3 <= SEND_BUFFER * 2, false
+    return self.received.size > 0 and may_read(self), self.outstanding * 3 <= self.send_buffer * 2, false
   elseif not self.connected then
     local over = self.error ~= false
     return over, over, over
   end
   local dead, ended, fin = self.dead, self.ended, self.fin
   return ended or dead or may_read(self),
-    dead or fin ~= false or self.outstanding * 3 <= SEND_BUFFER * 2,
+    dead or fin ~= false or self.outstanding * 3 <= self.send_buffer * 2,
     dead or (ended and (fin == "sent" or (self.family == "unix" and self.peer.orphan))) or self.error ~= false
 end
 
@@ -246,7 +247,7 @@ function methods:room()
   elseif self.dead or self.fin or (self.family == "unix" and self.peer.orphan) then
     return nil, "EPIPE"
   end
-  local room = SEND_BUFFER - self.outstanding
+  local room = self.send_buffer - self.outstanding
   return room > 0 and room or 0
 end
 

@@ -1,0 +1,75 @@
+-- The conditions of an explored world that shape the traffic of its workload: pipelines, bursts of connections, large
+-- values and backpressure. lunode.sim.workload reads them from `world.traffic`.
+
+local collections = require "lunode.collections"
+
+local M = {}
+
+---@class lunode.sim.traffic
+---@field port? integer  the members' port for clients; set by a workload whose protocol is built in
+---@field when_idle? fun(fn: fun())  of that workload: makes the clients disconnect, calls `fn`, and lets them continue
+---@field depth? integer  calls that a client makes at once
+---@field reconnects? boolean  each of those calls has a new connection
+---@field value_size? integer  bytes of a large value
+---@field send_buffer? integer  bytes of the members' sockets for clients
+
+local HEAVY = 0.25 -- of the seeds: backpressure needs most of these conditions together
+
+local function pipelines(plan, rng, entry)
+  local traffic = plan.world.traffic
+  traffic.depth, traffic.reconnects = rng:integer(2, 8), rng:chance(0.25)
+  entry.text = (traffic.reconnects and "clients open bursts of %d connections" or "clients send pipelines of %d calls")
+    :format(traffic.depth)
+end
+
+local function large_values(plan, rng, entry)
+  plan.world.traffic.value_size = math.floor(rng:spread(1024, 32768))
+  entry.text = ("some values have %d bytes"):format(plan.world.traffic.value_size)
+end
+
+local function small_buffers(plan, rng, entry)
+  local world, high = plan.world, rng:pick { 64, 512 }
+  world.traffic.send_buffer = rng:pick { 2048, 16384 }
+  entry.text = ("connections of clients have a send buffer of %d bytes and a high watermark of %d"):format(
+    world.traffic.send_buffer, high)
+  world:on_load(function(node, name, module)
+    if name ~= "lunode.tcp_server" or not plan.targets[node] then
+      return nil
+    end
+    local function listen(host, port, options)
+      if port == world.traffic.port and not (options.high or options.low or options.cap) then
+        options = collections.merge({ high = high, low = high // 2 }, options)
+      end
+      return module.listen(host, port, options)
+    end
+    return setmetatable({ listen = listen }, { __index = module })
+  end)
+end
+
+local function slow_client(plan, rng, entry)
+  local world, bandwidth = plan.world, rng:integer(1, 32) * 1024
+  entry.at = rng:between(plan.from, plan.to)
+  entry.duration = (plan.to - entry.at) * rng:float()
+  entry.text = ("client1 reads slowly: %d KiB/s, for %.1f ms"):format(bandwidth // 1024, entry.duration * 1000)
+  world:at(entry.at, world.fault, world, {
+    kind = "slow_reader", nodes = { "client1" }, bandwidth = bandwidth, duration = entry.duration, id = entry.id,
+  })
+end
+
+---@param plan lunode.sim.plan
+---@param is_wanted boolean
+---@return lunode.sim.condition[]
+function M.conditions(plan, is_wanted)
+  if not (is_wanted and plan.world.traffic.port) then
+    return {}
+  end
+  local share = plan.world:stream "explore traffic":chance(HEAVY) and 0.8 or 0.05
+  return {
+    { kind = "pipelines", share = share, text = "pipelines", apply = pipelines },
+    { kind = "large_values", share = share, text = "large values", apply = large_values },
+    { kind = "small_buffers", share = share, text = "small buffers", apply = small_buffers },
+    { kind = "slow_client", share = share / 2, text = "a slow client", apply = slow_client },
+  }
+end
+
+return M

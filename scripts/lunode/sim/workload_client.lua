@@ -1,0 +1,152 @@
+-- The main chunk of a workload's client. It is cloned into a simulated node, so it has no upvalues and requires its
+-- modules itself. `plan` is shared with lunode.sim.workload and the other clients.
+
+return function(plan, number)
+  local loop, task = require "lunode.loop", require "lunode.task"
+  local model, traffic = plan.model, plan.traffic
+  local process, custom = plan.identify(number)
+  local TIMEOUT, FINAL_TIMEOUT, REFUSALS = 2, 10, 3
+
+  local function connect(address, timeout)
+    if plan.protocol == "rpc" then
+      return require("lunode.rpc").peer(address, { timeout = timeout })
+    end
+    return not custom and require("lunode.redis").connect(address, { timeout = timeout })
+  end
+
+  local function call(connection, address, name, key, value)
+    if custom then
+      return custom(address, name, key, value)
+    elseif plan.protocol == "rpc" then
+      return connection:call(name, { key, value })
+    end
+    local words = model.redis[name] == "LRANGE" and { key, 0, -1 } or { key, value }
+    local reply, err, code = connection:call(model.redis[name], table.unpack(words))
+    return model.empty == 0 and tonumber(reply) or reply, code == "ETIMEDOUT" and "timed out: " .. err or err
+  end
+
+  -- Returns the error, if there is one. `lane` is the call's position in a pipeline.
+  local function attempt(lane, connection, address, name, key, value)
+    local _, err = plan.history:attempt(lane > 1 and process .. "/" .. lane or process, name, key, { value }, function()
+      local result, failure = call(connection, address, name, key, value)
+      if name == "read" and result == nil then
+        result = model.empty
+      end
+      return name == "read" and result or nil, failure
+    end)
+    plan.errors[name], plan.has_served[address] = err or false, plan.has_served[address] or not err
+    plan.failed_at = err and plan.now() or plan.failed_at
+    return err
+  end
+
+  local function in_parallel(count, fn)
+    local tasks = {}
+    for lane = 2, count do
+      tasks[lane - 1] = task.spawn(fn, lane)
+    end
+    fn(1)
+    for _, other in ipairs(tasks) do
+      other:join()
+    end
+  end
+
+  local connections, at = {}, loop.random(1, #plan.addresses)
+
+  local function operate(lane, address, is_new)
+    local key, serial = plan.next_key(lane)
+    local is_write = loop.random(1, 2) == 1
+    local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. serial) or nil
+    if value and model.write == "write" and traffic.value_size and plan.is_stormy() and loop.random(1, 2) == 1 then
+      value = value .. ("."):rep(traffic.value_size - #value)
+    end
+    connections[address] = connections[address] or connect(address, TIMEOUT)
+    local own = is_new and connect(address, TIMEOUT)
+    local err = attempt(lane, own or connections[address], address, is_write and model.write or "read", key, value)
+    if own then
+      own:close()
+    end
+    if is_write then
+      plan.count_write(lane, err)
+    end
+    return err
+  end
+
+  local function run_burst()
+    local address, has_failed = plan.addresses[at] or plan.addresses[1], false
+    local depth = traffic.depth and loop.random(1, traffic.depth) == 1 and traffic.depth or 1
+    in_parallel(depth, function(lane)
+      has_failed = operate(lane, address, traffic.reconnects and depth > 1) or has_failed
+    end)
+    -- A member that works keeps its client for a while, so that systems with a leader make progress too.
+    at = (has_failed or loop.random(1, 3) == 1) and loop.random(1, #plan.addresses) or at
+  end
+
+  -- Reads all keys through one member. It may refuse, as a follower does, but it must answer each whole pipeline.
+  local function read_through(visit)
+    local first, refusals, keys = 1, 0, plan.keys
+    while keys[first] and refusals < REFUSALS and plan.is_reachable(visit.address) do
+      local connection, count = connect(visit.address, FINAL_TIMEOUT), math.min(traffic.depth or 1, #keys - first + 1)
+      local failure, is_silent
+      repeat
+        in_parallel(count, function(lane)
+          local key = keys[first + lane - 1]
+          local err = attempt(lane, connection, visit.address, "read", key)
+          plan.unread[key] = err and plan.unread[key]
+          failure, is_silent = err or failure, is_silent or err and plan.is_silence(visit.address, err)
+        end)
+        first, plan.reads = failure and first or first + count, plan.reads + (failure and 0 or 1)
+        count = math.min(count, #keys - first + 1)
+      until failure or count == 0
+      if connection then
+        connection:close()
+      end
+      visit.error, refusals = failure, refusals + (failure and not is_silent and 1 or 0)
+      task.sleep(failure and 0.1 or 0)
+    end
+    visit.is_done = true
+  end
+
+  local function disconnect()
+    for _, connection in pairs(connections) do -- each closes later, in the loop's order
+      if connection then
+        connection:close()
+      end
+    end
+    connections = {}
+  end
+
+  local function stay_away(pause)
+    disconnect()
+    plan.on_idle(pause)
+    repeat
+      task.sleep(0.05)
+    until plan.pause ~= pause or not plan.is_stormy()
+  end
+
+  task.spawn(function()
+    while not plan.unread do
+      if plan.pause and plan.is_stormy() then
+        stay_away(plan.pause)
+      end
+      -- All clients start their bursts at about the same time, because most bugs need concurrent operations.
+      task.sleep(0.1 - plan.now() % 0.1 + loop.random(0, 1000) / 1e6)
+      for _ = 1, loop.random(1, 3) do
+        run_burst()
+      end
+    end
+    -- The last reads find writes that were lost after the clients had moved on, and members that have stale data.
+    for visit in plan.next_visit, number do
+      read_through(visit)
+    end
+    while next(plan.unread) do
+      local address, key = plan.addresses[loop.random(1, #plan.addresses)], next(plan.unread)
+      connections[address] = connections[address] or connect(address, FINAL_TIMEOUT)
+      if attempt(1, connections[address], address, "read", key) then
+        task.sleep(0.1)
+      else
+        plan.unread[key] = nil
+      end
+    end
+    disconnect()
+  end)
+end

@@ -1,0 +1,192 @@
+-- A violation fails a simulated test, and a check that saw nothing is reported.
+
+local kit = require "spec.test.kit"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+-- Every member forwards to n1. `extra` runs at each start, and `guard` in each call of a client.
+local function cluster_of(world, extra, guard)
+  return world:cluster(tmp.write(tmp.dir() .. "/node.lua", ([[
+    local task = require "lunode.task"
+    return require("lunode.node").define { name = "central", start = function(self)
+      %s
+      self.peers:serve {
+        read = function(_, key) return self.store:get(key) end,
+        write = function(_, key, value) self.store:put(key, value) end,
+      }
+      local function forward(name)
+        return function(_, ...)
+          %s
+          return self.peers:call("n1", name, { ... })
+        end
+      end
+      self:serve { read = forward "read", write = forward "write" }
+    end }]]):format(extra or "", guard or "")), 3)
+end
+
+describe("a failed assertion in a node", function()
+  local function run(handler, swallows)
+    local world = sim.new()
+    world:node("a", function()
+      if swallows then
+        require("lunode.loop").on_error(function() end)
+      end
+      require("lunode.rpc").serve("0.0.0.0:1", { check = handler })
+      require("lunode.task").spawn(function() require("lunode.rpc").peer("a:1"):call("check", {}) end)
+    end)
+    world:run(1)
+  end
+
+  it("fails the run from a handler, also under loop.on_error, unless the spec catches it", function()
+    for _, swallows in ipairs { false, true } do
+      assert.error_matches(function() run(function() assert.same({ 1 }, { 2 }) end, swallows) end, "Expected objects")
+    end
+    run(function() return pcall(assert.equal, 1, 2) end)
+  end)
+end)
+
+describe("workload:check", function()
+  local function check(extra, guard, before)
+    local world = sim.new()
+    local workload = cluster_of(world, extra, guard):workload "register"
+    world:run(0.5)
+    if before then
+      before(world)
+    end
+    workload:check()
+  end
+
+  it("fails for a member that has exited or hangs", function()
+    assert.error_matches(function()
+      check('if self.id == "n3" then task.spawn(function() task.sleep(0.3) os.exit(3) end) end')
+    end, "n3 is down after the faults: it has exited with code 3")
+    assert.error_matches(function() check(nil, 'if self.id == "n2" then task.sleep(1e6) end') end, "through n2")
+  end)
+
+  it("accepts members that refuse calls, or that the test has stopped", function()
+    check(nil, 'if self.id ~= "n1" then return nil, "not the leader" end')
+    check(nil, nil, function(world) world:crash "n2" world:get("n3"):signal "TERM" end)
+  end)
+
+  it("gives a protocol function and its helpers the simulation's randomness and order", function()
+    local function padding()
+      return ("x"):rep(math.random(50)) .. next { a = 1, b = 2, c = 3, d = 4 }
+    end
+    local function hash()
+      local world = sim.new()
+      cluster_of(world):workload("register", { protocol = function(address, name, key, value)
+        local peer <close> = require("lunode.rpc").peer(address)
+        return peer:call(name, { key, value or false, padding() })
+      end }):check()
+      return world:trace_hash()
+    end
+    assert.equal(hash(), hash())
+  end)
+end)
+
+describe("the simulator is not kinder than a host:", function()
+  it("a key that is added during a traversal raises in some seeds", function()
+    for _, traverse in ipairs { "pairs(t)", "next, t" } do
+      assert.error_matches(function()
+        for seed = 1, 10 do
+          local world = sim.new { seed = seed }
+          world:node("a", tmp.write(tmp.dir() .. "/a.lua", "local t = { a = 1, b = 2 } for k in " .. traverse
+            .. " do t[k], t.c = nil, 3 end"))
+          world:explore { duration = 1, kinds = {} }
+          world:run(1)
+        end
+      end, "a key was added.*a.lua:1:")
+    end
+  end)
+
+  it("a host whose process has ended can lose its power", function()
+    local world = sim.new()
+    local node = world:node("a", function() end)
+    world:run(1)
+    world:crash "a"
+    assert.same({ "crashed", true }, { node.state, world.net:host(node).down })
+  end)
+
+  it("seeds draw the traffic and the lifecycle of a cluster, and a correct one passes", function()
+    local seen, wanted = {}, {
+      "pipelines", "large_values", "small_buffers", "slow_client", "terminate", "clock_step", "idle_reload",
+    }
+    for seed = 1, 100 do
+      local world = sim.new { seed = seed }
+      local workload = cluster_of(world):workload "register"
+      world:explore { duration = 2 }
+      local is_new = false
+      for _, entry in ipairs(world.schedule) do
+        for _, text in ipairs(wanted) do
+          if not seen[text] and entry.kind == text then
+            seen[text], is_new = true, true
+          end
+        end
+      end
+      if is_new then
+        workload:check()
+      end
+    end
+    for _, text in ipairs(wanted) do
+      assert.is_true(seen[text], text)
+    end
+  end)
+
+  it("a lost host stays down, whatever other faults hit it", function()
+    local world = sim.new()
+    local node = world:node("a", function() require("lunode.loop").timer(100, print) end)
+    world:fault { kind = "kill", duration = 1 }
+    world:fault { kind = "host_lost" }
+    world:run(2)
+    assert.equal("crashed", node.state)
+  end)
+end)
+
+describe("the runner", function()
+  kit.prepare()
+
+  it("says what a passing test did, and what it left unchecked", function()
+    local out = kit.passes([[sim_it("a", { seeds = 2 }, function(world)
+      local history = require "lunode.sim.history"
+      local idle, wrong = history.new { world = world }, history.new { world = world }
+      world:node("a", function() os.exit(1) end)
+      world:when({ kind = "send" }, print)
+      wrong:ok(wrong:invoke("ann", "write", "x", 1))
+      world:fault { kind = "pause", duration = 1 }
+      wrong:ok(wrong:invoke("ann", "read", "x"), 2)
+      idle:fail(idle:invoke("bob", "read", "x"))
+      world:run(2)
+      idle:check "register"
+      wrong:check "register"
+      history.new { world = world }:invoke("cleo", "read", "x")
+      world:node("late", function() end)
+      world:swarm {}
+    end)]], "1 passed")
+    for _, text in ipairs {
+      "CPU s; 2 faults, 4 operations succeeded, 2 of them during the faults", "2 of 4 histories were empty",
+      "2 of 4 histories had a violation", "never checked", "world:when at spec/x_spec.lua:5", "node late never ran",
+      "node a had exited with an error", "did not run after explore or swarm",
+    } do
+      kit.has(text, out)
+    end
+  end)
+
+  it("reports the earliest violation, the missing element and the events that carried it", function()
+    local _, out = kit.run [[sim_it("a", function(world)
+      local h = require("lunode.sim.history").new { world = world }
+      local lists = { late = {}, early = {} }
+      for i = 1, 30 do
+        for _, key in ipairs { "late", "early" } do
+          h:ok(h:invoke("ann", "append", key, key .. i))
+          lists[key][i] = key .. i
+        end
+      end
+      table.remove(lists.early, 27)
+      h:ok(h:invoke("ann", "read", "early"), lists.early)
+      h:ok(h:invoke("ann", "read", "late"), {})
+      assert(h:check "list")
+    end)]]
+    assert.matches('key "early" is not.*The result lacks "early27"%.', out)
+    assert.matches('the events that carried "early27"[^\n]*\n[^\n]*invoke append%("early27"%)', out)
+  end)
+end)
