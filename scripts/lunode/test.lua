@@ -67,7 +67,8 @@ end
 ---@param options? lunode.test.prompt_options
 ---@return table globals
 function M.prompt(script, options)
-  require("lunode.options.suggest").check("test.prompt", options or {}, { "members", "seed" }, 2)
+  local names = { "event", "keep", "members", "seed", "test" }
+  require("lunode.options.suggest").check("test.prompt", options or {}, names, 2)
   local backend = require("lunode.test.cluster_prompt").open(script, options or {}, function() end)
   getmetatable(backend.session.env).__close = function()
     backend.timeline:close()

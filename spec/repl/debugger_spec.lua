@@ -199,6 +199,27 @@ describe("lunode test --repl", function()
     assert.matches("the test has passed\n.*the run has failed\n", out)
   end)
 
+  it("stops at a line in both directions, and names the line of a change and the causes of an event", function()
+    local list, out = results("calm", [[
+      run("server.lua:7", "count == 3") print("=", server.count)
+      back "server.lua:7" print("=", server.count)
+      run(0.5) changed "server.db:get 'last'"
+      why()
+      trace "line 4"
+    ]])
+    assert.same({ "3", "2" }, list, out)
+    assert.matches('server at server.lua:7: db:put%("last", line%)\n  line = "line 3"\n.*line = "line 2"', out)
+    assert.matches('server at server.lua:7: [^\n]*\nbefore: "line 5"\nafter:  "line 6"', out)
+    assert.matches('client  a timer fires.*server  <%- client [^\n]*"line 6\\n"\n +runs server.lua:6%-8\n', out)
+    assert.matches("\n2 of 2 matching records\n", out)
+  end)
+
+  it("saves a session as a spec that replays the test's seed", function()
+    results("keeps", 'go(0.25)\nserver.count + #h.operations\nsave "saved_spec.lua"')
+    assert.matches("assert.same%({ %d }, { server.count", tmp.read(dir .. "/saved_spec.lua"))
+    assert.matches("\n1 passed, 0 failed\n", (run { "test", "saved_spec.lua" }))
+  end)
+
   it("explains wrong arguments, and goes on", function()
     local out, err = debug_test("calm", table.concat({
       "step(-1)", 'go "x"', "run(0/0)", 'run "("', 'enter "nobody"', "rows()", "crash()", 'crash "nobody"', "fault()",

@@ -1,6 +1,7 @@
 -- What a process is doing: the prompt's tasks() and connections(). Both yield to the loop during a long list.
 
 local listing = require "lunode.repl.listing"
+local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"
 
 local M = {}
@@ -43,8 +44,8 @@ local function describe_wait(module, thread, level, info)
   return ("%s:%s()%s"):format(kind, name, peer and " with " .. peer or "")
 end
 
-local function describe_task(module, one, id)
-  local thread, stack, wait = one.thread, {}, nil
+local function describe_task(module, one, id, with_locals)
+  local thread, stack, locals, wait = one.thread, {}, {}, nil
   for level = 0, MAX_FRAMES do
     local info = debug.getinfo(thread, level, "Slnf")
     if not info then
@@ -56,11 +57,14 @@ local function describe_task(module, one, id)
       local source = info.source:match "^@(.*)" or info.short_src
       stack[#stack + 1] = ("%s:%d%s"):format(listing.short_path(source), info.currentline,
         info.name and " in " .. info.name or "")
+      for _, text in ipairs(with_locals and source_lines.describe_locals(thread, level) or {}) do
+        locals[#stack] = (locals[#stack] or "") .. "\n      " .. text
+      end
     end
   end
   return {
     id = id, state = one.state, waits_for = wait or one.state == "waiting" and "a callback" or nil,
-    has_timeout = one.timed or one.scope ~= false, stack = stack,
+    has_timeout = one.timed or one.scope ~= false, stack = stack, locals = with_locals and locals or nil,
   }
 end
 
@@ -69,7 +73,11 @@ local function format_tasks(tasks)
   local groups, group_of, lines = {}, {}, {}
   for _, one in ipairs(tasks) do
     local what = one.waits_for and "waiting for " .. one.waits_for or one.state
-    local stack = table.concat(one.stack, "\n    ")
+    local frames = {}
+    for i, frame in ipairs(one.stack) do
+      frames[i] = frame .. (one.locals and one.locals[i] or "")
+    end
+    local stack = table.concat(frames, "\n    ")
     local key = what:gsub("%(.*", "") .. stack
     if not group_of[key] then
       group_of[key] = { first = one, what = what, stack = stack, count = 0 }
@@ -93,6 +101,7 @@ end
 ---@param load? fun(name: string): any  the `require` of a simulated node
 ---@return { id: integer, state: string, waits_for: string?, has_timeout: boolean, stack: string[] }[]
 function M.tasks(load)
+  local is_simulated = load ~= nil -- the locals of a real node may be secrets
   load = load or require
   local by_id, ids, tasks = {}, {}, {}
   for one, id in next, load("lunode.task.scheduler").live do
@@ -101,7 +110,7 @@ function M.tasks(load)
   table.sort(ids)
   for i, id in ipairs(ids) do
     local one = by_id[id]
-    local record = one.thread and one ~= task.current() and describe_task(load "lunode.task", one, id)
+    local record = one.thread and one ~= task.current() and describe_task(load "lunode.task", one, id, is_simulated)
     if record and not (record.stack[1] or ""):find "^lunode/repl/" then
       tasks[#tasks + 1] = record
     end

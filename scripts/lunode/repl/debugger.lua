@@ -2,6 +2,7 @@
 -- timeline, look at its nodes, and branch it. It is a backend of lunode.repl.prompt. Guide: docs/guide/debugging.md.
 
 local activity = require "lunode.repl.activity"
+local causes = require "lunode.repl.causes"
 local collections = require "lunode.collections"
 local complete = require "lunode.repl.complete"
 local inspect = require "lunode.repl.inspect"
@@ -10,12 +11,14 @@ local sessions = require "lunode.repl.session"
 local sim_clients = require "lunode.repl.sim_clients"
 local sim_nodes = require "lunode.repl.sim_nodes"
 local sorted = require "lunode.sorted"
+local source_lines = require "lunode.repl.source_lines"
 local traces = require "lunode.sim.trace"
 
 local M = {}
 
 local NAME = "sim"
 local CONTEXT, MAX_PASSED = 4, 10 -- trace records that are shown after a jump, and after a step
+local MAX_MATCHES, MAX_CAUSES = 60, 12 -- records of trace "text", and steps of why()
 local WAIT = 60 -- virtual seconds that `run` waits for a condition
 local WHOLE = { depth = 16, items = 10000, bytes = 1 << 20, size = 1 << 20, width = math.huge }
 
@@ -24,15 +27,19 @@ local HELP = {
   { "back", "back(events?)", "goes back one event, or several" },
   { "run", "run(seconds)", "runs for a virtual time, or goes back if it is negative; run() runs a test to its end" },
   { "run", 'run("n1.x > 3", seconds?)', "runs until an expression or a function is true" },
+  { "run", 'run("node.lua:12", condition?)', "runs until a node reaches a line, and shows its local variables" },
+  { "back", 'back("node.lua:12", condition?)', "goes back to the last event that ran a line" },
   { "go", "go(time)", "goes to a virtual time" },
-  { "changed", 'changed "n1.x"', "goes back to the event that last changed an expression or a function's result" },
+  { "changed", 'changed "n1.x"', "goes back to the event and the line that last changed an expression" },
+  { "why", "why(steps?)", "the messages and timers that led to this event, and the lines that they ran" },
   { "enter", 'enter "n1"', "makes a node's variables visible without the prefix n1.; enter() leaves it" },
   { "rows", "rows(prefix?)", "the rows in the entered node's store" },
-  { "tasks", "tasks()", "the entered node's tasks: what each waits for, and its stack trace" },
+  { "tasks", "tasks()", "the entered node's tasks: what each waits for, its stack and its local variables" },
   { "connections", "connections()", "the entered node's connections" },
   { "nodes", "nodes()", "the nodes and their states" },
   { "messages", "messages()", "the messages in flight" },
   { "trace", "trace(records?)", "the transcript before this event" },
+  { "trace", 'trace "text"', "the records of the whole run that contain a text" },
   { "crash", 'crash "n1"', 'cuts the power of a node, until restart "n1" or heal()' },
   { "partition", 'partition { isolate = "n1" }', "as world:partition" },
   { "fault", "fault(options)", 'as world:fault: fault { kind = "pause", nodes = { "n1" } }' },
@@ -50,7 +57,9 @@ local HELP = {
 ---@field name string  for the prompt
 ---@field home integer  the position at which the prompt began
 ---@field keep integer[]?  of the original run
----@field schedule lunode.sim.planned[]  of the original run, to its end
+---@field schedule lunode.sim.planned[]  of a run to its end
+---@field schedule_branch integer?  the branch of the timeline that had this schedule
+---@field save? fun(path: string)
 ---@field endless boolean?
 ---@field found { what: any, at: integer }?  the last result of `changed`
 ---@field print fun(text: string)
@@ -100,7 +109,63 @@ function commands.step(self, events)
   step(self, events, 1)
 end
 
-function commands.back(self, events)
+local function line_of(what)
+  local file, line = (type(what) == "string" and what or ""):match "^(%S+%.lua):(%d+)$"
+  return file and { file = "/" .. file:gsub("^%./", ""), line = tonumber(line), text = what }
+end
+
+-- Returns a function for `timeline:watch` that stores each arrival at a line in `place.hit`. The condition sees the
+-- variables of that line.
+local function breakpoint(self, place, condition, keeps_first)
+  check(condition == nil or type(condition) == "string", [[expected a condition in quotes, such as "key == 'k1'"]])
+  local timeline, env = self.timeline, setmetatable({}, {})
+  local holds = condition and assert(load("return " .. condition, "=condition", "t", env))
+  return function(file, line, is_return)
+    local node = timeline.world.current
+    if line ~= place.line or is_return or ("/" .. file):sub(-#place.file) ~= place.file or keeps_first and place.hit
+      or (self.entered or node.name) ~= node.name then
+      return
+    end
+    if holds then
+      getmetatable(env).__index = setmetatable(source_lines.variables(coroutine.running(), 3, true), { __index = _G })
+      local ok, value = pcall(holds)
+      place.err = not ok and value or nil
+      if not (ok and value) then
+        return
+      end
+    end
+    local locals = source_lines.describe_locals(coroutine.running(), 3)
+    place.hit = { at = timeline.at + 1, node = node.name, file = file, locals = locals }
+  end
+end
+
+local function go_to_line(self, place, condition, is_back)
+  local timeline, from = self.timeline, self.timeline.at
+  local on_line = breakpoint(self, place, condition, not is_back)
+  if is_back then
+    local is_repeated = self.found and self.found.what == place.text and self.found.at == from
+    timeline:replay(from - (is_repeated and 1 or 0), function() end, on_line)
+  else
+    timeline:go(from)
+    local limit = self.endless and timeline.world.now + WAIT or math.huge
+    local _ <close> = timeline:watch(on_line)
+    timeline:scan(function() return place.hit or timeline.world.now >= limit end)
+  end
+  local hit = place.hit
+  timeline.touched = timeline.touched or condition ~= nil
+  timeline:go(hit and hit.at or from)
+  check(hit, ("%s %s %s this event%s"):format(self.entered and self.entered .. " does not run" or "no node runs",
+    place.text, is_back and "before" or "after", place.err and "; the condition raises: " .. tostring(place.err) or ""))
+  self.found = { what = place.text, at = hit.at }
+  self:show()
+  table.insert(hit.locals, 1, ("%s at %s"):format(hit.node, source_lines.quote(hit.file, place.line)))
+  self.print(table.concat(hit.locals, "\n  ") .. "\n")
+end
+
+function commands.back(self, events, condition)
+  if line_of(events) then
+    return go_to_line(self, line_of(events), condition, true)
+  end
   step(self, events, -1)
 end
 
@@ -135,7 +200,10 @@ end
 
 function commands.run(self, what, seconds)
   local timeline = self.timeline
-  if type(what) == "number" then
+  if line_of(what) then
+    local is_back = type(seconds) == "number" and seconds < 0
+    return go_to_line(self, line_of(what), not is_back and seconds or nil, is_back)
+  elseif type(what) == "number" then
     return commands.go(self, timeline.world.now + what)
   elseif what == nil then
     check(not self.endless, "run: this cluster runs for ever; give seconds or a condition")
@@ -152,6 +220,26 @@ function commands.run(self, what, seconds)
   check(holds, "run: the condition did not become true" .. (err and "; it raises: " .. tostring(err) or ""))
 end
 
+-- Runs the event at a position again, and returns the line after which the expression last had a new value.
+local function changing_line(self, fn, at)
+  local timeline, previous, found = self.timeline, nil, nil
+  local function text_now()
+    local ok, value = evaluate(timeline, fn)
+    return ok and inspect.inspect(value, WHOLE)
+  end
+  timeline:go(at - 1)
+  local text
+  local function look(file, line)
+    local now = text_now()
+    found = now and now ~= text and previous or found
+    text, previous = now, file and { file = file, line = line, node = timeline.world.current.name }
+  end
+  local _ <close> = timeline:watch(look)
+  timeline:scan(function() return timeline.at >= at end)
+  look()
+  return found and ("%s at %s\n"):format(found.node, source_lines.quote(found.file, found.line))
+end
+
 function commands.changed(self, what)
   local timeline, fn = self.timeline, compile(self, what)
   check(evaluate(timeline, fn)) -- reports a mistake at once
@@ -165,12 +253,14 @@ function commands.changed(self, what)
     end
     return timeline.at >= last
   end)
+  local line = old and changing_line(self, fn, at)
   timeline:go(at)
   self.found = { what = what, at = at }
   self:show()
   local function short(text)
     return #text > 500 and inspect.escape(text:sub(1, 500)) .. " …" or text
   end
+  self.print(line or "")
   self.print(old and ("before: %s\nafter:  %s\n"):format(short(old), short(new))
     or ("it has been %s since it first had a value\n"):format(short(new or "the same")))
 end
@@ -214,9 +304,43 @@ function commands.messages(self)
   return sim_nodes.messages(self.timeline.world)
 end
 
-function commands.trace(self, records)
-  check(records == nil or math.type(records) == "integer", "trace: expected a number of records")
-  self:show(records or 20)
+local function search_trace(self, text)
+  local timeline, from, found, before = self.timeline, self.timeline.at, {}, 0
+  timeline:replay(self.endless and from or math.huge, function(records)
+    for _, record in ipairs(records) do
+      local line = { text = ("%s  %s"):format(record.node or "*", traces.describe(record)) }
+      if traces.carries(record, text) or traces.carries(line, text) then
+        found[#found + 1], before = record, timeline.at <= from and #found + 1 or before
+      end
+    end
+  end)
+  timeline:go(from)
+  local first = math.max(1, math.min(before - MAX_MATCHES * 3 // 4, #found - MAX_MATCHES) + 1)
+  local lines = traces.lines(found, first, math.min(#found, first + MAX_MATCHES - 1))
+  local summary = ("%d of %d matching records"):format(#lines, #found)
+  if before < #found then
+    table.insert(lines, before - first + 2, "   ---------  this event")
+  end
+  lines[#lines + 1] = summary
+  self.print(inspect.escape(table.concat(lines, "\n"), "\n") .. "\n")
+end
+
+function commands.trace(self, what)
+  if type(what) == "string" then
+    return search_trace(self, what)
+  end
+  check(what == nil or math.type(what) == "integer", "trace: expected a number of records, or a text to search for")
+  self:show(what or 20)
+end
+
+function commands.why(self, steps)
+  check(steps == nil or math.type(steps) == "integer" and steps > 0, "why: expected a number of steps")
+  self.print(inspect.escape(causes.explain(self.timeline, steps or MAX_CAUSES), "\n") .. "\n")
+end
+
+function commands.save(self, path)
+  check(self.save, "save: only an interactive session can be saved")
+  self.save(path)
 end
 
 -- `n1` at the prompt. It holds no object of a replay, so it stays valid when the run moves.
@@ -244,7 +368,15 @@ local function global(self, name)
   elseif self.timeline.world.by_name[name] then
     return scope_of(self, name)
   end
-  return self.entered and sim_nodes.variable(node_of(self, self.entered), name, self.timeline.locked)
+  local of_test, node = self.timeline.test_variables[name], self.entered and node_of(self, self.entered)
+  if node and (of_test == nil or node.state == "up" or node.state == "paused") then
+    local value = sim_nodes.variable(node, name, self.timeline.locked)
+    if value ~= nil then
+      return value
+    end
+  end
+  self.timeline.touched = self.timeline.touched or of_test ~= nil
+  return of_test
 end
 
 -- ---------------------------------------------------------------- branching
@@ -258,8 +390,9 @@ end
 for _, name in ipairs { "partition", "fault", "heal", "restart" } do
   commands[name] = function(self, argument)
     check(name ~= "fault" or type(argument) == "table", 'expected options, as in fault { kind = "pause" }')
+    argument = sim_clients.copy(argument)
     branch(self, function(world)
-      world[name](world, argument)
+      world[name](world, sim_clients.copy(argument))
     end)
   end
 end
@@ -269,9 +402,20 @@ function commands.crash(self, name)
   commands.fault(self, { kind = "crash", nodes = { name } })
 end
 
+-- Faults follow the nodes' activity, so each branch has its own, and only its end knows all of them.
+local function schedule_of(self)
+  local timeline, from = self.timeline, self.timeline.at
+  if self.schedule_branch ~= timeline.branch and not self.endless then
+    timeline:go(math.huge)
+    self.schedule, self.schedule_branch = timeline.world.schedule, timeline.branch
+    timeline:go(from)
+  end
+  return self.schedule
+end
+
 function commands.faults(self)
   local list, kept = {}, collections.set_of(self.timeline.keep or {})
-  for _, fault in ipairs(self.schedule) do
+  for _, fault in ipairs(schedule_of(self)) do
     list[#list + 1] = (not self.timeline.keep or kept[fault.id]) and fault or nil
   end
   return listing.table(list, { "ID", "TIME", "FAULT" }, function(fault)
@@ -318,6 +462,7 @@ function methods:complete(before)
     return ok and values or {}
   end
   local env, root = setmetatable({}, { __index = self.session.env }), before:match "([%a_][%w_]*)[%w_.:]*$"
+  collections.merge(env, self.timeline.test_variables)
   collections.merge(env, self.entered and variables(self.entered))
   for _, node in ipairs(self.timeline.world.nodes) do
     env[node.name] = node.name == root and variables(root) or {}
@@ -326,11 +471,12 @@ function methods:complete(before)
 end
 
 ---@param timeline lunode.repl.timeline  at the position where the prompt begins
----@param options { print: function, schedule: table?, endless: boolean?, ports: table?, objects: table? }
+---@param options { print: function, schedule: table?, endless: boolean?, ports: table? }
 ---@return lunode.repl.debugger
 function M.new(timeline, options)
   local self = setmetatable({
     timeline = timeline, home = timeline.at, keep = timeline.keep, schedule = options.schedule or {},
+    schedule_branch = options.schedule and timeline.branch, save = nil,
     endless = options.endless, print = options.print, session = nil, entered = nil, name = NAME, found = nil,
   }, metatable)
   local objects = sim_clients.objects(timeline, options.ports or {})
@@ -339,7 +485,6 @@ function M.new(timeline, options)
       return command(self, ...)
     end
   end
-  collections.merge(objects, options.objects)
   self.session = sessions.new(objects, {
     print = options.print, commands = HELP,
     globals = setmetatable({}, { __index = function(_, name) return global(self, name) end }),

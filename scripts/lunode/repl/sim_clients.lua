@@ -1,6 +1,9 @@
 -- `peer`, `redis`, `tcp` and `udp` at a simulated prompt. The clients of lunode.repl.peers run in a node of their own.
 -- Each call is an action of the timeline, so a replay repeats it, and the objects at the prompt outlive their worlds.
 
+local msgpack = require "lunode.msgpack"
+local resp = require "lunode.resp"
+
 local M = {}
 
 local NODE, PORT = "prompt", 7000
@@ -13,6 +16,26 @@ local function clients_in(world)
     clients_of[world] = node:require("lunode.repl.peers").new(node.env.io.write):objects()
   end
   return clients_of[world]
+end
+
+---Copies the arguments of an action: the prompt may change them afterwards, and so may each replay.
+---@param value any
+---@param copies? table
+---@return any
+function M.copy(value, copies)
+  copies = copies or {}
+  if type(value) ~= "table" or value == msgpack.null or value == resp.null or copies[value] then
+    return copies[value] or value
+  end
+  local meta = debug.getmetatable(value)
+  if meta and meta.__index then -- an object
+    return value
+  end
+  copies[value] = {}
+  for key, field in next, value do
+    copies[value][key] = M.copy(field, copies)
+  end
+  return debug.setmetatable(copies[value], meta)
 end
 
 -- Calls fn(clients) in a task of the node, and runs the world until it returns.
@@ -39,14 +62,14 @@ local function new_handle(timeline, name)
   return setmetatable({}, {
     __index = function(handle, method)
       return function(self, ...)
-        local args = table.pack(...)
+        local args = M.copy(table.pack(...))
         if self ~= handle then
           error(("call it as a method: c:%s(…)"):format(method), 0)
         end
         return call(timeline, function(clients)
           local client = clients[handle] or error("this client does not exist at this event; create it again", 0)
           local fn = client[method] or error(("%s has no method '%s'"):format(name, method), 0)
-          return fn(client, table.unpack(args, 1, args.n))
+          return fn(client, table.unpack(M.copy(args), 1, args.n))
         end)
       end
     end,
@@ -65,9 +88,10 @@ function M.objects(timeline, ports)
     objects[kind] = function(address, options)
       local node = timeline.world.by_name[address]
       address = node and ("%s:%d"):format(node.address, ports[kind] or PORT) or address
+      options = M.copy(options)
       local handle = new_handle(timeline, ("%s %s"):format(kind, address))
       call(timeline, function(clients)
-        clients[handle] = clients[kind](address, options)
+        clients[handle] = clients[kind](address, M.copy(options))
       end)
       return handle
     end

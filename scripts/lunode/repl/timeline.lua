@@ -4,10 +4,13 @@
 -- Whatever a prompt does with the objects of a run may change it, so a run that was `touched` is never continued: the
 -- next move replays it. Only `act` changes the future, and its actions are part of every replay.
 
+local collections = require "lunode.collections"
+local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"
 
 local M = {}
 
+local MAX_FRAMES = 12 -- between the body of a test and the world
 local BETWEEN_YIELDS = 2000 -- events; Ctrl-C arrives through the loop
 
 ---Creates a world, passes it to `attach` and runs it. Returns the text of its failure, if it has one.
@@ -25,7 +28,12 @@ local BETWEEN_YIELDS = 2000 -- events; Ctrl-C arrives through the loop
 ---@field private hashes integer[]  the trace's hashes by position
 ---@field private actions table<integer, function[]>  by position
 ---@field private run lunode.repl.run
----@field private thread thread?
+---@field thread thread?
+---@field test_variables table<string, any>  the local variables of the test, when it last ran the world
+---@field branch integer  changes whenever the future does
+---@field private threads table<thread, true>  of this replay's nodes
+---@field private hook function?  see `watch`
+---@field private records lunode.sim.record[]?  of the current event, during `replay`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.timeline" }
 
@@ -61,7 +69,17 @@ local function perform(self, action)
   end
 end
 
+-- A coroutine that has another hook, such as a service's handler with its limits, keeps that.
+local function set_hook(self, thread)
+  if debug.gethook(thread) ~= "external hook" or thread == self.thread then
+    debug.sethook(thread, self.hook, self.hook and "lr")
+  end
+end
+
 local function next_event(self)
+  if self.hook then
+    set_hook(self, self.thread) -- the watchdog removes it when a node exits
+  end
   local ok, failure = coroutine.resume(self.thread)
   local at = self.at + 1
   self.at, self.ended = at, coroutine.status(self.thread) == "dead"
@@ -88,16 +106,34 @@ local function check_unlocked(self)
   end
 end
 
+local function attach(self, world, thread)
+  self.world, self.threads, self.test_variables = world, setmetatable({}, { __mode = "k" }), {}
+  self.records = self.records and world.log:subscribe()
+  table.insert(world.checks, 1, function()
+    pause(self, thread)
+  end)
+  function world.on_thread(created)
+    self.threads[created] = true
+    if self.hook then
+      set_hook(self, created)
+    end
+  end
+  local drive = world.drive
+  function world.drive(...) -- at the end of the run, the test's stack is gone
+    for level = coroutine.running() == thread and MAX_FRAMES or 0, 2, -1 do
+      collections.merge(self.test_variables, (source_lines.variables(thread, level, true)))
+    end
+    return drive(...)
+  end
+end
+
 local function rewind(self)
   check_unlocked(self)
   self:close()
   local thread
   thread = coroutine.create(function()
     return self.run(function(world)
-      self.world = world
-      table.insert(world.checks, 1, function()
-        pause(self, thread)
-      end)
+      attach(self, world, thread)
     end, self.keep)
   end)
   debug.sethook(thread) -- the prompt's budget would slow it several times
@@ -155,6 +191,45 @@ function methods:scan(has_arrived)
   end
 end
 
+---Reports the lines that the nodes' scripts run, until the result is closed.
+---@param fn? fun(file: string, line: integer, is_return: boolean)  as for lunode.repl.source_lines
+---@return table
+function methods:watch(fn)
+  local function set_all(hook)
+    self.hook = hook
+    for thread in pairs(self.threads) do
+      set_hook(self, thread)
+    end
+    set_hook(self, self.thread)
+  end
+  set_all(fn and source_lines.hook(function(...)
+    if self.world.current then
+      return fn(...)
+    end
+  end))
+  return setmetatable({}, { __close = function() set_all(nil) end })
+end
+
+---Runs again from the start to a position, and calls `on_event` with the trace records of each event.
+---@param position number
+---@param on_event fun(records: lunode.sim.record[])
+---@param on_line? fun(file: string, line: integer, is_return: boolean)  as for `watch`
+function methods:replay(position, on_event, on_line)
+  check_unlocked(self)
+  local _ <close> = self:watch(on_line)
+  local _ <close> = setmetatable({}, { __close = function()
+    self.records, self.touched = nil, true -- its world still has the subscription
+  end })
+  self.records = {}
+  rewind(self)
+  local records = self.records or {}
+  advance(self, function()
+    on_event(records)
+    table.move(records, #records + 1, 2 * #records, 1)
+    return self.at >= position
+  end)
+end
+
 ---Whether the trace shows that the run was changed at this position, other than by `act`.
 ---@return boolean
 function methods:is_altered()
@@ -162,6 +237,7 @@ function methods:is_altered()
 end
 
 local function forget_after(self, position)
+  self.branch = self.branch + 1
   for at = #self.hashes, position + 1, -1 do
     self.hashes[at], self.times[at] = nil, nil
   end
@@ -199,7 +275,7 @@ end
 function M.new(run, keep)
   local self = setmetatable({
     run = run, keep = keep, world = nil, thread = nil, at = 0, ended = false, failure = nil, touched = false,
-    locked = false, times = {}, hashes = {}, actions = {},
+    locked = false, times = {}, hashes = {}, actions = {}, branch = 0, threads = {}, test_variables = {},
   }, metatable)
   rewind(self)
   return self

@@ -1,7 +1,8 @@
--- `lunode repl --sim`: a cluster of kv, a service or a custom node under the debugger, and the spec that `save` writes.
+-- `lunode repl --sim`: a cluster of kv, a service or a custom node under the debugger; and the test of a saved session.
 
+local collections = require "lunode.collections"
 local debugger = require "lunode.repl.debugger"
-local inspect = require "lunode.repl.inspect"
+local saved_sessions = require "lunode.repl.saved_session"
 local sim = require "lunode.sim"
 local text_file = require "lunode.text_file"
 local timelines = require "lunode.repl.timeline"
@@ -10,7 +11,6 @@ local M = {}
 
 local START = 1 -- the virtual time at which the prompt opens: the members have connected by then
 local TICKS = 10 -- events in a second of an idle world, so that the prompt can stop there
-local LITERAL = { depth = 16, items = 1000, bytes = 1 << 16, size = 1 << 20, width = 100 }
 
 -- ---------------------------------------------------------------- the cluster
 
@@ -91,98 +91,79 @@ local function new_timeline(file, members, seed)
   return timeline, start == start_service and SERVICE_PORTS or nil
 end
 
--- ---------------------------------------------------------------- save
+-- ---------------------------------------------------------------- a test
 
--- The values as a Lua table, or nil if no table compares equal to them, as with functions. Listings such as messages()
--- have none either: they show the simulator, and would change with any release.
-local function literal(values)
-  if (debug.getmetatable(values[1]) or {}).__text then
-    return nil
+-- Returns the options, the body and the hooks of a sim_it test, without registering any test of its file.
+local function find_test(file, wanted)
+  local scope, found = { name = "", before = {}, after = {} }, nil
+  local function ignore() end
+  local env = { it = ignore, pending = ignore, describe_both = ignore, teardown = ignore, assert = require "luassert" }
+  function env.describe(name, fn)
+    scope = { name = scope.name .. name .. " ", before = {}, after = {}, outer = scope }
+    fn()
+    scope = scope.outer
   end
-  local list = table.move(values, 1, values.n, 1, {})
-  local text = inspect.inspect(list, LITERAL)
-  local ok, again = pcall(load("return " .. text, "=literal", "t", { math = math }) or error)
-  return ok and inspect.inspect(again, LITERAL) == text and text:gsub("\n", "\n  ") or nil
+  function env.sim_it(name, options, fn)
+    if scope.name .. name == wanted then
+      found = { scope = scope, options = fn and options or {}, fn = fn or options }
+    end
+  end
+  function env.before_each(fn) table.insert(scope.before, fn) end
+  function env.after_each(fn) table.insert(scope.after, fn) end
+  env.context, env.setup, env.lazy_setup = env.describe, env.before_each, env.before_each
+  assert(loadfile(file, "t", setmetatable(env, { __index = _G })))()
+  return found or error(("test.prompt: %s has no sim_it test named '%s'"):format(file, wanted), 0)
 end
 
--- One input as statements of a spec.
-local function statement(code, outcome, values)
-  code = code:gsub("^%s*=", ""):match "^%s*(.-)[%s;]*$"
-  local is_expression = load("return " .. code) ~= nil
-  local finish = code:find "%-%-" and "\n" or " " -- a comment must not swallow what follows
-  local block = ("function() %s%s%send"):format(is_expression and "return " or "", code, finish)
-  if outcome.status ~= "ok" then
-    local message = outcome.text:match "^[^\n]*":gsub("^.-:%d+: ", "") -- as luassert removes a position
-    return (is_expression or load(code)) and ("assert.error_matches(%s, %q, 1, true)"):format(block, message) or nil
+local function run_within(scope, fn, ...)
+  if not scope then
+    return fn(...)
   end
-  local expected = values.n > 0 and literal(values)
-  if expected then
-    return ("assert.same(%s, { %s%s})"):format(expected, is_expression and code or "(" .. block .. ")()",
-      is_expression and finish or " ")
-  end
-  local is_plain = load(code .. "\nlocal _") and not code:find "%f[%w_]local%f[^%w_]" and not code:find "^%("
-  return is_plain and code or ("assert.has_no_error(%s)"):format(block)
+  return run_within(scope.outer, function(...)
+    for _, hook in ipairs(scope.before) do
+      hook()
+    end
+    local _ <close> = setmetatable({}, { __close = function()
+      for _, hook in ipairs(scope.after) do
+        hook()
+      end
+    end })
+    fn(...)
+  end, ...)
 end
 
-local SPEC = [[
-it("replays a session of `lunode repl --sim`", function()
-  local assert = assert
-  local _ENV <close> = require("lunode.test").prompt(%q, { members = %d, seed = %d })
-%s
-end)
-]]
-
-local function save(path, text)
-  if type(path) ~= "string" or not path:find "%.lua$" then
-    error('save: expected the name of a Lua file, as in save "x_spec.lua"', 0)
-  end
-  local old = text_file.read(path)
-  if old and old:sub(1, 40) ~= SPEC:sub(1, 40) then
-    error(("save: %s exists, and is not a saved session; choose another name"):format(path), 0)
-  end
-  local file, err = io.open(path, "w")
-  if file then
-    err = select(2, file:write(text)) or select(2, file:close())
-  end
-  return err and error("save: " .. err, 0)
+local function open_test(file, options, print_text)
+  local test = find_test(file, options.test)
+  local timeline = timelines.new(function(attach, keep)
+    local world_options = collections.merge({}, test.options.world)
+    world_options.seed, world_options.keep = options.seed, keep
+    local world = sim.new(world_options)
+    attach(world)
+    return select(2, pcall(run_within, test.scope, test.fn, world))
+  end, options.keep)
+  timeline:go(options.event or 1)
+  return debugger.new(timeline, { print = print_text })
 end
 
 ---@class lunode.test.prompt_options
 ---@field members? integer  (default 3)
 ---@field seed? integer  (default 1)
+---@field test? string  the full name of a `sim_it` test to open; the file is then its spec
+---@field keep? integer[]  with `test`: the ids of the faults to apply (default: all)
+---@field event? integer  with `test`: the event to start at (default 1)
 
 ---@param file string  a script's path, or "kv"
 ---@param options lunode.test.prompt_options
 ---@param print_text fun(text: string)
 ---@return lunode.repl.debugger
 function M.open(file, options, print_text)
-  local members, seed, lines, is_saving = options.members or 3, options.seed or 1, {}, false
-  local timeline, ports = new_timeline(file, members, seed)
-  local backend = debugger.new(timeline, {
-    print = print_text, endless = true, ports = ports,
-    objects = {
-      save = function(path)
-        is_saving = true
-        save(path, SPEC:format(file, members, seed, table.concat(lines, "\n")))
-        print_text(("wrote %s; run it with `lunode test %s`\n"):format(path, path))
-      end,
-    },
-  })
-  local eval = backend.eval
-  function backend.eval(self, code, format)
-    local before, outcome = timeline.at, nil
-    local last = code:find "%f[%w_]_%f[^%w_]" and literal { rawget(self.session.env, "_"), n = 1 }
-    local _ <close> = setmetatable({}, { __close = function() -- Ctrl-C unwinds this task
-      local line = outcome and not is_saving and not outcome.note and statement(code, outcome, self.session.results)
-      if not outcome or outcome.status == "interrupted" then
-        line = (timeline.at < before and "back(%d)" or "step(%d)"):format(math.abs(timeline.at - before))
-      end
-      lines[#lines + 1] = line and (last and ("  _ = (%s)[1]\n  "):format(last) or "  ") .. line or nil
-    end })
-    is_saving = false
-    outcome = eval(self, code, format)
-    return outcome
+  if options.test then
+    return open_test(file, options, print_text)
   end
+  local members, seed = options.members or 3, options.seed or 1
+  local timeline, ports = new_timeline(file, members, seed)
+  local backend = debugger.new(timeline, { print = print_text, endless = true, ports = ports })
+  saved_sessions.record(backend, "lunode repl --sim", file, { members = members, seed = seed })
   return backend
 end
 

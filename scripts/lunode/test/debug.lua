@@ -8,6 +8,7 @@ local explain = require "lunode.test.explain"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local prompts = require "lunode.repl.prompt"
+local saved_sessions = require "lunode.repl.saved_session"
 local timelines = require "lunode.repl.timeline"
 
 local M = {}
@@ -20,7 +21,8 @@ end
 
 ---@param name string  of a test
 ---@param attempt fun(attach: fun(world: lunode.sim.world), keep: integer[]?): lunode.test.attempt  runs its body
-function M.test(name, attempt)
+---@param file string  of the test
+function M.test(name, attempt, file)
   if exit_code then
     return
   end
@@ -43,6 +45,8 @@ function M.test(name, attempt)
   end
   timeline:go(result.failed and not violated_at and timeline.at or position)
   local backend = debugger.new(timeline, { print = write, schedule = schedule })
+  saved_sessions.record(backend, "lunode test --repl", file,
+    { test = name, seed = result.seed, keep = timeline.keep, event = timeline.at })
   backend:show()
   budget.set(nil, true)
   exit_code = 1

@@ -1,0 +1,94 @@
+-- `save` at a simulated prompt: records the inputs, and writes them as a spec that asserts their results.
+
+local inspect = require "lunode.repl.inspect"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local LITERAL = { depth = 16, items = 1000, bytes = 1 << 16, size = 1 << 20, width = 100 }
+
+-- The values as a Lua table, or nil if no table compares equal to them, as with functions. Listings such as messages()
+-- have none either: they show the simulator, and would change with any release.
+local function literal(values)
+  if (debug.getmetatable(values[1]) or {}).__text then
+    return nil
+  end
+  local list = table.move(values, 1, values.n, 1, {})
+  local text = inspect.inspect(list, LITERAL)
+  local ok, again = pcall(load("return " .. text, "=literal", "t", { math = math }) or error)
+  return ok and inspect.inspect(again, LITERAL) == text and text:gsub("\n", "\n  ") or nil
+end
+
+-- One input as statements of a spec.
+local function statement(code, outcome, values)
+  code = code:gsub("^%s*=", ""):match "^%s*(.-)[%s;]*$"
+  local is_expression = load("return " .. code) ~= nil
+  local finish = code:find "%-%-" and "\n" or " " -- a comment must not swallow what follows
+  local block = ("function() %s%s%send"):format(is_expression and "return " or "", code, finish)
+  if outcome.status ~= "ok" then
+    local message = outcome.text:match "^[^\n]*":gsub("^.-:%d+: ", "") -- as luassert removes a position
+    return (is_expression or load(code)) and ("assert.error_matches(%s, %q, 1, true)"):format(block, message) or nil
+  end
+  local expected = values.n > 0 and literal(values)
+  if expected then
+    return ("assert.same(%s, { %s%s})"):format(expected, is_expression and code or "(" .. block .. ")()",
+      is_expression and finish or " ")
+  end
+  local is_plain = load(code .. "\nlocal _") and not code:find "%f[%w_]local%f[^%w_]" and not code:find "^%("
+  return is_plain and code or ("assert.has_no_error(%s)"):format(block)
+end
+
+local SPEC = [[
+it("replays a session of `%s`", function()
+  local assert = assert
+  local _ENV <close> = require("lunode.test").prompt(%q, %s)
+%s
+end)
+]]
+
+local function save(path, text)
+  if type(path) ~= "string" or not path:find "%.lua$" then
+    error('save: expected the name of a Lua file, as in save "x_spec.lua"', 0)
+  end
+  local old = text_file.read(path)
+  if old and not old:find '^it%("replays a session of `lunode ' then
+    error(("save: %s exists, and is not a saved session; choose another name"):format(path), 0)
+  end
+  local file, err = io.open(path, "w")
+  if file then
+    err = select(2, file:write(text)) or select(2, file:close())
+  end
+  return err and error("save: " .. err, 0)
+end
+
+---Adds `save` to a prompt.
+---@param backend lunode.repl.debugger
+---@param command string  that has opened it
+---@param file string  the first argument of test.prompt
+---@param options table  the second one
+function M.record(backend, command, file, options)
+  local timeline, lines, is_saving = backend.timeline, {}, false
+  function backend.save(path)
+    is_saving = true
+    local text = inspect.inspect(options, { width = math.huge, items = 1 << 16, bytes = 1 << 16, size = 1 << 20 })
+    save(path, SPEC:format(command, file, text, table.concat(lines, "\n")))
+    backend.print(("wrote %s; run it with `lunode test %s`\n"):format(path, path))
+  end
+  local eval = backend.eval
+  function backend.eval(self, code, format)
+    local before, outcome = timeline.at, nil
+    local last = code:find "%f[%w_]_%f[^%w_]" and literal { rawget(self.session.env, "_"), n = 1 }
+    local _ <close> = setmetatable({}, { __close = function() -- Ctrl-C unwinds this task
+      local line = outcome and not is_saving and not outcome.note and statement(code, outcome, self.session.results)
+      if not outcome or outcome.status == "interrupted" then
+        line = (timeline.at < before and "back(%d)" or "step(%d)"):format(math.abs(timeline.at - before))
+      end
+      lines[#lines + 1] = line and (last and ("  _ = (%s)[1]\n  "):format(last) or "  ") .. line or nil
+    end })
+    is_saving = false
+    outcome = eval(self, code, format)
+    return outcome
+  end
+end
+
+return M

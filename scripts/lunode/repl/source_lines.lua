@@ -1,0 +1,90 @@
+-- The lines of the user's scripts in a simulated run: a hook that reports them, and their text and local variables.
+
+local inspect = require "lunode.repl.inspect"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)repl/source_lines%.lua$" or "\0"
+local BRIEF = { depth = 3, items = 8, bytes = 60, size = 300, width = math.huge }
+
+local files = setmetatable({}, { __index = function(known, source) -- by chunk name: the path, or false
+  known[source] = source:sub(1, #LIBRARY) ~= LIBRARY and source:match "^@(.*)" or false
+  return known[source]
+end })
+
+---Returns a hook for the mask "lr". It calls `fn` before each line of the user's code, and with `is_return` when a call
+---on such a line returns. The line's function is at stack level 3 of `fn`, or at level 4 after a return.
+---@param fn fun(file: string, line: integer, is_return: boolean)
+---@return function
+function M.hook(fn)
+  return function(event, line)
+    local level = line and 2 or 3
+    local info = debug.getinfo(level, "S")
+    local file = info and files[info.source]
+    if file then
+      fn(file, line or debug.getinfo(level, "l").currentline, event == "return")
+    end
+  end
+end
+
+---The variables of a stack frame, if it belongs to the user's code.
+---@param thread thread
+---@param level integer  as for debug.getinfo in the caller
+---@param with_upvalues? boolean
+---@return table<string, any> values
+---@return string[] names  in the order of their declarations
+function M.variables(thread, level, with_upvalues)
+  level = level + (thread == coroutine.running() and 1 or 0)
+  local info, values, names, seen = debug.getinfo(thread, level, "Sfu"), {}, {}, {}
+  if not (info and files[info.source]) then
+    return values, names
+  end
+  for i = 1, with_upvalues and info.nups or 0 do
+    local name, value = debug.getupvalue(info.func, i)
+    values[name] = value
+  end
+  for i = 1, 255 do
+    local name, value = debug.getlocal(thread, level, i)
+    if not name then
+      break
+    elseif name:find "^%a" then
+      values[name], names[#names + 1], seen[name] = value, not seen[name] and name or nil, true
+    end
+  end
+  values._ENV = nil
+  return values, names
+end
+
+---One string for each local variable of a frame, except for functions and lunode's objects.
+---@param thread thread
+---@param level integer
+---@return string[]
+function M.describe_locals(thread, level)
+  local values, names = M.variables(thread, level + (thread == coroutine.running() and 1 or 0))
+  local lines = {}
+  for _, name in ipairs(names) do
+    local value = values[name]
+    local class = type(value) == "table" and rawget(debug.getmetatable(value) or {}, "__name")
+    if type(value) ~= "function" and not class then
+      lines[#lines + 1] = ("%s = %s"):format(name, (inspect.inspect(value, BRIEF)))
+    end
+  end
+  return lines
+end
+
+---@param file string
+---@param line integer
+---@return string  "node.lua:12: its text"
+function M.quote(file, line)
+  local number = 0
+  for text in (text_file.read(file) or ""):gmatch "([^\n]*)\n?" do
+    number = number + 1
+    if number == line then
+      return inspect.escape(("%s:%d: %s"):format(file, line, text:match "^%s*(.*)"))
+    end
+  end
+  return ("%s:%d"):format(file, line)
+end
+
+return M
