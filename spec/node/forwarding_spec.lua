@@ -27,7 +27,9 @@ return require("lunode.node").define { name = "test", settings = { forward = tru
         job.result, job.err, job.count = result, err, state.count
       end)
     end
-    state.jobs = nil
+    local remove = state.remove
+    state.jobs, state.remove = nil, nil
+    return remove and remove()
   end, 0.01)
 end }]]
 
@@ -92,6 +94,20 @@ describe("a proposal on a follower", function()
     end
     assert.is_true(world.now - began < 1)
     assert(world:run_until(function() return world:get(leader).state ~= "up" end, 10))
+  end)
+
+  it("succeeds or fails definitely while the follower is removed", function()
+    local world, leader, follower, propose = start()
+    local admin = world:get(leader).member.replicated.admin
+    world:get(leader).self.state.remove = function()
+      admin:change({ kind = "remove", id = follower }, function(refusal) assert(not refusal, refusal) end)
+    end
+    local job
+    repeat
+      job = propose(follower, "count")
+    until job.err
+    assert.same({ "ENOLEADER", true }, { job.err.code, job.err.definite })
+    assert.is_true(world.now < 8)
   end)
 
   it("has an unknown outcome if the leader is lost, and fails definitely if none is elected", function()

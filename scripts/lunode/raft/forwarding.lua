@@ -59,6 +59,9 @@ function M.new(driver, admin, timeout)
   function admin.on_propose(payload, reply)
     answer(driver, payload, reply)
   end
+  function admin.departure.is_busy()
+    return admin.count > 0
+  end
   return setmetatable({ driver = driver, admin = admin, timeout = timeout, waiting = {}, bytes = 0 }, metatable)
 end
 
@@ -125,6 +128,11 @@ function methods:attempt(proposal)
     driver.requests:propose(proposal.payload, function(result, err)
       self:settle(proposal, result, err)
     end, proposal.context)
+  elseif driver.health.always_refuses then -- the leader would not report the outcome
+    local err = errors.definite("ENOLEADER", assert(driver.health.refusal))
+    loop.defer(function()
+      requests.call(proposal.fn, nil, err)
+    end)
   elseif leader and driver:is_connected(leader) and self.bytes < IN_FLIGHT then
     self:send(proposal, leader)
   else

@@ -11,6 +11,7 @@ local link = require "lunode.node.custom.link"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local loopback = require "lunode.node.custom.loopback"
+local membership = require "lunode.node.custom.membership"
 local rpc_server = require "lunode.rpc.server"
 local sorted = require "lunode.sorted"
 local transport = require "lunode.raft.transport"
@@ -61,14 +62,6 @@ function methods:emit(name, ...)
 end
 
 -- ---------------------------------------------------------------- member lists
-
-local function list_of(self)
-  local parts = sorted.keys(self.members)
-  for i, id in ipairs(parts) do
-    parts[i] = ("%s=%s"):format(id, self.members[id])
-  end
-  return table.concat(parts, ",")
-end
 
 ---How a member's list differs from this member's. That is no reason to refuse it: lists differ during a change.
 ---@param id string
@@ -215,7 +208,7 @@ function methods:set_members(members)
   for id, address in pairs(members) do -- into another table: the order does not show
     self.members[id] = address
   end
-  self.list = list_of(self)
+  self.list = membership.text_of(members)
   for _, id in ipairs(sorted.keys(old)) do
     self.former[id] = not members[id] or self.former[id]
     if connector and id ~= self.id and members[id] ~= old[id] then

@@ -13,9 +13,10 @@ local FORMAT = 1
 ---The cluster address of each member by id; true for a node without cluster options.
 ---@alias lunode.node.custom.list table<string, string|true>
 
+---The list as --cluster-init has it.
 ---@param list lunode.node.custom.list
 ---@return string
-local function text_of(list)
+function M.text_of(list)
   local parts = {}
   for i, id in ipairs(sorted.keys(list)) do
     parts[i] = ("%s=%s"):format(id, list[id])
@@ -44,7 +45,7 @@ function M.initial(options, store)
     return is_replicated and list or cluster.init or list or {}
   elseif list and #sorted.keys(list) > 1 then
     return nil, ("%s belongs to a member of the cluster %s; give --id %s and --cluster-listen, or make it the only "
-      .. "member with --cluster-init %s=%s"):format(options.dir, text_of(list), id, id, list[id] or "HOST:PORT")
+      .. "member with --cluster-init %s=%s"):format(options.dir, M.text_of(list), id, id, list[id] or "HOST:PORT")
   end
   return { [id] = true }
 end
@@ -86,7 +87,7 @@ function M.commit(member)
   stores.keep_members(member.store, { FORMAT, list, is_replicated })
   member.links:set_members(list)
   if previous and not collections.equal(previous, list) then
-    logger.info("the member list has changed from %s to %s", text_of(previous), text_of(list))
+    logger.info("the member list has changed from %s to %s", M.text_of(previous), M.text_of(list))
     member.links:emit("on_members", sorted.keys(list), sorted.keys(previous))
   end
 end
