@@ -223,6 +223,17 @@ function conn:unacknowledged() end
 ---@return string? err, string? code
 function conn:write_ahead(data) end
 
+---Delivers no further message, nor the peer's end, until `reply` or `reply_error`. For `task.handler`.
+function conn:await_reply() end
+
+---@param ... any  as the results of `on_message`
+function conn:reply(...) end
+
+---Replies with the result of `on_error`, or closes the connection.
+---@param err any
+---@return any unhandled  the error, or that of `on_error`, if there was no reply
+function conn:reply_error(err) end
+
 ---Returns whether the connection is established and not closing.
 ---@return boolean
 function conn:is_open() end

@@ -67,7 +67,7 @@ static void on_connect(struct ln_stream *s, int status) {
 
 /* The stream reads unless the script has paused it or a reply has filled its queue. */
 void ln_conn_apply_pause(struct ln_conn *c) {
-    if (c->paused || c->held)
+    if (c->paused || c->held || c->has_input)
         ln_stream_pause(c->stream);
     else
         ln_stream_resume(c->stream);
@@ -89,7 +89,9 @@ static int has_callback(lua_State *L) {
 
 static void on_end(struct ln_stream *s) {
     struct event e = {.c = ln_stream_arg(s), .which = LN_ON_END};
-    if (ln_process_call(e.c->process, has_callback, &e, 0) && e.consumed)
+    if (e.c->awaits_reply)
+        e.c->has_ended = true;
+    else if (ln_process_call(e.c->process, has_callback, &e, 0) && e.consumed)
         send_event(s, e);
     else
         ln_stream_close(s, LN_OK);
@@ -135,6 +137,7 @@ static void on_close(struct ln_stream *s, int status) {
         ln_sim_note_close(c->process, stats.fd, status);
     }
     c->stream = NULL;
+    ln_job_cancel(&c->end_job);
     free_decoder(c->process->main, c);
     ln_process_unpin(c->process->main, c->process, &c->ref);
 }
@@ -166,6 +169,10 @@ struct ln_conn *ln_conn_test(lua_State *L, int index) {
 
 static struct ln_conn *check_conn(lua_State *L) {
     return ln_check_tagged(L, &box_tag, sizeof(struct ln_conn), LN_CONN_TYPE);
+}
+
+struct ln_conn *ln_conn_check(lua_State *L) {
+    return check_conn(L);
 }
 
 struct ln_conn *ln_conn_new(lua_State *L, struct ln_process *p, int callbacks) {
@@ -229,6 +236,7 @@ static int conn_gc(lua_State *L) {
     if (c->stream)
         ln_stream_discard(c->stream);
     c->stream = NULL;
+    ln_job_cancel(&c->end_job);
     free_decoder(L, c);
     return 0;
 }
@@ -509,6 +517,9 @@ static int conn_tostring(lua_State *L) {
 
 static const luaL_Reg conn_methods[] = {{"write", conn_write},
                                         {"write_ahead", conn_write_ahead},
+                                        {"await_reply", ln_conn_await_reply},
+                                        {"reply", ln_conn_reply},
+                                        {"reply_error", ln_conn_reply_error},
                                         {"close", conn_close},
                                         {"abort", conn_abort},
                                         {"reset", conn_reset},

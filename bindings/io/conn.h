@@ -40,9 +40,13 @@ struct ln_conn {
     int on_secure;              /* pins the callback of start_tls until it is called */
     struct ln_decoder *decoder; /* NULL: raw reads */
     struct ln_decoder_settings settings;
-    bool paused;       /* by the script */
-    bool held;         /* by a reply that filled the queue */
-    bool takes_errors; /* there is an on_error */
+    bool paused;           /* by the script */
+    bool held;             /* by a reply that filled the queue */
+    bool awaits_reply;     /* a task is handling a message, and the next one has to wait */
+    bool has_input;        /* more input has come meanwhile, so reading is paused */
+    bool has_ended;        /* the peer's end has come meanwhile */
+    struct ln_job end_job; /* reports that end after the reply */
+    bool takes_errors;     /* there is an on_error */
     bool queue_replies;
 };
 
@@ -80,6 +84,14 @@ void ln_conn_apply_pause(struct ln_conn *c);
 /* Decodes bytes that have arrived, and calls on_message for each message: returns how many bytes
  * were taken. In conn_messages.c. */
 size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len);
+
+/* The methods that task/handler.lua uses, in conn_messages.c. */
+int ln_conn_await_reply(lua_State *L);
+int ln_conn_reply(lua_State *L);
+int ln_conn_reply_error(lua_State *L);
+
+/* The box at index 1, or raises. */
+struct ln_conn *ln_conn_check(lua_State *L);
 
 /* Pushes host and port; or nil, message, code. */
 int ln_push_addr(lua_State *L, int status, const struct ln_addr *addr);

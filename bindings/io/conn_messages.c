@@ -54,7 +54,7 @@ static int call_messages(lua_State *L) {
     }
     d->values = VALUES;
     luaL_checkstack(L, LN_DECODER_MAX_VALUES + LUA_MINSTACK, "too many arguments");
-    while (rc > 0 && !b->enough && takes_messages(s)) {
+    while (rc > 0 && !b->enough && !b->c->awaits_reply && takes_messages(s)) {
         lua_pushvalue(L, FUNCTION);
         lua_pushvalue(L, BOX);
         rc = d->ops->next(L, d, b->data + b->taken, b->len - b->taken, &b->taken);
@@ -135,9 +135,71 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len) {
         reject(&b);
     else if (b.status != LN_OK)
         ln_stream_abort(s, b.status);
-    else if (b.enough && takes_messages(s)) {
+    else if (c->awaits_reply && b.taken < len) {
+        c->has_input = true; /* only now, because a pause costs two system calls */
+        ln_conn_apply_pause(c);
+    } else if (b.enough && takes_messages(s)) {
         ln_stream_pause(s); /* what is left is offered in the next turn */
         ln_stream_resume(s);
     }
     return b.taken;
+}
+
+/* ---- replies of handlers that wait */
+
+int ln_conn_await_reply(lua_State *L) {
+    struct ln_conn *c = ln_conn_check(L);
+    luaL_argcheck(L, c->decoder || !c->stream, 1, "a connection with a decoder expected");
+    luaL_argcheck(L, !c->awaits_reply, 1, "another handler of this connection is running");
+    c->awaits_reply = true;
+    return 0;
+}
+
+static void on_late_end(struct ln_job *job) {
+    struct ln_stream *s = LN_OWNER(struct ln_conn, end_job, job)->stream;
+    if (ln_stream_state(s) == LN_STREAM_OPEN)
+        ln_conn_events.on_end(s);
+}
+
+/* Sends the value at 2, if there is one, and takes messages again. */
+int ln_conn_reply(lua_State *L) {
+    struct ln_conn *c = ln_conn_check(L);
+    if (!c->stream)
+        return 0;
+    if (lua_gettop(L) > 1) {
+        lua_settop(L, 2);
+        reply(L, &(struct batch){.c = c});
+    }
+    c->awaits_reply = c->has_input = false;
+    ln_conn_apply_pause(c);
+    if (c->has_ended)
+        ln_loop_defer(c->process->loop, &c->end_job, on_late_end);
+    c->has_ended = false;
+    return 0;
+}
+
+static int answer_error(lua_State *L) {
+    enum { CONN = 1, RAISED };
+    ln_conn_push(L, ln_conn_check(L));
+    lua_rawgeti(L, -1, LN_ON_ERROR);
+    lua_replace(L, RAISED + 1);
+    lua_settop(L, RAISED + 1);
+    lua_pushvalue(L, CONN);
+    lua_rotate(L, RAISED, -1); /* conn, on_error, conn, raised */
+    lua_call(L, 2, LUA_MULTRET);
+    return ln_conn_reply(L);
+}
+
+int ln_conn_reply_error(lua_State *L) {
+    struct ln_conn *c = ln_conn_check(L);
+    lua_settop(L, 2);
+    if (c->stream && c->takes_errors) {
+        lua_pushcfunction(L, answer_error);
+        lua_insert(L, 1);
+        if (lua_pcall(L, 2, 0, 0) == LUA_OK)
+            return 0;
+    }
+    if (c->stream)
+        ln_stream_abort(c->stream, LN_ECALLBACK);
+    return 1;
 }

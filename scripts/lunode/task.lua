@@ -7,6 +7,7 @@
 -- * A task's error goes to the tasks that join it, or otherwise to loop.on_error.
 
 local endpoint = require "lunode.task.endpoint"
+local handler = require "lunode.task.handler"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
@@ -22,6 +23,7 @@ local M = {
   channel = sync.channel,
   connect = endpoint.connect,
   listen = endpoint.listen,
+  handler = handler.handler,
 }
 
 ---@class lunode.task

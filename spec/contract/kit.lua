@@ -54,6 +54,7 @@ local function real_world(volume)
     udp = require "lunode.udp",
     log = require "lunode.log",
     store = require "lunode.store",
+    task = require "lunode.task",
     directory = tmp.dir,
     certificate = certificate.make,
     volume = volume,
@@ -87,6 +88,7 @@ local function simulated_world(volume)
     udp = node:require "lunode.udp",
     log = node:require "lunode.log",
     store = node:require "lunode.store",
+    task = node:require "lunode.task",
     volume = volume,
     simulated = true,
   }

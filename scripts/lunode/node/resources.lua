@@ -685,6 +685,9 @@ local WRAPPERS = {
   },
   ["lunode.task"] = {
     connect = client,
+    handler = function(self, fn, handler)
+      return fn(in_set(self, handler))
+    end,
     spawn = function(self, fn, ...)
       return adopt(self, fn(...), (self.is_loading or not self.is_whole) and cancel or nil)
     end,

@@ -552,6 +552,11 @@ function M.spawn(fn, ...)
   return task
 end
 
+---Makes a task and runs it until it waits or ends. For callbacks of the loop.
+function M.start(fn, ...)
+  M.wake_now(make(fn, ...), START)
+end
+
 ---Makes a task that runs only in `resume`.
 ---@return table task
 function M.host(fn, ...)
