@@ -113,6 +113,12 @@ local function is_members(rows)
   return ok and type(identity) == "table" and identity.disk ~= nil and identity.cluster ~= nil
 end
 
+-- The backup of a custom node is a store too, but no log has led to its rows (node/custom/store.lua).
+local function is_custom_nodes(rows)
+  local identity = rows:applied() == 0 and msgpack.decode(rows:get "identity" or "")
+  return type(identity) == "table" and #identity == 3 and math.type(identity[1]) ~= nil
+end
+
 local OPTIONS = {
   "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
 }
@@ -166,6 +172,9 @@ function M.open(options)
   elseif is_members(self.store) then
     self.store:close()
     return nil, ("%s belongs to a member of a cluster"):format(options.dir), "EFOREIGN", "member"
+  elseif is_custom_nodes(self.store) then
+    self.store:close()
+    return nil, ("%s is the store of a custom node"):format(options.dir), "EFOREIGN"
   end
   self.log, err, code = log.open(options.dir .. "/log", { segment_size = options.segment })
   if not self.log then

@@ -175,15 +175,14 @@ describe("the commands for kv and services", function()
       end
     end
     local ON_DATA = {
-      { "backup", "data", "out" }, { "check", "data" }, { "dump", "data" }, { "export", "data", "out.rdb" },
+      { "export", "data", "out.rdb" },
       { "cluster", "recover", "data", "--yes" },
     }
     refuse(ON_DATA)
-    refuse { { "cluster", "status", "--node", address }, { "backup", "unix:data/console.sock", "out" } }
+    refuse { { "cluster", "status", "--node", address } }
     member:kill "TERM"
     assert.equal(0, member:wait(60))
     refuse(ON_DATA)
-    refuse { { "check", "data/store" }, { "backup", "data/store", "out" } }
   end)
 end)
 

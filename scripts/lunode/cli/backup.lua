@@ -2,6 +2,7 @@
 
 local arguments = require "lunode.cli.arguments"
 local copy = require "lunode.cli.copy"
+local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
 local loop = require "lunode.loop"
@@ -27,7 +28,7 @@ a standalone node.
 
 OUT is a data directory: `lunode kv --data OUT` runs from it, `lunode check OUT` checks it, and
 `lunode restore OUT DATA` restores it. An interrupted or failed backup is deleted. If that is impossible (SIGKILL, power
-loss), nodes refuse to start from the incomplete directory.
+loss), nodes refuse to start from the incomplete directory. A custom node runs only from a restored backup.
 
 With --continuous, OUT receives a base backup and then every log entry as it is written, for point-in-time recovery
 (`lunode restore --to`). The command runs until it is interrupted, waits while the node is down, and starts a new base
@@ -67,7 +68,7 @@ local function watch(stream, chunk, out)
   local result, err = stream:result()
   if err then
     return nil, err.code == "ENOMETHOD"
-      and "the process behind this console does not support backups: it is a script, a custom node or an older release"
+      and "the process behind this console does not support backups: it is a script or an older release"
       or err.message, err.code
   elseif type(result) ~= "table" or not (math.tointeger(result.rows) and math.tointeger(result.bytes)
     and math.tointeger(result.index)) then
@@ -141,7 +142,11 @@ local function run_continuous(source, out, on_interrupt, keep)
   elseif not out then
     source, out = "./data", source
   end
-  return require("lunode.cli.continuous").run(source:match "^unix:(.+)$" or source .. "/console.sock", out, days,
+  local path = source:match "^unix:(.+)$" or source .. "/console.sock"
+  if custom_data.parts(path:match "^(.*)/" or ".") then
+    return files.complain "a custom node has no log that can be followed; omit --continuous"
+  end
+  return require("lunode.cli.continuous").run(path, out, days,
     function(path, to)
       return ask(path, to, function() end)
     end, on_interrupt)
@@ -154,9 +159,12 @@ local function run(source, out, on_interrupt, given)
     files.complain "warning: --keep has no effect without --continuous; no older backup is deleted"
   end
   local path = source:match "^unix:(.+)$"
-  local info, err
+  local from, info, err
   if not path then
-    info, err = store.inspect(source)
+    from, err = custom_data.source(source)
+    if from then
+      info, err = store.inspect(from)
+    end
     if not info then
       return files.complain(files.without_option(err))
     end
@@ -166,7 +174,7 @@ local function run(source, out, on_interrupt, given)
   if path or info.locked then
     result, seconds = ask(path or source .. "/console.sock", out, on_interrupt)
   else
-    result, seconds = copy.copy(source, out, on_interrupt)
+    result, seconds = copy.copy(from, out, on_interrupt)
   end
   if not result then
     return files.complain(("no backup was made: %s"):format(files.without_option(seconds)))

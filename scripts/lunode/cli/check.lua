@@ -3,6 +3,7 @@
 local arguments = require "lunode.cli.arguments"
 local check_rows = require "lunode.cli.check_rows"
 local check_service = require "lunode.cli.check_service"
+local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local history = require "lunode.cli.history"
 local interruptible = require "lunode.cli.interruptible"
@@ -25,7 +26,7 @@ and the key counts. Log entries that are not yet in the store are not applied; a
 
 A torn tail is a last write that a crash interrupted. It is reported, but it is not corruption, because nothing in it
 was acknowledged as durable; the next start truncates it. While a node has the directory open, only its log can be
-checked. To check the store, make a backup and check that.
+checked. To check the store, make a backup and check that; for a custom node, the command does so itself, in $TMPDIR.
 
 For the output of `lunode backup --continuous`, the command checks every base backup and prints the time ranges that can
 be restored.
@@ -108,7 +109,9 @@ end
 -- What has to be so between the two.
 local function check_both(report)
   local entries, rows = report.log, report.store
-  if rows.rows == 0 and rows.unreadable == 0 and not entries then
+  if report.member and not report.member.dir then -- these are the member's own rows, which no log entry has written
+    rows.unknown = 0
+  elseif rows.rows == 0 and rows.unreadable == 0 and not entries then
     report.damages[#report.damages + 1] =
       "the directory is empty: no node has run from it, or a backup was interrupted at its start"
   elseif entries and report.member and entries.last < rows.applied then
@@ -125,6 +128,8 @@ local function open_data(report)
   local opened, err, code = view.open(report.dir)
   if not opened then
     return nil, err, code
+  elseif select(2, pcall(custom_data.is_due, opened.store)) == true then
+    return opened, nil, nil, custom_data
   end
   local ok, found, why, cause = pcall(member.of, opened.store, report.dir)
   if not ok or why then
@@ -141,7 +146,7 @@ local function open_data(report)
 end
 
 local function check_store(report, on_interrupt, config)
-  local opened, err, code = open_data(report)
+  local opened, err, code, check = open_data(report)
   if code == "ENOSYS" then -- such as an engine that this build lacks, which says nothing about the data
     report.unreadable = err
     return
@@ -153,7 +158,7 @@ local function check_store(report, on_interrupt, config)
   on_interrupt(function()
     interrupted = true
   end)
-  local check = check_service.is_due(opened.store) and check_service or check_rows
+  check = check or check_service.is_due(opened.store) and check_service or check_rows
   local ok, result, skipped = pcall(check.check, opened.store, function(why)
     return opened:explain(why)
   end, function(so_far)
@@ -252,7 +257,7 @@ local function run_history(dir, format, run, config)
   return code
 end
 
-local function run(dir, format, span, config)
+local function run(dir, format, span, config, name)
   local report = {
     dir = dir, ok = true, damages = {}, notes = {}, log = nil, store = nil, member = nil, foreign = nil,
     not_checked = {}, span = span,
@@ -265,8 +270,12 @@ local function run(dir, format, span, config)
   if not info then
     report.damages[1] = err
   else
-    check_log(report)
-    if info.locked then
+    if not name then -- a custom node's store has no log
+      check_log(report)
+    end
+    if info.locked and select(2, custom_data.parts(dir .. "/..")) then -- self:replicate: there is no backup
+      report.not_checked[1] = ("the store, because process %s has it open"):format(info.pid or "?")
+    elseif info.locked then
       report.not_checked[1] = ("the store, because process %s has it open: make a backup (lunode backup %s OUT) and "
         .. "check that"):format(info.pid or "?", dir)
     else
@@ -281,6 +290,10 @@ local function run(dir, format, span, config)
   elseif report.unreadable then
     return files.complain(report.unreadable)
   end
+  if name and report.store and dir ~= name .. "/store" and dir ~= name then
+    report.store.saved = nil -- that of the temporary backup
+  end
+  report.dir = name or dir
   describe_store(report)
   report.ok = #report.damages == 0
   local say = format == "json" and print_json or print_text
@@ -294,7 +307,9 @@ function M.main(words)
   local names, given = arguments.read(words, { format = arguments.choice { "text", "json" }, config = arguments.TEXT })
   arguments.expect(words, #names, "DATA is", 1)
   return history.is_one(names[1]) and run_history(names[1], given.format, run, given.config)
-    or run(names[1], given.format, nil, given.config)
+    or custom_data.each_store(names[1], function(path, name)
+      return run(path, given.format, nil, given.config, name)
+    end)
 end
 
 return M

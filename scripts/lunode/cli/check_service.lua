@@ -22,7 +22,6 @@ function M.is_due(store)
 end
 
 local function check_row(report, store, row, value)
-  report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
   if row:sub(1, 1) == "d" or row < "\x40" and row:sub(3, 3) == "d" then -- the latter of a service that is spread
     report.keys = report.keys + 1
     report.expires = report.expires + (value:byte() == 0xC1 and 1 or 0)
@@ -63,13 +62,13 @@ local function own_check(store, config)
     or {}
 end
 
+---Reads every row, and collects the damage that `check` finds in it.
 ---@param store lunode.store_handle
 ---@param explain fun(err: any): string
 ---@param yield fun(report: lunode.cli.rows_report): boolean?  is called now and then; true ends the check
----@param config string?  the service's config file
+---@param check fun(report: lunode.cli.rows_report, store: lunode.store_handle, row: string, value: string): string?
 ---@return lunode.cli.rows_report? report  nil: ended before
----@return string? skipped  why the service's own check could not run
-function M.check(store, explain, yield, config)
+function M.scan(store, explain, yield, check)
   local saved = store:get(keys.SAVED_ROW)
   local report = {
     rows = 0, bytes = 0, keys = 0, expires = 0, unknown = 0, unreadable = 0, applied = store:applied(),
@@ -78,7 +77,8 @@ function M.check(store, explain, yield, config)
   local interrupted = false
   local ok, err = pcall(function()
     for row, value in store:scan "" do
-      local damage = check_row(report, store, row, value)
+      report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
+      local damage = check(report, store, row, value)
       if damage and #report.damages < MOST then
         report.damages[#report.damages + 1] = damage
       end
@@ -96,6 +96,20 @@ function M.check(store, explain, yield, config)
   end
   if store:get(keys.FORMAT_ROW) == keys.UNFINISHED then
     report.damages[#report.damages + 1] = "it is a backup that was never finished; make the backup again"
+  end
+  return report
+end
+
+---@param store lunode.store_handle
+---@param explain fun(err: any): string
+---@param yield fun(report: lunode.cli.rows_report): boolean?
+---@param config string?  the service's config file
+---@return lunode.cli.rows_report? report  nil: ended before
+---@return string? skipped  why the service's own check could not run
+function M.check(store, explain, yield, config)
+  local report = M.scan(store, explain, yield, check_row)
+  if not report then
+    return nil
   end
   local problems, skipped = own_check(store, config)
   for _, damage in ipairs(problems) do

@@ -2,6 +2,7 @@
 -- has beyond that. The copying itself is lunode.node.backup.
 
 local backup = require "lunode.node.backup"
+local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local keys = require "lunode.kv.keys"
 local log_tail = require "lunode.cli.log_tail"
@@ -87,7 +88,7 @@ end
 
 -- The store with the data, as a view that changes nothing, and the log of what it lacks. Of a member of a cluster
 -- without that log: whether an entry in it is committed, no member knows by itself.
-local function open_data(from, limit)
+local function open_data(from, limit, takes_custom)
   local info = store.inspect(from)
   if info and info.locked then
     return nil, nil,
@@ -97,6 +98,8 @@ local function open_data(from, limit)
   local opened, err = view.open(from)
   if not opened then
     return nil, nil, err
+  elseif takes_custom and custom_data.is_due(opened.store) then
+    return opened
   end
   local whose, why = member.of(opened.store, from)
   if not whose and not why then
@@ -125,14 +128,21 @@ M.open = open_data
 ---@param to string
 ---@param on_interrupt fun(fn: fun())
 ---@param limit? integer  the last log entry to include
+---@param is_restore? boolean  a node is to run from `to`
 ---@return lunode.node.backup? result
 ---@return number|string seconds_or_err
-function M.copy(from, to, on_interrupt, limit)
-  local opened, tail, err = open_data(from, limit)
+function M.copy(from, to, on_interrupt, limit, is_restore)
+  local opened, tail, err = open_data(from, limit, true)
   if not opened then
     return nil, err
   end
-  local result, seconds = perform(from, opened.store, tail, to, on_interrupt)
+  local target, result, seconds = to, nil, nil ---@type string?, lunode.node.backup?, any
+  if is_restore and custom_data.is_due(opened.store) then
+    target, seconds = custom_data.create(to)
+  end
+  if target then
+    result, seconds = perform(from, opened.store, tail, target, on_interrupt)
+  end
   opened:close()
   return result, result and seconds or opened:explain(seconds)
 end

@@ -57,6 +57,15 @@ local function console(member)
     end
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
+  local function backup(ctx, request)
+    if member.cluster then
+      error({ code = "ENOTSUP", message = require("lunode.cli.custom_data").REPLICATED }, 0)
+    end
+    return stores.copies(member.store):serve(ctx, request)
+  end
+  local function rows(prefix)
+    return require("lunode.repl.rows").list({ member.store }, prefix)
+  end
   local function reload()
     local done = task.event()
     loop.defer(function()
@@ -68,8 +77,8 @@ local function console(member)
     end
     return { name = member.name, member = member.id }
   end
-  return { self = member.self }, {
-    name = ("%s %s"):format(member.name, member.id), methods = { reload = reload, raft = raft },
+  return { self = member.self, rows = rows }, {
+    name = ("%s %s"):format(member.name, member.id), methods = { reload = reload, raft = raft, backup = backup },
   }
 end
 

@@ -2,6 +2,7 @@
 
 local arguments = require "lunode.cli.arguments"
 local check_service = require "lunode.cli.check_service"
+local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
 local log = require "lunode.log"
@@ -21,7 +22,8 @@ Prints the contents of a data directory without changing it: the log records, th
 Unprintable bytes are escaped as in Lua (\x00). Names such as (expire) are internal commands. For a cluster member, the
 member's own store is printed before the store with the data.
 
-While a node has the directory open, only its log can be printed. To see the store, dump a backup.
+While a node has the directory open, only its log can be printed. To see the store, dump a backup; for a
+custom node, the command does so itself, in $TMPDIR.
 
 options:
   --log    print only the log
@@ -75,9 +77,10 @@ local function dump_log(dir)
 end
 
 local function dump_rows(opened, state)
-  local count, of_service = 0, check_service.is_due(opened.store)
+  local count, of_service, is_custom = 0, check_service.is_due(opened.store), custom_data.is_due(opened.store)
   for row, value in opened.store:scan("") do
-    say(of_service and readable_service.row(row, value) or readable.row(row, value))
+    say(is_custom and custom_data.row(row, value) or of_service and readable_service.row(row, value)
+      or readable.row(row, value))
     count = count + 1
     if count % TURN == 0 then
       task.yield()
@@ -89,7 +92,9 @@ local function dump_rows(opened, state)
 end
 
 local function dump_store(dir, info, state)
-  if info.locked then
+  if info.locked and select(2, custom_data.parts(dir .. "/..")) then -- self:replicate: there is no backup
+    return files.complain(("the store in %s is not shown because process %s has it open"):format(dir, info.pid or "?"))
+  elseif info.locked then
     return files.complain(("the store in %s is not shown because process %s has it open; "
       .. "make a backup (`lunode backup %s OUT`) and dump that"):format(dir, info.pid or "?", dir))
   end
@@ -136,7 +141,9 @@ end
 function M.main(words)
   local names, given = arguments.read(words, { log = arguments.FLAG, store = arguments.FLAG })
   arguments.expect(words, #names, "DATA is", 1)
-  local ok, result = pcall(run, names[1], given)
+  local ok, result = pcall(custom_data.each_store, names[1], function(path)
+    return run(path, given)
+  end)
   if ok then
     return result
   elseif type(result) == "table" and result.gone then

@@ -2,6 +2,7 @@
 
 local arguments = require "lunode.cli.arguments"
 local copy = require "lunode.cli.copy"
+local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local history = require "lunode.cli.history"
 local interruptible = require "lunode.cli.interruptible"
@@ -17,8 +18,8 @@ usage: lunode restore BACKUP DATA
        lunode restore --to MOMENT BACKUP [DATA]
 
 Restores a backup into the directory DATA, which must be empty or not exist. Then start the node with
-`lunode kv --data DATA`, or a service with `lunode run FILE --data DATA`. The backup is not changed and may be on
-read-only media. (To run from the backup itself, give it as --data.)
+`lunode kv --data DATA`, or a service or a custom node with `lunode run FILE --data DATA`. The backup is not changed and
+may be on read-only media. (To run kv or a service from the backup itself, give it as --data.)
 
 From the output of `lunode backup --continuous`, the command restores the latest state, or with --to the state at a
 point in time, and prints the time that it reached. Keys that have expired since then are deleted when a node starts. A
@@ -68,7 +69,11 @@ end
 
 local function run(from, to, on_interrupt, given)
   to = to or "./data"
-  local moment, target, err
+  local moment, target
+  local source, err = custom_data.source(from)
+  if not source then
+    return fail(err)
+  end
   if given.to then
     moment, err = moments.parse(given.to)
     if not moment then
@@ -78,15 +83,15 @@ local function run(from, to, on_interrupt, given)
   if moment or history.is_one(from) then
     target, err = history.find(from, moment)
   else
-    local _, why, code = store.inspect(from)
+    local _, why, code = store.inspect(source)
     err = code == "EFOREIGN" and of_several_groups(from) or why
   end
   if err then
     return fail(err)
   end
-  local source = target and target.dir or from
+  source = target and target.dir or source
   local owner = ownership.find(to, to:match "^(.*/)[^/]+/*$" or ".", source)
-  local result, seconds = copy.copy(source, to, on_interrupt, target and target.index)
+  local result, seconds = copy.copy(source, to, on_interrupt, target and target.index, true)
   if not result then
     return fail(seconds)
   elseif target and result.index ~= target.index then

@@ -27,6 +27,7 @@ local COMMANDS = {
   { "acl", 'acl("LIST")', "runs an ACL subcommand" },
   { "status", "status()", "this member's Raft state" },
   { "metrics", "metrics()", "this member's metrics" },
+  { "rows", "rows(prefix?)", "the first 10,000 rows of this member's store" },
   { "failures", "failures()", "the scheduled calls and effects that have failed" },
   { "operations", "operations()", "calls, failures and execution time of each operation on this member" },
   { "slowlog", "slowlog(seconds?)", "the latest slow calls on this member; sets the threshold" },

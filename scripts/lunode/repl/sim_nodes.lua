@@ -1,15 +1,12 @@
 -- What a prompt sees of a simulated world: the variables and rows of its nodes, the messages in flight and the faults.
 -- Moves nothing.
 
-local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local locals = require "lunode.repl.locals"
+local rows = require "lunode.repl.rows"
 local traces = require "lunode.sim.trace"
 
 local M = {}
-
-local MAX_ROWS = 10000
-local CELL = { bytes = 60, size = 200, width = math.huge }
 
 local lives = setmetatable({}, { __mode = "k" }) -- the locals that were found, by the globals of a node's life
 
@@ -96,19 +93,8 @@ end
 ---@return { key: string, value: any }[]
 function M.rows(node, prefix)
   check_alive(node)
-  local rows, self = {}, member_of(node).self
-  for _, store in ipairs(self and { self.store } or find_locals(node).stores) do
-    local is_open, scan = pcall(store.scan, store, prefix)
-    for key, value in is_open and scan or next, {} do
-      if key:sub(1, #prefix) ~= prefix or #rows == MAX_ROWS then
-        break
-      end
-      rows[#rows + 1] = { key = key, value = value }
-    end
-  end
-  return listing.table(rows, { "KEY", "VALUE" }, function(row)
-    return { (inspect.inspect(row.key, CELL)), (inspect.inspect(row.value, CELL)) }
-  end)
+  local self = member_of(node).self
+  return rows.list(self and { self.store } or find_locals(node).stores, prefix)
 end
 
 -- The ids of the TCP segments that a socket will send again.

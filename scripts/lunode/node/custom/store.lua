@@ -4,6 +4,7 @@
 
 local barrier = require "lunode.barrier"
 local loop = require "lunode.loop"
+local marks = require "lunode.node.marks"
 local msgpack = require "lunode.msgpack"
 local stores = require "lunode.store"
 local suggest = require "lunode.options.suggest"
@@ -26,6 +27,7 @@ local UNLIMITED = { max_message = 1 << 40, max_values = 0xFFFFFFFF } -- the deco
 ---@field package bytes integer  the size of that batch
 ---@field package syncing integer?  the mark of the batch that the thread is syncing
 ---@field package is_due boolean  a call at the end of this iteration is scheduled
+---@field package copies lunode.node.copies?
 ---@field package watch lunode.timer?  active while the thread is syncing
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.store", __inspect = function() return {} end }
@@ -201,7 +203,45 @@ end
 ---@param self lunode.node.store
 function M.close(self)
   self:sync()
+  if self.copies then
+    self.copies:close()
+  end
   self.handle:close()
+end
+
+---Makes backups. They contain whole batches, and so every write that was acknowledged.
+---@param self lunode.node.store
+---@return lunode.node.copies
+function M.copies(self)
+  local handle = self.handle
+  local batches = {
+    snapshot = function() return handle:sealed_snapshot() end,
+    stats = function() return handle:stats() end,
+  }
+  self.copies = self.copies or require("lunode.node.copies").new(function() return batches end, function() return 0 end)
+  return self.copies
+end
+
+---Whether a store is that of a custom node, or a backup of one.
+---@param handle lunode.store_handle
+---@return boolean
+function M.is_custom(handle)
+  local owner = msgpack.decode(handle:get(IDENTITY) or "")
+  return type(owner) == "table" and math.type(owner[1]) ~= nil
+end
+
+---Decodes a row of such a store. Raises an error if it is malformed.
+---@param row string
+---@param bytes string
+---@return "key"|"identity"|"members"|nil kind  nil: custom nodes write no such row
+---@return any value
+---@return string? key  the script's
+function M.parse(row, bytes)
+  if row:sub(1, #ROW) == ROW then
+    return "key", decode(bytes), row:sub(#ROW + 1)
+  elseif row == IDENTITY or row == MEMBERS then
+    return row, decode(bytes)
+  end
 end
 
 ---@param self lunode.node.store
@@ -228,7 +268,9 @@ end
 local function claim(handle, dir, name, id)
   local bytes, err = handle:get(IDENTITY)
   local owner = bytes and msgpack.decode(bytes)
-  if not (bytes or err) then
+  if handle:get(marks.FORMAT_ROW) == marks.UNFINISHED then
+    return ("%s was not restored completely; delete it and restore the backup again"):format(dir)
+  elseif not (bytes or err) then
     handle:put(IDENTITY, msgpack.encode { FORMAT, name, id })
     return select(2, handle:commit(true))
   elseif owner and owner[1] ~= FORMAT then
@@ -246,7 +288,8 @@ end
 ---@return string? err
 function M.open(options, name)
   if stores.inspect(options.dir) then
-    return nil, ("%s belongs to `lunode kv` or a service; choose another --data"):format(options.dir)
+    return nil, ("%s belongs to `lunode kv` or a service, or is a backup; choose another --data, or restore the backup "
+      .. "with `lunode restore %s DATA`"):format(options.dir, options.dir)
   end
   local handle, err = stores.open(options.dir .. "/store", { engine = options.engine })
   err = err or claim(handle, options.dir, name, options.id)

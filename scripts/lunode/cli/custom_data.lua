@@ -1,0 +1,110 @@
+-- The data directory of a custom node, for backup, restore, check and dump. Its store is in store/, whereas a backup is
+-- a store itself, like that of any node.
+
+local files = require "lunode.cli.files"
+local inspect = require "lunode.repl.inspect"
+local interruptible = require "lunode.cli.interruptible"
+local readable = require "lunode.cli.readable"
+local store = require "lunode.store"
+local stores = require "lunode.node.custom.store"
+
+local M = {}
+
+local WHOLE = { width = 1 << 30, depth = 40, items = 1 << 30, bytes = 1 << 30, size = 1 << 30 }
+
+M.REPLICATED = "this custom node calls self:replicate, and a backup would lack its state machine; replace a lost "
+  .. "member with `lunode cluster`, or stop a member and copy its directory"
+
+M.is_due = stores.is_custom
+
+---@param dir string
+---@return string? store  nil if it is not the data directory of a custom node
+---@return string? raft  the directory of `self:replicate`
+function M.parts(dir)
+  if files.exists(dir .. "/store/FORMAT") and not files.exists(dir .. "/FORMAT") then
+    return dir .. "/store", files.exists(dir .. "/raft/FORMAT") and dir .. "/raft" or nil
+  end
+end
+
+---The store that a backup of a directory copies.
+---@param dir string  of any node
+---@return string? store
+---@return string? err
+function M.source(dir)
+  local path, raft = M.parts(dir)
+  if raft then
+    return nil, M.REPLICATED
+  end
+  return path or dir
+end
+
+---Calls `fn` for each store of a node. The store of a running custom node is read through a temporary backup, because
+---it has no log that could be read instead.
+---@param dir string
+---@param fn fun(path: string, name: string?): integer  `name` is given for a custom node's own store
+---@return integer code  the highest of its exit codes
+function M.each_store(dir, fn)
+  local path, raft = M.parts(dir)
+  if not path then
+    return fn(dir)
+  elseif raft or not (store.inspect(path) or {}).locked then
+    local code = fn(path, raft and path or dir)
+    return raft and code ~= files.EXIT_INTERRUPTED and math.max(code, fn(raft)) or code
+  end
+  local place, err = files.shell 'mktemp -d "${TMPDIR:-/tmp}/lunode-copy-XXXXXX"'
+  if not place then
+    return files.complain("cannot create a temporary directory: " .. err)
+  end
+  local _ <close> = setmetatable({}, { __close = function() files.shell("rm -rf -- " .. files.quote(place)) end })
+  local code = interruptible.run(function(on_interrupt)
+    local result, why = require("lunode.cli.backup").of_running(dir .. "/console.sock", place, on_interrupt)
+    return result and 0 or files.complain(("cannot read the store of the running node: %s"):format(why))
+  end)
+  return code == 0 and fn(place, dir) or code
+end
+
+---Creates the data directory for a restored store.
+---@param dir string
+---@return string? store  where the store goes
+---@return string? err
+function M.create(dir)
+  local quoted = files.quote(dir)
+  local names, err = files.shell(("{ test -d %s || mkdir -m 700 -- %s; } && ls -A -- %s"):format(quoted, quoted,
+    quoted))
+  if names and names ~= "" and names ~= "lost+found" then
+    return nil, ("%s already contains data; give an empty or a new directory"):format(dir)
+  end
+  return names and dir .. "/store", err
+end
+
+---One line about a row.
+---@param row string
+---@param bytes string
+---@return string
+function M.row(row, bytes)
+  local ok, kind, value, key = pcall(stores.parse, row, bytes)
+  if not (ok and kind) then
+    return row:byte() == 0xFF and readable.row(row, bytes)
+      or ("row %s %s"):format(readable.quote(row), readable.quote(bytes))
+  end
+  local text = inspect.inspect(value, WHOLE):gsub("\n%s*", " ")
+  return ("%s %s"):format(key and "key " .. readable.quote(key) or kind, text)
+end
+
+local function check_row(report, _, row, bytes)
+  local ok, kind = pcall(stores.parse, row, bytes)
+  report.keys = report.keys + (kind == "key" and 1 or 0)
+  report.unknown = report.unknown + (not kind and row:byte() ~= 0xFF and 1 or 0)
+  return not ok and ("the row %s is malformed"):format(readable.quote(row)) or nil
+end
+
+---As lunode.cli.check_service.check.
+---@param handle lunode.store_handle
+---@param explain fun(err: any): string
+---@param yield fun(report: lunode.cli.rows_report): boolean?
+---@return lunode.cli.rows_report? report
+function M.check(handle, explain, yield)
+  return require("lunode.cli.check_service").scan(handle, explain, yield, check_row)
+end
+
+return M

@@ -1,0 +1,31 @@
+-- rows(), at the prompt of a simulation and of a custom node.
+
+local inspect = require "lunode.repl.inspect"
+local listing = require "lunode.repl.listing"
+
+local M = {}
+
+local MAX_ROWS = 10000
+local CELL = { bytes = 60, size = 200, width = math.huge }
+
+---@param stores (lunode.node.store|lunode.store_handle)[]
+---@param prefix? string
+---@return { key: string, value: any }[]
+function M.list(stores, prefix)
+  prefix = prefix == nil and "" or type(prefix) == "string" and prefix or error("rows: the prefix must be a string", 0)
+  local rows = {}
+  for _, store in ipairs(stores) do
+    local is_open, scan = pcall(store.scan, store, prefix)
+    for key, value in is_open and scan or next, {} do
+      if key:sub(1, #prefix) ~= prefix or #rows == MAX_ROWS then
+        break
+      end
+      rows[#rows + 1] = { key = key, value = value }
+    end
+  end
+  return listing.table(rows, { "KEY", "VALUE" }, function(row)
+    return { (inspect.inspect(row.key, CELL)), (inspect.inspect(row.value, CELL)) }
+  end)
+end
+
+return M

@@ -1,0 +1,92 @@
+-- backup, restore, check, dump and rows() for custom nodes, on real processes.
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local rpc = require "lunode.rpc"
+local store = require "lunode.store"
+local tmp = require "lunode.test.tmp"
+
+local SCRIPT = [[
+return require("lunode.node").define { name = "test", start = function(self)
+  self:serve {
+    get = function(_, key) return self.store:get(key) end,
+    put = function(_, key, value) self.store:put(key, value) end,
+  }
+  %s
+end }]]
+
+describe("the data of a custom node", function()
+  local dir
+
+  local function start(body, ...)
+    tmp.write(dir .. "/test.lua", SCRIPT:format(body))
+    local member = lunode.start { "run", "test.lua", "--listen", "127.0.0.1:0", cwd = dir, ... }
+    return member, "127.0.0.1:" .. lunode.port_of(member)
+  end
+
+  local function call(address, name, ...)
+    local peer <close> = rpc.peer(address, { timeout = 60 })
+    return (peer:call(name, { ... }))
+  end
+
+  local function stop(member)
+    member:kill "TERM"
+    assert.equal(0, member:wait(60))
+  end
+
+  local function says(expected, pattern, ...)
+    local code, out, err = lunode.run { cwd = dir, ... }
+    assert.equal(expected, code, out .. err)
+    assert.matches(pattern, out .. err)
+  end
+
+  before_each(function()
+    dir = tmp.dir()
+  end)
+
+  it("is backed up, checked and dumped, running or stopped, and restored", function()
+    local member, address = start ""
+    call(address, "put", "a\n", { 1, "two" })
+    says(0, '"a\\n" +{ 1, "two" }', "attach", "data", "-e", "rows 'a'")
+    for _, name in ipairs { "online", "offline" } do
+      says(0, "backed up", "backup", "data", name)
+      for _, path in ipairs { "data", name } do
+        says(0, "1 key.*" .. path .. ": no damage\n", "check", path)
+        says(0, 'identity { 1, "test", "n1" }\nkey "a\\n" { 1, "two" }\n', "dump", path)
+      end
+      says(1, "already contains data", "restore", name, "data")
+      says(1, "lunode restore " .. name, "run", "test.lua", "--data", name)
+      says(1, "custom node", "kv", "--listen", "127.0.0.1:0", "--data", name)
+      says(0, "restored", "restore", name, name .. "-data")
+      local restored, its_address = start("", "--data", name .. "-data")
+      assert.same({ 1, "two" }, call(its_address, "get", "a\n"))
+      stop(restored)
+      if member:is_alive() then
+        says(1, "no log that can be followed", "backup", "--continuous", "data", "history")
+        stop(member)
+      end
+    end
+  end)
+
+  it("is reported as damaged if a value is malformed or a restore was interrupted", function()
+    stop((start ""))
+    local handle = assert(store.open(dir .. "/data/store"))
+    handle:put("rk", "\x92\x01")
+    handle:put("\xFFformat", "unfinished")
+    assert(handle:commit(true))
+    handle:close()
+    says(1, 'row "rk" is malformed.*never finished', "check", "data")
+    says(1, "not restored completely", "run", "test.lua")
+  end)
+
+  it("is checked and dumped, but not backed up, with self:replicate", function()
+    local address = "127.0.0.1:" .. ports.free()
+    local member = start("self:replicate { apply = print, snapshot = function() return '' end, restore = print }",
+      "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+    says(1, "self:replicate", "backup", "unix:data/console.sock", "out")
+    says(0, "not checked: the store", "check", "data")
+    stop(member)
+    says(1, "self:replicate", "backup", "data", "out")
+    says(0, "data/store: no damage.*data/raft: no damage", "check", "data")
+    says(0, 'identity { 1, "test".*configuration', "dump", "data")
+  end)
+end)
