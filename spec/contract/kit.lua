@@ -48,6 +48,7 @@ end
 
 local function real_world(volume)
   local world = {
+    barrier = require "lunode.barrier",
     loop = require "lunode.loop",
     tcp_client = require "lunode.tcp_client",
     tcp_server = require "lunode.tcp_server",
@@ -82,6 +83,7 @@ local function simulated_world(volume)
   local sim_world = sim.new { trace = 0 }
   local node = sim_world:node "spec"
   local world = {
+    barrier = node:require "lunode.barrier",
     loop = node:require "lunode.loop",
     tcp_client = node:require "lunode.tcp_client",
     tcp_server = node:require "lunode.tcp_server",

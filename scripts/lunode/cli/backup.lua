@@ -147,8 +147,8 @@ local function run_continuous(source, out, on_interrupt, keep)
     return files.complain "a custom node has no log that can be followed; omit --continuous"
   end
   return require("lunode.cli.continuous").run(path, out, days,
-    function(path, to)
-      return ask(path, to, function() end)
+    function(console, to)
+      return ask(console, to, function() end)
     end, on_interrupt)
 end
 
