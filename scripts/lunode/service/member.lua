@@ -575,7 +575,7 @@ function M.start(read_code, options)
     return id == self.driver.id and self:client_address() or self.upgrades:client_of(id)
   end)
   function self.admin.departure.is_busy()
-    return next(self.forwarding.asked) ~= nil
+    return next(self.forwarding.asked) ~= nil or self.forwarding.answered[1] ~= nil
   end
   self.copies = copies.new(function()
     return self.driver.store
