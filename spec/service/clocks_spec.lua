@@ -1,4 +1,4 @@
--- A clock that jumps ahead enters the log only if most members have it.
+-- A clock that jumps enters the log only if most members have it.
 
 local cluster_kit = require "spec.sim.kv_cluster_kit"
 local kit = require "spec.service.kit"
@@ -89,6 +89,16 @@ describe("a service's time", function()
 end)
 
 describe("a kv cluster", function()
+  sim_it("keeps a lock that a leader with a slow clock has granted", { seeds = 1, full = 20 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3)
+    local leader = cluster:leader()
+    world:jump_clock(leader, -600)
+    assert.same({ { ok = "OK" } }, kv_kit.ask_at(world, cluster.places[1], { "SET", "lock", "1", "NX", "EX", "300" }))
+    for _, place in ipairs(cluster.places) do
+      assert.near(300, kv_kit.ask_at(world, place, { "TTL", "lock" })[1], 3)
+    end
+  end)
+
   sim_it("expires keys when all clocks jump, and not when one does", { seeds = 2, full = 20 }, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()

@@ -1,0 +1,30 @@
+-- Values at the edges of what a handler gets and returns.
+
+local kit = require "spec.service.kit"
+
+describe("a service", function()
+  sim_it("gives a handler nil for a missing row, and not no value", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[
+      read = { count = function(ctx) return select("#", ctx.store:get "none") end },
+    ]], { members = 1 })
+    assert.equal(1, cluster:call(cluster:settle(), "count"))
+  end)
+
+  sim_it("returns to its event loop after each large result of a write", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[
+      write = { export = function(ctx) ctx.store:put("k", true) return ("x"):rep(1 << 20) end },
+    ]], { members = 1 })
+    local name = cluster:settle()
+    local before = cluster:member(name).writer.number
+    cluster:inside(name, function(member)
+      local calls = {}
+      for i = 1, 3 do
+        calls[i] = { name = "export", args = {} }
+      end
+      local access = world:get(name):require "lunode.service.auth.access"
+      member:submit(calls, 1, 3, { caller = access.CONSOLE }, function() end)
+    end)
+    world:run(0.3)
+    assert.is_true(cluster:member(name).writer.number - before >= 3)
+  end)
+end)

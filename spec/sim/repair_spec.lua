@@ -1,0 +1,185 @@
+-- A repair spreads no wrong row and destroys no good copy; a member that cannot work says so; removals cost nothing.
+
+local kit = require "spec.sim.health_kit"
+local sim_store = require "lunode.sim.store"
+
+local ONCE = { seeds = 1, full = 10, world = { compare = false } }
+
+local function corrupt(cluster, name)
+  sim_store.corrupt(cluster:node(name).cluster.store, cluster.row "k", cluster.encode "wrong")
+end
+
+local function kept_row(cluster, name, key)
+  return cluster:inside(name, function(_, load)
+    local store <close> = assert(load("lunode.store").open("data/data-kept", { create = false }))
+    return store:get(cluster.row(key))
+  end)
+end
+
+local function rows_of(cluster, asked)
+  local rows = {}
+  cluster:inside(asked, function(node, load)
+    local done = load("lunode.task").event()
+    node.admin:status(function(status)
+      for _, row in ipairs(status.members) do
+        rows[row.id] = row
+      end
+      done:resolve()
+    end, load("lunode.collections").map_of)
+    done:wait()
+  end)
+  return rows
+end
+
+for _, kind in ipairs { "kv", "service" } do
+  describe(("a cluster of %s"):format(kind), function()
+    sim_it("lets a damaged member outvote a leader with a wrong row, which keeps its store", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, odd = cluster:roles()
+      cluster:reopen(odd)
+      corrupt(cluster, leader)
+      cluster:rot(odd, cluster.row "other")
+      cluster:await(leader, "diverged")
+      cluster:await(odd, "ok")
+      cluster:await(leader, "ok")
+      for _, name in ipairs(cluster.names) do
+        assert.equal("v", (cluster:get(name, "k", true)))
+      end
+      assert.matches("kept in data/data%-kept.*lunode dump", world:get(leader):output())
+      cluster:reopen(leader)
+      assert.equal(cluster.encode "wrong", kept_row(cluster, leader, "k"))
+    end)
+
+    sim_it("does not repair a member while nobody can say which of the others is right", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, odd, third = cluster:roles()
+      corrupt(cluster, leader)
+      kit.causes.blank(cluster, odd)
+      world:run(12)
+      assert.equal(0, cluster:node(odd).health.repairs)
+      assert.equal("v", (cluster:get(third, "k", true)))
+      assert.matches("rebuild n%d %-%-from", rows_of(cluster, third)[odd].problem)
+    end)
+
+    sim_it("raises the alarm if a member has committed entries that the leader lacks", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local intact, restored, lagging = cluster:roles()
+      world:kill(lagging)
+      local older = world:fault { kind = "disk_rollback", nodes = { restored } }
+      assert(cluster:append(intact, "other", "+"))
+      world:kill(restored)
+      cluster:reopen(intact, function()
+        older:stop()
+        world:restart(restored)
+        world:restart(lagging)
+        assert(cluster:append(cluster:roles(), "k", "!"))
+      end)
+      for _ = 1, 2 do
+        cluster:await(intact, "diverged")
+        world:run(7)
+        assert.matches("lost acknowledged writes.*lunode backup", rows_of(cluster, lagging)[intact].problem)
+        assert.is_nil((cluster:get(intact, "other", true)))
+        assert.matches("v%+$", cluster:node(intact).cluster.store:get(cluster.row "other"))
+        cluster:reopen(intact)
+      end
+    end)
+
+    sim_it("replaces a leader whose disk hangs, until the sync returns", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, other = cluster:roles()
+      world:fault { kind = "disk_stall", nodes = { leader }, duration = 10 }
+      assert(cluster:append(other, "k", "!"))
+      cluster:await(leader, "stalled")
+      assert.not_equal(leader, (cluster:roles()))
+      assert.matches("a sync of the log", rows_of(cluster, other)[leader].problem)
+      cluster:await(leader, "ok")
+      assert.equal("v!", (cluster:get(leader, "k")))
+    end)
+
+    sim_it("is not healthy while two followers cannot reach each other", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, first, second = cluster:roles()
+      world:hold(first, second)
+      world:run(4)
+      local rows = rows_of(cluster, leader)
+      assert.same({ "ok", "partitioned" }, { rows[leader].state, rows[second].state })
+      assert.matches(first .. " cannot connect to it at " .. second, rows[second].problem)
+    end)
+
+    for _, role in ipairs { "leader", "follower" } do
+      sim_it(("removes a %s without an unknown outcome, which then refuses at once"):format(role), ONCE, function(world)
+        local cluster = kit.start(world, kind)
+        local leader, follower, third = cluster:roles()
+        local leaving, refusal = role == "leader" and leader or follower, "no answer"
+        world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 0.02 } -- a write is always in flight
+        world:get(third):require("lunode.loop").timer(0.1, function()
+          cluster:node(third).admin:change({ kind = "remove", id = leaving }, function(err)
+            refusal = err
+          end)
+        end)
+        local began, done, err = world.now, 0, nil
+        while not err and done < 100 do
+          err = select(2, cluster:append(leaving, "k", "!"))
+          done = done + (err and 0 or 1)
+        end
+        assert.matches("this member is removed", err)
+        assert.is_true(world.now - began < 1)
+        world:run(0.5)
+        assert.is_nil(refusal)
+        assert.equal("v" .. ("!"):rep(done), (cluster:get(third, "k")))
+        cluster:reopen(leaving)
+        cluster:await(leaving, "removed", 1)
+      end)
+    end
+
+    sim_it("serves through a member again whose removal was refused", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, follower = cluster:roles()
+      local core = cluster:node(leader).cluster.core
+      local noop_index = core.noop_index
+      core.noop_index = math.maxinteger -- as if it had just been elected
+      assert.matches("^TRYAGAIN", cluster:change(leader, { kind = "remove", id = follower }))
+      core.noop_index = noop_index
+      world:run(0.1)
+      assert(cluster:append(follower, "k", "!"))
+    end)
+  end)
+end
+
+describe("a service", function()
+  sim_it("gives a member that has caught up by a snapshot no vote of its own", ONCE, function(world)
+    local cluster = kit.start(world, "service", { is_log_short = true })
+    local leader, lagging, right = cluster:roles()
+    world:kill(lagging)
+    for i = 1, 12 do
+      assert(cluster:append(leader, "filler" .. i, ("x"):rep(2000)))
+      world:run(0.2)
+    end
+    corrupt(cluster, leader)
+    world:restart(lagging)
+    cluster:await(leader, "diverged") -- nobody has asked for a verification
+    world:run(10)
+    assert.equal("wrong", (cluster:get(lagging, "k", true)))
+    assert.equal("v", (cluster:get(right, "k", true)))
+  end)
+
+  sim_it("ends the watches of a member whose disk is full", ONCE, function(world)
+    local cluster = kit.start(world, "service")
+    local leader, odd = cluster:roles()
+    local cursor, err = cluster:call(odd, "service.watch", "").cursor, nil
+    kit.causes.full(cluster, odd)
+    assert(cluster:append(leader, "k", "!"))
+    cluster:inside(odd, function(member, load)
+      local deadline = world.now + 15
+      while not err and world.now < deadline do
+        local answered = load("lunode.task").event()
+        member.watchers:request { prefix = "", after = cursor, caller = {}, reply = function(_, batch, failure)
+          cursor, err = batch and batch.cursor, failure
+          answered:resolve()
+        end }
+        answered:wait()
+      end
+    end)
+    assert.equal("ENOLEADER", err and err.code)
+  end)
+end)
