@@ -4,6 +4,8 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
+local MAX_LISTED = 40 -- tests; a longer list would bury the result of the run
+
 ---@class lunode.test.coverage_of_seeds
 ---@field title string  file and test
 ---@field seeds integer
@@ -77,6 +79,10 @@ function methods:lines(is_search)
     for _, warning in ipairs(sorted.keys(test.exercised)) do
       lines[#lines + 1] = not test.exercised[warning] and "  in every seed, " .. warning or nil
     end
+  end
+  if not is_search and self.count > MAX_LISTED then
+    return { ("%d simulated tests ran %d seeds, with %d warnings; a run of fewer tests lists them")
+      :format(self.count, self.seeds, #lines - self.count) }
   end
   lines[#lines + 1] = is_search and ("searched %d seeds in %.1f CPU s"):format(self.seeds, self.cpu) or nil
   return lines
