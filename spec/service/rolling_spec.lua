@@ -7,6 +7,7 @@ local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local releases = require "spec.support.releases"
 local service = require "lunode.service"
 local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
@@ -147,22 +148,8 @@ if os.getenv "LUNODE_FULL" ~= "1" then
   return
 end
 
--- Returns the binary of the release, which is built once and kept under build/.
-local function build_release(release)
-  local dir = "build/" .. release
-  local bin = dir .. "/build/bin/lunode"
-  if data.exists(bin) then
-    return bin
-  elseif process.run { "git", "cat-file", "-e", release .. "^{commit}" } ~= 0 then
-    return nil
-  end
-  data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, release, dir)
-  data.sh("cmake -S %s -B %s -G Ninja -DBUILD_TESTING=OFF && ninja -C %s lunode", dir, dir .. "/build", dir .. "/build")
-  return bin
-end
-
 local function describe_upgrade(release, is_rolling)
-  local released = build_release(release)
+  local released = releases.build(release)
   if not released then
     return pending(("needs the commit %s, and this checkout has no such history"):format(release))
   end
