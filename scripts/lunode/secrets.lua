@@ -1,9 +1,10 @@
 -- The values of a script's secret settings, so that the process can redact them from what it logs, shows or stores as
--- an error. It finds a secret only verbatim, not encoded or in part.
+-- an error. It finds a secret verbatim, escaped, and each of its longer lines; not in other encodings.
 
 local M = {}
 
 local MIN_LENGTH = 4 -- bytes; a shorter string occurs in too much other text
+local MIN_LINE = 16
 
 local known = {} ---@type string[]  longest first, because one secret may contain another
 
@@ -22,12 +23,7 @@ function M.redact(text)
   return text
 end
 
----A secret stays redacted after a reload has replaced it.
----@param secret string?
-function M.add(secret)
-  if not secret or #secret < MIN_LENGTH then
-    return
-  end
+local function insert(secret)
   local at = 1
   while known[at] and #known[at] >= #secret do
     if known[at] == secret then
@@ -36,6 +32,42 @@ function M.add(secret)
     at = at + 1
   end
   table.insert(known, at, secret)
+end
+
+local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\" }
+
+local function escaper(pattern, format, named)
+  return function(text)
+    return (text:gsub(pattern, function(byte)
+      return named and named[byte] or format:format(byte:byte())
+    end))
+  end
+end
+
+local ESCAPES = {
+  escaper("%c", "\\x%02x", NAMED), escaper("[%c\128-\255]", "\\x%02x", NAMED), -- the log
+  escaper('[%c"\\]', "\\u%04x", NAMED), escaper('[%c"\\]', "\\x%02x", NAMED), -- JSON, and the prompt
+  escaper("[^%w._~-]", "%%%02X"), escaper("[^%w._~-]", "%%%02X", { [" "] = "+" }), -- URLs and forms
+  function(text)
+    return ("%q"):format(text):sub(2, -2)
+  end,
+}
+
+---A secret stays redacted after a reload has replaced it.
+---@param secret string?
+function M.add(secret)
+  if not secret or #secret < MIN_LENGTH then
+    return
+  end
+  insert(secret)
+  for _, escape in ipairs(ESCAPES) do
+    insert(escape(secret))
+  end
+  for line in secret:gmatch "[^\r\n]+" do
+    if #line >= MIN_LINE then
+      insert(line)
+    end
+  end
 end
 
 return M

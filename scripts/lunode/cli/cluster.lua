@@ -6,7 +6,6 @@ local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local groups = require "lunode.cli.groups"
-local kinds = require "lunode.kv.node.parameter_kinds"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
 local suggest = require "lunode.options.suggest"
@@ -99,7 +98,7 @@ end
 
 local OPTIONS = dial_options.add_to {
   node = dial_options.NODES, format = arguments.choice { "text", "json" }, timeout = arguments.seconds(86400),
-  rate = { parse = kinds.parse_bytes, accepts = "bytes per second, such as 20mb, or 0 for no limit" },
+  rate = { parse = options.size(), accepts = "bytes per second, such as 20mb, or 0 for no limit" },
   data = { parse = options.nonempty, accepts = "a directory" },
   from = { parse = options.nonempty, accepts = "a member id" },
   yes = arguments.FLAG, ["dry-run"] = arguments.FLAG, ["no-wait"] = arguments.FLAG,

@@ -143,12 +143,14 @@ function M.main(file, words)
       if fault then
         return nil, fault .. " (--data DIR)"
       end
+      source:load(given.data)
       local exit_code
       running, fault, exit_code = members.start({
         file = file, settings = source, id = given.id or "n1", dir = given.data, engine = given.engine,
         listen = process.join(given.listen.host, given.listen.port), tls = given.tls, cluster = given.cluster,
         on_failure = on_failure,
       }, code)
+      source:keep(running and given.data)
       return running, fault, exit_code
     end,
     greeting = function(member, given)

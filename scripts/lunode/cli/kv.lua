@@ -2,7 +2,6 @@
 
 local cluster_options = require "lunode.node.process.cluster_options"
 local followed = require "lunode.kv.cluster.followed"
-local kinds = require "lunode.kv.node.parameter_kinds"
 local logger = require "lunode.logger"
 local node_options = require "lunode.node.process.options"
 local nodes = require "lunode.node.process"
@@ -42,7 +41,7 @@ local OWN = {
     help = "total memory limit for replies that clients have not read yet; 0: no limit",
     default = "1gb",
     accepts = "a size such as 64mb or 1gb",
-    parse = kinds.parse_bytes,
+    parse = options.size(),
   },
   {
     name = "cache",
@@ -50,7 +49,7 @@ local OWN = {
     help = "size of the store's row cache; its other caches grow in proportion",
     default = "64mb",
     accepts = "a size such as 64mb or 1gb",
-    parse = kinds.parse_bytes,
+    parse = options.size(),
   },
   {
     name = "protected",

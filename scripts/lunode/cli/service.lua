@@ -27,14 +27,13 @@ local M = {}
 local FOR_REDIS_CLUSTER = { announce = true, redirect = true, ["redirect-port"] = true } -- for clients of that
 
 local UNITS = { [""] = 1, s = 1, m = 60, h = 3600, d = 86400 }
-local SIZES = { [""] = 1, kb = 1 << 10, mb = 1 << 20, gb = 1 << 30 }
 
 -- A parser of a number with one of these units.
 local function quantity(units, low, high)
   return function(text)
     local number, unit = text:lower():match "^([%d.]+)%s*(%a*)$"
     local value = tonumber(number) and units[unit] and tonumber(number) * units[unit]
-    return value and value >= low and value <= high and (units == SIZES and math.floor(value) or value) or nil
+    return value and value >= low and value <= high and value or nil
   end
 end
 
@@ -58,7 +57,7 @@ local OWN = {
     value = "SIZE",
     help = "maximum size of a request's body at --http-listen (default 8mb)",
     accepts = "a size from 1kb to 1gb, such as 1mb",
-    parse = quantity(SIZES, 1 << 10, 1 << 30),
+    parse = options.size(1 << 10, 1 << 30),
   },
   {
     name = "http-origins",
@@ -90,7 +89,7 @@ local OWN = {
     value = "SIZE",
     help = "maximum memory per operation, including its writes (default 512mb)",
     accepts = "a size of at least 1mb, such as 512mb or 2gb",
-    parse = quantity(SIZES, 1 << 20, 1 << 50),
+    parse = options.size(1 << 20, 1 << 50),
   },
   {
     name = "operation-seconds",
@@ -104,7 +103,7 @@ local OWN = {
     value = "BYTES",
     help = "size of the store's row cache; its other caches grow in proportion (default 64mb)",
     accepts = "a size from 1mb, such as 256mb or 1gb",
-    parse = quantity(SIZES, 1 << 20, 1 << 40),
+    parse = options.size(1 << 20, 1 << 40),
   },
   {
     name = "idempotency-window",

@@ -2,9 +2,12 @@
 -- them, and their values. It does not depend on the kind of node, and also runs in a simulated one.
 
 local file_io = require "lunode.file_io"
+local histories = require "lunode.node.settings_history"
+local logger = require "lunode.logger"
 local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local text_file = require "lunode.text_file"
+local yes_no = require("lunode.options.values").yes_no
 
 local M = {}
 
@@ -28,14 +31,11 @@ local function integer(text)
   return text:find "^%-?%d+$" and math.tointeger(tonumber(text)) or nil
 end
 
-local YES_NO = { yes = true, no = false, ["true"] = true, ["false"] = false }
 local TYPES = {
   string = { value = "TEXT", accepts = "a string", parse = tostring },
   secret = { value = "TEXT", accepts = "a string", parse = tostring },
   integer = { value = "N", accepts = "an integer", parse = integer },
-  boolean = { value = "", accepts = "yes or no", parse = function(text)
-    return YES_NO[text]
-  end },
+  boolean = { value = "", accepts = "yes or no", parse = yes_no },
   number = { value = "NUMBER", accepts = "a number", parse = function(text)
     local number = tonumber(text)
     return number and math.abs(number) < math.huge and number or nil
@@ -48,10 +48,10 @@ local TYPES = {
 local OF_DEFAULT = { ["nil"] = "string", string = "string", integer = "integer", float = "number", boolean = "boolean" }
 
 -- The value as its type has it; nil if it is not of that type.
-local function convert(kind, value)
+local function convert(parse, value)
   local text = math.type(value) == "float" and ("%.17g"):format(value) or tostring(value)
   if OF_DEFAULT[math.type(value) or type(value)] and value ~= nil then
-    return TYPES[kind].parse(text)
+    return parse(text)
   end
 end
 
@@ -74,7 +74,7 @@ local function declare_one(name, given)
   elseif kind == "secret" and (given.default or "") ~= "" then
     return nil, 'the only default of a secret is "", because the script is stored in the log and in backups'
   end
-  local default = convert(kind, given.default)
+  local default = convert(TYPES[kind].parse, given.default)
   if default == nil and given.default ~= nil then
     return nil, "the default must be " .. TYPES[kind].accepts
   end
@@ -178,8 +178,10 @@ end
 ---Where a node finds the values of its script's settings.
 ---@class lunode.node.settings_source
 ---@field private base { [integer]: lunode.options.option, other_format: any }  the node's own options
----@field private find fun(list: lunode.options.option[]): table|string|nil, string?, integer?
----@field private earlier table<string, lunode.options.option>  of each version of the script that this process has read
+---@field package find fun(list: lunode.options.option[]): table|string|nil, string?, integer?
+---@field package history lunode.node.settings_history
+---@field package own table<string, string>  the types of the settings in the script's file, by name
+---@field package warned table<string, boolean>  removed settings that are still given
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.settings_source" }
 
@@ -187,7 +189,7 @@ local metatable = { __index = methods, __name = "lunode.node.settings_source" }
 ---@param find fun(list: lunode.options.option[]): table|string|nil, string?, integer?  as the parser's `read`
 ---@return lunode.node.settings_source
 function M.source(base, find)
-  return setmetatable({ base = base, find = find, earlier = {} }, metatable)
+  return setmetatable({ base = base, find = find, history = histories.new(), own = {}, warned = {} }, metatable)
 end
 
 ---A source for a node without a command line, such as a simulated one: these values, then the environment.
@@ -204,7 +206,7 @@ function M.given(given, getenv)
       if value == nil and variable ~= "" then
         value = variable
       end
-      names[i], found[option.setting] = name, convert(option.type, value)
+      names[i], found[option.setting] = name, convert(option.parse, value)
       if value ~= nil and found[option.setting] == nil then
         return nil, ("the setting %s must be %s"):format(name, option.accepts), EXIT_USAGE
       end
@@ -218,19 +220,34 @@ function M.given(given, getenv)
   end)
 end
 
----The node's options with those of the script. A setting that a reload has removed stays acceptable, because the
----command line of a running process cannot change.
+-- The options of all settings that a script of this node has had. They accept any value.
+local function earlier_options(self)
+  local declared, types = {}, self.history.types
+  for i, name in ipairs(suggest.names(types)) do
+    declared[i] = { name = name, type = TYPES[types[name]] and types[name] or "string" }
+  end
+  local list = M.options(declared)
+  for _, option in ipairs(list) do
+    option.hidden, option.is_lenient, option.parse = true, true, tostring
+  end
+  return list
+end
+
+---The node's options with those of the script. A setting that the script no longer has stays acceptable: the command
+---line of a running process cannot change, and the node must be able to restart with it.
 ---@param declared lunode.node.setting[]
 ---@return lunode.options.option[]? list
 ---@return string? err
 function methods:options(declared)
   local list, taken = { other_format = self.base.other_format }, {}
-  local own, is_own = M.options(declared), {}
-  for _, option in ipairs(own) do
-    is_own[option.name] = true
+  local own, earlier, is_script = M.options(declared), earlier_options(self), {}
+  for _, options in ipairs { own, earlier } do
+    for _, option in ipairs(options) do
+      is_script[option.name] = true
+    end
   end
   for _, option in ipairs(self.base) do
-    if not (option.yields and (is_own[option.name] or self.earlier[option.name])) then
+    if not (option.yields and is_script[option.name]) then
       list[#list + 1], taken[option.name] = option, true
     end
   end
@@ -240,15 +257,39 @@ function methods:options(declared)
         option.setting:sub(#KEY + 1), option.name)
     end
     list[#list + 1], taken[option.name] = option, true
-    self.earlier[option.name] = setmetatable({ hidden = true, type = "string", parse = tostring }, { __index = option })
   end
-  for _, name in ipairs(suggest.names(self.earlier)) do
-    list[#list + 1] = not taken[name] and self.earlier[name] or nil
+  for _, option in ipairs(earlier) do
+    list[#list + 1], taken[option.name] = not taken[option.name] and option or nil, true
+  end
+  function list.extended(known)
+    self:load(known.data)
+    return self:options(declared)
   end
   return list
 end
 
----Reads the values, and the files that they name, again. Secrets are redacted from now on (lunode.secrets).
+---Learns which settings the node has had before this process.
+---@param dir string?  its data directory
+function methods:load(dir)
+  return dir and self.history:load(dir)
+end
+
+---Records the settings in the data directory from now on. REQUIRES: `load` was called, and the directory exists.
+---@param dir string?
+function methods:keep(dir)
+  return dir and self.history:keep(dir)
+end
+
+local function warn_of_removed(self, found)
+  for _, name in ipairs(suggest.names(self.history.types)) do
+    if not self.own[name] and not self.warned[name] and (found[KEY .. name] or found[KEY .. name .. "_file"]) then
+      self.warned[name] = true
+      logger.warn("the script no longer has the setting %s; remove it once all members run this script", name)
+    end
+  end
+end
+
+---Reads the values for the script's file, and the files that they name, again. Secrets are redacted from now on.
 ---@param declared lunode.node.setting[]
 ---@return table<string, string|number|boolean>? values
 ---@return string? err, integer? exit_code
@@ -256,14 +297,63 @@ function methods:read(declared)
   local list, err = self:options(declared)
   if not list then
     return nil, err, EXIT_USAGE
-  elseif #declared == 0 and self.base[1] then
+  elseif #declared == 0 and self.base[1] and not next(self.history.types) then
     return {} -- the node itself reads the config file, and reports its errors
   end
   local found, message, code = self.find(list)
   if type(found) ~= "table" then
     return nil, message, code
   end
+  local values
+  values, err, code = resolve(declared, found)
+  if values then
+    self.own = {}
+    for _, setting in ipairs(declared) do
+      self.own[setting.name] = setting.type
+    end
+    self.history:record(declared, values)
+    warn_of_removed(self, found)
+  end
+  return values, err, code
+end
+
+-- The configuration is written for the script's file. A setting that this has removed or retyped keeps its last value,
+-- unless a valid one is still given.
+local function read_for_logged_code(self, declared)
+  local list, err = self:options(declared)
+  if not list or #declared == 0 then
+    return list and {}, err
+  end
+  for _, option in ipairs(list) do
+    if option.type then
+      option.is_lenient, option.parse = true, tostring
+    end
+  end
+  local texts, message = self.find(list)
+  if type(texts) ~= "table" then
+    return nil, message
+  end
+  local found = {}
+  for _, setting in ipairs(declared) do
+    local key, own = KEY .. setting.name, self.own[setting.name]
+    local value = convert(TYPES[setting.type].parse, texts[key])
+    if value == nil and texts[key] ~= nil and not own then
+      return nil, ("the setting %s must be %s"):format(setting.name, TYPES[setting.type].accepts)
+    elseif own ~= setting.type and (value == nil or own) and self.history:last(setting) ~= nil then
+      value = self.history:last(setting)
+    end
+    found[key] = value
+    found[key .. "_file"] = setting.type == "secret" and texts[key .. "_file"] or nil
+  end
   return resolve(declared, found)
+end
+
+---The source for code that comes from the log, and may be older or newer than the script's file.
+---@return lunode.node.settings_source
+function methods:for_logged_code()
+  return { read = function(_, declared)
+    return read_for_logged_code(self, declared)
+  end } --[[@as lunode.node.settings_source]]
 end
 
 ---Reads one of the node's own options again.

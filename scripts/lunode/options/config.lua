@@ -7,8 +7,10 @@
 -- The chunk is text, sees no function and no library (not even the methods of strings), and ends after a number
 -- of instructions or when it has taken too much memory. So a config file from elsewhere can be wrong, not harmful.
 
+local literals = require "lunode.options.literals"
 local sorted = require "lunode.sorted"
 local text_file = require "lunode.text_file"
+local yes_no = require("lunode.options.values").yes_no
 
 local M = {}
 
@@ -21,7 +23,8 @@ local MARGIN = 256 -- kilobytes that must be free after a collection, or each in
 ---@class lunode.options.config_entry
 ---@field key any       as in the file; meant to be a string
 ---@field value any
----@field where string  "FILE:LINE", or "FILE" for a key of the returned table
+---@field where string  "FILE:LINE", or "FILE" if the line is unknown
+---@field typed? string  the source of a number that is one word, such as 007 or 2024-06-20
 
 -- Runs the chunk with nothing but its own globals. Returns as coroutine.resume does, and how many instructions it took.
 local function run_bounded(chunk)
@@ -66,7 +69,9 @@ function M.load(path, other_format)
   local env = setmetatable({}, {
     __index = function(_, name)
       local value = values[name]
-      if value == nil then -- in a table that is returned, it would count as not given
+      if value == nil and yes_no(name) ~= nil then
+        return name
+      elseif value == nil then -- in a table that is returned, it would count as not given
         error(name .. ' is not set in this file; to use it as a string, put it in quotes: "' .. name .. '"', 2)
       end
       return value
@@ -106,7 +111,8 @@ function M.load(path, other_format)
   for _, key in ipairs(keys) do
     entries[#entries + 1] = { key = key, value = result[key], where = path }
   end
-  return entries
+  err = literals.annotate(entries, text, path)
+  return not err and entries or nil, err
 end
 
 return M

@@ -3,6 +3,7 @@
 
 local config = require "lunode.options.config"
 local suggest = require "lunode.options.suggest"
+local values = require "lunode.options.values"
 
 local M = {}
 
@@ -19,6 +20,7 @@ local M = {}
 ---@field only_first? boolean  not in the config file: it says where that is
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
+---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
@@ -77,13 +79,7 @@ function M.integer(low, high)
   end
 end
 
----@param text string
----@return boolean?
-function M.yes_no(text)
-  if text == "yes" or text == "no" then
-    return text == "yes"
-  end
-end
+M.yes_no, M.size = values.yes_no, values.size
 
 ---Other names for commands: NAME=NEW, and more behind commas.
 ---@param text string
@@ -168,7 +164,7 @@ local function unknown_option(list, word)
 end
 
 -- Returns the words of the command line as a map of option names to texts, or "help".
-local function read_words(list, words)
+local function read_words(list, words, is_lenient)
   local known, given = by_name(list), {}
   local i = 1
   while i <= #words do
@@ -178,7 +174,9 @@ local function read_words(list, words)
     end
     local name, text = word:match("^%-%-([^=]+)=(.*)$")
     name = name or word:match("^%-%-(.+)$")
-    if not name then
+    if is_lenient and not known[name] then
+      name = ""
+    elseif not name then
       if word:sub(1, 1) == "-" then
         unknown_option(list, word)
       end
@@ -186,7 +184,8 @@ local function read_words(list, words)
     elseif not known[name] then
       unknown_option(list, "--" .. name)
     elseif not text and known[name].flag then
-      text = "yes"
+      local has_value = M.yes_no(words[i + 1] or "") ~= nil
+      i, text = has_value and i + 1 or i, has_value and words[i + 1] or "yes"
     elseif not text then
       i = i + 1
       text = words[i]
@@ -201,9 +200,31 @@ local function read_words(list, words)
   return given
 end
 
--- Returns a map of option names to {value, where}.
-local function read_config(list, path)
-  local entries, err, source = config.load(path, list.other_format)
+-- The text of a config file's value, as if it were on the command line.
+local function text_of(option, entry)
+  local value, typed = entry.value, entry.typed
+  local kind = math.type(value) or type(value)
+  -- Where text is wanted, 007 is not 7. Of two numbers, only a difference without a leading zero is arithmetic.
+  local is_data = typed and (tonumber(typed) or typed:find "%-0%d" or typed:find "^0%d" or typed:find "%d%-.*%-")
+  if typed and (option.type == "string" or option.type == "secret" or is_data and option.parse(typed) == typed) then
+    return typed
+  elseif is_data and not tonumber(typed) then
+    refuse(M.EXIT_USAGE, "%s: Lua reads the value of %s as arithmetic; give %s, and put text in quotes", entry.where,
+      entry.key, option.accepts)
+  elseif kind == "boolean" and (option.parse == M.yes_no or option.type == "boolean" or option.is_lenient) then
+    return value and "yes" or "no"
+  elseif kind == "float" and (option.type == "number" or option.is_lenient) then
+    return ("%.17g"):format(value)
+  elseif kind ~= "string" and kind ~= "integer" then
+    refuse(M.EXIT_USAGE, "%s: %s is a %s; give %s", entry.where, entry.key, kind, option.accepts)
+  end
+  return tostring(value)
+end
+
+-- Returns a map of option names to {value}. `loaded` has the file for a second pass, because it may be a pipe.
+local function read_config(list, path, loaded, is_lenient)
+  loaded[path] = loaded[path] or table.pack(config.load(path, list.other_format))
+  local entries, err, source = table.unpack(loaded[path], 1, 3)
   for _, option in ipairs(source and list or {}) do
     local key = M.config_key(option.name)
     if option.type == "secret" and source:find(key .. "[^%w_]") then
@@ -223,21 +244,12 @@ local function read_config(list, path)
   end
   for _, entry in ipairs(entries) do
     local option = known[type(entry.key) == "string" and M.config_key(entry.key)] -- `["log-level"]` in a table, too
-    if not option then
+    if option then
+      found[option.name] = { parse_value(option, text_of(option, entry), entry.where .. ": " .. entry.key) }
+    elseif not is_lenient then
       local key = tostring(entry.key)
       refuse(M.EXIT_USAGE, "%s: unknown key %s%s", entry.where, key, suggest.hint(key, keys))
     end
-    local kind = math.type(entry.value) or type(entry.value)
-    if (option.parse == M.yes_no or option.type == "boolean") and kind == "boolean" then
-      entry.value, kind = entry.value and "yes" or "no", "string"
-    elseif option.type == "number" and kind == "float" then
-      entry.value, kind = ("%.17g"):format(entry.value), "string"
-    end
-    if kind ~= "string" and kind ~= "integer" then
-      refuse(M.EXIT_USAGE, "%s: %s is a %s; give %s", entry.where, entry.key, kind, option.accepts)
-    end
-    local text = tostring(entry.value)
-    found[option.name] = { parse_value(option, text, entry.where .. ": " .. entry.key) }
   end
   return found
 end
@@ -273,8 +285,8 @@ local function from_outside(option, given, getenv)
   return path and { path }
 end
 
-local function gather(list, words, getenv)
-  local given = read_words(list, words)
+local function gather(list, words, getenv, loaded, is_lenient)
+  local given = read_words(list, words, is_lenient)
   if given == "help" then
     return "help"
   end
@@ -285,7 +297,7 @@ local function gather(list, words, getenv)
       path = outside.config[1]
     end
   end
-  local in_file = path and read_config(list, path) or {}
+  local in_file = path and read_config(list, path, loaded, is_lenient) or {}
   local settings = {}
   for _, option in ipairs(list) do
     local found = outside[option.name] or in_file[option.name]
@@ -314,15 +326,22 @@ function M.caught(fn, ...)
 end
 
 ---Reads the settings of a verb. The option called "config", where there is one, names the config file.
----The list's field `other_format` is passed to `config.load`.
----@param list lunode.options.option[]
+---The list's field `other_format` is passed to `config.load`. If the list does not accept the input, its field
+---`extended` gets the settings that it does know, and returns a longer list for a second attempt.
+---@param list { [integer]: lunode.options.option, extended: function? }
 ---@param words string[]  the command line after the verb
 ---@param getenv fun(name: string): string?
 ---@return table|"help"|nil settings  by config key
 ---@return string? message  one line: what is wrong, where it was given, what is accepted
 ---@return integer? code    the exit code for that
 function M.read(list, words, getenv)
-  return M.caught(gather, list, words, getenv)
+  local loaded = {}
+  local settings, message, code = M.caught(gather, list, words, getenv, loaded)
+  local known = not settings and list.extended and M.caught(gather, list, words, getenv, loaded, true)
+  if type(known) == "table" then
+    return M.caught(gather, list.extended(known), words, getenv, loaded)
+  end
+  return settings, message, code
 end
 
 ---Variables that look like a misspelt one of ours. Other LUNODE_* variables are nobody's business.

@@ -526,6 +526,7 @@ end
 ---@return string? err, lunode.code? code
 function M.start(read_code, options)
   local source, self = options.source or settings.given(options.settings), nil
+  source:load(options.dir)
   local function read_configured(current)
     local code, err = read_code()
     if not code then
@@ -547,7 +548,7 @@ function M.start(read_code, options)
     if not code or code.settings then
       return code, failure
     end
-    return codes.configure(code, source)
+    return codes.configure(code, source:for_logged_code())
   end)
   local talk, given = places.parts(), options.cluster and options.cluster.groups
   local code
@@ -568,6 +569,7 @@ function M.start(read_code, options)
     return nil, ("%s: %sstart all members without --topology and --group until they run the new %s, and then with them")
       :format(options.dir, versions.WAS_WHOLE, own.file), "EINVAL"
   end
+  source:keep(options.dir)
   self.cluster = options.cluster and self.driver
   watch_health(self)
   use_password(self, options.requirepass)

@@ -16,6 +16,7 @@ local numbers = require "lunode.kv.numbers"
 ---@field is_option? boolean  it shows a command-line option, and CONFIG SET accepts only the current value
 ---@field set? fun(node: lunode.kv.node, text: string)
 ---@field refusal? string  why it cannot be set
+local SIZES = require("lunode.options.values").SIZES
 
 local M = {}
 
@@ -118,10 +119,6 @@ function M.one_of(words, get, set)
   }
 end
 
-local UNITS = {
-  [""] = 1, b = 1, k = 1000, kb = 1024, m = 1000000, mb = 1 << 20, g = 1000000000, gb = 1 << 30,
-}
-
 ---Bytes, as Redis reads them: "100", "64mb", "1g", and "" for 0.
 ---@param text string
 ---@return integer?
@@ -130,7 +127,7 @@ function M.parse_bytes(text)
     return 0
   end
   local digits, unit = text:lower():match("^(%d+)(%a*)$")
-  local scale, n = UNITS[unit], numbers.parse(digits or "")
+  local scale, n = SIZES[unit], numbers.parse(digits or "")
   return scale and n and n <= math.maxinteger // scale and n * scale or nil
 end
 

@@ -106,7 +106,7 @@ function M.redact_print(globals)
   function globals.print(...)
     local values = table.pack(...)
     for i = 1, values.n do
-      values[i] = type(values[i]) == "string" and secrets.redact(values[i]) or values[i]
+      values[i] = secrets.redact(tostring(values[i]))
     end
     return print(table.unpack(values, 1, values.n))
   end

@@ -1,0 +1,88 @@
+-- The settings that a node's scripts have declared, kept in the file `script-settings` of its data directory. With it,
+-- a restart accepts the name of a removed setting, and older code from the log keeps its values until it is replaced.
+--
+--   {1, {name → type}, {name " " type → {the last value, unless that was the default or a secret}}}     MessagePack
+
+local file_io = require "lunode.file_io"
+local logger = require "lunode.logger"
+local msgpack = require "lunode.msgpack"
+
+local M = {}
+
+local FORMAT, FILE, MAX_BYTES = 1, "/script-settings", 16 << 20
+
+---@class lunode.node.settings_history
+---@field types table<string, string>
+---@field values table<string, any>
+---@field package path string?  nil: nothing is written
+---@field package saved string?  the contents of the file
+---@field package is_saving boolean
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.settings_history" }
+
+---@return lunode.node.settings_history
+function M.new()
+  return setmetatable({ types = {}, values = {}, path = nil, saved = nil, is_saving = false }, metatable)
+end
+
+---Adds what earlier processes have recorded.
+---@param dir string
+function methods:load(dir)
+  self.saved = file_io.read_now(dir .. FILE, MAX_BYTES)
+  local ok, stored = pcall(msgpack.decode, self.saved)
+  if ok and type(stored) == "table" and stored[1] == FORMAT and type(stored[2]) == "table"
+    and type(stored[3]) == "table" then
+    for at, own in ipairs { self.types, self.values } do
+      for key, value in pairs(stored[at + 1]) do -- into another table: the order does not matter
+        if own[key] == nil then
+          own[key] = value
+        end
+      end
+    end
+  elseif self.saved then
+    logger.warn("%s cannot be read, so the settings of earlier scripts are unknown", dir .. FILE)
+  end
+end
+
+local function save(self)
+  local bytes = self.path and next(self.types) and msgpack.encode { FORMAT, self.types, self.values }
+  if bytes and bytes ~= self.saved and not self.is_saving then
+    self.is_saving = true
+    file_io.write(self.path, bytes, 384, function(_, err) -- 0600
+      self.is_saving, self.saved = false, not err and bytes or nil
+      return err and logger.warn("cannot record the script's settings: %s", err) or not err and save(self)
+    end)
+  end
+end
+
+---From now on, changes are written. REQUIRES: the directory exists.
+---@param dir string
+function methods:keep(dir)
+  self.path = dir .. FILE
+  save(self)
+end
+
+---@param declared lunode.node.setting[]
+---@param values table<string, any>
+function methods:record(declared, values)
+  for _, setting in ipairs(declared) do
+    local value = values[setting.name]
+    self.types[setting.name] = setting.type
+    -- A list, so that an empty one can replace a stored value.
+    self.values[setting.name .. " " .. setting.type] = {
+      (setting.type ~= "secret" and value ~= setting.default or nil) and value,
+    }
+  end
+  save(self)
+end
+
+---@param setting lunode.node.setting
+---@return any value  nil: it had its default
+function methods:last(setting)
+  local list = self.values[setting.name .. " " .. setting.type]
+  if type(list) == "table" then
+    return list[1]
+  end
+end
+
+return M
