@@ -40,6 +40,50 @@ describe("a script's settings", function()
         { "--a", "1", "--verbose", "--config", config }, { LUNODE_A = "2", LUNODE_B = "2" }))
   end)
 
+  it("mean what was typed in a config file, or are refused with the line", function()
+    local function value_of(default, text)
+      local values, err = read({ a = default, b = 0 }, { "--config", write('b = 1 -- a = 5, "\n' .. text) })
+      return err or values.a
+    end
+    for _, case in ipairs {
+      { "", "a = 2024-06-20", "2024-06-20" }, { "", "a = 007 -- bond", "007" }, { "", "a = 1.10", "1.10" },
+      { "", "return { b = 2, a = 555-0100, }", "555-0100" }, { "", "a = 8000 + b", "8001" }, { "", 'a = "1,2"', "1,2" },
+      { 0, "a = 1024-1", 1023 }, { 0, "a = 0x10", 16 }, { 0, "a, b = 3, 4", 3 }, { 0, "b, a = 3, 4", 4 },
+      { 0.5, "a = 1/4", 0.25 }, { 0, "a = 2; b = 3", 2 }, { false, "a = on", true }, { true, "a = False", false },
+      { true, "a = 0", false }, { "", "a = no", "no" },
+    } do
+      assert.equal(case[3], value_of(case[1], case[2]))
+    end
+    for _, text in ipairs { "a = 10,000", "a = 0,75", "a = 2024-11-20", "a = 555-0100", 'a = "x", "y"' } do
+      assert.matches("file:2: ", value_of(0.5, text))
+    end
+    assert.same({ a = false }, read({ a = true }, { "--a", "OFF" }))
+  end)
+
+  it("accept a removed one after a restart", function()
+    local dir = tmp.dir()
+    local words = { "--data", dir, "--old", "--config", write "rate = 0.25" }
+    assert.matches("unknown option %-%-old", error_of(read({ new = 1 }, words)))
+    local source = source_of(words)
+    source:keep(dir)
+    assert(source:read(assert(settings.declare { old = false, rate = 0.5 })))
+    require("lunode.loop").run()
+    assert.same({ new = 1 }, read({ new = 1 }, words))
+    table.insert(words, "--typo")
+    assert.matches("unknown option %-%-typo", error_of(read({ new = 1 }, words)))
+  end)
+
+  it("are redacted when they are secret and escaped", function()
+    local secret = 'a "long"\\ first line\nand more'
+    assert(read({ key = settings.secret }, { "--key", secret }))
+    for _, text in ipairs {
+      logger.escape(secret), ("%q"):format(secret), require("lunode.json").encode(secret), secret:match "[^\n]*",
+      require("lunode.http").escape(secret),
+    } do
+      assert.matches('^"?%(redacted%)"?$', secrets.redact(text))
+    end
+  end)
+
   it("refuse a value of another type, a missing value, and the name of a node's option", function()
     assert.matches("%-%-port: .* a port from 0 to 65535", error_of(read({ port = 80 }, { "--port", "65536" })))
     assert.matches("LUNODE_N: .* an integer", error_of(read({ n = 1 }, {}, { LUNODE_N = "1.5" })))

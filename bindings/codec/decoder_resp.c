@@ -7,6 +7,7 @@
 #include "store_rows.h"
 #include "view.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 struct resp_decoder {
@@ -150,7 +151,7 @@ const struct ln_decoder_ops ln_decoder_resp = {resp_make, resp_free, resp_next, 
 
 /* ---- "lunode.commands", which is internal: consecutive commands are one message, a list of
  * {name, args} whose field `bytes` estimates its memory. A protocol error is the last command,
- * {problem}, so that it is answered in its turn. */
+ * {problem}, so that it is answered in its turn. `max_message` bounds each command. */
 
 enum { WORD_OVERHEAD = 64 };
 
@@ -169,6 +170,15 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
     while (count < LN_MAX_CALLS && rc == 1) {
         size_t n = 0;
         rc = ln_resp_read_command(r, data + at, len - at, &n);
+        if (rc >= 0 && (rc == 1 ? n : len - at - n) > base->settings->max_message) {
+            if (count > 0 && rc == 1) /* those before it may raise the limit, as AUTH does */
+                break;
+            if (count == 0) {
+                snprintf(r->error, sizeof r->error, "command larger than %zu bytes",
+                         base->settings->max_message);
+                rc = -EPROTO;
+            }
+        }
         at += n;
         *taken += n;
         if (rc == 1) {

@@ -44,6 +44,8 @@ M.settings = settings.view(function() end)
 ---  message, its writes are rolled back and the caller receives the error
 ---@field read? table<string, fun(ctx: lunode.service.context, ...): any>  read-only operations, which run on the member
 ---  that receives the call
+---@field arguments? table<string, (string|lunode.service.argument)[]>  for an operation, the type or the rule of each
+---  argument, as for the fields of a table. Other arguments are refused with EINVAL
 ---@field tables? table<string, lunode.service.table_definition>  validated records with indexes, for `ctx.tables`
 ---@field public private? table<string, fun(ctx: lunode.service.context, ...): any>  write operations that no client can
 ---  call: for timers, `ctx:after`, `ctx:send`, `done` and `failed`
@@ -97,8 +99,9 @@ M.settings = settings.view(function() end)
 local metatable = codes.DEFINITION
 
 local FIELDS = {
-  "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels", "private",
-  "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers", "version", "watch", "write",
+  "arguments", "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",
+  "private", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers", "version", "watch",
+  "write",
 }
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
@@ -126,7 +129,9 @@ local function fault_of_head(given)
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, kind in ipairs { "write", "read", "private", "effects", "timers", "frees", "keys", "panels", "watch" } do
+  for _, kind in ipairs {
+    "write", "read", "private", "effects", "timers", "frees", "keys", "panels", "watch", "arguments",
+  } do
     if given[kind] ~= nil and type(given[kind]) ~= "table" then
       return ("%s must be a table, got a %s"):format(kind, type(given[kind]))
     end
@@ -240,6 +245,10 @@ function M.define(definition)
     or fault_of_operations(definition.effects or {}, "effects")
     or fault_of_operations(private, "private") or fault_of_names(definition, "frees", "write")
     or fault_of_names(definition, "panels", "read") or fault_of_watch(definition.watch or {}, write, read)
+  if not fault and definition.arguments then
+    local ok, copy = pcall(require("lunode.service.tables.arguments").apply, definition)
+    fault, write, read, private = not ok and copy or nil, copy.write, copy.read, copy.private
+  end
   local keys, deferrable, timers
   if not fault then
     deferrable, fault = deferrable_of(write, read, private)

@@ -85,7 +85,7 @@ end
 
 ---@param world lunode.sim.world
 ---@param script string  path
----@param options? table  members, limits, idempotency_window as for service.simulate; requirepass;
+---@param options? table  members, limits, idempotency_window, settings as for service.simulate; requirepass;
 ---  is_released: the members log only what `log_format_1` gives them, until `upgrade`;
 ---  entry_bytes: of rows in one entry;
 ---  step_seconds: virtual time that each step of a handler takes; is_pipelined: a single call runs on pending rows;
@@ -97,7 +97,7 @@ function M.start(world, script, options)
     visits = {}, requirepass = options.requirepass,
   }, metatable)
   self.addresses, self.files, self.groups = service.simulate(world, script, options.members, {
-    limits = options.limits, idempotency_window = options.idempotency_window,
+    limits = options.limits, idempotency_window = options.idempotency_window, settings = options.settings,
   })
   for i, address in ipairs(self.addresses) do
     self.names[i] = address:match "^[^:]+"

@@ -56,10 +56,11 @@ local _, _, INSTRUCTIONS_OF_NOTHING = run_bounded(load "")
 
 ---@param path string
 ---@param other_format? lunode.options.other_format
+---@param has_words? boolean  yes, no, on and off need no quotes
 ---@return lunode.options.config_entry[]? entries  the last one of a key counts
 ---@return string? err  one line, with the path in it
 ---@return string? text  of the file, if the error may quote it
-function M.load(path, other_format)
+function M.load(path, other_format, has_words)
   local text, err = text_file.read(path, MAX_BYTES)
   if not text then
     return nil, err
@@ -69,7 +70,7 @@ function M.load(path, other_format)
   local env = setmetatable({}, {
     __index = function(_, name)
       local value = values[name]
-      if value == nil and yes_no(name) ~= nil then
+      if value == nil and has_words and yes_no(name) ~= nil then
         return name
       elseif value == nil then -- in a table that is returned, it would count as not given
         error(name .. ' is not set in this file; to use it as a string, put it in quotes: "' .. name .. '"', 2)

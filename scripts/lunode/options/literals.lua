@@ -28,7 +28,7 @@ local function skeleton(text)
   end
 end
 
----Gives the entries of a file that has run their `typed`, and those of a returned table their line.
+---Sets `typed` and the line in the entries whose number was not typed as Lua prints it.
 ---@param entries lunode.options.config_entry[]
 ---@param text string
 ---@param path string
@@ -39,10 +39,8 @@ function M.annotate(entries, text, path)
     number = number + 1
     for first, key, after in line:sub(1, 4096):gmatch "()%f[%w_]([%a_][%w_]*)%s*=()%f[^=]" do
       local rest = line:sub(after, after + 4096):gsub("%b()", "()"):gsub("%b{}", "()")
-      local found = {
-        where = path .. ":" .. number, is_listed = line:sub(1, first - 1):find ",%s*$",
-        rest = rest:match "^[^;}]*":gsub("%s[%a_][%w_]*%s*=[^=].*", ""),
-      }
+      rest = rest:match "^[^;}]*":gsub("%s[%a_][%w_]*%s*=[^=].*", "")
+      local found = { where = path .. ":" .. number, is_listed = line:sub(1, first - 1):find ",%s*$", rest = rest }
       by_line[found.where .. key], by_key[key] = found, found
     end
   end
@@ -55,8 +53,9 @@ function M.annotate(entries, text, path)
     elseif found and (is_returned or not found.is_listed) then
       local typed = found.rest:match "^%s*(%-?[%d.][%w./-]*)%s*,?%s*$"
       local chunk = typed and load("return " .. typed, "=typed", "t", {})
-      entry.typed = chunk and select(2, pcall(chunk)) == entry.value and typed or nil
-      entry.where = found.where
+      if chunk and typed ~= tostring(entry.value) and select(2, pcall(chunk)) == entry.value then
+        entry.typed, entry.where = typed, found.where
+      end
     end
   end
 end

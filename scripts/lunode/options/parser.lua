@@ -204,8 +204,8 @@ end
 local function text_of(option, entry)
   local value, typed = entry.value, entry.typed
   local kind = math.type(value) or type(value)
-  -- Where text is wanted, 007 is not 7. Of two numbers, only a difference without a leading zero is arithmetic.
-  local is_data = typed and (tonumber(typed) or typed:find "%-0%d" or typed:find "^0%d" or typed:find "%d%-.*%-")
+  -- Where text is wanted, 007 is not 7. A date, or an operand with a leading zero, is not meant as arithmetic.
+  local is_data = typed and (tonumber(typed) or typed:find "%f[%d.]0%d" or typed:find "^%d%d%d%d%-%d%d?%-%d%d?$")
   if typed and (option.type == "string" or option.type == "secret" or is_data and option.parse(typed) == typed) then
     return typed
   elseif is_data and not tonumber(typed) then
@@ -223,7 +223,7 @@ end
 
 -- Returns a map of option names to {value}. `loaded` has the file for a second pass, because it may be a pipe.
 local function read_config(list, path, loaded, is_lenient)
-  loaded[path] = loaded[path] or table.pack(config.load(path, list.other_format))
+  loaded[path] = loaded[path] or table.pack(config.load(path, list.other_format, list.extended ~= nil))
   local entries, err, source = table.unpack(loaded[path], 1, 3)
   for _, option in ipairs(source and list or {}) do
     local key = M.config_key(option.name)

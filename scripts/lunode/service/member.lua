@@ -502,7 +502,9 @@ local function open_servers(self, options)
     concurrency = CONCURRENCY, total_concurrency = TOTAL_CONCURRENCY, tls = options.tls,
     queue = SMALL_QUEUE, max_queued = SMALL_OUTPUT,
     on_connect = function(connection)
-      connection.conn:set { cap = executors.MAX_UNSENT }
+      connection.conn:set {
+        cap = executors.MAX_UNSENT, max_message = access.needs_password(self) and access.MAX_ANONYMOUS or nil,
+      }
     end,
   }))
   self.bound = not err and self.servers[1]:address() or nil

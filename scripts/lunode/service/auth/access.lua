@@ -98,6 +98,16 @@ function M.user_of(member, caller)
   return user
 end
 
+---Bytes of a message from a client that has not authenticated, and from one that has.
+M.MAX_ANONYMOUS, M.MAX_MESSAGE = 64 << 10, 16 << 20
+
+---Whether a client must authenticate before it may send a large message, by the users that this member knows.
+---@param member lunode.service.member
+---@return boolean
+function M.needs_password(member)
+  return not M.user_of(member, { from = "" })
+end
+
 ---Why a caller may not call an operation; nil: it may. REQUIRES: the users are known (gate.lua).
 ---@param member lunode.service.member
 ---@param caller lunode.service.caller

@@ -19,7 +19,6 @@ local MAX_RUNNING = buggify.value("service running attempts", 2048, 2, 4) -- of 
 local FIRST_BACKOFF, MAX_BACKOFF = 1000, 300000 -- milliseconds
 local MAX_MISSES = 5 -- doublings of the backoff of a send that gets no answer
 local MAX_RETRY_AFTER = 86400 -- seconds
-local MAX_TEXT = 4096 -- bytes of an error's message
 local PAUSE = 1 -- seconds until an outcome is submitted again after a refusal
 
 ---@class lunode.service.attempts
@@ -51,6 +50,7 @@ end
 ---@field error? string  why the attempt failed
 ---@field cause? { code: string?, message: string }  the same, for the operation `failed`
 ---@field retry_after? integer  milliseconds
+---@field is_permanent? boolean  the effect wants no further attempt
 ---@field verdict? "keep"|"rejected"|"unknown"  keep it as failed; its receiver has refused it; or has not answered
 ---@field since? integer  the time of a send's receiver
 ---@field args? string  for the operation `done`
@@ -61,16 +61,16 @@ end
 ---@param code any
 local function describe(job, err, code)
   local seconds = type(err) == "table" and tonumber(err.retry_after)
-  if seconds and seconds == seconds then
-    job.retry_after = math.ceil(math.max(math.min(seconds, MAX_RETRY_AFTER), 0) * 1000)
+  if seconds and seconds > 0 then -- "at once" would use up the attempts in an instant
+    job.retry_after = math.ceil(math.min(seconds, MAX_RETRY_AFTER) * 1000)
   end
-  if type(err) == "table" and (err.message or err.retry_after) then
-    code = err.code
-    err = err.message or "it asked to be retried later"
+  if type(err) == "table" and (err.message or err.code or err.retry_after or err.permanent) then
+    job.is_permanent, code = err.permanent == true, err.code or code
+    err = err.message or err.retry_after and "it asked to be retried later" or "it failed"
   end
-  local message = secrets.redact(tostring(err)):sub(1, MAX_TEXT)
+  local message = executors.clip(tostring(err))
   job.cause = { code = type(code) == "string" and secrets.redact(code):sub(1, 64) or nil, message = message }
-  job.error = job.cause.code and ("%s: %s"):format(job.cause.code, message):sub(1, MAX_TEXT) or message
+  job.error = job.cause.code and executors.clip(job.cause.code .. ": " .. message) or message
 end
 
 -- The arguments of `done` or `failed`: the effect's own, then its result or its error.
@@ -182,7 +182,7 @@ local function record_outcome(job, writer)
   record.tries = (record.tries or 0) + 1
   if not job.error then
     conclude(job, writer, record, effect.done, job.args)
-  elseif not job.verdict and record.tries < effect.attempts then
+  elseif not job.verdict and not job.is_permanent and record.tries < effect.attempts then
     retry(job, writer, record, job.retry_after or backoff(record.tries))
   elseif effect.failed and job.verdict ~= "keep" then
     conclude(job, writer, record, effect.failed, with_result(record, job.cause))

@@ -14,7 +14,8 @@ local PURGE = 10000 -- milliseconds between two searches for idle lanes
 local IDLE = { running = 0, next_start = 0 }
 
 ---@class lunode.service.lanes
----@field by_id table<string, { running: integer, next_start: number }>  in milliseconds of loop.now
+---@field by_id table<string, { running: integer, next_start: number, postponed: table? }>  in milliseconds of
+---  loop.now; `postponed` has the times in the index of a queue's members that wait for its rate, by their ids
 ---@field purged_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.lanes" }
@@ -57,6 +58,29 @@ function methods:delay(id, effect, ahead)
   return math.max(math.ceil(start + ahead * gap - now), 0)
 end
 
+---Keeps the members of a queue with a rate in order: one that is due waits behind the earlier ones that are not.
+---@param id string
+---@param record lunode.service.deferred  that is due
+---@param now integer  the service's time
+---@param delay number  as `delay` has returned it
+---@return integer? due  nil: it may start
+function methods:postpone(id, record, now, delay)
+  local lane, due = self.by_id[id], delay > 0 and now + delay or nil
+  local postponed = lane and lane.postponed or {}
+  for other, time in pairs(postponed) do -- in any order
+    if time < record.due or other == record.id then -- the scheduler has passed it: it has started, or is gone
+      postponed[other] = nil
+    elseif other < record.id and not record.tries then
+      due = math.max(due or now + 1, time + math.floor(1000 / (record.effect.rate or math.huge)))
+    end
+  end
+  if due and not record.tries then
+    lane = lane or { running = 0, next_start = 0 }
+    self.by_id[id], lane.postponed, postponed[record.id] = lane, postponed, due
+  end
+  return due --[[@as integer?]]
+end
+
 ---@param id string
 ---@param effect lunode.service.effect
 function methods:start(id, effect)
@@ -64,7 +88,8 @@ function methods:start(id, effect)
   if now >= self.purged_at + PURGE then
     self.purged_at = now
     for other, lane in pairs(self.by_id) do -- in any order
-      self.by_id[other] = (lane.running > 0 or lane.next_start > now) and lane or nil
+      self.by_id[other] = (lane.running > 0 or lane.next_start + (lane.postponed and PURGE or 0) > now)
+        and lane or nil
     end
   end
   local lane = self.by_id[id] or { running = 0, next_start = 0 }

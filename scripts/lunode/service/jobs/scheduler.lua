@@ -159,7 +159,8 @@ local function take_effect(self, job, record, mark)
   local lane = lanes.of(writer.machine, record)
   local ahead, backlog = job.ahead[lane] or 0, job.backlogs[lane]
   local delay = self.attempts.lanes:delay(lane, effect, ahead)
-  if delay == 0 then
+  local due = effect.queue and self.attempts.lanes:postpone(lane, record, writer.time, delay)
+  if delay == 0 and not due then
     -- Scheduled calls run alone first: they are short, and hold up the calls after them.
     local are_calls_first = self.cursors[CALLS] <= deferred.position(CALLS,
       math.max(self.member.starts:horizon(writer), 0))
@@ -167,9 +168,9 @@ local function take_effect(self, job, record, mark)
     if verdict == "run" or verdict == "count" then
       job.effects[#job.effects + 1], job.taken[mark], job.ahead[lane] = mark, true, ahead + 1
     end
-  elseif effect.queue then -- there may be any number of queues, so they wait in the index and not in memory
+  elseif due then -- there may be any number of queues, so they wait in the index and not in memory
     deferred.delete(writer.pending, record)
-    record.due, job.ahead[lane] = writer.time + delay, ahead + 1
+    record.due, job.ahead[lane] = due, ahead + 1
     deferred.put(writer.machine, writer.pending, record)
   elseif not backlog or mark < backlog.from then
     job.backlogs[lane] = { from = mark, effect = effect }

@@ -127,6 +127,15 @@ end
 
 -- ---------------------------------------------------------------- one handler
 
+---An error's text as it is stored and sent: without secrets, and shortened between two characters.
+---@param text string
+---@return string
+function M.clip(text)
+  text = secrets.redact(text)
+  return #text <= MAX_TEXT and text or text:sub(1, MAX_TEXT - 3 + #text:sub(MAX_TEXT - 2, MAX_TEXT + 1)
+    :match "^(.-)[^\x80-\xBF]?[\x80-\xBF]*$")
+end
+
 local STANDARD_FIELDS = { code = true, message = true, definite = true, data = true }
 
 -- A copy of an error's other fields, unless they cannot be sent, are too large, or contain a secret.
@@ -149,11 +158,11 @@ local function describe(err, message, code)
     code, message = err.code, err.message or "it failed"
   elseif message == nil then
     message = err
-  elseif type(message) == "table" and message.message then -- `return nil, err`, with an error as `error` takes it
-    err, code, message = message, code or message.code, message.message
+  elseif type(message) == "table" and (message.message or message.code) then -- `return nil, err`, as `error` takes it
+    err, code, message = message, code or message.code, message.message or "it failed"
   end
   return type(code) == "string" and secrets.redact(code):sub(1, 64) or "EHANDLER",
-    secrets.redact(tostring(message)):sub(1, MAX_TEXT), type(err) == "table" and other_fields(err) or nil
+    M.clip(tostring(message)), type(err) == "table" and other_fields(err) or nil
 end
 
 local function error_of(self, ...)
@@ -166,7 +175,7 @@ end
 
 -- A programming error, as opposed to a refusal: HTTP answers it with 500.
 local function crash(message)
-  return errors.definite("EHANDLER", secrets.redact(message):sub(1, MAX_TEXT), { crashed = true })
+  return errors.definite("EHANDLER", M.clip(message), { crashed = true })
 end
 
 local warned = setmetatable({}, { __mode = "k" }) -- handlers

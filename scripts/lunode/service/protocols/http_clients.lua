@@ -19,6 +19,7 @@ local cors = require "lunode.http.cors"
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http"
 local json = require "lunode.json"
+local logger = require "lunode.logger"
 local requests = require "lunode.http.request"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -40,6 +41,26 @@ local INTERRUPTED = errors.indefinite("ECANCELED",
 -- JSON takes only UTF-8, and an error may quote any bytes.
 local function valid_text(text)
   return utf8.len(text) and text or text:gsub("[\x80-\xff]", "?")
+end
+
+-- A copy that JSON can encode, for a list that one odd value must not break.
+local function printable(value)
+  if pcall(json.encode, value) then
+    return value
+  elseif type(value) ~= "table" then
+    return logger.escape(tostring(value))
+  end
+  local copy, names = {}, suggest.names(value)
+  local is_list = #names == #value
+  for at, name in ipairs(names) do
+    is_list = is_list and value[at] ~= nil
+    copy[name] = printable(value[name])
+  end
+  local map = {}
+  for _, name in ipairs(is_list and {} or names) do
+    map[printable(tostring(name))] = copy[name]
+  end
+  return is_list and copy or map
 end
 
 local function refuse(err, status)
@@ -74,7 +95,7 @@ local function invoke(member, name, args, request)
   elseif outcome.err then
     return refuse(outcome.err, outcome.err.data and outcome.err.data.crashed and 500 or 422)
   end
-  local ok, text = pcall(json.encode, outcome.value)
+  local ok, text = pcall(json.encode, name == "service.failures" and printable(outcome.value) or outcome.value)
   if not ok then
     return refuse((writes(member, name, args) and errors.indefinite or errors.definite)("ERESULT",
       "the operation succeeded, but its result cannot be encoded as JSON: "
@@ -132,6 +153,12 @@ local function routes_of(member, allowed)
       if origin and not (allowed and allowed:allows(origin)) then -- browsers send it without asking first
         return refuse(errors.definite("EINVAL",
           "cross-origin requests are not allowed from this origin (--http-origins)"), 403)
+      end
+      local length = request.headers["transfer-encoding"] and math.huge or tonumber(request.headers["content-length"])
+      local refusal = length and length > access.MAX_ANONYMOUS
+        and (member.gate:wait() or access.refusal(member, caller_of(request)))
+      if refusal then
+        return refuse(refusal, codes.of[refusal.code].http or 503)
       end
       local body = request:body()
       local args, err, code = json.decode(body == "" and "[]" or body, requests.json_limits(request, body))

@@ -30,6 +30,7 @@ local MAX_IN_PROGRESS = buggify.value("service Redis calls in progress", 256, 1,
 -- Bytes of the commands that wait for those calls. Reading on shows when the client leaves.
 local MAX_HELD = buggify.value("service Redis held bytes", 1 << 20, 1, 600)
 local MAX_QUEUED = 16 << 20 -- bytes of a transaction's commands
+local FRAMING = 64 << 10 -- bytes of a command beside its arguments
 local QUEUED = resp.status "QUEUED"
 
 ---@class lunode.service.redis_client
@@ -47,6 +48,7 @@ local QUEUED = resp.status "QUEUED"
 ---@field is_proceeding boolean  held commands are being taken
 ---@field is_at_gate boolean  a task waits for the member to open
 ---@field is_paused boolean
+---@field is_limited boolean  to small commands, until it has authenticated
 ---@field full boolean  too many replies wait to be sent
 ---@field has_waited boolean  for the member to open
 ---@field has_ended boolean  the client sends no more
@@ -94,6 +96,11 @@ end
 local own = {}
 local WITHOUT_PASSWORD = { AUTH = true, HELLO = true, QUIT = true }
 
+local function admit(state)
+  state.is_limited = false
+  state.conn:set { max_message = access.MAX_MESSAGE + FRAMING }
+end
+
 -- AUTH [USER] PASSWORD; returns what is wrong with it.
 local function authenticate(self, conn, first, second)
   local state = self.connections[conn]
@@ -103,6 +110,7 @@ local function authenticate(self, conn, first, second)
     return error_reply(refusal)
   end
   state.request = { stale = state.request.stale, caller = caller }
+  admit(state)
 end
 
 function own.AUTH(self, conn, ...)
@@ -470,7 +478,7 @@ function M.serve(member, address, tls)
   self.listener, err, code = tcp_server.listen(host, port, {
     decoder = "lunode.commands",
     tls = tls or false,
-    max_bulk = 16 << 20,
+    max_bulk = access.MAX_MESSAGE, max_message = access.MAX_ANONYMOUS,
     high = SMALL_QUEUE, low = SMALL_QUEUE and 1, cap = executors.MAX_UNSENT,
     keepalive = 60,
     on_connect = function(conn)
@@ -478,11 +486,17 @@ function M.serve(member, address, tls)
         server = self, conn = conn, protocol = 2, request = { stale = false, caller = { from = address_of(conn) } },
         ended = {}, first = 1, next = 1, kind = nil, held = false, taken = 0, newest = false, held_bytes = 0,
         is_paused = false, full = false, has_waited = false, has_ended = false, is_proceeding = false,
-        is_at_gate = false, queued = nil,
+        is_at_gate = false, queued = nil, is_limited = true,
       }
+      if not access.needs_password(member) then
+        admit(self.connections[conn])
+      end
     end,
     on_message = function(conn, calls)
       local state = self.connections[conn]
+      if state.is_limited and not access.needs_password(member) then
+        admit(state)
+      end
       if state.held then
         state.newest.following = calls
       end

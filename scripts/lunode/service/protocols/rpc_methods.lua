@@ -169,17 +169,24 @@ function M.new(member)
       error(refusal, 0)
     end
   end
+  local function admit(ctx)
+    if ctx.conn.conn:is_open() then
+      ctx.conn.conn:set { max_message = access.MAX_MESSAGE }
+    end
+  end
   list["service.auth"] = function(ctx, password, user)
     requests[ctx.conn] = { caller = {
       from = ctx.peer, user = type(user) == "string" and user or nil,
       password = type(password) == "string" and password or "",
     } }
     check(ctx, nil, true) -- each call checks the password again if the user has changed
+    admit(ctx)
     return true
   end
   list["service.hello"] = function(ctx)
     if not request_of(ctx).is_node then -- one that knows the secret gives no password
       check(ctx)
+      admit(ctx)
     end
     local definition = member:definition()
     return {
@@ -198,6 +205,7 @@ function M.new(member)
         check(ctx, "service.raft")
       end
       request.is_node = true
+      admit(ctx)
     end
     return answer
   end

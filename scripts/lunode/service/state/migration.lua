@@ -92,7 +92,7 @@ function M.convert(machine, from, row, bytes)
   local entries = table_ and indexes.complete_entries(machine, table_, value)
   local new, message, code = definition.migrate_row(key, value, from, shard_key)
   if new == nil and message ~= nil then
-    error({ code = code, message = message }, 0)
+    error(type(message) == "table" and message or { code = code, message = message }, 0)
   elseif new == false and value ~= false then -- `return condition and value` would overwrite all other rows
     error("migrate_row returned false; return nil to keep the row, or use `migrate` to store false", 0)
   elseif new == nil then
@@ -177,14 +177,15 @@ function M.refusal(machine, view, definition, outdated)
   local _, added, _, retyped = indexes.changes(machine, view, definition)
   local online = steps.next(definition, "migrate_row", machine.version)
   local from, is_converting = M.state(view), converts(machine, view, definition)
+  local is_plain = definition.migrate_row and not definition.steps.migrate_row
   if retyped and not (online or steps.next(definition, "migrate", machine.version)) then
     return ("%s is indexed, and its type has changed: raise `version`, and convert the stored values with "
       .. "`migrate_row`"):format(retyped)
   elseif online and definition.steps.migrate and steps.next(definition, "migrate", online) then
     return ("a step of `migrate` needs the rows of version %d, which `migrate_row` converts in the background; deploy "
       .. "that version first"):format(online)
-  elseif outdated and (definition.migrate_row or definition.spread) and not is_raised(machine, definition)
-    and (added or definition.migrate_row and from and from == machine.version) then
+  elseif outdated and (is_plain or definition.spread) and not is_raised(machine, definition)
+    and (added or is_plain and from and from == machine.version) then
     -- That release would convert the rows again, and keep a partly received slot without the new entries.
     return ("indexes are filled without a new `version` only if all members support that; upgrade or start %s"):format(
       outdated)

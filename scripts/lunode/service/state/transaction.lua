@@ -38,8 +38,8 @@ function M.handler(definition, op)
       end
       op.is_writable = definition.write[name] ~= nil
       local result, message, code = handler(ctx, table.unpack(args, 1, args.n))
-      if result == nil and type(message) == "table" and message.message then -- as the executor reads it
-        error(code and { code = code, message = message.message } or message)
+      if result == nil and type(message) == "table" and (message.message or message.code) then
+        error(code and { code = code, message = message.message } or message) -- as the executor reads it
       elseif result == nil and message ~= nil then
         error { code = code, message = message }
       end

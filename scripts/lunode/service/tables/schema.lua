@@ -55,11 +55,15 @@ local function sorted_names(path, set, max)
   return require_that(#names <= max, "%s has %d entries; the limit is %d", path, #names, max) and names
 end
 
-local function compile_field(path, name, given)
+---Raises a string if the rule is invalid.
+---@param path string
+---@param name string
+---@param given string|lunode.service.field
+---@return table
+function M.compile_field(path, name, given)
   given = type(given) == "table" and given or { type = given }
   suggest.check(path, given, { "max", "min", "pattern", "type" }, 0)
   local kind, mark = tostring(given.type):match "^(.-)(%??)$"
-  require_that(name ~= "id", "%s: every record has this field; do not declare it", path)
   require_that(suggest.nearest(kind, TYPES) == kind, "%s: there is no type %s%s", path, kind, suggest.hint(kind, TYPES))
   require_that(not (given.min or given.max) or kind ~= "boolean" and kind ~= "table" and math_type(given.min or 0)
     and math_type(given.max or 0), "%s: min and max must be numbers, and apply only to numbers and strings", path)
@@ -105,7 +109,8 @@ function M.compile(given, metatable)
     local self = { name = name, prefix = name .. "/", fields = {}, indexes = {}, names = { id = true } }
     suggest.check(path, own, { "fields", "index", "unique" }, 0)
     for at, field in ipairs(sorted_names(path .. ".fields", own.fields, MAX_FIELDS)) do
-      self.fields[at] = compile_field(path .. ".fields." .. field, field, own.fields[field])
+      require_that(field ~= "id", "%s.fields.id: every record has this field; do not declare it", path)
+      self.fields[at] = M.compile_field(path .. ".fields." .. field, field, own.fields[field])
       self.fields[field], self.names[field] = self.fields[at], true
     end
     compile_indexes(self, path .. ".unique", own.unique or {}, true)
@@ -124,7 +129,10 @@ function M.compile(given, metatable)
   return schema
 end
 
-local function fault_of(field, value)
+---@param field table  from `compile_field`
+---@param value any  not nil
+---@return string|false|nil
+function M.fault_of(field, value)
   local kind, wanted = type(value), field.type
   if wanted == "integer" and not (kind == "number" and math.tointeger(value)) then
     return "must be an integer, got " .. (kind == "number" and tostring(value) or "a " .. kind)
@@ -174,7 +182,7 @@ function M.validate(self, record, base, replaced_by)
     if field.plain == field.type_of(value) then
       clean[name] = value
     elseif value ~= nil and value ~= null then
-      local fault = fault_of(field, value)
+      local fault = M.fault_of(field, value)
       clean[name] = fault and M.refuse(self, name, "EINVAL", fault) or field.type == "integer" and value | 0 or value
     elseif not field.is_optional then
       M.refuse(self, name, "EINVAL", "is required")

@@ -1,0 +1,88 @@
+-- The `arguments` of a service's definition: checks an operation's arguments with the rules of a table's fields.
+
+local collections = require "lunode.collections"
+local msgpack = require "lunode.msgpack"
+local schemas = require "lunode.service.tables.schema"
+local suggest = require "lunode.options.suggest"
+local values = require "lunode.options.values"
+
+local M = {}
+
+local MAX_ARGUMENTS = 256
+
+---@class lunode.service.argument: lunode.service.field
+---@field name? string  for errors (default: "argument 1", …)
+
+-- A URL and the Redis protocol have only strings.
+local function from_text(kind, text)
+  if kind == "boolean" then
+    return values.yes_no(text)
+  elseif kind == "integer" then
+    local number = text:find "^%-?%d+$" and tonumber(text)
+    return math.type(number) == "integer" and number or nil
+  end
+  local number = kind == "number" and text:find "^%-?[%d.][%d.eE+-]*$" and tonumber(text)
+  return number and math.abs(number) < math.huge and number or nil
+end
+
+local function check(operation, field, value)
+  if type(value) == "string" and field.type ~= "string" then
+    local converted = from_text(field.type, value)
+    value = converted == nil and value or converted
+  end
+  if value == msgpack.null then
+    value = nil
+  end
+  local fault = value == nil and not field.is_optional and "is required"
+    or value ~= nil and schemas.fault_of(field, value)
+  if fault then
+    error { code = "EINVAL", field = field.name, message = ("%s: %s %s"):format(operation, field.name, fault) }
+  end
+  return value and field.type == "integer" and value | 0 or value
+end
+
+local function checked(operation, fields, handler)
+  return function(ctx, ...)
+    local args, count = { ... }, select("#", ...)
+    if count > #fields then
+      error { code = "EINVAL", message = ("%s takes at most %d arguments, got %d"):format(operation, #fields, count) }
+    end
+    for at, field in ipairs(fields) do
+      args[at] = check(operation, field, args[at])
+    end
+    return handler(ctx, table.unpack(args, 1, count))
+  end
+end
+
+local function compile(path, list)
+  local fields, count = {}, type(list) == "table" and #suggest.names(list)
+  for at = 1, count or 1 do
+    if not count or count > MAX_ARGUMENTS or list[at] == nil then
+      error(('%s must be a list of at most %d types, as in { "string", "integer?" }'):format(path, MAX_ARGUMENTS), 0)
+    end
+    local rule = collections.merge({}, type(list[at]) == "table" and list[at] or { type = list[at] })
+    local name = tostring(rule.name or "argument " .. at)
+    rule.name = nil
+    fields[at] = schemas.compile_field(("%s[%d]"):format(path, at), name, rule)
+  end
+  return fields
+end
+
+---Returns a copy of the definition whose operations check their arguments. Raises a string if a rule is invalid.
+---@param definition lunode.service.definition
+---@return lunode.service.definition
+function M.apply(definition)
+  local copy = collections.merge({}, definition)
+  for _, kind in ipairs { "write", "read", "private" } do
+    copy[kind] = collections.merge({}, definition[kind])
+  end
+  for _, name in ipairs(suggest.names(definition.arguments)) do
+    local path = "arguments." .. tostring(name)
+    local set = copy.write[name] and copy.write or copy.read[name] and copy.read or copy.private
+    set[name] = checked(name, compile(path, definition.arguments[name]),
+      set[name] or error(path .. ": there is no such operation", 0))
+  end
+  return copy
+end
+
+return M

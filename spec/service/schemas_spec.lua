@@ -1,0 +1,150 @@
+-- Changes of a running service's schema, and declared arguments. Sequences of them: spec/workloads/deploys_spec.lua.
+
+local check_service = require "lunode.cli.check_service"
+local cursors = require "lunode.service.tables.cursors"
+local crypto = require "lunode.crypto"
+local kit = require "spec.service.kit"
+local msgpack = require "lunode.msgpack"
+local service = require "lunode.service"
+
+local SCRIPT = [[
+  tables = { t = { fields = { a = "%s", b = "string?" }, index = { %s } } },
+  write = {
+    on = function(ctx, method, ...) return ctx.tables.t[method](ctx.tables.t, ...) end,
+    fill = function(ctx, count) for _ = 1, count do ctx.tables.t:insert { a = "x" } end end,
+    rotate = function(ctx, count)
+      for _ = 1, count do
+        ctx.tables.t:delete(ctx.tables.t:find("a", "x").id)
+        ctx.tables.t:insert { a = "y" }
+      end
+    end,
+  }, %s]]
+
+local function start(world, ...)
+  local cluster = kit.start(world, kit.script(SCRIPT:format(...)), { members = 1, limits = { instructions = 3000000 } })
+  cluster:settle()
+  function cluster.on(...)
+    return cluster:call("n1", "on", ...)
+  end
+  -- Returns the error and the warning of the reload.
+  function cluster.deploy(...)
+    local outcome
+    cluster.files.n1 = kit.source(SCRIPT:format(...))
+    cluster:inside("n1", function(member)
+      outcome = { (select(2, member.upgrades:reload(10)) or {}).message, member.upgrades.warning }
+    end)
+    cluster:till("the reload", function() return outcome end)
+    world:run(2)
+    return outcome[1], outcome[2]
+  end
+  return cluster
+end
+
+describe("a change of the schema", function()
+  sim_it("warns before an unchanged migrate runs again", { seeds = 1 }, function(world)
+    local app, migrate = start(world, "string", "", ""), "migrate = function(ctx)\n ctx.store:put('n', %d) end"
+    assert.same({}, { app.deploy("string", "", "version = 2, " .. migrate:format(1)) })
+    assert.matches("`migrate` is unchanged since version 2",
+      select(2, app.deploy("string", "", "version = 3,\n\n" .. migrate:format(1))))
+    assert.same({}, { app.deploy("string", "", "version = 4, " .. migrate:format(2)) })
+    assert.matches("t.a is now of type integer", select(2, app.deploy("integer", "", "version = 4")))
+  end)
+
+  sim_it("runs skipped steps in order, and never migrate_row for a new index", { seeds = 1 }, function(world)
+    local app = start(world, "string", "", "")
+    local function step(letter)
+      return ("function(_, row, from) row.a = row.a .. '%s' .. from end"):format(letter)
+    end
+    local steps = ("migrate_row = { [2] = %s, [3] = %s }"):format(step "p", step "q")
+    app.on("put", { id = "1", a = "" })
+    assert.matches("deploy that version first",
+      (app.deploy("string", "", "version = 3, migrate = { [3] = function() end }, " .. steps)))
+    assert.is_nil(app.deploy("string", "", "version = 3, " .. steps))
+    assert.is_nil(app.deploy("string", '"a"', "version = 3, migrate_row = " .. step "r"))
+    assert.equal("1", app.on("find", "a", "p1q2").id)
+    assert.error_matches(function()
+      service.define { name = "s", migrate = { [2] = print } }
+    end, "migrate%[2%]: a step must be a function under the version")
+  end)
+
+  sim_it("reports and rebuilds an index with values of another type", { seeds = 1 }, function(world)
+    local app = start(world, "integer", '"a"', "")
+    local store = app:member("n1").machine.store
+    local function problems()
+      return check_service.check(store, tostring, function() end).damages
+    end
+    local index = app:member("n1").machine.code.definition.tables.tables.t.indexes.a
+    store:put("dt/1", msgpack.encode { a = "100" }) -- as release 0.3.0 leaves it after a change of the type
+    store:put(require("lunode.service.state.indexes").entry(index, "d", { a = "100" }, "1"), msgpack.encode "1")
+    assert.matches('does not find the record "1": its field a is a string', problems()[1])
+    app.deploy("integer", "", "")
+    app.deploy("integer", '"a"', "")
+    assert.matches("its field a is a string", app:member("n1").migrator.failure)
+    app.on("update", "1", { a = 100 })
+    world:run(10)
+    assert.same({ "1", {} }, { app.on("find", "a", 100).id, problems() })
+  end)
+end)
+
+describe("a table", function()
+  sim_it("refuses the cursor of another index, and takes null for an absent option", { seeds = 1 }, function(world)
+    local app = start(world, "string", '"a", "b"', "")
+    app:call("n1", "fill", 3)
+    local first = app.on("page", "a", { limit = 1, after = "", reverse = msgpack.null, to = msgpack.null })
+    assert.equal(app.on("find", "a", "x").id, first.records[1].id)
+    for _, other in ipairs { "b", "id" } do
+      assert.matches("cursor of another index", select(2, app.on("page", other, { after = first.cursor })).message)
+    end
+  end)
+
+  it("has cursors that release 0.3.0 takes for a position right behind the last row", function()
+    for _, position in ipairs { "b", "b\0", "b\xFF", "\5b\0\0" } do
+      local forward, reverse = cursors.encode("t/", position), cursors.encode("t/", position, true)
+      assert.same({ position, position }, { cursors.decode("t/", forward), (cursors.decode("t/", reverse)) })
+      assert(crypto.from_base64url(forward) > position and crypto.from_base64url(forward) < position .. "\1")
+      assert(crypto.from_base64url(reverse) < position and crypto.from_base64url(reverse) > "\5a")
+      assert.equal(position, cursors.decode("t/", crypto.base64url(position)))
+    end
+  end)
+
+  sim_it("finds and deletes in linear time, in an operation and in migrate", { seeds = 1 }, function(world)
+    local app = start(world, "string", '"a"', "")
+    app:call("n1", "fill", 3000)
+    assert.is_nil(select(2, app:call("n1", "rotate", 1000)))
+    assert.is_nil(app.deploy("string", '"a"', [[version = 2, migrate = function(ctx)
+      for _ = 1, 3000 do ctx.tables.t:delete(ctx.tables.t:page("a", { limit = 1, reverse = true }).records[1].id) end
+    end]]))
+    assert.same({}, app.on("page").records)
+  end)
+end)
+
+describe("declared arguments", function()
+  sim_it("are checked, and converted from strings", { seeds = 1 }, function(world)
+    local app = kit.start(world, kit.script [[
+      arguments = { pay = { "string", { name = "cents", type = "integer", min = 1 }, "boolean?" } },
+      write = { pay = function(_, ...) return { ... } end }]], { members = 1 })
+    app:settle()
+    assert.same({ "7", 5, false }, app:call("n1", "pay", "7", "5", "no"))
+    assert.same({ "a", 5 }, app:call("n1", "pay", "a", 5.0))
+    for message, args in pairs {
+      ["pay: argument 1 is required"] = {}, ["pay: cents must be at least 1"] = { "a", "0" },
+      ["pay: cents must be an integer, got a string"] = { "a", "0x10" },
+      ["pay takes at most 3 arguments, got 4"] = { "a", 1, true, 1 },
+    } do
+      local _, err = app:call("n1", "pay", table.unpack(args))
+      assert.same({ "EINVAL", message }, { err.code, err.message })
+    end
+  end)
+
+  it("are refused with the path of a mistake", function()
+    for message, arguments in pairs {
+      ["arguments.b: there is no such operation"] = { b = {} },
+      ["arguments.a must be a list"] = { a = { x = "string" } },
+      ["arguments.a[1]: there is no type strng"] = { a = { "strng" } },
+    } do
+      assert.matches(message, select(2, pcall(service.define, {
+        name = "s", read = { a = print }, arguments = arguments,
+      })), 1, true)
+    end
+  end)
+end)
