@@ -17,93 +17,85 @@ local task = require "lunode.task"
 local POINTS = 64 -- on the ring, for each member
 local NONE = { version = 0, tag = 0 } -- the record of a key that was never written
 
-local function ring_of(members)
+-- Each point of the ring lists its replicas: the first `count` distinct members at or after it.
+local function ring_of(members, count)
   local ring = {}
   for _, id in ipairs(members) do
-    for i = 1, POINTS do ring[#ring + 1] = { at = hash.of(i, id), id = id } end
+    for i = 1, POINTS do ring[#ring + 1] = { at = hash.of(i, id), id = id, replicas = {} } end
   end
   table.sort(ring, function(a, b) return a.at < b.at end)
+  for i, point in ipairs(ring) do
+    local ids, seen = point.replicas, {}
+    while #ids < math.min(count, #members) do
+      local id = ring[i].id
+      if not seen[id] then ids[#ids + 1], seen[id] = id, true end
+      i = i % #ring + 1
+    end
+  end
   return ring
 end
 
--- The first `count` distinct members at or after the key's position.
-local function replicas_of(ring, key, count)
+local function replicas_of(ring, key)
   local at, low, high = hash.of(0, key), 1, #ring + 1
   while low < high do
     local middle = (low + high) // 2
     if ring[middle].at < at then low = middle + 1 else high = middle end
   end
-  local ids, seen = {}, {}
-  for i = low, low + #ring - 1 do
-    local id = ring[(i - 1) % #ring + 1].id
-    if not seen[id] then ids[#ids + 1], seen[id] = id, true end
-    if #ids == count then break end
-  end
-  return ids
+  return (ring[low] or ring[1]).replicas
 end
 
 -- The random tag orders concurrent writes that chose the same version.
 local function is_newer(a, b) return a.version > b.version or a.version == b.version and a.tag > b.tag end
 
 local function start(self)
-  local ring = ring_of(self.members)
-
+  local ring = ring_of(self.members, self.settings.replicas)
   self.peers:serve {
-    get = function(_, key) return self.store:get(key) or NONE end,
+    get = function(_, key, omits_value)
+      local record = self.store:get(key) or NONE
+      if omits_value and record.value then record.value = true end
+      return record
+    end,
     put = function(_, key, record)
       if is_newer(record, self.store:get(key) or NONE) then self.store:put(key, record) end
       return true -- sent after the write is on disk
     end,
   }
 
-  local function quorum(method, key, record)
-    local members = replicas_of(ring, key, self.settings.replicas)
-    return assert(self.peers:quorum(method, { key, record }, { members = members }))
+  local function quorum(method, key, argument)
+    return assert(self.peers:quorum(method, { key, argument }, { members = replicas_of(ring, key), timeout = 5 }))
   end
 
   -- Returns the newest record of a majority, and whether some of that majority lack it.
-  local function newest(key)
-    local replies, best, oldest = quorum("get", key), NONE, nil
-    for _, reply in ipairs(replies) do
+  local function newest(key, omits_value)
+    local best, oldest = NONE, nil
+    for _, reply in ipairs(quorum("get", key, omits_value)) do
       best = is_newer(reply.value, best) and reply.value or best
       oldest = (not oldest or is_newer(oldest, reply.value)) and reply.value or oldest
     end
     return best, is_newer(best, oldest)
   end
 
-  local function write(key, value)
-    local old = newest(key)
+  local function write(key, value) -- returns the number of values that it has replaced
+    local old = newest(key, true)
     quorum("put", key, { version = old.version + 1, tag = loop.random(1, math.maxinteger), value = value })
-    return old.value
+    return old.value and 1 or 0
   end
 
-  local commands = {} -- by name and number of arguments
-  commands["PING 0"] = function() return resp.status "PONG" end
-  commands["DEL 1"] = function(key) return write(key, nil) and 1 or 0 end
-  commands["SET 2"] = function(key, value)
-    write(key, value)
-    return resp.status "OK"
-  end
-  commands["GET 1"] = function(key)
+  local commands = { DEL1 = write } -- by name and number of arguments
+  function commands.PING0() return resp.status "PONG" end
+  function commands.SET2(key, value) return write(key, value) and resp.status "OK" end
+  function commands.GET1(key)
     local record, is_partial = newest(key)
     if is_partial then quorum("put", key, record) end -- read repair: no later read can return an older value
     return record.value
   end
 
-  self:listen {
-    decoder = "resp",
-    on_message = function(conn, name, ...)
-      local command = commands[("%s %d"):format(name:upper(), select("#", ...))]
-      if not command then return resp.error "ERR expected GET key, SET key value or DEL key" end
-      conn:pause() -- one command at a time, so that the replies keep their order
-      task.spawn(function(...)
-        local ok, reply = pcall(command, ...)
-        resp.reply(conn, not ok and resp.error("ERR " .. tostring(reply)) or reply)
-        conn:resume()
-      end, ...)
-      return resp.raw "" -- the task replies
-    end,
-  }
+  self:listen { decoder = "resp", on_message = task.handler(function(_, name, ...)
+    local command = commands[name:upper() .. select("#", ...)]
+    if not command then return resp.error "ERR expected GET key, SET key value or DEL key" end
+    local ok, reply = pcall(command, ...)
+    return not ok and resp.error("ERR " .. tostring(reply)) or reply
+  end) }
 end
 
 return node.define { name = "dynamo", settings = { replicas = 3 }, start = start }

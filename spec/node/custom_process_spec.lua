@@ -74,7 +74,7 @@ describe("examples/dynamo.lua under lunode up", function()
       tmp.write(dir .. "/dynamo.lua", text)
       return lunode.run { "reload", "cluster", cwd = dir }
     end
-    local marked = source:gsub("conn:pause%(%)", "self.state.port = select(2, conn:peer()) %0")
+    local marked = source:gsub("%(_, name, %.%.%.%)", "(conn, name, ...) self.state.port = select(2, conn:peer())")
     assert.equal(0, (reload(marked)))
     assert.equal("PONG", client:ping())
     local port = assert(peer_port():match "^%d+\n$")
