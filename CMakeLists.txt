@@ -151,10 +151,12 @@ set(CORE_SOURCES
     core/log/log_dir.c
     core/log/log_format.c
     core/log/log_index.c
+    core/log/log_mark.c
     core/log/log_open.c
     core/log/log_read.c
     core/log/log_renew.c
     core/log/log_scan.c
+    core/log/log_scrub.c
     core/log/log_search.c
     core/log/log_sync.c
     core/log/log_thread.c
@@ -215,6 +217,7 @@ set(CORE_SOURCES
     core/store/store_warm.c
     core/store/store_write.c
     core/store/table_fault.c
+    core/store/table_pin.c
     core/store/wal_reader.c
     core/store/wal_repair.c
     core/types/bits.c
@@ -488,7 +491,7 @@ set_target_properties(lunode PROPERTIES ENABLE_EXPORTS ON)
 if(LUNODE_TUNE)
   include(share/tuning/tuning.cmake)
 else()
-  target_sources(lunode PRIVATE bindings/lunode.c)
+  target_sources(lunode PRIVATE bindings/lunode.c bindings/store/table_map.c)
   target_link_libraries(lunode PRIVATE lunode_bindings lunode_options ${LUA_STATIC_LIBRARY} m ${CMAKE_DL_LIBS})
 endif()
 

@@ -90,6 +90,8 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(password_io, "password_io")                                                                  \
     X(probe, "probe")                                                                              \
     X(program, "program")                                                                          \
+    X(raft_guarded_log, "raft.guarded_log")                                                        \
+    X(raft_store_repair, "raft.store_repair")                                                      \
     X(ranks, "ranks")                                                                              \
     X(rdb_bytes, "rdb_bytes")                                                                      \
     X(resp, "resp")                                                                                \

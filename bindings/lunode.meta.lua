@@ -2069,6 +2069,17 @@ function log_handle:append(type, payload, term) end
 ---@return string? err, lunode.code? code  as for `append`; without `wait`, "EAGAIN" means retry shortly
 function log_handle:room(bytes, wait) end
 
+---Internal. Verifies about this many more bytes of the segment files.
+---@param bytes integer
+---@return boolean? is_complete  the last record was read
+---@return string? err, lunode.code? code
+function log_handle:scrub(bytes) end
+
+---Internal. Continues in a new segment, so that the earlier ones are deleted with their last entry.
+---@return boolean? ok
+---@return string? err, lunode.code? code
+function log_handle:roll() end
+
 ---Returns the index of the first entry, or `last() + 1` if the log is empty.
 ---@return integer index
 function log_handle:first() end

@@ -530,3 +530,62 @@ describe("a scan of a table with a flipped bit", function()
     end)
   end
 end)
+
+describe("a table whose last blocks change while the store is open", function()
+  local tmp = require "lunode.test.tmp"
+
+  -- One row gives an index that is not compressed; 2,000 give a compressed one.
+  for _, case in ipairs { { "leveldb", 1 }, { "leveldb", 2000 }, { "rocksdb", 2000 } } do
+    local engine, count = case[1], case[2]
+    it(("hides none of %d rows, with %s"):format(count, engine), function()
+      if tmp.read("/proc/self/comm"):find "^lua" then
+        return pending "only the lunode binary copies these blocks"
+      end
+      local dir, keys = tmp.dir() .. "/data", {}
+      local s = store.open(dir, { engine = engine }) or pending("this build has no " .. engine)
+      for i = 1, count do
+        keys[i] = ("%016x"):format(require("lunode.hash").of(0, tostring(i)))
+        s:put(keys[i], keys[i])
+      end
+      assert.is_true(s:commit(true))
+      s:close()
+      local reopened <close> = assert(store.open(dir, { cache = 1 }))
+      assert.is_nil(reopened:get "0")
+      local listing <close> = assert(io.popen(("ls -S %s/db/*.sst %s/db/*.ldb 2>/dev/null"):format(dir, dir)))
+      local file <close> = assert(io.open(listing:read "l", "r+b"))
+      local size = math.min(file:seek "end", 4000)
+      assert(file:seek("end", -size))
+      assert(file:write(("\0"):rep(size)))
+      assert(file:flush())
+      for _, row in ipairs(keys) do
+        local ok, value, err = pcall(reopened.get, reopened, row)
+        assert(value == row or not ok or err, "a row is hidden")
+      end
+      if engine == "leveldb" then
+        assert.equal("ECORRUPT", select(3, reopened:scrub(1 << 20)))
+      end
+    end)
+  end
+end)
+
+describe("a LevelDB whose MANIFEST has lost its last record", function()
+  local tmp = require "lunode.test.tmp"
+
+  it("is damaged, and keeps the table that the record named", function()
+    local dir = tmp.dir() .. "/data"
+    local s = assert(store.open(dir))
+    local listing <close> = assert(io.popen(("ls %s/db/MANIFEST-*"):format(dir)))
+    local manifest = listing:read "l"
+    local before = tmp.read(manifest)
+    for i = 1, 20 do -- more than a memtable
+      s:put("k" .. i, ("v"):rep(1 << 20))
+      assert.is_true(s:commit(true))
+    end
+    require("lunode.test.wait").till(function()
+      return not io.open(dir .. "/db/000003.log")
+    end, 60, "the first table")
+    s:close()
+    tmp.write(manifest, before)
+    assert.equal("ECORRUPT", select(3, store.open(dir)))
+  end)
+end)

@@ -374,7 +374,7 @@ static struct ln_log_options check_options(lua_State *L, int index) {
     return options;
 }
 
-static int log_open(lua_State *L) {
+static int open_log(lua_State *L, enum ln_log_guard guard) {
     const char *dir = luaL_checkstring(L, 1);
     struct ln_log_options options = check_options(L, 2);
     struct ln_detail detail;
@@ -382,13 +382,36 @@ static int log_open(lua_State *L) {
     struct log_box *box = ln_process_new_box(L, p, sizeof *box, 0);
     *box = (struct log_box){.process = p, .ref = LUA_NOREF};
     luaL_setmetatable(L, LOG_TYPE);
-    int rc = ln_log_open(p->loop, dir, &options, &detail, &box->log);
+    int rc = ln_log_open_guarded(p->loop, dir, &options, guard, &detail, &box->log);
     if (rc == LN_OK && p->simulated) /* the collector must not decide when it is closed */
         box->ref = ln_process_pin(L, p, -1);
     return rc == LN_OK ? 1 : ln_push_failure(L, rc, &detail);
 }
 
+static int log_open(lua_State *L) {
+    return open_log(L, LN_LOG_UNGUARDED);
+}
+
+static int log_open_guarded(lua_State *L) {
+    static const char *const guards[] = {"guarded", "expected", "replaced", NULL};
+    return open_log(L, (enum ln_log_guard)(LN_LOG_GUARDED + luaL_checkoption(L, 3, NULL, guards)));
+}
+
 /* ---- checking */
+
+static int log_scrub(lua_State *L) {
+    struct ln_log *log = check_log(L)->log;
+    int rc = ln_log_scrub(log, (size_t)check_index(L, 2));
+    if (rc != LN_OK && rc != LN_EOF)
+        return push_failure(L, log, rc);
+    lua_pushboolean(L, rc == LN_EOF);
+    return 1;
+}
+
+static int log_roll(lua_State *L) {
+    struct ln_log *log = check_log(L)->log;
+    return push_done(L, log, ln_log_roll(log));
+}
 
 struct check {
     lua_State *L;
@@ -489,6 +512,8 @@ static const luaL_Reg log_methods[] = {
     {"sync", log_sync},
     {"read", log_read},
     {"entries", log_entries},
+    {"scrub", log_scrub},
+    {"roll", log_roll},
     {"stats", log_stats},
     {"close", log_close},
     {NULL, NULL},
@@ -501,7 +526,7 @@ static const luaL_Reg entries_meta[] = {
 
 static const luaL_Reg log_functions[] = {{"open", log_open}, {"check", log_check}, {NULL, NULL}};
 
-int luaopen_lunode_log(lua_State *L) {
+static int open_module(lua_State *L, const luaL_Reg *functions) {
     lua_settop(L, 1);
     luaL_newmetatable(L, LOG_TYPE);
     luaL_setfuncs(L, log_meta, 0);
@@ -510,6 +535,15 @@ int luaopen_lunode_log(lua_State *L) {
     luaL_newmetatable(L, ENTRIES_TYPE);
     luaL_setfuncs(L, entries_meta, 0);
     (void)ln_process_open(L);
-    ln_process_module(L, log_functions);
+    ln_process_module(L, functions);
     return 1;
+}
+
+int luaopen_lunode_log(lua_State *L) {
+    return open_module(L, log_functions);
+}
+
+int luaopen_lunode_raft_guarded_log(lua_State *L) {
+    static const luaL_Reg functions[] = {{"open", log_open_guarded}, {NULL, NULL}};
+    return open_module(L, functions);
 }

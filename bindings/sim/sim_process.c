@@ -299,6 +299,7 @@ int luaopen_lunode_sim_process(lua_State *L) {
                                          {"open_barrier", luaopen_lunode_barrier},
                                          {"open_loop", luaopen_lunode_loop},
                                          {"open_log", luaopen_lunode_log},
+                                         {"open_raft_guarded_log", luaopen_lunode_raft_guarded_log},
                                          {"open_tcp_client", luaopen_lunode_tcp_client},
                                          {"open_tcp_server", luaopen_lunode_tcp_server},
                                          {"open_udp", luaopen_lunode_udp},

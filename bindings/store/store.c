@@ -874,6 +874,13 @@ static int store_remove(lua_State *L) {
     return push_result(L, ln_store_remove(dir, lua_toboolean(L, 2), &detail), &detail);
 }
 
+static int store_mend(lua_State *L) {
+    const char *dir = luaL_checkstring(L, 1);
+    struct ln_detail detail;
+    detail.text[0] = '\0';
+    return push_result(L, ln_store_mend(dir, lua_toboolean(L, 2), &detail), &detail);
+}
+
 static const luaL_Reg store_methods[] = {
     {"get", store_get},
     {"put", store_put},
@@ -958,5 +965,11 @@ int luaopen_lunode_store(lua_State *L) {
     luaL_newmetatable(L, SCAN_TYPE);
     luaL_setfuncs(L, scan_meta, 0);
     luaL_newlib(L, store_functions);
+    return 1;
+}
+
+int luaopen_lunode_raft_store_repair(lua_State *L) {
+    static const luaL_Reg functions[] = {{"mend", store_mend}, {NULL, NULL}};
+    luaL_newlib(L, functions);
     return 1;
 }

@@ -39,7 +39,7 @@ static struct ln_log *allocate(struct ln_loop *loop, const char *dir,
     }
     log->loop = loop;
     log->dir = strcpy(copy, dir); /* NOLINT: it has the room */
-    log->dir_fd = log->lock_fd = log->fd = log->next_fd = -1;
+    log->dir_fd = log->lock_fd = log->mark_fd = log->fd = log->next_fd = -1;
     log->segment_size = o->segment_size ? o->segment_size : DEFAULT_SEGMENT;
     log->memory = o->memory ? o->memory : DEFAULT_MEMORY;
     log->waiters_end = &log->waiters;
@@ -55,6 +55,7 @@ static void close_if_open(int *fd) {
 static void close_files(struct ln_log *log) {
     close_if_open(&log->fd);
     close_if_open(&log->next_fd);
+    close_if_open(&log->mark_fd);
     close_if_open(&log->lock_fd);
     close_if_open(&log->dir_fd);
 }
@@ -68,12 +69,18 @@ static void free_log(struct ln_log *log) {
 
 int ln_log_open(struct ln_loop *loop, const char *dir, const struct ln_log_options *options,
                 struct ln_detail *detail, struct ln_log **out) {
+    return ln_log_open_guarded(loop, dir, options, LN_LOG_UNGUARDED, detail, out);
+}
+
+int ln_log_open_guarded(struct ln_loop *loop, const char *dir, const struct ln_log_options *options,
+                        enum ln_log_guard guard, struct ln_detail *detail, struct ln_log **out) {
     uint32_t size = options->segment_size ? options->segment_size : DEFAULT_SEGMENT;
     if (size < smallest_segment || size > largest_segment)
         return ln_detail_set(detail, -EINVAL, "the log segment size must be from 4 KiB to 1 GiB");
     struct ln_log *log = allocate(loop, dir, options);
     if (!log)
         return fail_open(detail, dir, -ENOMEM);
+    log->guard = guard;
     int rc = ln_log_dir_open(ln_loop_process(loop), dir, options->create, &log->dir_fd);
     if (rc == LN_OK)
         rc = ln_log_dir_lock(log->dir_fd, &log->lock_fd);
@@ -120,6 +127,7 @@ static int end_writing(struct ln_log *log) {
         log->synced_position = position;
         log->synced = log->facts.last;
         put_close(log);
+        ln_log_mark_write(log);
     }
     return rc;
 }

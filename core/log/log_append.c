@@ -272,6 +272,15 @@ int ln_log_truncate_prefix(struct ln_log *log, uint64_t index, uint64_t term) {
     return rc;
 }
 
+int ln_log_roll(struct ln_log *log) {
+    int rc = log->status == LN_OK ? next_segment(log, 0, 0) : log->status;
+    if (rc == LN_OK) {
+        plan_removal(log);
+        ln_log_will_flush(log);
+    }
+    return rc;
+}
+
 int ln_log_set_state(struct ln_log *log, uint64_t term, const char *vote, size_t vote_len) {
     struct ln_log_record r = {.index = log->facts.last,
                               .term = term,

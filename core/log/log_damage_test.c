@@ -2,6 +2,7 @@
  * damage before the tail, segments that are missing; and checking them. */
 #include "log_fixture.h"
 #include "log_format.h"
+#include "log_mark.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -260,6 +261,57 @@ static void a_log_that_was_closed_shows_damage_of_its_last_record(void **state) 
     free(f.bytes);
 }
 
+static struct ln_log *open_guarded(enum ln_log_guard guard) {
+    struct ln_log *log = NULL;
+    struct ln_log_options options = {.create = true, .segment_size = SMALL};
+    assert_int_equal(ln_log_open_guarded(loop, dir, &options, guard, NULL, &log), LN_OK);
+    return log;
+}
+
+static int scrub(struct ln_log *log) {
+    int rc;
+    while ((rc = ln_log_scrub(log, 300)) == LN_OK)
+        ;
+    return rc;
+}
+
+/* Both while the log is open, and as a killed process leaves it. */
+static void assert_damaged(struct ln_log *log) {
+    struct ln_log_report report;
+    assert_int_equal(scrub(log), LN_ECORRUPT);
+    assert_int_equal(check_dir(&report), LN_ECORRUPT);
+}
+
+static void a_guarded_log_shows_every_loss_of_synced_records(void **state) {
+    (void)state;
+    struct ln_log *log = open_guarded(LN_LOG_GUARDED);
+    put_many(log, 35, 1, 100);
+    sync_log(log);
+    for (uint64_t number = 1; number <= 2; number++) {
+        struct file f = load(number);
+        for (size_t size = 0; size < f.used; size += 8) {
+            store(&f, size);
+            assert_damaged(log);
+            assert_int_equal(truncate(f.path, (off_t)f.size), 0); /* zeros */
+            assert_damaged(log);
+        }
+        store(&f, f.size);
+        assert_int_equal(scrub(log), LN_EOF);
+        free(f.bytes);
+    }
+    close_log(log);
+    char text[512];
+    struct file f = load(2);
+    assert_int_equal(unlink(f.path), 0);
+    free(f.bytes);
+    assert_int_equal(refused(text), LN_ECORRUPT);
+    log = open_guarded(LN_LOG_REPLACED);
+    assert_int_equal(ln_log_last(log), 0);
+    close_log(log);
+    snprintf(text, sizeof text, "%s/0000000000000001.log.damaged", dir);
+    assert_int_equal(access(text, F_OK), 0);
+}
+
 static void a_newer_format_is_refused(void **state) {
     (void)state;
     char text[512];
@@ -418,6 +470,7 @@ int main(void) {
         TEST(damage_before_the_tail_refuses_and_changes_nothing),
         TEST(a_segment_that_is_missing_is_told),
         TEST(a_log_that_was_closed_shows_damage_of_its_last_record),
+        TEST(a_guarded_log_shows_every_loss_of_synced_records),
         TEST(a_newer_format_is_refused),
         TEST(a_read_finds_damage_that_came_after_the_open),
         TEST(a_check_goes_on_behind_damage),

@@ -63,7 +63,7 @@ int ln_log_dir_lock(int dir_fd, int *lock_fd) {
 }
 
 /* 0: the name is not a segment's. */
-static uint64_t number_of(const char *name) {
+static uint64_t number_of(const char *name, const char *suffix) {
     static const char digits[] = "0123456789abcdef";
     uint64_t number = 0;
     for (int i = 0; i < DIGITS; i++) {
@@ -72,7 +72,7 @@ static uint64_t number_of(const char *name) {
             return 0;
         number = number << 4 | (uint64_t)(digit - digits);
     }
-    return strcmp(name + DIGITS, ".log") == 0 && number <= UINT32_MAX ? number : 0;
+    return strcmp(name + DIGITS, suffix) == 0 && number <= UINT32_MAX ? number : 0;
 }
 
 static int compare_numbers(const void *a, const void *b) {
@@ -81,13 +81,14 @@ static int compare_numbers(const void *a, const void *b) {
 }
 
 struct list {
+    const char *suffix;
     uint64_t *numbers;
     size_t count, cap;
 };
 
 /* Ignores a name that is not a segment's. */
 static int list_add(struct list *list, const char *name) {
-    uint64_t number = number_of(name);
+    uint64_t number = number_of(name, list->suffix);
     if (number == 0)
         return LN_OK;
     if (list->count == list->cap) {
@@ -129,8 +130,8 @@ static int list_simulated(int dir_fd, struct list *list) {
     return rc == LN_EOF ? LN_OK : rc;
 }
 
-int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
-    struct list list = {0};
+static int list_files(int dir_fd, const char *suffix, uint64_t **numbers, size_t *count) {
+    struct list list = {.suffix = suffix};
     int rc = ln_is_simulated(dir_fd) ? list_simulated(dir_fd, &list) : list_real(dir_fd, &list);
     if (rc != LN_OK) {
         free(list.numbers);
@@ -141,6 +142,30 @@ int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
     *numbers = list.numbers;
     *count = list.count;
     return LN_OK;
+}
+
+int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count) {
+    return list_files(dir_fd, ".log", numbers, count);
+}
+
+int ln_log_dir_set_aside(int dir_fd) {
+    char name[LN_LOG_NAME], aside[2 * LN_LOG_NAME];
+    uint64_t *numbers = NULL, *old = NULL;
+    size_t count = 0, old_count = 0;
+    int rc = ln_log_dir_list(dir_fd, &numbers, &count);
+    if (rc == LN_OK && count > 0)
+        rc = list_files(dir_fd, ".log.damaged", &old, &old_count);
+    for (size_t i = 0; rc == LN_OK && i < old_count + count; i++) {
+        ln_log_segment_name(i < old_count ? old[i] : numbers[i - old_count], name);
+        (void)snprintf(aside, sizeof aside, "%s.damaged", name);
+        if (i < old_count)
+            (void)LN_SYS(unlinkat, dir_fd, aside, 0);
+        else if (LN_SYS(renameat, dir_fd, name, dir_fd, aside) != 0)
+            rc = -errno;
+    }
+    free(numbers);
+    free(old);
+    return rc;
 }
 
 /* ---- segments */

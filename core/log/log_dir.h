@@ -24,6 +24,9 @@ int ln_log_dir_lock(int dir_fd, int *lock_fd);
 /* The numbers of the segments that are there, in order; the caller frees the list. */
 int ln_log_dir_list(int dir_fd, uint64_t **numbers, size_t *count);
 
+/* Renames the segments to NAME.damaged, in place of those that an earlier call has left. */
+int ln_log_dir_set_aside(int dir_fd);
+
 /* Gives the file at least `size` bytes that read as zeros, with room on disk for all of them. */
 int ln_log_allocate(int fd, uint64_t size);
 

@@ -6,12 +6,20 @@
 #include "log.h"
 #include "log_format.h"
 #include "log_index.h"
+#include "log_mark.h"
 #include "log_thread.h"
+
+struct ln_log_scrub {
+    uint64_t number, offset; /* what is read next */
+    uint64_t previous_end;   /* of the segment before; 0: it was not read */
+};
 
 struct ln_log {
     struct ln_loop *loop;
     char *dir;
-    int dir_fd, lock_fd;
+    int dir_fd, lock_fd, mark_fd;
+    enum ln_log_guard guard;
+    struct ln_log_scrub scrub;
     uint32_t segment_size;
     size_t memory;
 

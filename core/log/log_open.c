@@ -69,7 +69,7 @@ static int fail(struct recovery *r, int status, const char *doing) {
  * before it; so it goes, too. */
 static int renew_segment(struct recovery *r, uint64_t number) {
     const struct ln_log_scan *s = &r->scan;
-    struct ln_log_renewal renewal = {.number = number};
+    struct ln_log_renewal renewal = {.number = number, .size = s->mark.size};
     struct stat st;
     char name[LN_LOG_NAME];
     ln_log_segment_name(number, name);
@@ -158,6 +158,8 @@ static int open_last(struct ln_log *log) {
 
 static int scan(struct recovery *r) {
     r->scan = (struct ln_log_scan){.dir_fd = r->log->dir_fd, .fn = on_finding, .arg = r};
+    if (r->log->guard == LN_LOG_EXPECTED)
+        r->scan.mark.position = ln_log_position(1, LN_LOG_HEADER);
     return ln_log_scan_run(&r->scan);
 }
 
@@ -199,6 +201,11 @@ static int take_up(struct recovery *r) {
 int ln_log_recover(struct ln_log *log, struct ln_detail *detail) {
     struct recovery r = {.log = log, .detail = detail};
     int rc = ln_log_renew_clean(log->dir_fd);
+    if (rc == LN_OK && log->guard == LN_LOG_REPLACED) {
+        rc = ln_log_dir_set_aside(log->dir_fd);
+        if (rc == LN_OK)
+            rc = ln_log_mark_remove(log->dir_fd);
+    }
     if (rc != LN_OK)
         return fail(&r, rc, "write to");
     rc = scan_and_renew(&r);
@@ -212,5 +219,7 @@ int ln_log_recover(struct ln_log *log, struct ln_detail *detail) {
     log->synced_position = ln_log_position(log->number, log->end);
     log->closed_end = r.scan.closed ? log->synced_position : 0;
     log->synced = log->facts.last;
+    if (rc == LN_OK && log->guard != LN_LOG_UNGUARDED && (rc = ln_log_mark_begin(log)) != LN_OK)
+        rc = fail(&r, rc, "write to");
     return rc;
 }

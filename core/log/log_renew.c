@@ -51,13 +51,15 @@ static int keep_rights(int from, int to) {
     return fchmod(to, old.st_mode & 07777) == 0 ? LN_OK : -errno;
 }
 
-static int make_copy(int dir_fd, int from, char *piece, uint64_t end) {
+static int make_copy(int dir_fd, int from, char *piece, const struct ln_log_renewal *r) {
     int to = LN_SYS(openat, dir_fd, copy_name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (to < 0)
         return -errno;
     int rc = keep_rights(from, to);
+    if (rc == LN_OK && r->size > 0)
+        rc = ln_log_allocate(to, r->size);
     if (rc == LN_OK)
-        rc = copy_bytes(from, to, piece, end);
+        rc = copy_bytes(from, to, piece, r->end);
     if (rc == LN_OK && LN_SYS(fsync, to) != 0)
         rc = -errno;
     LN_SYS(close, to);
@@ -69,7 +71,7 @@ int ln_log_renew_copy(int dir_fd, const struct ln_log_renewal *r) {
     int from = open_segment(dir_fd, r->number, O_RDONLY);
     int rc = from < 0 ? from : piece ? LN_OK : -ENOMEM;
     if (rc == LN_OK)
-        rc = make_copy(dir_fd, from, piece, r->end);
+        rc = make_copy(dir_fd, from, piece, r);
     ln_log_segment_name(r->number, name);
     if (rc == LN_OK && LN_SYS(renameat, dir_fd, copy_name, dir_fd, name) != 0)
         rc = -errno;

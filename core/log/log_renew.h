@@ -14,6 +14,7 @@ struct ln_log_renewal {
     uint64_t number;
     uint64_t from;  /* what lies before this offset is on disk */
     uint64_t end;   /* what lies behind is to be zeros, or the end of the file */
+    uint64_t size;  /* the file keeps at least this size */
     uint64_t until; /* behind this offset it is so already */
 };
 

@@ -304,6 +304,10 @@ static int tell_unused(struct ln_log_scan *s) {
     return rc;
 }
 
+static bool is_short(const struct ln_log_scan *s) {
+    return ln_log_position(s->number, s->end) < s->mark.position || s->window.size < s->mark.size;
+}
+
 /* The walk has ended at a place where no record is. Is that the end of the log, or is a record
  * damaged that was acknowledged? Before a sync, a power cut may lose any sectors and keep others:
  * so intact records behind that place do not tell. What they say does: `synced` is up to where the
@@ -334,6 +338,8 @@ static int judge(struct ln_log_scan *s) {
     }
     if (!torn)
         return damage(s, s->number, s->end, s->why);
+    if (is_short(s)) /* check_mark reports it */
+        return LN_OK;
     s->report.torn = s->why || s->garbage_end > s->end;
     if (s->report.torn)
         rc = tell(s, LN_LOG_FOUND_TORN, s->number, s->end,
@@ -417,13 +423,21 @@ static int walk_and_judge(struct ln_log_scan *s) {
     return rc == LN_OK ? judge(s) : rc;
 }
 
+/* A crash leaves the log no shorter than its mark says, and does not shorten a file. */
+static int check_mark(struct ln_log_scan *s) {
+    uint64_t number = s->number > 0 ? s->number : ln_log_position_number(s->mark.position);
+    return is_short(s) ? damage(s, number, s->end, "the log is cut short, zeroed or missing")
+                       : LN_OK;
+}
+
 int ln_log_scan_run(struct ln_log_scan *s) {
     ln_log_window_init(&s->window, -1, 0);
     s->facts = LN_LOG_FACTS_EMPTY;
     s->report.first = s->facts.first;
+    ln_log_mark_read(s->dir_fd, &s->mark); /* first, because a writer may move it on */
     int rc = ln_log_dir_list(s->dir_fd, &s->numbers, &s->count);
     if (rc != LN_OK || s->count == 0)
-        return rc;
+        return rc == LN_OK ? check_mark(s) : rc;
     rc = begin(s);
     if (rc == LN_OK)
         rc = s->headless ? judge(s) : walk_and_judge(s);
@@ -435,6 +449,8 @@ int ln_log_scan_run(struct ln_log_scan *s) {
         if (rc == LN_OK)
             rc = walk_and_judge(s);
     }
+    if (rc == LN_OK)
+        rc = check_mark(s);
     if (rc == LN_OK && s->facts.first <= s->base_last && s->base_last > 0)
         rc = damage(s, s->lowest, 0, "segments before this one are missing");
     s->report.bytes += s->end;

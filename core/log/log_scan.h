@@ -5,6 +5,7 @@
 
 #include "log.h"
 #include "log_format.h"
+#include "log_mark.h"
 #include "log_window.h"
 
 struct ln_log_scan {
@@ -12,6 +13,7 @@ struct ln_log_scan {
     bool go_on; /* behind damage: for checking */
     ln_log_finding_fn fn;
     void *arg;
+    struct ln_log_synced_mark mark; /* what is known of the log if it has no file SYNCED */
 
     /* What was found. */
     struct ln_log_facts facts;

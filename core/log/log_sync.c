@@ -133,6 +133,7 @@ static void on_async(struct ln_async *async) {
         log->synced_position = done.synced;
         log->synced = log->sync_index;
         log->sync_position = 0;
+        ln_log_mark_write(log); /* before anything is acknowledged */
     }
     if (log->status == LN_OK) {
         remove_old(log);

@@ -70,6 +70,9 @@ struct ln_engine_ops {
     /* Forgets the batch. */
     void (*discard)(struct ln_engine *engine);
 
+    /* Verifies a part of what reading the rows does not reach. May be NULL. */
+    int (*scrub)(struct ln_engine *engine, struct ln_detail *detail);
+
     /* Takes what deletions left behind out of a range, now; may last. to == NULL: no end. */
     void (*compact)(struct ln_engine *engine, const void *from, size_t from_len, const void *to,
                     size_t to_len);

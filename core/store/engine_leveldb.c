@@ -3,6 +3,7 @@
 
 #include "engine_impl.h"
 #include "table_fault.h"
+#include "table_pin.h"
 #include "wal_reader.h"
 #include "wal_repair.h"
 
@@ -286,6 +287,10 @@ static int engine_write(struct ln_engine *base, bool sync, struct ln_detail *det
     return rc;
 }
 
+static int engine_scrub(struct ln_engine *base, struct ln_detail *detail) {
+    return ln_table_pin_check(of(base)->path, detail);
+}
+
 static uint64_t engine_disk_bytes(struct ln_engine *base) {
     static const char last[64] = {[0 ... 63] = (char)0xff};
     const char *from = "", *to = last;
@@ -385,6 +390,7 @@ const struct ln_engine_ops ln_engine_leveldb = {
     .remove = engine_remove,
     .write = engine_write,
     .discard = engine_discard,
+    .scrub = engine_scrub,
     .compact = engine_compact,
     .disk_bytes = engine_disk_bytes,
     .snapshot = engine_snapshot,

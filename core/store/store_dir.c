@@ -17,6 +17,8 @@
 
 #define ENGINE_PREFIX "engine "
 
+#define DAMAGED_ENGINE "db.damaged"
+
 enum { FORMAT_NUMBER = 2 };
 
 struct dir {
@@ -401,10 +403,40 @@ void ln_store_dir_drop_engine(int fd) {
         (void)remove_tree(fd, LN_STORE_NEW_ENGINE, REMOVE_DEPTH);
 }
 
+static int mend_format(struct dir *d) {
+    if (faccessat(d->fd, "db", F_OK, 0) != 0)
+        return fail_errno(d, "repair");
+    int rc = read_format(d);
+    if (rc != -ENOENT && rc != LN_EFOREIGN && (rc != LN_EVERSION || d->format > FORMAT_NUMBER))
+        return rc;
+    set_name(d->engine, faccessat(d->fd, "db/IDENTITY", F_OK, 0) == 0 ? "rocksdb" : "leveldb");
+    return write_format(d);
+}
+
+int ln_store_mend(const char *path, bool reset, struct ln_detail *detail) {
+    struct dir d = {.path = path, .fd = -1, .lock = -1, .detail = detail};
+    int rc = make_and_open(&d, false);
+    if (rc == LN_OK)
+        rc = mend_format(&d);
+    if (rc == LN_OK && reset)
+        rc = take_lock(&d);
+    if (rc == LN_OK && reset &&
+        (remove_tree(d.fd, DAMAGED_ENGINE, REMOVE_DEPTH) != 0 ||
+         renameat(d.fd, "db", d.fd, DAMAGED_ENGINE) != 0 ||
+         mkdirat(d.fd, "db", ln_new_dir_mode) != 0 || fsync(d.fd) != 0))
+        rc = fail_errno(&d, "repair");
+    if (d.lock >= 0)
+        close(d.lock);
+    if (d.fd >= 0)
+        close(d.fd);
+    return rc;
+}
+
 /* FORMAT late: what an interruption leaves is still known as ours. */
 static int remove_contents(struct dir *d) {
-    static const char *const trees[] = {"db", LN_STORE_NEW_ENGINE, "log", "data-0", "data-1"};
-    static const char *const files[] = {"FORMAT.tmp", "FORMAT", "LOCK"};
+    static const char *const trees[] = {
+        "db", LN_STORE_NEW_ENGINE, DAMAGED_ENGINE, "log", "data-0", "data-1"};
+    static const char *const files[] = {"METADATA", "FORMAT.tmp", "FORMAT", "LOCK"};
     for (size_t i = 0; i < sizeof trees / sizeof *trees; i++)
         if (remove_tree(d->fd, trees[i], REMOVE_DEPTH) != 0)
             return fail_errno(d, "remove");

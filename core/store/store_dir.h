@@ -43,6 +43,11 @@ struct ln_store_info {
  * or nothing in it; LN_EFOREIGN, LN_EVERSION, -EACCES, … as ln_store_open. */
 int ln_store_inspect(const char *path, struct ln_detail *detail, struct ln_store_info *out);
 
+/* Writes a missing or unreadable FORMAT again, for a caller who knows that the directory is a
+ * store. reset: also empties the store, whose engine is kept as db.damaged. -ENOENT: there is no
+ * engine; LN_EVERSION: FORMAT is intact and newer; LN_ELOCKED, with reset; -EACCES, … */
+int ln_store_mend(const char *path, bool reset, struct ln_detail *detail);
+
 /* Deletes what a store and its log have put there, and the stores of a member of a cluster (data-0
  * and data-1), and the directory unless keep. LN_OK;
  * LN_ELOCKED: somebody has it open; LN_EFOREIGN: it is not lunode's, and nothing was deleted;

@@ -44,7 +44,9 @@ int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
     struct ln_engine_snapshot *view = s->ops->snapshot(s->engine);
     struct ln_engine_iter *iter = view ? s->ops->iter_open(s->engine, view) : NULL;
     struct ln_detail cause = {{0}};
-    int rc = iter ? read_rows(s, iter, bytes, &cause) : -ENOMEM;
+    int rc = s->ops->scrub ? s->ops->scrub(s->engine, &cause) : LN_OK;
+    if (rc == LN_OK)
+        rc = iter ? read_rows(s, iter, bytes, &cause) : -ENOMEM;
     if (iter)
         s->ops->iter_close(iter);
     if (view)

@@ -205,6 +205,12 @@ static int scan_logs(struct repair *r) {
     int rc = list(r, add_log);
     if (r->count > 0)
         qsort(r->logs, r->count, sizeof *r->logs, compare_files);
+    /* A log is deleted only after the MANIFEST names the table with its rows. LevelDB would open
+     * without those rows if that record were lost, and delete the table. */
+    if (rc == LN_OK && r->oldest > 0 && (r->count == 0 || r->logs[0].number != r->oldest))
+        return ln_detail_set(r->detail, LN_ECORRUPT,
+                             "%s/%06llu.log is missing, or the MANIFEST is cut short", r->path,
+                             (unsigned long long)r->oldest);
     for (size_t i = 0; rc == LN_OK && i < r->count; i++) {
         if (r->rocksdb)
             r->next = 0;

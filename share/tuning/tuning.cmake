@@ -4,7 +4,7 @@
 set(LUNODE_LUA_SOURCE ${CMAKE_SOURCE_DIR}/build/lua-source CACHE PATH "Lua's src directory: see share/tuning/fetch-lua")
 option(LUNODE_TRAIN "With LUNODE_TUNE, optimize with the profile of a training run" ON)
 set(TUNING ${CMAKE_BINARY_DIR}/tuning)
-set(PROGRAM_SOURCES bindings/lunode.c ${CORE_SOURCES} ${BINDING_SOURCES})
+set(PROGRAM_SOURCES bindings/lunode.c bindings/store/table_map.c ${CORE_SOURCES} ${BINDING_SOURCES})
 
 # whole_program(TARGET OPTION…). Warnings are off: the libraries report ours, and Lua's are not ours to fix.
 function(whole_program target)

@@ -9,6 +9,8 @@
 local copies = require "lunode.raft.store_snapshots"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local scrub = require "lunode.raft.scrub"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
 
 local rename = stores["rename"] or os.rename -- the first only in the simulator
@@ -33,10 +35,24 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last
 ---@field private bytes integer  of the entries applied, since any beginning
 ---@field private cutting boolean
+---@field private scrub lunode.raft.scrub?
+---@field private checkpoint lunode.raft.snapshot_meta?  to be recorded when the store has its entry durably
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.data" }
 
 -- ---------------------------------------------------------------- opening
+
+-- Under load the driver is ahead of every flush, so the checkpoint is where it stood at the flush before.
+local function keep_checkpoint(self)
+  local driver = self.driver
+  local latest = driver:describe ""
+  latest.current_term = driver.storage.log:state()
+  local due = latest.index <= self.durable and latest or self.checkpoint
+  if self.scrub and due and due.index <= self.durable then
+    driver.storage:put_checkpoint(due)
+  end
+  self.checkpoint = latest
+end
 
 local function open_store(self, name, create, on_room)
   local driver, handle, err, code = self.driver
@@ -50,6 +66,7 @@ local function open_store(self, name, create, on_room)
         self:store_failed(handle, failure, failure_code)
       elseif self.store == handle then
         self.durable = index
+        keep_checkpoint(self)
         self:cut_log()
       end
     end,
@@ -121,14 +138,18 @@ function methods:open_other(on_room)
   return open_store(self, other(self.name), true, on_room)
 end
 
+local function add_mark(self)
+  local mark = self.driver:describe ""
+  mark.data, mark.bytes = self.name, self.bytes
+  self.marks[#self.marks + 1] = mark
+end
+
 -- How the entry that was applied last moves the marks on.
 local function count(self, payload)
-  local marks, driver = self.marks, self.driver
   self.bytes = self.bytes + #payload + OVERHEAD
-  local last = marks[#marks]
+  local last = self.marks[#self.marks]
   if self.bytes - (last and last.bytes or self.first_bytes) >= self.step then
-    marks[#marks + 1] = driver:describe ""
-    marks[#marks].data, marks[#marks].bytes = self.name, self.bytes
+    add_mark(self)
   end
 end
 
@@ -184,7 +205,8 @@ function M.open(driver)
   local self = setmetatable({
     driver = driver, dir = driver.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
-    copies = nil, installing = false, flushing = false, observer = nil, rebuilding = false,
+    copies = nil, installing = false, flushing = false, observer = nil, rebuilding = false, scrub = nil,
+    checkpoint = nil,
   }, metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
@@ -193,6 +215,16 @@ function M.open(driver)
   elseif driver.options.store and driver.options.store.engine == "memory" then
     return nil, "the memory engine is not durable, and a member must retain what it has acknowledged; "
       .. "use leveldb or rocksdb", "EINVAL"
+  end
+  if driver.storage.heals then
+    self.scrub = scrub.new(self)
+    function driver.storage.on_damage(from, err)
+      driver.health:set("log", err)
+      return driver.core ~= nil and from <= driver.core.applied -- a peer gets a snapshot instead
+    end
+    for _, name in ipairs(NAMES) do
+      store_repair.mend(self.dir .. "/" .. name) -- opening reports what this cannot repair
+    end
   end
   local ok, err, code = self:remove_other()
   if ok then
@@ -203,6 +235,13 @@ function M.open(driver)
     return stand_in(self, err, code)
   end
   ok, err, code = check_place(self, path)
+  if not ok and self.store:applied() > meta.index and self.scrub and driver.storage:knows_peers() then
+    -- Only the lost entries could tell the term and the configuration of such a store.
+    local reason = ("the store in %s is ahead of the log, which has lost entries"):format(path)
+    if driver.storage:causes().outdated or driver.storage:set_outdated(reason) then
+      return stand_in(self, reason, code)
+    end
+  end
   if not ok and self.store:applied() < meta.index and stand_in(self, err, code) then
     return self
   elseif not ok then
@@ -251,6 +290,9 @@ function methods:tick()
   if self.observer then
     self.observer:tick()
   end
+  if self.scrub and not self.driver.closed then
+    self.scrub:tick()
+  end
 end
 
 ---The index up to which a snapshot is of no use. A rebuild also takes one at the very index that the store has.
@@ -263,8 +305,10 @@ end
 -- that fails, the log has it.
 function methods:close()
   self.copies:close()
-  if not (self.driver.failed or self.driver.health.is_halted) then
-    self.store:commit(true)
+  if not (self.driver.failed or self.driver.health.is_halted) and self.store:commit(true) and self.scrub then
+    self.durable = self.store:applied()
+    keep_checkpoint(self)
+    self.driver.storage.metadata.store:commit(true)
   end
   self.store:close()
 end
@@ -376,6 +420,16 @@ end
 ---The log has no room on the disk: what the store has made durable may go.
 function methods:make_room()
   self.store:reclaim()
+  self:drop_log(0)
+end
+
+---Cuts as much of the log as possible, and flushes the store to cut more.
+---@param index integer  an applied entry that is to go too
+function methods:drop_log(index)
+  local last = self.marks[#self.marks]
+  if index > (last and last.index or 0) and not self.cutting then
+    add_mark(self)
+  end
   self:cut_log(0)
   if not self.flushing then
     self.flushing = self.store:flush(function()

@@ -345,7 +345,7 @@ function M.open(options)
   o.oldest_format = math.min(options.oldest_format or 1, o.format)
   local disk, err, code, reason = storage.open {
     dir = options.dir, cluster = options.cluster, id = options.id, founders = founders,
-    segment_size = options.segment_size,
+    segment_size = options.segment_size, heals = options.self_repair ~= nil and options.machine.attach ~= nil,
   }
   if not disk then
     return nil, err, code, reason

@@ -71,6 +71,10 @@ local function fix_code(self)
   return "correct that and restart " .. (self.member and "this member" or "the node") .. ", or reload other code"
 end
 
+local function replace_log()
+  return "its segments are replaced once their entries are applied, which needs a leader and free disk space"
+end
+
 local function free_space()
   return "free some space, or delete data"
 end
@@ -106,6 +110,8 @@ local CAUSES = {
   { name = "deleted", state = "deleted", handicap = 1, yields = true, remedy = rescue },
   -- Some rows cannot be read; the others are right.
   { name = "damaged", state = "damaged", handicap = 1, yields = true, repairs = true, remedy = rebuild },
+  -- The rows are right, and the entries that are not applied yet are in memory: see scrub.lua.
+  { name = "log", state = "damaged", handicap = 1, remedy = replace_log, ended = "the damaged log is replaced" },
   -- The members differ, and nobody knows which is right.
   { name = "disputed", state = "diverged", handicap = 1, remedy = choose },
   { name = "full", state = "disk full", handicap = 1, remedy = free_space, level = "warn",

@@ -122,7 +122,7 @@ end
 local function make_more(self, making)
   if self.driver.closed or self.making ~= making then
     return
-  elseif not self.driver.storage.store:room() then
+  elseif not self.driver.storage.metadata.store:room() then
     loop.timer(AGAIN, function()
       make_more(self, making)
     end)
@@ -174,7 +174,7 @@ function methods:source()
   if meta.index == 0 then
     return nil, "there is no snapshot yet"
   end
-  local view, err = disk.store:snapshot()
+  local view, err = disk.metadata.store:snapshot()
   if not view then
     return nil, err
   end
@@ -220,7 +220,7 @@ local function acknowledge(self, meta, have, fn)
   local driver = self.driver
   if driver.closed or driver.storage.receiving ~= meta then
     return
-  elseif driver.storage.store:room() then
+  elseif driver.storage.metadata.store:room() then
     return fn(have)
   end
   loop.timer(AGAIN, function()
@@ -248,7 +248,7 @@ function methods:put(bytes, _, fn)
     self.driver:fail(err)
     return true
   elseif n % FLUSH == 0 then
-    disk.store:flush()
+    disk.metadata.store:flush()
   end
   acknowledge(self, meta, { n = n, done = n == meta.chunks }, fn)
   return true

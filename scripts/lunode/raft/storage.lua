@@ -7,6 +7,7 @@
 --   "identity"                    {version, cluster, group, id, disk, founders}: written when the directory is made,
 --                                 and once more when a server that waits to be added learns of which group it is
 --   "snapshot"                    the snapshot in force: {name, index, term, config, time, chunks}
+--   "checkpoint"                  the same, of a later entry that the store has, with `current_term`: see salvage.lua
 --   "receiving"                   the same, of the one that a leader is sending
 --   "founded"                     the founders' disks, by id, when all know of all: see founding.lua
 --   "joined"                      that it has become a voter after it had asked for that
@@ -20,18 +21,20 @@
 -- A disk has a number drawn at its making: so a server that comes back without its data is told from the one it was.
 
 local config = require "lunode.raft.config"
+local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local hash = require "lunode.hash"
-local log = require "lunode.log"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local metadata = require "lunode.raft.metadata"
 local msgpack = require "lunode.msgpack"
-local store = require "lunode.store"
+local salvage = require "lunode.raft.salvage"
 
 local M = {}
 
 local VERSION = 1
 M.VERSION = VERSION
 local FULL = { ENOSPC = true, EDQUOT = true }
-local CACHE = 4 << 20 -- bytes: chunks are read once, in order
+local DAMAGE = { ECORRUPT = true, ENOENT = true }
 
 ---@class lunode.raft.snapshot_meta
 ---@field name string     unique: pieces of one are never mixed with those of another
@@ -41,10 +44,13 @@ local CACHE = 4 << 20 -- bytes: chunks are read once, in order
 ---@field time integer    of that entry, see driver.lua
 ---@field chunks integer
 ---@field data string?    the directory of the state, where that is an ordered store: see data.lua
+---@field current_term integer?  of a checkpoint: the member's term when the entry was applied, or a later one
 
 ---@class lunode.raft.storage
 ---@field log lunode.log_handle
----@field store lunode.store_handle
+---@field metadata lunode.raft.metadata
+---@field heals boolean?  damaged files are repaired
+---@field on_damage? fun(from: integer, err: string): boolean  whether the member can do without entries from there on
 ---@field disk string
 ---@field group string  the cluster's number; "" while this server waits to be added
 ---@field founded table<string, string>?  the founders' disks; nil: the cluster is not founded yet, or was before this
@@ -62,7 +68,7 @@ end
 
 -- All writes so far are one atomic step of the store.
 local function seal(self)
-  return self.store:advance(self.store:applied() + 1)
+  return self.metadata.store:advance(self.metadata.store:applied() + 1)
 end
 
 -- Writes rows as one atomic step. A store whose flush has failed raises.
@@ -80,13 +86,11 @@ end
 local function write_and_sync(self, change, fn)
   local ok, err = write(self, change)
   if ok then
-    ok, err = self.store:flush(fn)
+    return self.metadata:sync(fn)
   end
-  if not ok then
-    loop.defer(function()
-      fn(err)
-    end)
-  end
+  loop.defer(function()
+    fn(err)
+  end)
 end
 
 ---A full disk is no failure: there is room again, some time.
@@ -116,10 +120,8 @@ function M.is_meta(meta)
 end
 
 local function read_meta(self, row)
-  local bytes, err = self.store:get(row)
-  if err then
-    return nil, err
-  elseif not bytes then
+  local bytes = self.metadata.rows[row]
+  if not bytes then
     return nil
   end
   local meta = msgpack.decode(bytes)
@@ -132,7 +134,7 @@ end
 -- ---------------------------------------------------------------- opening
 
 local function put_identity(self)
-  self.store:put("identity", msgpack.encode(self.identity))
+  self.metadata:set("identity", msgpack.encode(self.identity))
 end
 
 -- Founders need not speak with each other to agree about the number: it follows from who and where they are. So two
@@ -146,11 +148,11 @@ local function found(self, options)
     founders = text,
   }
   put_identity(self)
-  self.store:put("snapshot", msgpack.encode {
+  self.metadata:set("snapshot", msgpack.encode {
     name = "", index = 0, term = 0, config = text, time = 0, chunks = 0,
   })
   seal(self)
-  return self.store:commit(true)
+  return self.metadata.store:commit(true)
 end
 
 -- As people give them.
@@ -204,21 +206,19 @@ local function drop_orphans(self)
   local names, from = { self.snapshot.name, self.receiving and self.receiving.name }, "chunk/"
   table.sort(names)
   for _, name in ipairs(names) do
-    self.store:delete_range(from, "chunk/" .. name .. "/")
+    self.metadata.store:delete_range(from, "chunk/" .. name .. "/")
     from = "chunk/" .. name .. "0"
   end
-  self.store:delete_range(from, "chunk0")
+  self.metadata.store:delete_range(from, "chunk0")
   seal(self)
 end
 
 local function open_rows(self, options)
-  local bytes, err, code = self.store:get "identity"
-  local ok, reason
-  if err then
-    return nil, err, code
-  elseif bytes then
+  local bytes = self.metadata.rows.identity
+  local ok, err, code, reason
+  if bytes then
     ok, err, code, reason = recognize(self, options, bytes)
-  elseif self.store:applied() > 0 or self.store:scan("", ("\xff"):rep(16))() then
+  elseif self.metadata.store:applied() > 0 or self.metadata.store:scan("", ("\xff"):rep(16))() then
     return nil,
       ("%s contains data that does not belong to a cluster; give the member an empty directory"):format(options.dir),
       "EFOREIGN", "data"
@@ -232,42 +232,82 @@ local function open_rows(self, options)
   if not self.snapshot then
     return nil, err or ("the snapshot in %s is missing"):format(options.dir), "ECORRUPT"
   end
-  self.founded, err = self.store:get "founded"
-  self.founded = self.founded and msgpack.decode(self.founded)
-  if err then
-    return nil, err, "ECORRUPT"
-  end
+  self.founded = self.metadata.rows.founded and msgpack.decode(self.metadata.rows.founded)
   self.receiving, err = read_meta(self, "receiving")
   if err then
     return nil, err, "ECORRUPT"
-  end
-  ok, err = pcall(self.store.count, self.store, "chunk0") -- later reads of these rows cannot report a failure
-  if not ok then
-    return nil, err, select(3, self.store:failures())
   end
   drop_orphans(self)
   return true
 end
 
----@param options { dir: string, cluster: string, id: string, founders: lunode.raft.config }  founders: without members
----  for a server that waits to be added
+---Sets the row "outdated" or deletes it, and waits for the disk.
+---@param reason string?
+---@return boolean? ok
+---@return string? err, lunode.code? code
+function methods:set_outdated(reason)
+  self.metadata:set("outdated", reason)
+  seal(self)
+  return self.metadata.store:commit(true)
+end
+
+-- The member is outdated while its log is being replaced, so a crash in between breaks no promise.
+local function replace_log(self, dir, options, damage)
+  local base, id, before = read_meta(self, "checkpoint"), self.identity.id, self.metadata.rows.outdated
+  base = base and base.index >= self.snapshot.index and base or self.snapshot
+  local left = salvage.read(dir, base)
+  if not left or not left.is_complete and (not self:knows_peers() or salvage.is_only_voter(left, base, id)) then
+    return nil, damage, "ECORRUPT"
+  end
+  damage = damage:gsub("; nothing was changed.*", "")
+  logger.warn("raft: %s; %s, and the old segments are kept as *.damaged", damage,
+    left.is_complete and "the store has those entries" or "this member abstains until it has caught up")
+  base.data, self.snapshot = self.snapshot.data, base
+  self.metadata:set("snapshot", msgpack.encode(base))
+  local ok, err, code = self:set_outdated(("%s may have lost entries or its vote: %s"):format(id, damage))
+  if ok then
+    ok, err, code = salvage.write(dir, options, left, base, id)
+  end
+  if ok and left.is_complete then
+    return self:set_outdated(before)
+  end
+  return ok, err, code
+end
+
+-- A member has a log before it meets a peer.
+local function open_log(self, options)
+  local dir, given = options.dir .. "/log", { segment_size = options.segment_size }
+  local handle, err, code = guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")
+  if code ~= "ECORRUPT" or not self.heals then
+    return handle, err, code
+  end
+  local ok
+  ok, err, code = replace_log(self, dir, given, err)
+  if not ok then
+    return nil, err, code
+  end
+  return guarded_log.open(dir, given, "expected")
+end
+
+---@param options { dir: string, cluster: string, id: string, founders: lunode.raft.config, heals: boolean? }
+---  founders: without members for a server that waits to be added
 ---@return lunode.raft.storage?
 ---@return string? err, lunode.code? code  "EFOREIGN": the directory is another's; else as log.open and store.open
 ---@return string? reason  of EFOREIGN: "founders" are others, or its "data" are no member's. "files": the store or the
 ---  log cannot be read
 function M.open(options)
   local self = setmetatable({
-    log = nil, store = nil, identity = nil, disk = nil, group = nil, founded = nil, snapshot = nil,
-    receiving = nil, read_failure = nil,
+    log = nil, metadata = nil, identity = nil, disk = nil, group = nil, founded = nil, snapshot = nil,
+    receiving = nil, read_failure = nil, heals = options.heals, on_damage = nil,
   }, metatable)
   local err, code, ok, reason
-  self.store, err, code = store.open(options.dir, { cache = CACHE })
-  if not self.store then
+  self.metadata, err, code = metadata.open(options.dir, options.heals)
+  if not self.metadata then
     return nil, err, code, "files"
   end
   ok, err, code, reason = open_rows(self, options)
   if ok then
-    self.log, err, code = log.open(options.dir .. "/log", { segment_size = options.segment_size })
+    self.log, err, code = open_log(self, options)
   end
   if self.log then
     ok, err, code = align(self, options.dir)
@@ -275,21 +315,25 @@ function M.open(options)
   if not (ok and self.log) then
     self:close()
     return nil, err, code, (ok and not self.log or code == "ECORRUPT") and "files" or reason
+  elseif self.heals then
+    self.metadata:sync(function() end) -- the first copy
   end
   return self
 end
 
----Whether a read of the log or of the rows has found corruption. REQUIRES: it is open.
+---Whether a read of the log or of the rows has found corruption that a restart does not repair.
+---REQUIRES: it is open.
 ---@return boolean
 function methods:is_corrupt()
-  return self.read_failure == "ECORRUPT" or select(3, self.store:failures()) == "ECORRUPT"
+  return not (self.heals and self:knows_peers())
+    and (self.read_failure == "ECORRUPT" or select(3, self.metadata.store:failures()) == "ECORRUPT")
 end
 
 function methods:close()
   if self.log then
     self.log:close()
   end
-  self.store:close()
+  self.metadata.store:close()
 end
 
 -- ---------------------------------------------------------------- the log
@@ -312,8 +356,10 @@ end
 
 function access_methods:entries(from, to, max_bytes)
   local entries, err, code = self.log:read(from, to, max_bytes)
-  if not entries and code ~= "ERANGE" then
+  local on_damage = DAMAGE[code] and self.storage.on_damage
+  if not entries and code ~= "ERANGE" and not (on_damage and on_damage(from, err)) then
     self.storage.read_failure = code
+    err = on_damage and err .. "; restart this member, and it repairs its log" or err
     error(err, 0)
   end
   return entries
@@ -379,22 +425,22 @@ end
 function methods:keep_founding(disks, text, fn)
   self.founded, self.snapshot.config = disks, text
   write_and_sync(self, function()
-    self.store:put("founded", msgpack.encode(msgpack.map(disks)))
-    self.store:put("snapshot", msgpack.encode(self.snapshot))
+    self.metadata:set("founded", msgpack.encode(msgpack.map(disks)))
+    self.metadata:set("snapshot", msgpack.encode(self.snapshot))
   end, fn)
 end
 
 ---Whether this server need not ask to be added: it has founded its cluster, or was made a voter when it asked.
 ---@return boolean
 function methods:has_joined()
-  return self.identity.founders ~= "" or self.store:get "joined" ~= nil
+  return self.identity.founders ~= "" or self.metadata.rows.joined ~= nil
 end
 
 ---Keeps that it need not ask again; `fn(err)` is called when that is durable.
 ---@param fn fun(err: string?)
 function methods:keep_joined(fn)
   write_and_sync(self, function()
-    self.store:put("joined", "")
+    self.metadata:set("joined", "")
   end, fn)
 end
 
@@ -402,7 +448,7 @@ end
 ---@param id string
 ---@return string?
 function methods:commands_of(id)
-  return (self.store:get("commands/" .. id))
+  return self.metadata.rows["commands/" .. id]
 end
 
 ---Stores them; `fn(err)` is called when they are durable.
@@ -411,16 +457,16 @@ end
 ---@param fn fun(err: string?)
 function methods:keep_commands(id, names, fn)
   write_and_sync(self, function()
-    self.store:put("commands/" .. id, names)
+    self.metadata:set("commands/" .. id, names)
   end, fn)
 end
 
 ---The causes of bad health that were kept.
 ---@return table<string, string>
 function methods:causes()
-  local outvoted = self.store:get "diverged" and self.store:get "outvoted" -- an older release clears only the first
-  return { outvoted = outvoted, disputed = not outvoted and self.store:get "diverged" or nil,
-    outdated = self.store:get "outdated" }
+  local outvoted = self.metadata.rows.diverged and self.metadata.rows.outvoted -- an older release clears only the first
+  return { outvoted = outvoted, disputed = not outvoted and self.metadata.rows.diverged or nil,
+    outdated = self.metadata.rows.outdated }
 end
 
 ---Keeps them; `fn(err)` is called when that is durable.
@@ -430,11 +476,7 @@ function methods:keep_causes(causes, fn)
   write_and_sync(self, function()
     for _, row in ipairs { "diverged", "outvoted", "outdated" } do
       local reason = row == "diverged" and (causes.outvoted or causes.disputed) or causes[row]
-      if reason then
-        self.store:put(row, reason)
-      else
-        self.store:delete(row)
-      end
+      self.metadata:set(row, reason)
     end
   end, fn)
 end
@@ -442,7 +484,7 @@ end
 ---@param name string
 ---@return string?  what `keep_note` has stored
 function methods:note(name)
-  return (self.store:get("note/" .. name))
+  return self.metadata.rows["note/" .. name]
 end
 
 ---Stores a fact about this member's data, or deletes it; `fn(err)` is called when that is durable.
@@ -451,18 +493,19 @@ end
 ---@param fn fun(err: string?)
 function methods:keep_note(name, text, fn)
   write_and_sync(self, function()
-    if text then
-      self.store:put("note/" .. name, text)
-    else
-      self.store:delete("note/" .. name)
-    end
+    self.metadata:set("note/" .. name, text)
   end, fn)
 end
 
 ---Whether this server has ever met another member.
 ---@return boolean
 function methods:knows_peers()
-  return self.store:count("disk/", "disk0") > 0
+  for row in pairs(self.metadata.rows) do -- in any order
+    if row:find "^disk/" then
+      return true
+    end
+  end
+  return false
 end
 
 -- ---------------------------------------------------------------- peers' disks
@@ -471,7 +514,7 @@ end
 ---@param id string
 ---@return string?
 function methods:disk_of(id)
-  return (self.store:get("disk/" .. id))
+  return self.metadata.rows["disk/" .. id]
 end
 
 ---Keeps it; `fn(err)` is called when that is durable.
@@ -480,7 +523,7 @@ end
 ---@param fn fun(err: string?)
 function methods:keep_disk(id, disk, fn)
   write_and_sync(self, function()
-    self.store:put("disk/" .. id, disk)
+    self.metadata:set("disk/" .. id, disk)
   end, fn)
 end
 
@@ -494,7 +537,7 @@ end
 ---@return string? err
 function methods:put_chunk(name, n, bytes)
   return write(self, function()
-    self.store:put(chunk_key(name, n), bytes)
+    self.metadata.store:put(chunk_key(name, n), bytes)
   end)
 end
 
@@ -506,7 +549,7 @@ function methods:chunks(meta)
   return function()
     if n < meta.chunks then
       n = n + 1
-      return assert(self.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing")
+      return assert(self.metadata.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing")
     end
   end
 end
@@ -522,7 +565,7 @@ function methods:chunk_of(view, meta, n)
 end
 
 local function drop_chunks(self, name)
-  self.store:delete_range("chunk/" .. name .. "/", "chunk/" .. name .. "0")
+  self.metadata.store:delete_range("chunk/" .. name .. "/", "chunk/" .. name .. "0")
 end
 
 ---Begins to receive a snapshot, or goes on where it was left.
@@ -532,14 +575,15 @@ end
 function methods:begin_receiving(meta)
   local old = self.receiving
   if old and old.name == meta.name and old.chunks == meta.chunks then
-    local last = self.store:scan(chunk_key(meta.name, 0), chunk_key(meta.name, 0xffffffff), { reverse = true })()
+    local from, to = chunk_key(meta.name, 0), chunk_key(meta.name, 0xffffffff)
+    local last = self.metadata.store:scan(from, to, { reverse = true })()
     return last and (">I4"):unpack(last, #last - 3) or 0 -- they are written in order
   end
   local ok, err = write(self, function()
     if old then
       drop_chunks(self, old.name)
     end
-    self.store:put("receiving", msgpack.encode(meta))
+    self.metadata:set("receiving", msgpack.encode(meta))
   end)
   if not ok then
     return nil, err
@@ -558,6 +602,14 @@ function methods:drop(name)
   end)
 end
 
+---Records a recent entry that the state has durably. The log is not cut there.
+---@param meta lunode.raft.snapshot_meta
+function methods:put_checkpoint(meta)
+  write(self, function() -- an older one is still true
+    self.metadata:set("checkpoint", msgpack.encode(meta))
+  end)
+end
+
 ---The pieces of `meta` are there: it takes the place of the snapshot before. `fn(err)` is called when that is durable.
 ---@param meta lunode.raft.snapshot_meta
 ---@param fn fun(err: string?)
@@ -566,12 +618,12 @@ function methods:put_snapshot(meta, fn)
   local done = other and other.index <= meta.index
   self.snapshot, self.receiving = meta, not done and other or nil
   write_and_sync(self, function()
-    self.store:put("snapshot", msgpack.encode(meta))
+    self.metadata:set("snapshot", msgpack.encode(meta))
     if old.name ~= "" and old.name ~= meta.name then
       drop_chunks(self, old.name)
     end
     if done then
-      self.store:delete "receiving"
+      self.metadata:set("receiving", nil)
       if other.name ~= meta.name then
         drop_chunks(self, other.name)
       end

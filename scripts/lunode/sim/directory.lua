@@ -138,6 +138,23 @@ function M.tear(record, rng)
   return torn
 end
 
+---Deletes a file, or cuts it short. REQUIRES: all records are on the disk.
+---@param journal lunode.sim.journal
+---@param name string
+---@param size? integer  nil deletes it
+function M.cut_file(journal, name, size)
+  local image = M.view(journal)
+  local inode = image.inodes[image.names[name]]
+  if size then
+    local last = size // SECTOR
+    inode.sectors[last] = (inode.sectors[last] or ""):sub(1, size % SECTOR)
+    inode.size, inode.used, inode.sectors = size, (last + 1) * SECTOR, table.move(inode.sectors, 0, last, 0, {})
+  else
+    unlink(image, name)
+  end
+  journal.base, journal.view, journal.records, journal.synced, journal.before = image, nil, {}, 0, 0
+end
+
 -- ---------------------------------------------------------------- bytes
 
 local function pad(bytes, size)

@@ -10,6 +10,7 @@
 
 local collections = require "lunode.collections"
 local directories = require "lunode.sim.directory"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -338,6 +339,40 @@ function methods:restore(copy)
     journal.synced, journal.before, journal.dropped, journal.ahead = count, count, nil, {}
     self.journals[saved.name], self.names[i], journal.overlapped = journal, saved.name, {}
   end
+end
+
+---Cuts short or deletes one file that the node has written: of a log, a plain one, or a store, which then is empty or
+---missing. REQUIRES: the power has just failed.
+---@param is_lost boolean
+function methods:damage_file(is_lost)
+  local choices = {}
+  for _, name in ipairs(self.names) do
+    local journal = self.journals[name]
+    for _, file in ipairs(journal.base and sorted.keys(directories.view(journal).names) or { "" }) do
+      choices[#choices + 1] = { journal = journal, name = name, file = file }
+    end
+  end
+  for _, path in ipairs(sorted.keys(self.files or {})) do
+    choices[#choices + 1] = not (self.node.options.files or {})[path] and { name = path, file = "" } or nil
+  end
+  if not choices[1] then
+    return
+  end
+  local choice = self.rng:pick(choices)
+  local journal, name = choice.journal, choice.name
+  if not journal then
+    self.files[name] = not is_lost and self.files[name]:sub(1, self.rng:integer(0, #self.files[name])) or nil
+  elseif journal.base then
+    local view = directories.view(journal)
+    local inode = view.inodes[view.names[choice.file]]
+    local size = self.rng:integer(0, math.min(inode.used, inode.size))
+    directories.cut_file(journal, choice.file, not is_lost and size or nil)
+  elseif is_lost then
+    self:remove(name)
+  else
+    self:drop(journal, #journal.records)
+  end
+  self.node:note("disk", ("%s %s is %s"):format(name, choice.file, is_lost and "lost" or "cut short"))
 end
 
 -- ---------------------------------------------------------------- death

@@ -37,6 +37,7 @@ local ON_REQUEST = {
   read_error = "reads from the disk of %s fail", bit_rot = "a bit flips on the disk of %s",
   disk_lost = "%s loses its disk", disk_rollback = "the disk of %s is put back to an older copy",
   host_lost = "%s loses its power and stays down",
+  file_cut = "a file of %s is cut short", file_lost = "%s loses a file",
 }
 -- Members of world:cluster get these by default, and other nodes on request. A plain "reload" is always on request: a
 -- node that survives restarts need not survive the calls and connections that its old code leaves behind.
@@ -51,7 +52,8 @@ local SEVERAL = {
 }
 local STOPS = fields.set "crash kill"
 local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
-local LASTING = fields.set "bit_rot disk_lost disk_rollback host_lost idle_reload" -- each needs time for recovery
+-- Each needs time for recovery.
+local LASTING = fields.set "bit_rot disk_lost disk_rollback file_cut file_lost host_lost idle_reload"
 local SHORT = { crash = 0.5, kill = 0.5, reset = 0.7, pause = 0.3, latency = 0.3 } -- shares of their series
 
 -- ---------------------------------------------------------------- one fault
@@ -294,8 +296,8 @@ local function choose(options, count)
       local needs = not SEVERAL[name] and (swarm.catalog[name] or {}).needs or 1
       if not weight then
         error(("world:explore: there is no fault '%s'; there are %s, udp, and on request read_error, bit_rot, "
-          .. "disk_lost, disk_rollback, host_lost, reload, %s"):format(tostring(name), table.concat(names, ", "),
-          table.concat(OF_MEMBERS, ", ")), 4)
+          .. "disk_lost, disk_rollback, file_cut, file_lost, host_lost, reload, %s"):format(tostring(name),
+          table.concat(names, ", "), table.concat(OF_MEMBERS, ", ")), 4)
       elseif count < needs and wanted ~= names then
         error(("world:explore: '%s' needs %d nodes, and there are %d"):format(name, needs, count), 4)
       end
@@ -329,9 +331,9 @@ end
 ---  a workload)
 ---@field kinds? string[]  the kinds of fault that seeds choose from (default: all that a crash-recovery protocol
 ---  survives)
----@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback" and "host_lost",
----  which hit one node; "reload"; and "idle_reload", "terminate", "clock_step" and "outage", which are the default
----  for the members of `world:cluster`
+---@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback", "file_cut",
+---  "file_lost" and "host_lost", which hit one node; "reload"; and "idle_reload", "terminate", "clock_step" and
+---  "outage", which are the default for the members of `world:cluster`
 
 ---@param world lunode.sim.world
 ---@param options lunode.sim.explore_options

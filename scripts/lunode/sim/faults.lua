@@ -51,6 +51,12 @@ function M.add_doors(world, node, doors)
   doors["lunode.node.store_thread"] = function()
     return store.thread_module(node)
   end
+  doors["lunode.raft.store_repair"] = function()
+    return store.repair_module(node)
+  end
+  doors["lunode.raft.guarded_log"] = function()
+    return log.module(node, true)
+  end
   doors["lunode.file_io"] = function()
     return files.module(node)
   end
@@ -237,7 +243,7 @@ add_kind("bit_rot", {
 
 local function replace_disk(world, node, fault, copy)
   cut_power(world, node, fault)
-  node.disk:restore(copy)
+  node.disk:restore(copy or node.disk:copy())
 end
 
 add_kind("disk_lost", {
@@ -246,6 +252,16 @@ add_kind("disk_lost", {
   end,
   finish = start_again,
 })
+
+for _, name in ipairs { "file_cut", "file_lost" } do
+  add_kind(name, {
+    begin = function(world, node, fault)
+      replace_disk(world, node, fault)
+      node.disk:damage_file(name == "file_lost")
+    end,
+    finish = start_again,
+  })
+end
 
 add_kind("disk_rollback", {
   begin = function(_, node, fault)
@@ -329,7 +345,8 @@ end
 ---instantaneous), "clock_drift" (drift), "disk_latency" (seconds), "disk_stall" (duration), "disk_eio", "disk_enospc",
 ---"disk_torn", "read_error" (reads that miss the caches fail with EIO), "bit_rot" (instantaneous: one of the next rows
 ---or log entries that are read from the disk fails with ECORRUPT from then on), "disk_lost" (a power cut; the node
----restarts with an empty disk) and "disk_rollback" (when the fault ends, the node restarts with the disk that it had
+---restarts with an empty disk), "file_cut" and "file_lost" (a power cut; one file or store that the node has written
+---is cut short or deleted) and "disk_rollback" (when the fault ends, the node restarts with the disk that it had
 ---when the fault began). Network faults: "split", "bridge", "isolate", "one_way", "hold", "flapping", "latency",
 ---"bandwidth", "udp", "reset", "half_open", "slow_reader" and "accept_failures".
 ---@param options lunode.sim.fault_options

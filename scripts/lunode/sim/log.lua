@@ -10,19 +10,20 @@ local MEMORIES = { 4 << 10, 64 << 10, 1 << 20 }
 
 ---The module for one life of a node.
 ---@param node lunode.sim.node
+---@param is_guarded? boolean  return lunode.raft.guarded_log
 ---@return table
-function M.module(node)
-  local module = processes.open_log(node.loop.process)
+function M.module(node, is_guarded)
+  local module = (is_guarded and processes.open_raft_guarded_log or processes.open_log)(node.loop.process)
   local open, world = module.open, node.world
 
-  function module.open(dir, options)
+  function module.open(dir, options, guard)
     local adapted = { memory = world:stream("log " .. node.name):pick(MEMORIES) }
     adapted.segment_size = world.buggify and world.buggify.value("log segment", nil, 4096, 65536)
     for name, value in next, type(options) == "table" and options or {} do
       adapted[name] = value
     end
     return errors.blame_caller(pcall(function()
-      return open(dir, (options == nil or type(options) == "table") and adapted or options)
+      return open(dir, (options == nil or type(options) == "table") and adapted or options, guard)
     end))
   end
 

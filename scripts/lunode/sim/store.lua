@@ -79,6 +79,9 @@ function M.module(node)
     for _, name in ipairs { "", "/log (log)", "/data-0", "/data-1" } do
       node.disk:remove(dir .. name)
     end
+    if node.disk.files then
+      node.disk.files[dir .. "/METADATA"] = nil
+    end
     return true
   end
 
@@ -97,6 +100,23 @@ function M.module(node)
     end
   end
 
+  return module
+end
+
+---`lunode.raft.store_repair` for one life of a node.
+---@param node lunode.sim.disk_node
+---@return table
+function M.repair_module(node)
+  local store, module = M.module(node), {}
+  function module.mend(dir, reset)
+    local info, err, code = store.inspect(dir)
+    if info and reset and info.locked then
+      return nil, directories.in_use(node, dir)
+    elseif info and reset then
+      node.disk:remove(dir)
+    end
+    return info and true, err, code
+  end
   return module
 end
 

@@ -7,7 +7,7 @@ local sim_store = require "lunode.sim.store"
 
 local M = {}
 
-local EXPLORED = { read_error = true, bit_rot = true, disk_lost = true }
+local EXPLORED = { read_error = true, bit_rot = true, disk_lost = true, file_cut = true, file_lost = true }
 
 local function is_running(host)
   return host.member and not host.member.closed and host.member.driver.core
@@ -116,7 +116,9 @@ end
 ---@return string[]? also  for world:explore
 function M.draw(run)
   local deployment, world = run.deployment, run.world
-  local kind = run.rng:pick { "read_error", "bit_rot", "disk_lost", "silent", "silent", "rollback", "rollback" }
+  local kind = run.rng:pick {
+    "read_error", "bit_rot", "disk_lost", "file_cut", "file_lost", "silent", "silent", "rollback", "rollback",
+  }
   for _, group in ipairs(deployment.group_names) do
     kind = #deployment:members(group) >= 3 and kind
   end

@@ -1,0 +1,182 @@
+-- Keeps a member's small rows twice: in the metadata store, and in the file METADATA. Part of storage.lua, which
+-- defines the rows. They say who the member is and what it has promised, so no peer can restore them.
+--
+--   METADATA := checksum:i64be msgpack({version, applied, rows})
+--
+-- The file is written after the store has synced the same rows, so a crash never leaves it ahead. If it is ahead, the
+-- store has lost writes: a cut in the engine's log does that without an error.
+
+local file = require "lunode.file"
+local file_io = require "lunode.file_io"
+local hash = require "lunode.hash"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local msgpack = require "lunode.msgpack"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
+local stores = require "lunode.store"
+
+local M = {}
+
+local VERSION = 1
+local CACHE = 4 << 20 -- bytes: chunks are read once, in order
+local MAX_BYTES = 16 << 20
+local DAMAGE = { ECORRUPT = true, EIO = true }
+
+---bindings/store/store.c. See ln_store_mend in core/store/store_dir.h.
+---@class lunode.raft.store_repair
+---@field mend fun(dir: string, reset: boolean?): true?, string?, lunode.code?
+
+---@class lunode.raft.metadata
+---@field store lunode.store_handle  also has the chunks of snapshots, which are not copied
+---@field rows table<string, string>  read-only
+---@field private dir string
+---@field private has_copy boolean
+---@field private text string?  of the newest copy
+---@field private syncing integer
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.metadata" }
+
+local function read_copy(dir)
+  local text = file_io.read_now(dir .. "/METADATA", MAX_BYTES)
+  local copy = text and #text > 8 and (">i8"):unpack(text) == hash.of(0, text:sub(9)) and msgpack.decode(text:sub(9))
+  return copy and copy.version == VERSION and copy or nil
+end
+
+local function read_rows(store)
+  local rows = {}
+  for _, range in ipairs { { "", "chunk/" }, { "chunk0" } } do
+    for key, value in store:scan(range[1], range[2]) do
+      rows[key] = value
+    end
+  end
+  return rows
+end
+
+local function restore(self, copy, reason)
+  logger.warn("raft: restoring the metadata of %s from their copy: %s", self.dir, reason:match "^[^;]*")
+  local ok, err, code = store_repair.mend(self.dir, true)
+  if ok then
+    ok, err, code = stores.open(self.dir, { cache = CACHE })
+  end
+  if not ok then
+    return nil, err, code
+  end
+  self.store, self.rows = ok, copy.rows
+  for key, value in pairs(copy.rows) do -- the store orders them
+    self.store:put(key, value)
+  end
+  self.store:advance(copy.applied)
+  return self.store:commit(true)
+end
+
+local function open(self, copy)
+  if copy then
+    store_repair.mend(self.dir) -- opening reports what this cannot repair
+  end
+  local store, err, code = stores.open(self.dir, { cache = CACHE })
+  if store then
+    -- Another kind of node may have any number of rows.
+    local ok, rows = pcall(function()
+      return store:get "identity" and read_rows(store) or {}
+    end)
+    err, code = select(2, store:failures())
+    if ok and store:failures() == 0 and not (copy and store:applied() < copy.applied) then
+      self.store, self.rows = store, rows
+      return true
+    elseif store:failures() == 0 then
+      err, code = ok and "the store has lost its last writes" or rows, "ECORRUPT"
+    end
+    store:close()
+  end
+  if copy and DAMAGE[code] then
+    return restore(self, copy, err)
+  end
+  return nil, err, code
+end
+
+---@param dir string
+---@param wants_copy boolean?  a copy that exists is maintained in any case
+---@return lunode.raft.metadata?
+---@return string? err, lunode.code? code
+function M.open(dir, wants_copy)
+  local copy = read_copy(dir)
+  local self = setmetatable({
+    dir = dir, store = nil, rows = nil, has_copy = wants_copy or copy ~= nil, text = nil, syncing = 0,
+  }, metatable)
+  local ok, err, code = open(self, copy)
+  if not ok and self.store then
+    self.store:close()
+  end
+  return ok and self, err, code
+end
+
+---Raises if the store has failed.
+---@param key string
+---@param value string?  nil deletes the row
+function methods:set(key, value)
+  if value then
+    self.store:put(key, value)
+  else
+    self.store:delete(key)
+  end
+  self.rows[key] = value
+end
+
+-- The store has the rows, so a failure only postpones the copy to the next scrub.
+local function write_copy(self, text, fn)
+  self.text = text
+  file.write(self.dir .. "/METADATA", text, { mode = "0600", callback = function()
+    self.syncing = self.syncing - 1
+    fn()
+  end })
+end
+
+local function encode(self)
+  local body = msgpack.encode { version = VERSION, applied = self.store:applied(), rows = msgpack.map(self.rows) }
+  return (">i8"):pack(hash.of(0, body)) .. body
+end
+
+---Calls `fn(err)`, later, when all writes so far are durable in both places.
+---@param fn fun(err: string?)
+function methods:sync(fn)
+  local text = self.has_copy and encode(self)
+  local function flushed(err)
+    if text and not err then
+      return write_copy(self, text, fn)
+    end
+    self.syncing = self.syncing - 1
+    fn(err)
+  end
+  self.syncing = self.syncing + 1
+  local ok, err = self.store:flush(flushed)
+  if not ok then
+    loop.defer(function()
+      flushed(err)
+    end)
+  end
+end
+
+---Verifies both places, and repairs either from the other.
+---@return boolean? ok  nil: the store is closed now
+---@return string? err
+function methods:scrub()
+  if self.syncing > 0 or not self.text then
+    return true
+  elseif file_io.read_now(self.dir .. "/METADATA", MAX_BYTES) ~= self.text then
+    if stores.inspect(self.dir) then -- else the directory is being deleted
+      self.syncing = 1
+      write_copy(self, self.text, function() end)
+    end
+    return true
+  end
+  local _, err, code = self.store:scrub(MAX_BYTES)
+  local info = stores.inspect(self.dir)
+  if not DAMAGE[code] and info and info.locked or not store_repair.mend(self.dir) then
+    return true
+  end
+  local copy = { applied = self.store:applied(), rows = self.rows }
+  self.store:close()
+  return restore(self, copy, DAMAGE[code] and err or "FORMAT or LOCK is lost")
+end
+
+return M

@@ -1,0 +1,152 @@
+-- Damage to a member's log and metadata, in the simulator: nothing acknowledged is lost, and the member heals.
+
+local directories = require "lunode.sim.directory"
+local kit = require "spec.sim.health_kit"
+
+local SEEDS = { seeds = 1, full = 10, world = { compare = false } }
+
+local function segment_of(cluster, name)
+  local journal = cluster.world:get(name).disk:find "data/log (log)"
+  local view = directories.view(journal)
+  for file, id in pairs(view.names) do
+    if file:find "%.log$" then
+      return view.inodes[id], file, journal
+    end
+  end
+end
+
+local function offset_of(inode, text)
+  return assert(directories.read(inode, inode.used, 0):find(text, 1, true)) - 1
+end
+
+local function flip(cluster, name, text)
+  local inode, _, journal = segment_of(cluster, name)
+  journal.corrupt[inode.id << 32 | offset_of(inode, text)] = true
+end
+
+local function assert_all_have(cluster, value)
+  for _, name in ipairs(cluster.names) do
+    cluster:await(name, "ok", 60)
+  end
+  cluster:roles()
+  cluster.world:run(1)
+  for _, name in ipairs(cluster.names) do
+    assert.equal(value, (cluster:get(name, "k")))
+  end
+end
+
+local LOSSES = {
+  ["cut short"] = function(cluster, name)
+    local inode, file, journal = segment_of(cluster, name)
+    directories.cut_file(journal, file, offset_of(inode, "precious"))
+  end,
+  ["zeroed from a record on"] = function(cluster, name)
+    local inode, file, journal = segment_of(cluster, name)
+    local size = inode.size
+    directories.cut_file(journal, file, offset_of(inode, "precious") // 512 * 512)
+    inode.size = size
+  end,
+  deleted = function(cluster, name)
+    local _, file, journal = segment_of(cluster, name)
+    directories.cut_file(journal, file)
+  end,
+  ["deleted with its directory"] = function(cluster, name)
+    cluster.world:get(name).disk:remove "data/log (log)"
+  end,
+}
+
+for _, kind in ipairs { "kv", "service" } do
+  describe(("a member of %s"):format(kind), function()
+    for how, lose in pairs(LOSSES) do
+      sim_it(("elects no member that lags if its log is %s"):format(how), SEEDS, function(world)
+        local cluster = kit.start(world, kind)
+        local leader, odd, lagging = cluster:roles()
+        assert(cluster:append(leader, "other", ("x"):rep(1000)))
+        world:run(0.2)
+        world:kill(lagging)
+        assert(cluster:append(leader, "k", "precious"))
+        world:kill(leader)
+        world:kill(odd)
+        lose(cluster, odd)
+        world:restart(odd)
+        world:restart(lagging)
+        world:run(10)
+        assert.is_nil(cluster:node(lagging).cluster.core.leader)
+        world:restart(leader)
+        assert_all_have(cluster, "vprecious")
+      end)
+    end
+
+    sim_it("needs no peer if the damaged entries are in its store", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, a, b = cluster:roles()
+      assert(cluster:append(leader, "k", "precious"))
+      assert(cluster:append(leader, "k", "!"))
+      world:run(0.2)
+      world:kill(leader)
+      for _, name in ipairs { a, b } do
+        cluster:reopen(name, function()
+          flip(cluster, name, "precious")
+        end)
+        assert.matches("the store has those entries", world:get(name):output())
+      end
+      assert.equal("vprecious!", (cluster:get(cluster:roles(), "k")))
+    end)
+
+    sim_it("finds damage in its log while it runs, and deletes the segment", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      assert(cluster:append(cluster:roles(), "k", "precious"))
+      world:run(0.2)
+      for _, name in ipairs(cluster.names) do
+        flip(cluster, name, "precious")
+      end
+      world:run(15)
+      for _, name in ipairs(cluster.names) do
+        assert.matches("the damaged log is replaced", world:get(name):output())
+        assert.is_true(world:get(name):require("lunode.log").check("data/log").ok)
+      end
+      assert_all_have(cluster, "vprecious")
+    end)
+
+    sim_it("repairs either copy of its metadata from the other", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local _, odd = cluster:roles()
+      local disk = world:get(odd).disk
+      disk.files["data/METADATA"] = "garbage"
+      world:run(12)
+      disk:find("data").corrupt.identity = true
+      world:run(12)
+      assert.matches("restoring the metadata", world:get(odd):output())
+      cluster:reopen(odd, function()
+        disk:remove "data"
+      end)
+      assert_all_have(cluster, "v")
+    end)
+
+    for _, fault in ipairs { "file_cut", "file_lost" } do
+      sim_it(("heals after %s"):format(fault), { seeds = 4, full = 100, world = SEEDS.world }, function(world)
+        local cluster = kit.start(world, kind)
+        local leader, odd = cluster:roles()
+        assert(cluster:append(leader, "k", "precious"))
+        world:fault { kind = fault, nodes = { odd }, duration = 0.1 }
+        world:fault { kind = "crash", nodes = { leader }, duration = 3 }
+        assert_all_have(cluster, "vprecious")
+      end)
+    end
+
+    sim_it("takes no power failure for damage", SEEDS, function(world)
+      local cluster, rng = kit.start(world, kind), world:stream "spec"
+      local leader, odd = cluster:roles()
+      for _ = 1, 20 do
+        world:at(world.now + rng:between(0, 0.02), function()
+          world:fault { kind = "crash", nodes = { odd }, duration = 0.01 }
+        end)
+        for _ = 1, 5 do
+          cluster:append(leader, "other", ("x"):rep(600))
+        end
+        world:run(rng:between(0.03, 0.3))
+        assert.is_nil(world:get(odd):output():match "damaged" or world:get(odd):output():match "restoring")
+      end
+    end)
+  end)
+end
