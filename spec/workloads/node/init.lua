@@ -115,12 +115,10 @@ end
 
 local function retire(run, id)
   retry(run, id .. " cannot be removed", function()
-    local err
-    for _, through in ipairs(run.machine ~= "none" and run.cluster.ids or {}) do
-      err = select(2, call(run, through, "change", { kind = "remove", id = id }))
-      if not err or err.code == "EREFUSED" and not err.message:find "progress" then
-        break
-      end
+    local change, err = { kind = "remove", id = id }, nil
+    if run.machine ~= "none" then
+      local leader = call(run, "n1", "leader")
+      err = select(2, call(run, leader or "n1", "change", change))
     end
     local member = run.cluster:get "n1"
     for _, other in ipairs(member and member.members or { id }) do

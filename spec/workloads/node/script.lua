@@ -257,6 +257,9 @@ local function add_journal(self, clients)
   function clients.journal()
     return assert(raft:read()) and read()
   end
+  function clients.leader()
+    return raft:status().leader
+  end
   function clients.change(_, change)
     return raft:change(change)
   end
