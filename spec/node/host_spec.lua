@@ -229,7 +229,7 @@ end)
 describe("a custom node", function()
   it("keeps the resources of long handlers through two reloads, but not its background tasks", function()
     local world = sim.new()
-    local cluster = world:cluster(node_script [[local backend = rpc.peer "n2:7000"
+    local cluster = world:cluster(node_script([[local backend = rpc.peer "n2:7000"
       local function slow() task.sleep(10) return assert(backend:call "id") end
       self.state.beats = self.state.beats or {}
       local beats, own = self.state.beats, #self.state.beats + 1
@@ -238,10 +238,18 @@ describe("a custom node", function()
       self.peers:serve { slow = slow }
       self:serve { slow = slow, id = function() return self.id end,
         ask = function(_, id) return self.peers:call(id, "slow", {}, { timeout = 20 }) end }
-      assert(http.listen("0.0.0.0:80", { ["GET /"] = slow }))]], 3)
+      self:listen("lines", { decoder = "line", on_message = task.handler(slow) })
+      assert(http.listen("0.0.0.0:80", { ["GET /"] = slow }))]],
+      'settings = { lines = { type = "port", default = 81 } },'), 3)
     for _, ask in ipairs {
       function() return call(world, "n1:7000", "slow") end, function() return get(world, "n1/") end,
       function() return call(world, "n3:7000", "ask", "n1") end,
+      function()
+        return client(world, function(c)
+          local stream = c.task.connect("n1", 81)
+          return stream:write "ask\n" and stream:read_line()
+        end)
+      end,
     } do
       world:run(1)
       local answer = ask()

@@ -115,7 +115,8 @@ end
 ---@param words string[]  the command line after the script
 ---@return integer code
 function M.main(file, words)
-  local source, list, running = M.source(words), nil, nil
+  local source, list = M.source(words), nil
+  local running ---@type lunode.node.custom.member?
   local code, err = codes.load(file)
   if code then
     list, err = source:options(code.settings)
@@ -128,7 +129,7 @@ function M.main(file, words)
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = view, changes = { cluster_init = function() end }, -- `renew` applies it
     options_now = function()
-      local new = codes.load(file, nil, running.code)
+      local new = codes.load(file, nil, running and running.code)
       if new then
         new.resources:discard()
       end

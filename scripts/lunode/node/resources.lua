@@ -513,7 +513,10 @@ end
 
 local function note_certificates(self, options)
   local tls = not self.is_whole and type(options) == "table" and options.tls
-  for _, name in ipairs(type(tls) == "table" and { "cert", "key", "ca" } or {}) do
+  if type(tls) ~= "table" then
+    return
+  end
+  for _, name in ipairs { "cert", "key", "ca" } do
     if type(tls[name]) == "string" then
       note_file(self, tls[name], (file_io.read_now(tls[name], MAX_FILE)))
     end

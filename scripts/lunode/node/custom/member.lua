@@ -150,8 +150,8 @@ end
 
 ---Takes the callbacks of a `start` that is running. They take effect when it has succeeded.
 ---@param what string  the method that the script has called
----@param name string|table  of a port; or, if there is none, the callbacks
----@param given? table
+---@param name any  of a port; or, if there is none, the callbacks
+---@param given? any
 ---@return any object  of the port
 function methods:register(what, name, given)
   local key = what
@@ -160,7 +160,8 @@ function methods:register(what, name, given)
   else
     name, given = nil, name
   end
-  local fault, port = fault_of(self.staged, what, key, given), self.ports[key]
+  local fault = fault_of(self.staged, what, key, given)
+  local port = self.ports[key] ---@type any
   if fault then
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
@@ -298,7 +299,7 @@ function methods:reload(list)
     err = ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
   end
   local old_list = self.is_member
-  if not (err or list) and self.options.cluster then
+  if code and not (err or list) and self.options.cluster then
     list, err = self.options.settings:option(code.settings, "cluster_init")
   end
   list = not self.cluster and list or old_list -- Raft's configuration has replaced the initial list

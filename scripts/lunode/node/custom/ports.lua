@@ -138,7 +138,10 @@ end
 function M.replicate(member, machine)
   local port = { callbacks = machine }
   local replicated, err = require("lunode.node.custom.replicated").open(member, forward(port))
-  member.replicated = replicated or error(err, 0)
+  if not replicated then
+    error(err, 0)
+  end
+  member.replicated = replicated
   port.object, member.cluster = replicated.driver, replicated.driver
   return port
 end

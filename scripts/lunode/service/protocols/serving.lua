@@ -204,7 +204,7 @@ function methods:stop(on_end)
     resources.close_unused(self.member.upgrades.own.definition.name, self)
   end
   local closing = { close_set(self, hook and function()
-    set:run_stop(hook, nodes.new(self.member))
+    assert(set):run_stop(hook, nodes.new(self.member))
   end) }
   closing[#closing + 1] = close_previous(self)
   if closing[1] and on_end then
