@@ -80,7 +80,8 @@ describe("the tables of commands", function()
     local theirs, ours = table_of(redis.reference():client()), table_of(lunode.kv():client())
     local differences, compared = {}, 0
     for name, info in pairs(ours) do
-      local other = theirs[name] and beyond.update_info(theirs[name])
+      local other = theirs[name] and beyond.without_notes(beyond.update_info(theirs[name]))
+      beyond.without_notes(info)
       for part, what in pairs(other and PARTS or {}) do
         compared = compared + 1
         if text(info[part]) ~= text(other[part]) and not DIFFERENT[name .. " " .. what] then

@@ -165,15 +165,6 @@ local UNDOCUMENTED = { history = true, arguments = true, subcommands = true }
 -- These fields must be present, but their wording is our own.
 local PROSE = { summary = true, complexity = true, replaced_by = true }
 
-local function without_notes(info)
-  for _, spec in ipairs(info[9]) do
-    if spec[1] == "notes" then
-      spec[2] = ""
-    end
-  end
-  return info
-end
-
 -- All that we have in common with Redis 7.0, subcommands too.
 local function all_names()
   local list = {}
@@ -197,7 +188,7 @@ describe("the node", function()
       assert.equal(10, #a)
       assert.equal(10, #b)
       a[10], b[10] = nil, nil -- a container's subcommands: it has more of them
-      if canonical(without_notes(beyond.update_info(a))) ~= canonical(without_notes(b)) then
+      if canonical(beyond.without_notes(beyond.update_info(a))) ~= canonical(beyond.without_notes(b)) then
         differences[#differences + 1] = ("%s\n%s\n%s"):format(name, canonical(a), canonical(b))
       end
     end

@@ -1,7 +1,6 @@
 -- Upgrades of a service. From release 0.1.0, whose entries have format 1, the whole cluster is stopped. The full run
 -- builds the releases, and upgrades under load.
 
-local data = require "spec.support.data"
 local etcd = require "spec.support.etcd"
 local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"

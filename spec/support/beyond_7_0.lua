@@ -37,4 +37,14 @@ function M.update_info(info)
   return info
 end
 
+-- The notes of key specifications are prose, and our own.
+function M.without_notes(info)
+  for _, spec in ipairs(info[9]) do
+    if spec[1] == "notes" then
+      spec[2] = ""
+    end
+  end
+  return info
+end
+
 return M

@@ -154,7 +154,7 @@ function M.new(node)
     if entry then
       return start(node, session, entry, args)
     end
-    session.spelling = name
+    session:set_spelling(name)
     return receive(node, session, name, args)
   end
 

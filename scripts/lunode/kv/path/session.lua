@@ -145,6 +145,11 @@ function methods:set_multi(multi)
   self.only_queues = multi and not (self.has_mode or self.node.router.is_sharded) or false
 end
 
+---@param name string
+function methods:set_spelling(name)
+  self.spelling = name
+end
+
 ---For its order.
 ---@param is_busy boolean
 function methods:set_busy(is_busy)

@@ -93,8 +93,8 @@ local function run_one(node, session, args, at, seed)
     node.executor:require_recording() -- a replay must know whether the command wrote
   end
   entry = session and entry.name == "ping" and session:is_listener() and admission.SUBSCRIBERS_PING or entry
-  if session then
-    session.spelling = name
+  if session and session.conn then
+    session:set_spelling(name)
   end
   if session and session.conn and node.monitors.count > 0 then
     node.monitors:show(session, entry, own == logged_args and name or entry.name, own)
