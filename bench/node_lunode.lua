@@ -47,7 +47,8 @@ local function start(self)
       for i = 1, #ids do
         local has_room, err = peers:write(ids[i], TEXT)
         if not has_room then
-          room = assert(not err, err) and task.event()
+          assert(not err, err)
+          room = task.event()
           room:wait()
         end
       end

@@ -349,7 +349,7 @@ local function read_for_logged_code(self, declared)
 end
 
 ---The source for code that comes from the log, and may be older or newer than the script's file.
----@return lunode.node.settings_source
+---@return table source  with the method `read`
 function methods:for_logged_code()
   return { read = function(_, declared)
     return read_for_logged_code(self, declared)
@@ -362,10 +362,11 @@ end
 ---@return any value
 ---@return string? err
 function methods:option(declared, key)
-  local found, message = self:options(declared)
-  if found then
-    found, message = self.find(found)
+  local list, err = self:options(declared)
+  if not list then
+    return nil, err
   end
+  local found, message = self.find(list)
   if type(found) ~= "table" then
     return nil, message
   end

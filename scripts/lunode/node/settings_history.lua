@@ -50,7 +50,11 @@ local function save(self)
     self.is_saving = true
     file_io.write(self.path, bytes, 384, function(_, err) -- 0600
       self.is_saving, self.saved = false, not err and bytes or nil
-      return err and logger.warn("cannot record the script's settings: %s", err) or not err and save(self)
+      if err then
+        logger.warn("cannot record the script's settings: %s", err)
+      else
+        save(self)
+      end
     end)
   end
 end

@@ -54,7 +54,7 @@ end
 
 local function restore(self, copy, reason)
   logger.warn("raft: restoring the metadata of %s from their copy: %s", self.dir, reason:match "^[^;]*")
-  local ok, err, code = store_repair.mend(self.dir, true)
+  local ok, err, code = store_repair.mend(self.dir, true) ---@type any, string?, string?
   if ok then
     ok, err, code = stores.open(self.dir, { cache = CACHE })
   end
@@ -107,7 +107,7 @@ function M.open(dir, wants_copy)
   if not ok and self.store then
     self.store:close()
   end
-  return ok and self, err, code
+  return ok and self or nil, err, code
 end
 
 ---Raises if the store has failed.

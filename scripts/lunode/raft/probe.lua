@@ -22,7 +22,7 @@ function M.check(driver, id, address, fn, without_tls)
     return fn "it is not HOST:PORT"
   end
   local tls, handshake, found, fault = driver.options.tls, nil, nil, nil
-  local conn, failure = encryption.connect(tls, without_tls, host, port, {
+  local conn, failure = encryption.connect(tls, without_tls, host, port --[[@as integer]], {
     connect_timeout = TIMEOUT, read_timeout = TIMEOUT, write_timeout = TIMEOUT,
     decoder = "msgpack", max_message = MAX_ANSWER,
     on_connect = function(conn, err)

@@ -170,7 +170,9 @@ local function verify_and_rebuild(self, leader, cause)
       return
     elseif report and report.state == "running" then
       return loop.timer(POLL, function()
-        return driver.closed or self.admin:verify(report.run, on_report)
+        if not driver.closed then
+          self.admin:verify(report.run, on_report)
+        end
       end)
     end
     local now = loop.now()

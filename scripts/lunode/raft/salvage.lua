@@ -27,7 +27,7 @@ local M = {}
 ---@return lunode.raft.salvage?
 function M.read(dir, base)
   local entries, last, term = {}, 0, math.max(base.term, base.current_term or 0)
-  local prefix, base_at, damage_at = nil, 0, 0
+  local prefix, base_at, damage_at = nil, 0, 0 ---@type any, integer|false, integer
   local function after_base()
     local list = {}
     while base.index + #list < last and entries[base.index + #list + 1] do

@@ -55,7 +55,7 @@ return function(plan, number)
   local function operate(lane, address, is_new)
     local key, serial = plan.next_key(lane)
     local is_write = loop.random(1, 2) == 1
-    local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. serial) or nil
+    local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. serial) or nil ---@type any
     if value and model.write == "write" and traffic.value_size and plan.is_stormy() and loop.random(1, 2) == 1 then
       value = value .. ("."):rep(traffic.value_size - #value)
     end
@@ -139,7 +139,7 @@ return function(plan, number)
       read_through(visit)
     end
     while next(plan.unread) do
-      local address, key = plan.addresses[loop.random(1, #plan.addresses)], next(plan.unread)
+      local address, key = plan.addresses[loop.random(1, #plan.addresses)], assert(next(plan.unread))
       connections[address] = connections[address] or connect(address, FINAL_TIMEOUT)
       if attempt(1, connections[address], address, "read", key) then
         task.sleep(0.1)

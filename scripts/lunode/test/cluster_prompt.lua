@@ -133,7 +133,7 @@ local function run_within(scope, fn, ...)
 end
 
 local function open_test(file, options, print_text)
-  local test = find_test(file, options.test)
+  local test = assert(find_test(file, options.test)) --[[@as table]]
   local timeline = timelines.new(function(attach, keep)
     local world_options = collections.merge({}, test.options.world)
     world_options.seed, world_options.keep = options.seed, keep

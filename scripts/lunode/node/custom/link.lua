@@ -179,7 +179,7 @@ end
 ---@return boolean is_taken  false if it does not answer a call of this link
 function methods:on_response(response)
   local entries, id, err, value = self.calls.entries, response[2], response[3], response[4]
-  local request = entries[id]
+  local request = entries[id] --[[@as lunode.node.custom.request?]]
   if not request then
     return false
   end

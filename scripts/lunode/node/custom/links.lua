@@ -240,13 +240,16 @@ end
 ---@return string? err
 function methods:open(name, options)
   local cluster = assert(options.cluster)
+  local function address_of(id)
+    return self.members[id] --[[@as string?]]
+  end
   local opened, err = transport.open {
     id = self.id, cluster = "node " .. name, label = "peers", format = 1, patience = SILENCE, is_mutual = true,
     disk = ("%x"):format(loop.random(1, math.maxinteger)), secret = cluster.secret, tls = cluster.tls,
-    listen = cluster.listen, address = cluster.address or self.members[self.id] or cluster.listen,
+    listen = cluster.listen, address = cluster.address or address_of(self.id) or cluster.listen,
     max_message = link.MAX_MESSAGE,
     group = function() return "" end,
-    address_of = function(id) return self.members[id] end,
+    address_of = address_of,
     accept = function(who, decide) accept(self, who, decide) end,
     on_connected = function(id, who) on_connected(self, id, who) end,
     on_message = self.on_message,

@@ -139,7 +139,9 @@ local function on_reply(request, id, value, err, wake)
   if #replies == count or #replies + #failures == request.total or count and #failures > request.total - count then
     local waiter = request.task
     finish(request)
-    return waiter and wake(waiter, true)
+    if waiter then
+      wake(waiter, true)
+    end
   end
 end
 
@@ -175,7 +177,7 @@ local function gather(member, what, waiter, name, args, options, count)
       on_reply(request, id, nil, err, scheduler.wake)
     end
   end
-  bytes = nil -- luacheck: ignore 311 (a waiting task must not keep them)
+  bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)
   if request.replies and #ids >= (count or 1) then
     wait(request, waiter)
   else
@@ -216,7 +218,7 @@ function methods:call(id, name, args, options)
   local waiter, to = scheduler.waiter "peers:call", member.links.outgoing[id]
   local request, bytes = link.request(name, params_of(args), options and options.timeout, on_only_reply)
   local err = not to and not_connected(id) or to:send(request, bytes)
-  bytes = nil -- luacheck: ignore 311 (a waiting task must not keep them)
+  bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)
   if err then
     task.sleep(RETRY_PAUSE)
     return nil, err

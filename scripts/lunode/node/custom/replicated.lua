@@ -51,7 +51,7 @@ function M.open(member, machine)
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
   given.self_repair = false
   local driver, err = places.open(given, talk, {
-    id = options.id, cluster = member.name, dir = options.dir .. "/raft", machine = machine,
+    id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen, machine = machine,
     on_failure = options.on_failure,
   })
   if not driver then
@@ -61,7 +61,7 @@ function M.open(member, machine)
   self.driver, self.admin = driver, admins.new(driver, function() end, { is_opaque = true })
   self.forwarding = forwarding.new(driver, self.admin, places.patience(given))
   self.timer = follow_config(member, driver)
-  talk:add(self.admin, "admin")
+  talk:add(self.admin --[[@as lunode.node.part]], "admin")
   if machine.forward then
     driver:propose_through(self.forwarding)
   end

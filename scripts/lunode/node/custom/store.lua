@@ -83,7 +83,9 @@ local function start_sync(self)
   end
   self.watch = loop.timer(WATCH_INTERVAL, function() -- on a full disk the thread retries, and reports nothing
     local has_room, why, code = self.handle:room()
-    return not has_room and code ~= "EAGAIN" and fail(self, why)
+    if not has_room and code ~= "EAGAIN" then
+      fail(self, why)
+    end
   end, WATCH_INTERVAL)
 end
 

@@ -336,7 +336,8 @@ function methods:run()
     if not job.refusal and (job.run or write)(job, self) == "parked" then
       job = PARKED
     end
-    head, count, size = head + 1, count + 1, job.bytes and size + #job.bytes or size
+    local bytes = (job --[[@as table]]).bytes
+    head, count, size = head + 1, count + 1, bytes and size + #bytes or size
     jobs[count], self.head, job = job, head, queue[head]
   until not job or job.entry or self.is_barrier or #keys >= MAX_PENDING or executor.slices ~= self.slice
     or pending.is_full or size >= MAX_RESULTS or count % executors.BETWEEN_CHECKS == 0 and runner:is_due()

@@ -61,7 +61,7 @@ local function compile(path, list)
       error(('%s must be a list of at most %d types, as in { "string", "integer?" }'):format(path, MAX_ARGUMENTS), 0)
     end
     local rule = collections.merge({}, type(list[at]) == "table" and list[at] or { type = list[at] })
-    local name = tostring(rule.name or "argument " .. at)
+    local name = tostring(rule.name or ("argument " .. at))
     rule.name = nil
     fields[at] = schemas.compile_field(("%s[%d]"):format(path, at), name, rule)
   end
