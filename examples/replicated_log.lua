@@ -7,7 +7,7 @@
 -- The leader is the member with the first id; there are no elections, so appends fail while it is down. An entry
 -- leaves a member only after it is on that member's disk, so a follower's log is always a prefix of the leader's.
 -- The leader keeps no queue for a follower, only a position in its store: a member that returns after any absence
--- catches up in constant memory, at the speed at which it reads.
+-- catches up in bounded memory, at the speed at which it reads.
 
 local node = require "lunode.node"
 local task = require "lunode.task"
