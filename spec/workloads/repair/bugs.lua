@@ -1,0 +1,24 @@
+-- Bugs that repair and health have had, as patches for spec/support/mutation.lua.
+
+return {
+  {
+    name = "a repair from a leader that nobody has compared",
+    module = "lunode.raft.repair", from = "  self.admin:verify(nil, on_report)",
+    to = '  on_report { "leader-confirmed", "yes" }', violation = "a repair has copied a wrong row",
+  },
+  {
+    name = "a leader whose slow clock sets the time",
+    module = "lunode.raft.clock", from = " or self.own < low - TOLERANCE and low", to = "",
+    violation = "one wrong clock has set the time",
+  },
+  {
+    name = "a member with a stalled disk that reports no problem",
+    module = "lunode.raft.driver", from = "    return find_stall(self)", to = "",
+    violation = "a healthy cluster takes no writes",
+  },
+  {
+    name = "a member that follows a leader which contradicts its committed entries",
+    module = "lunode.raft.follower", from = "not self.installing and find_fork(self, m)", to = "false",
+    violation = "a healthy cluster takes no writes",
+  },
+}

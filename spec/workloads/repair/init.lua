@@ -1,0 +1,227 @@
+-- A workload of faults that last, and that meet each other and the repairs that they cause, for kv and for a service.
+-- The whole-product workloads end every fault within seconds. Each seed draws a few steps; after each of them:
+--
+--   * a cluster whose members all report that they are healthy takes writes, and gives them the right time
+--   * an acknowledged write that a fault has left on some disk is still on one
+--   * a row that was wrong on one member is wrong on no other
+
+local kit = require "spec.sim.health_kit"
+local sim_store = require "lunode.sim.store"
+
+local STEPS = 6
+local SETTLE = 8 -- seconds in which members notice a fault: longer than a sync may take, and a repair waits
+
+local function is_up(run, name)
+  local node = run.cluster:node(name)
+  return node and not node.cluster.closed and node.cluster.core and node
+end
+
+-- ---------------------------------------------------------------- the copies of acknowledged writes
+
+local function add_copies(run, copies, store)
+  for key in pairs(run.written) do
+    local value = store:get(run.cluster.row(key))
+    copies[key] = copies[key] or value and not value:find("wrong", 1, true) or nil
+  end
+end
+
+-- A member that is down has what it had when it stopped.
+local function look_at(run, name)
+  local node, copies = is_up(run, name), {}
+  if not node then
+    return
+  end
+  add_copies(run, copies, node.cluster.store)
+  if run.world:get(name).disk:find "data/data-kept" then
+    run.cluster:inside(name, function(_, load)
+      local kept <close> = assert(load("lunode.store").open("data/data-kept", { create = false }))
+      add_copies(run, copies, kept)
+    end)
+  end
+  run.copies[name] = copies
+end
+
+local function has_copy(run, key)
+  for _, copies in pairs(run.copies) do
+    if copies[key] then
+      return true
+    end
+  end
+end
+
+-- A fault destroys a member's store, and with it the writes that no other member has.
+local function forget(run, name)
+  run.copies[name] = {}
+  for key in pairs(run.written) do
+    run.written[key] = has_copy(run, key)
+  end
+end
+
+local function check_copies(run)
+  local wrong = 0
+  for _, name in ipairs(run.cluster.names) do
+    look_at(run, name)
+    local node = is_up(run, name)
+    wrong = wrong + (node and node.cluster.store:get(run.cluster.row "k") == run.cluster.encode "wrong" and 1 or 0)
+  end
+  assert(wrong <= 1, "a repair has copied a wrong row")
+  for key in pairs(run.written) do
+    assert(has_copy(run, key), "the last copy of an acknowledged write is gone")
+  end
+end
+
+-- ---------------------------------------------------------------- progress
+
+local function is_healthy(run)
+  for _, name in ipairs(run.cluster.names) do
+    local node = is_up(run, name)
+    if not node or node.health:problem() or not node.cluster:leader() then
+      return false
+    end
+  end
+  return true
+end
+
+local function write(run, name)
+  run.count = run.count + 1
+  local key, is_done = "w" .. run.count, nil
+  local has_ended = pcall(function() -- the client gives up after 40 s
+    is_done = run.cluster:append(name, key, "v")
+  end)
+  run.written[key] = has_ended and is_done and true or nil
+  return run.written[key]
+end
+
+local function check_progress(run)
+  for _, name in ipairs(run.cluster.names) do
+    local world, was_healthy, began = run.world, is_healthy(run), run.world.now
+    if was_healthy and not write(run, name) then
+      world:run(SETTLE) -- a member notices a stalled disk only after it has written
+      assert(not is_healthy(run) or write(run, name), "a healthy cluster takes no writes")
+    elseif was_healthy then
+      local time = run.cluster:node(name).cluster.time / 1000 - run.epoch
+      assert(time > began - 2 and time < world.now + 2, "one wrong clock has set the time of a write")
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- steps
+
+local function stop(run, name)
+  look_at(run, name)
+  run.world:get(name):signal "TERM"
+  run.world:run_until(function()
+    return run.world:get(name).state ~= "up"
+  end, 10)
+  run.world:kill(name)
+end
+
+local function start(run, name)
+  run.world:restart(name)
+end
+
+-- Each gets a member that is up. Faults that can outvote a member, or its clock, happen once.
+local steps = { stop = stop }
+
+function steps.stall(run, name)
+  run.stalled = run.stalled or name
+  run.world:fault { kind = "disk_stall", nodes = { run.stalled }, duration = 1000 }
+end
+
+function steps.skew(run, name)
+  run.skewed = run.skewed or name
+  run.world:jump_clock(run.skewed, run.rng:pick { -600, -600, 600 })
+end
+
+function steps.falsify(run, name)
+  if not run.is_falsified and run.copies[name].k then
+    run.is_falsified, run.copies[name].k = true, nil
+    sim_store.corrupt(run.cluster:node(name).cluster.store, run.cluster.row "k", run.cluster.encode "wrong")
+    run.written.k = has_copy(run, "k")
+  end
+end
+
+local function damage(run, name, row)
+  stop(run, name)
+  forget(run, name)
+  run.cluster:rot(name, row)
+  start(run, name)
+end
+
+function steps.rot(run, name)
+  damage(run, name, run.cluster.row "other")
+end
+
+function steps.lose_store(run, name)
+  damage(run, name, run.cluster.first_row)
+end
+
+-- The member misses nothing but the writes since the copy of its disk, while any of the others may be down.
+function steps.restore(run, name)
+  local older = run.world:fault { kind = "disk_rollback", nodes = { name } }
+  write(run, name)
+  run.world:run(0.3)
+  for _, other in ipairs(run.cluster.names) do
+    look_at(run, other)
+  end
+  run.world:kill(name)
+  forget(run, name)
+  for _, other in ipairs(run.cluster.names) do
+    if other ~= name and run.rng:chance(0.7) then
+      (is_up(run, other) and stop or start)(run, other)
+    end
+  end
+  older:stop()
+  start(run, name)
+end
+
+function steps.verify(run, name)
+  run.cluster:inside(name, function(node)
+    node.admin:verify(nil, function() end)
+  end)
+end
+
+function steps.transfer(run, name)
+  run.cluster:change(name, { kind = "transfer", id = name })
+end
+
+local FAULTS = { "stop", "stall", "skew", "falsify", "rot", "lose_store", "restore" }
+
+---@param world lunode.sim.world
+return function(world)
+  world.replicas = nil -- the simulator would report the wrong row itself
+  local rng = world:stream "workload"
+  local cluster = kit.start(world, rng:pick { "kv", "service" })
+  local run = {
+    world = world, rng = rng, cluster = cluster, written = { k = true }, copies = {}, count = 0,
+    epoch = world:get("n1"):wall_clock(world.now) - world.now,
+  }
+  -- With few kinds in a seed, each pair of them meets often.
+  local first, second = rng:pick(FAULTS), rng:pick(FAULTS)
+  local mix = { first, first, second, second, "verify", "transfer" }
+  check_copies(run)
+  for _ = 1, STEPS do
+    local name, step = rng:pick(cluster.names), rng:pick(mix)
+    if not is_up(run, name) then
+      start(run, name)
+    elseif name ~= run.stalled then -- it could not stop gracefully
+      steps[step](run, name)
+    end
+    local pause = rng:pick { 0.5, SETTLE }
+    world:run(pause)
+    if pause == SETTLE then
+      check_progress(run)
+      world:run(0.2)
+    end
+    check_copies(run)
+  end
+  for _, name in ipairs(cluster.names) do
+    if not is_up(run, name) then
+      start(run, name)
+    end
+  end
+  world:run(SETTLE)
+  check_progress(run)
+  world:run(0.2)
+  check_copies(run)
+end

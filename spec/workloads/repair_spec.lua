@@ -1,0 +1,6 @@
+-- To search for bugs: lunode test --for 10m --random spec/workloads/repair_spec.lua
+
+describe("a cluster under faults that last", function()
+  sim_it("is healthy only if it works, and destroys no last copy", { seeds = 4, full = 200 },
+    require "spec.workloads.repair.init")
+end)
