@@ -340,7 +340,7 @@ end
 
 function commands.save(self, path)
   check(self.save, "save: only an interactive session can be saved")
-  self.save(path)
+  check(pcall(self.save, path))
 end
 
 -- `n1` at the prompt. It holds no object of a replay, so it stays valid when the run moves.
