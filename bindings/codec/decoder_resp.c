@@ -7,6 +7,7 @@
 #include "store_rows.h"
 #include "view.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -174,8 +175,9 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
             if (count > 0 && rc == 1) /* those before it may raise the limit, as AUTH does */
                 break;
             if (count == 0) {
-                snprintf(r->error, sizeof r->error, "command larger than %zu bytes",
-                         base->settings->max_message);
+                size_t limit = base->settings->max_message;
+                (void)snprintf(r->error, sizeof r->error, "command larger than %u bytes",
+                               limit < UINT_MAX ? (unsigned)limit : UINT_MAX);
                 rc = -EPROTO;
             }
         }

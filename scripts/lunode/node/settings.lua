@@ -353,7 +353,7 @@ end
 function methods:for_logged_code()
   return { read = function(_, declared)
     return read_for_logged_code(self, declared)
-  end } --[[@as lunode.node.settings_source]]
+  end }
 end
 
 ---Reads one of the node's own options again.

@@ -298,7 +298,7 @@ local function range_of(self, op, index, options)
   end
   local zero = count + 1 == #index.parts and not index.is_unique and type(options.to) == "string"
     and options.to:find("\0", math.ceil(math.min(self.fields[index.parts[count + 1]].min or 0, MAX_KEY)) + 1, true)
-  return prefix, low, high, zero and keyed.behind(assert(bound(options.to:sub(1, zero - 1)))) or high
+  return prefix, low, high, zero and keyed.behind(bound(options.to:sub(1, zero - 1)) --[[@as string]]) or high
 end
 
 -- Null counts as absent, as in a record.
