@@ -134,8 +134,8 @@ describe("the member list of a custom node", function()
 
   it("is read from the sample of its format", function()
     local cluster = new_cluster(LISTED:format(""):gsub('"test"', '"cell"'))
-    data.sh("tar -xzf spec/formats/custom/members-1.tar.gz -C %s && mv %s/data %s/d1", cluster.dir, cluster.dir,
-      cluster.dir)
+    data.sh("tar -xzf spec/formats/custom/members/format-1/cell.tar.gz -C %s && mv %s/data %s/d1", cluster.dir,
+      cluster.dir, cluster.dir)
     cluster.refuses("the cluster n1=127.0.0.1:7001,n2=127.0.0.1:7002;", 1)
   end)
 

@@ -28,7 +28,7 @@ end }
 
 it("makes the sample", function()
   local members = os.getenv "MEMBERS"
-  local archive = members and ("spec/formats/custom/members-%s.tar.gz"):format(members)
+  local archive = members and ("spec/formats/custom/members/format-%s/cell.tar.gz"):format(members)
     or ("spec/formats/custom/format-%s/cell.tar.gz"):format(FORMAT)
   local dir = tmp.dir()
   assert(not tmp.read(archive), "the sample exists")
