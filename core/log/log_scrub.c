@@ -51,7 +51,7 @@ static int check_records(struct ln_log *log, struct ln_log_window *w, size_t byt
 static int check_segment(struct ln_log *log, size_t bytes) {
     char name[LN_LOG_NAME];
     struct ln_log_window w;
-    struct stat st;
+    struct stat st = {0};
     if (log->scrub.number == log->number && log->written == 0)
         return LN_EOF; /* its header is still in memory */
     ln_log_segment_name(log->scrub.number, name);

@@ -78,7 +78,7 @@ static size_t find_end(int fd, const uint8_t *footer, size_t size, size_t page) 
 
 int ln_table_pin(char *base, size_t size, int fd) {
     uint8_t footer[FOOTER];
-    char link[32], path[PATH_MAX];
+    char fd_path[32], target[PATH_MAX];
     ssize_t n = size < FOOTER ? 0 : pread(fd, footer, FOOTER, (off_t)(size - FOOTER));
     if (n != FOOTER || memcmp(footer + FOOTER - 8, magic, 8) != 0)
         return n < 0 && errno == EIO ? -EIO : LN_OK;
@@ -89,13 +89,13 @@ int ln_table_pin(char *base, size_t size, int fd) {
         return -errno;
     if (pread(fd, base + from, len, (off_t)from) != (ssize_t)len)
         return -EIO;
-    (void)snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    n = readlink(link, path, sizeof path);
+    (void)snprintf(fd_path, sizeof fd_path, "/proc/self/fd/%d", fd);
+    n = readlink(fd_path, target, sizeof target);
     struct pin *pin = n > 0 ? calloc(1, sizeof *pin + (size_t)n + 1) : NULL;
     if (!pin)
         return LN_OK; /* only the scrub misses it */
     *pin = (struct pin){.base = base, .from = from, .size = size, .hash = hash_of(fd, from, size)};
-    memcpy(pin->path, path, (size_t)n);
+    memcpy(pin->path, target, (size_t)n);
     pthread_mutex_lock(&lock);
     pin->next = pins;
     pins = pin;
