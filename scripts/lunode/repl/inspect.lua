@@ -61,14 +61,19 @@ local function escape_high(text)
   return table.concat(parts)
 end
 
+local CONTROLS = {} -- computed once, because a dump escapes megabytes of binary values
+for code = 0, 127 do
+  CONTROLS[string.char(code)] = (code < 32 or code == 127) and escape_byte(string.char(code)) or nil
+end
+
 ---Text in which control characters, and what is not UTF-8, are escaped as in Lua's strings.
 ---@param text string
 ---@param keep? string  control characters that stay, as in "\n\t"
 ---@return string
 function M.escape(text, keep)
-  text = text:gsub("[%z\1-\31\127]", function(byte)
-    return not (keep and keep:find(byte, 1, true)) and escape_byte(byte) or nil
-  end)
+  text = text:gsub("[%z\1-\31\127]", keep and function(byte)
+    return not keep:find(byte, 1, true) and CONTROLS[byte] or nil
+  end or CONTROLS)
   return text:find "[\128-\255]" and escape_high(text) or text
 end
 
