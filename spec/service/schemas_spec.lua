@@ -67,6 +67,13 @@ describe("a change of the schema", function()
     end, "migrate%[2%]: a step must be a function under the version")
   end)
 
+  it("passes a row that is false through steps that keep it", function()
+    local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
+      [2] = function() end, [3] = function(_, value) return { is_on = value } end,
+    } }
+    assert.same({ is_on = false }, definition.migrate_row("flag", false, 1))
+  end)
+
   sim_it("reports and rebuilds an index with values of another type", { seeds = 1 }, function(world)
     local app = start(world, "integer", '"a"', "")
     local store = app:member("n1").machine.store

@@ -24,8 +24,9 @@ local function chain_migrate_row(steps, version)
         local new, message, code = steps[to](key, value, to - 1, shard_key)
         if new == nil and message ~= nil or new == false and value ~= false then
           return new, message, code
+        elseif new ~= nil then
+          value = new
         end
-        value = new == nil and value or new
       end
     end
     return value
