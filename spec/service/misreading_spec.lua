@@ -15,6 +15,7 @@ local FIELDS = [[
   read = {
     get = function(ctx) return ctx.store:get "k" end,
     echo = function(_, ...) return { ... } end,
+    quote = function(_, text) return { "<" .. text .. ">" } end,
     pair = function(_, a, b) return { a or "none", b or "none" } end,
     seats = function(_, ...)
       local seats = {}
@@ -61,6 +62,8 @@ describe("a service over HTTP", function()
     for path, args in pairs { ["/"] = { "none", "none" }, ["/a/"] = { "a", "none" }, ["/a//"] = { "a", "" } } do
       assert.same(args, (cluster:http(name, "/pair" .. path)))
     end
+    world:get(name):require("lunode.loop").on_error(function() end)
+    assert.same({ "<>" }, (cluster:http(name, "/quote/")))
   end)
 
   sim_it("takes a token only for its own watch, and for a day", { seeds = 1 }, function(world)

@@ -116,13 +116,21 @@ local function routes_of(member, allowed)
     elseif writes(member, name, args) then
       return refuse(errors.definite("EINVAL", name .. " is a write operation; use POST"), 405)
     end
+    local function read(count)
+      return invoke(member, name, table.move(args, 1, count, 1, {}), {
+        stale = YES[(request.query.stale or "no"):lower()] or false, caller = caller_of(request),
+      })
+    end
+    -- A trailing slash must not replace the default of an optional parameter. It is an empty argument for a handler
+    -- that crashes without one; a read can be repeated.
     local handler = args[#args] == "" and member:definition().read[name]
     if handler and not debug.getinfo(handler, "u").isvararg then
-      args[#args] = nil -- a trailing slash must not replace the default of an optional parameter
+      local body, status, headers = read(#args - 1)
+      if status ~= 500 then
+        return body, status, headers
+      end
     end
-    return invoke(member, name, args, {
-      stale = YES[(request.query.stale or "no"):lower()] or false, caller = caller_of(request),
-    })
+    return read(#args)
   end
   return {
     ["GET /"] = function(request)
