@@ -50,11 +50,14 @@ describe("a script's settings", function()
       { "", "return { b = 2, a = 555-0100, }", "555-0100" }, { "", "a = 8000 + b", "8001" }, { "", 'a = "1,2"', "1,2" },
       { 0, "a = 1024-1", 1023 }, { 0, "a = 0x10", 16 }, { 0, "a, b = 3, 4", 3 }, { 0, "b, a = 3, 4", 4 },
       { 0.5, "a = 1/4", 0.25 }, { 0, "a = 2; b = 3", 2 }, { false, "a = on", true }, { true, "a = False", false },
-      { true, "a = 0", false }, { "", "a = no", "no" },
+      { true, "a = 0", false }, { "", "a = no", "no" }, { 0.5, "a = 1-1e-05", 1 - 1e-05 },
+      { 0, "a = 2 * 3 local c, d = 1, 2", 6 },
     } do
       assert.equal(case[3], value_of(case[1], case[2]))
     end
-    for _, text in ipairs { "a = 10,000", "a = 0,75", "a = 2024-11-20", "a = 555-0100", 'a = "x", "y"' } do
+    for _, text in ipairs {
+      "a = 10,000", "a = 0,75", "a = 2024-11-20", "a = 555-0100", 'a = "x", "y"', "a = 60 * 1,000", "a = (b + 1)/0,5",
+    } do
       assert.matches("file:2: ", value_of(0.5, text))
     end
     assert.same({ a = false }, read({ a = true }, { "--a", "OFF" }))
@@ -71,6 +74,18 @@ describe("a script's settings", function()
     assert.same({ new = 1 }, read({ new = 1 }, words))
     table.insert(words, "--typo")
     assert.matches("unknown option %-%-typo", error_of(read({ new = 1 }, words)))
+  end)
+
+  it("leave no recorded value behind when they become secret", function()
+    local dir = tmp.dir()
+    local source = source_of { "--key", "open sesame" }
+    source:keep(dir)
+    for _, case in ipairs { { "", true }, { settings.secret, false } } do
+      assert(source:read(assert(settings.declare { key = case[1] })))
+      require("lunode.loop").run()
+      local file <close> = assert(io.open(dir .. "/script-settings", "rb"))
+      assert.equal(case[2], file:read "a":find "open sesame" ~= nil)
+    end
   end)
 
   it("are redacted when they are secret and escaped", function()

@@ -1,7 +1,7 @@
 -- The settings that a node's scripts have declared, kept in the file `script-settings` of its data directory. With it,
 -- a restart accepts the name of a removed setting, and older code from the log keeps its values until it is replaced.
 --
---   {1, {name → type}, {name " " type → {the last value, unless that was the default or a secret}}}     MessagePack
+--   {1, {name → type}, {name " " type → {the last value, unless that was the default}}}     MessagePack; no secrets
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
@@ -45,7 +45,11 @@ function methods:load(dir)
 end
 
 local function save(self)
-  local bytes = self.path and next(self.types) and msgpack.encode { FORMAT, self.types, self.values }
+  local values = {}
+  for key, list in pairs(self.values) do -- in any order. A secret may have been an ordinary setting before
+    values[key] = self.types[tostring(key):match "^%S*"] ~= "secret" and list or nil
+  end
+  local bytes = self.path and next(self.types) and msgpack.encode { FORMAT, self.types, values }
   if bytes and bytes ~= self.saved and not self.is_saving then
     self.is_saving = true
     file_io.write(self.path, bytes, 384, function(_, err) -- 0600

@@ -28,6 +28,10 @@ local function skeleton(text)
   end
 end
 
+local function has_second_value(rest)
+  return rest:gsub("%s+", " "):gsub(" ?([*+/^-]) ?", "%1"):find "^%s*[%w_.\"()*+/^-]+%s*,%s*[%w\"]"
+end
+
 ---Sets `typed` and the line in the entries whose number was not typed as Lua prints it.
 ---@param entries lunode.options.config_entry[]
 ---@param text string
@@ -47,7 +51,7 @@ function M.annotate(entries, text, path)
   for _, entry in ipairs(entries) do
     local is_returned = entry.where == path
     local found = is_returned and by_key[entry.key] or by_line[entry.where .. tostring(entry.key)]
-    if found and not is_returned and not found.is_listed and found.rest:find "^%s*%-?[%w.\"]+%s*,%s*[%w\"]" then
+    if found and not is_returned and not found.is_listed and has_second_value(found.rest) then
       return ("%s: %s has a comma, after which Lua ignores the rest; write a number as 10000 or 0.75, and put text in "
         .. "quotes"):format(found.where, entry.key)
     elseif found and (is_returned or not found.is_listed) then
