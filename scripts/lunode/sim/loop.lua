@@ -114,7 +114,7 @@ function methods:report(err)
     local ok, second = self:try(handler, text)
     if not ok and not self.dead then
       text = ("%s\nand on_error failed: %s"):format(text, tostring(second))
-    elseif not errors.is_assertion(text) then
+    elseif self.node.waiting == "driven" or not errors.is_assertion(text) then -- describe_both: as on a real loop
       return
     end
   end
