@@ -49,11 +49,8 @@ end
 
 -- What is applied and on disk, was committed.
 local function committed_in(dir, meta)
-  if not meta.data then
-    return meta.index
-  end
-  local store, err, code = stores.open(dir .. "/" .. meta.data, { create = false })
-  if not store and code ~= "ENOENT" then
+  local store, err, code = stores.open(dir .. "/" .. (meta.data or "data-0"), { create = false })
+  if not store and code ~= "ENOENT" and meta.data then
     return nil, err, code
   end
   local applied = store and store:applied() or 0
@@ -141,6 +138,20 @@ local function alone(self)
   return assert(configs.new(list))
 end
 
+-- A repair may have left a log that ends before the store. No other member will compare the terms of the lost entries.
+local function skip_lost_entries(self, term)
+  local old = self.disk.snapshot
+  self.disk:put_snapshot({
+    name = old.name, index = self.committed, term = term, config = self.config:encode(), chunks = 0, data = old.data,
+    time = math.max(old.time, self.time or 0),
+  }, function() end)
+  local ok, err = self.disk.metadata.store:commit(true)
+  if not ok then
+    return nil, err
+  end
+  return self.disk.log:truncate_prefix(self.committed, term)
+end
+
 ---Does it. `fn(err, group)` is called once it is durable; in between, a crash leaves the old cluster's member, which
 ---may be recovered again.
 ---@param fn fun(err: string?, group: string?)
@@ -154,6 +165,9 @@ function methods:recover(fn)
     self.disk:keep_note("forked", nil, function() end) -- its history is the cluster's now
     local term = math.max(self.term, self.last_term) + 1
     local ok, failure = log:set_state(term)
+    if ok and self.committed > self.last then
+      ok, failure = skip_lost_entries(self, term)
+    end
     if ok then
       ok, failure = log:append(core.CONFIG, alone(self):encode(), term)
     end

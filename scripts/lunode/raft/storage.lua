@@ -256,7 +256,8 @@ local function replace_log(self, dir, options, damage)
   local base, id, before = read_meta(self, "checkpoint"), self.identity.id, self.metadata.rows.outdated
   base = base and base.index >= self.snapshot.index and base or self.snapshot
   local left = salvage.read(dir, base)
-  if not left or not left.is_complete and (not self:knows_peers() or salvage.is_only_voter(left, base, id)) then
+  local is_alone = left and (not self:knows_peers() or salvage.is_only_voter(left, base, id))
+  if not left or is_alone and not left.is_complete then
     return nil, damage, "ECORRUPT"
   end
   damage = damage:gsub("; nothing was changed.*", "")
@@ -264,11 +265,13 @@ local function replace_log(self, dir, options, damage)
     left.is_complete and "the store has those entries" or "this member abstains until it has caught up")
   base.data, self.snapshot = self.snapshot.data, base
   self.metadata:set("snapshot", msgpack.encode(base))
+  self.metadata:set("note/replacing log", is_alone and "" or nil) -- no peer would restore what a crash drops now
   local ok, err, code = self:set_outdated(("%s may have lost entries or its vote: %s"):format(id, damage))
   if ok then
     ok, err, code = salvage.write(dir, options, left, base, id)
   end
   if ok and left.is_complete then
+    self.metadata:set("note/replacing log", nil)
     return self:set_outdated(before)
   end
   return ok, err, code
@@ -278,7 +281,11 @@ end
 local function open_log(self, options)
   local dir, given = options.dir .. "/log", { segment_size = options.segment_size }
   local handle, err, code = guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")
-  if code ~= "ECORRUPT" or not self.heals then
+  if handle and self:note "replacing log" then
+    handle:close()
+    return nil, ("the repair of the log in %s was interrupted; move its *.log files and SYNCED elsewhere, rename each "
+      .. "NAME.log.damaged to NAME.log, and start again with free disk space"):format(dir), "ECORRUPT"
+  elseif code ~= "ECORRUPT" or not self.heals then
     return handle, err, code
   end
   local ok
