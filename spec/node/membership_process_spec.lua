@@ -1,5 +1,6 @@
 -- The member list of a custom node, and the administration of self:replicate, on real processes.
 local body = require "lunode.test.body"
+local certificate = require "spec.support.certificate"
 local data = require "spec.support.data"
 local json = require "lunode.json"
 local lunode = require "spec.support.lunode"
@@ -200,5 +201,34 @@ describe("self:replicate", function()
     add(2)
     assert.equal(6, sum)
     wait.till(function() return table.concat(cluster.call(2, "members"), " ") == "n2" end, 60)
+  end)
+
+  it("gives the peers beside it the alternate secret, and a new secret and certificate at SIGHUP", function()
+    local cluster = new_cluster(REPLICATED)
+    local function configure(i, secret, alternate, cert)
+      tmp.write(("%s/secret%d"):format(cluster.dir, i), secret:rep(16))
+      tmp.write(("%s/alternate%d"):format(cluster.dir, i), alternate:rep(16))
+      tmp.write(("%s/%d.conf"):format(cluster.dir, i),
+        ("tls_cert_file = %q tls_ca_cert_file = %q"):format(cert, cert))
+    end
+    local function start(i)
+      cluster.start(i, "--cluster-init", cluster.list(1, 2), "--cluster-secret-file", "secret" .. i,
+        "--cluster-alternate-secret-file", "alternate" .. i, "--tls-cluster", "yes", "--config", i .. ".conf")
+    end
+    local old, new = certificate.make "old", certificate.make "new"
+    configure(1, "b", "a", old)
+    configure(2, "a", "", old)
+    start(1)
+    start(2)
+    cluster.reaches(1, 2)
+
+    cluster.stop(2, "KILL")
+    configure(1, "c", "", new)
+    configure(2, "c", "", new)
+    cluster.members[1]:kill "HUP"
+    wait.till(function() return cluster.members[1]:stderr():find "the configuration was read again" end, 60)
+    start(2)
+    cluster.reaches(1, 2)
+    cluster.reaches(2, 2)
   end)
 end)

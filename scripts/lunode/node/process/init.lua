@@ -26,7 +26,7 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field failed string?        why it had to end
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
----@field links lunode.node.custom.links?  the connections between members that have no Raft driver
+---@field links lunode.node.custom.links?  a custom node's connections for `peers`, with or without `cluster`
 ---@field copies lunode.node.copies?
 ---@field followed { since: number, to: number }?  what a continuous backup covers, in seconds since the epoch
 
@@ -287,7 +287,7 @@ function M.main(kind, words)
     return options.EXIT_FAILURE
   end
   if settings.cluster then
-    reconfigure.set_secrets(node.cluster or node.links, settings)
+    reconfigure.set_node_secrets(node, settings)
   end
   local reloader = reconfigure.new(kind, node, words, settings, watch_certificates(kind, node, settings))
   signals, on_hangup = on_signals(node, settings, reloader)

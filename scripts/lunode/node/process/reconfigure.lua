@@ -134,14 +134,25 @@ function M.set_secrets(driver, settings)
   driver:set_secrets(settings.cluster.secret, settings.alternate_secret)
 end
 
+---As `set_secrets`, for both kinds of connection between members. A custom node can have both.
+---@param node lunode.node.running
+---@param settings table
+function M.set_node_secrets(node, settings)
+  if node.cluster then
+    M.set_secrets(node.cluster, settings)
+  end
+  if node.links then
+    node.links:set_secrets(settings.cluster.secret, settings.alternate_secret)
+  end
+end
+
 local function apply_secrets(self, read)
   local settings = self.settings
   local old, new = settings.cluster and settings.cluster.secret, read.cluster and read.cluster.secret
   if old == new and settings.alternate_secret == read.alternate_secret then
     return
   end
-  local member = self.node.cluster or self.node.links
-  if change(self, "the cluster secret", old and new and M.set_secrets, member, read) then
+  if change(self, "the cluster secret", old and new and M.set_node_secrets, self.node, read) then
     settings.cluster.secret, settings.alternate_secret = new, read.alternate_secret
   end
 end
