@@ -341,6 +341,35 @@ describe("a custom node", function()
     assert.matches("^E", call(world, "n1:7100", "name")())
   end)
 
+  it("refuses a reload that gives the number of a named port to another use, and says why", function()
+    local world = sim.new()
+    local function version(body)
+      return node_script(body, ("settings = { a = PORT, b = PORT },"):gsub("PORT", '{ type = "port", default = 81 }'))
+    end
+    local SERVE = 'self:serve("a", { name = function() return "old" end })'
+    local cluster = world:cluster(version(SERVE), 1)
+    world:run(1)
+    for _, body in ipairs { 'self:listen("a", {})', 'self:serve("b", {})' } do
+      assert.matches("node.lua:%d+: .* as `serve a=81`.* requires a restart", select(2, cluster:reload(version(body))))
+    end
+    assert.equal("old", call(world, "n1:81", "name")())
+    assert(cluster:reload(version('self:bind("b", {}) ' .. SERVE)))
+  end)
+
+  it("does not blame --cluster-init while Raft changes the members", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script [[self.peers:serve {}
+      self:replicate { apply = print, snapshot = function() return "" end, restore = function() end }]], 3)
+    world:run(5)
+    assert(cluster:reload(nil, { members = { "n1", "n2", "n3", "n4" } }))
+    world:run(8)
+    assert.equal(4, #cluster:get "n4".peers:connected())
+    for i = 1, 4 do
+      assert.not_matches("cluster%-init", world:get("n" .. i):output())
+      assert.not_matches("may not overlap", world:get("n" .. i):output())
+    end
+  end)
+
   it("stores what stop and each on_close write at SIGTERM", function()
     local world = sim.new()
     local cluster = world:cluster(node_script([[

@@ -36,6 +36,7 @@ local RPC_OPTIONS = {
 ---@field members table<string, string|true>  addresses by id
 ---@field former table<string, true>  the ids that have been removed
 ---@field list string  the same, as in --cluster-init
+---@field is_replicated boolean?  the list follows Raft's configuration, which the members receive at different times
 ---@field methods table<string, function>  the handlers of calls
 ---@field callbacks lunode.node.peer_callbacks
 ---@field outgoing table<string, lunode.node.custom.link>  by id, while connected; includes this member
@@ -68,7 +69,7 @@ end
 ---@return string?
 function methods:difference(id)
   local theirs = self.lists[id]
-  if theirs and theirs ~= self.list then
+  if theirs and theirs ~= self.list and not self.is_replicated then
     return ("%s has the member list %s, but this member has %s"):format(id, theirs, self.list)
   end
 end
@@ -170,7 +171,9 @@ end
 local function accept(self, who, decide)
   local known = self.outgoing[who.id]
   if not self.members[who.id] then
-    return decide(("%s is not in the member list (--cluster-init)"):format(who.id))
+    return decide(self.is_replicated and ("%s is not in the Raft configuration that %s has; this is normal while a "
+      .. "member joins, and after its removal"):format(who.id, self.id)
+      or ("%s is not in the member list (--cluster-init)"):format(who.id))
   elseif not known or known.incarnation == who.disk then
     return decide()
   end

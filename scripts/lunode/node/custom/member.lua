@@ -148,6 +148,18 @@ local function named_key(self, what, name)
     .. "= 7100 } }"):format(what, name, name), 4) or what
 end
 
+-- The old code's ports stay open until `start` has succeeded, so a new port cannot have the number of one of them.
+local function check_number(self, what, name)
+  for _, key in ipairs(sorted.keys(self.ports)) do
+    local method, number = key:match "^(%a+) .*=(%d+)$"
+    if tonumber(number) == self.values[name] and number ~= "0" and (method == "bind") == (what == "bind")
+      and not self.staged[key] then
+      error(("%s %s: the running code has this port as `%s`; changing its name or its use requires a restart"):format(
+        what, name, key), 4)
+    end
+  end
+end
+
 ---Takes the callbacks of a `start` that is running. They take effect when it has succeeded.
 ---@param what string  the method that the script has called
 ---@param name any  of a port; or, if there is none, the callbacks
@@ -166,6 +178,9 @@ function methods:register(what, name, given)
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
     suggest.check(what, given, { "on_close", "on_connect", "on_members", "on_read", "on_writable" }, 3)
+  end
+  if name and not port then
+    check_number(self, what, name)
   end
   if ports[what] and not port and (name or not self.code) then
     local ok, opened = pcall(ports[what], self, given, name)

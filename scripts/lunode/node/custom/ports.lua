@@ -141,7 +141,7 @@ function M.replicate(member, machine)
   if not replicated then
     error(err, 0)
   end
-  member.replicated = replicated
+  member.replicated, member.links.is_replicated = replicated, true
   port.object, member.cluster = replicated.driver, replicated.driver
   return port
 end
