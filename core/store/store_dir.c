@@ -179,8 +179,7 @@ static int check_unfinished(struct dir *d) {
     if (faccessat(d->fd, "store/FORMAT", F_OK, 0) == 0)
         return ln_detail_set(d->detail, LN_EFOREIGN,
                              "directory %s belongs to a custom node (it holds store/FORMAT), which "
-                             "this command does not support; to back it up, stop the node and copy "
-                             "the directory",
+                             "this command does not support",
                              d->path);
     int copy = openat(d->fd, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     DIR *list = copy < 0 ? NULL : fdopendir(copy);

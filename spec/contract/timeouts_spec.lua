@@ -81,7 +81,7 @@ local function contract(world)
         server:resume()
       end, 0.15)
       assert.equal(0, client:unacknowledged())
-      client:write(("x"):rep(16 << 20))
+      client:write(("x"):rep(4096):rep(4096)) -- byte by byte, a busy sanitized build needs longer than the timeouts
       kit.till(world, function() return reads >= 15 end)
       assert.is_true(client:is_open())
       assert.is_true(client:unacknowledged() > 0)
