@@ -67,7 +67,7 @@ static void on_connect(struct ln_stream *s, int status) {
 
 /* The stream reads unless the script has paused it or a reply has filled its queue. */
 void ln_conn_apply_pause(struct ln_conn *c) {
-    if (c->paused || c->held || c->has_input)
+    if (c->paused || c->held || c->is_suspended)
         ln_stream_pause(c->stream);
     else
         ln_stream_resume(c->stream);

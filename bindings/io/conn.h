@@ -43,7 +43,7 @@ struct ln_conn {
     bool paused;           /* by the script */
     bool held;             /* by a reply that filled the queue */
     bool awaits_reply;     /* a task is handling a message, and the next one has to wait */
-    bool has_input;        /* more input has come meanwhile, so reading is paused */
+    bool is_suspended;     /* reading is paused until that reply */
     bool has_ended;        /* the peer's end has come meanwhile */
     struct ln_job end_job; /* reports that end after the reply */
     bool takes_errors;     /* there is an on_error */

@@ -135,8 +135,10 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len) {
         reject(&b);
     else if (b.status != LN_OK)
         ln_stream_abort(s, b.status);
-    else if (c->awaits_reply && b.taken < len) {
-        c->has_input = true; /* only now, because a pause costs two system calls */
+    else if (c->awaits_reply && (b.taken < len || ln_stream_timeouts(s)->read > 0)) {
+        /* A pause costs two system calls, so it is made only to hold back more input, or to
+         * suspend the read timeout of a client that waits for its reply. */
+        c->is_suspended = true;
         ln_conn_apply_pause(c);
     } else if (b.enough && takes_messages(s)) {
         ln_stream_pause(s); /* what is left is offered in the next turn */
@@ -170,7 +172,7 @@ int ln_conn_reply(lua_State *L) {
         lua_settop(L, 2);
         reply(L, &(struct batch){.c = c});
     }
-    c->awaits_reply = c->has_input = false;
+    c->awaits_reply = c->is_suspended = false;
     ln_conn_apply_pause(c);
     if (c->has_ended)
         ln_loop_defer(c->process->loop, &c->end_job, on_late_end);

@@ -74,6 +74,18 @@ local function contract(world)
     assert.is_true(count < 50, count)
   end)
 
+  it("suspends the read timeout while it waits, and starts it again with the reply", function()
+    local client, got, seen = serve(function(conn, line)
+      conn:set { read_timeout = 0.03 }
+      task.sleep(0.1)
+      return line
+    end)
+    client:write "late\n"
+    kit.till(world, function() return seen.code end, "the end")
+    assert.equal("ETIMEDOUT", seen.code)
+    gets(got, "late\n")
+  end)
+
   it("continues when a full queue has drained", function()
     local client, got = serve(echo, { high = 1, low = 1 })
     client:write "1\n0\n2\n"
