@@ -217,7 +217,7 @@ return {
     COMMAND GETKEYSANDFLAGS smove a b c
     ~ HELLO 3
     COMMAND GETKEYSANDFLAGS getset a b
-    COMMAND INFO set bitfield sort
+    COMMAND INFO getset zunionstore xread
   ]] },
 
   { "CONFIG GET of several names and patterns", [[
