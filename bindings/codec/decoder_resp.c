@@ -166,16 +166,16 @@ static int commands_next(lua_State *L, struct ln_decoder *base, const char *data
     }
     lua_Integer words = 0;
     int count = 0, rc = 1;
+    size_t limit = base->settings->max_message ? base->settings->max_message : SIZE_MAX;
     r->limits = base->settings->resp;
     r->limits.max_args = LN_DECODER_MAX_VALUES;
     while (count < LN_MAX_CALLS && rc == 1) {
         size_t n = 0;
         rc = ln_resp_read_command(r, data + at, len - at, &n);
-        if (rc >= 0 && (rc == 1 ? n : len - at - n) > base->settings->max_message) {
+        if (rc >= 0 && (rc == 1 ? n : len - at - n) > limit) {
             if (count > 0 && rc == 1) /* those before it may raise the limit, as AUTH does */
                 break;
             if (count == 0) {
-                size_t limit = base->settings->max_message;
                 (void)snprintf(r->error, sizeof r->error, "command larger than %u bytes",
                                limit < UINT_MAX ? (unsigned)limit : UINT_MAX);
                 rc = -EPROTO;

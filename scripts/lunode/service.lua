@@ -30,8 +30,8 @@ M.settings = settings.view(function() end)
 ---  that converts the rows to it. A step runs once, on the leader, before any other code of its version. A plain
 ---  function runs each time that `version` is raised
 ---@field migrate_row? table<integer, function>|fun(key: string, value: any, from: integer, shard_key: string?): any
----  the same for one row, in the background and when the row is read. Returns the new value, or changes `value` in
----  place. It may receive a row several times and on any member, so it must be a pure function
+---  as `migrate`, but converts one row, in the background and when the row is read. Returns the new value, or changes
+---  `value` in place. It may receive a row several times and on any member, so it must be a pure function
 ---@field settings? table<string, string|number|boolean|lunode.setting>  for each setting its default,
 ---  `service.secret`, or a table with `default`, `type` and `help`. Each has an option, an environment variable and a
 ---  config key; `service.settings` has the values

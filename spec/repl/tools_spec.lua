@@ -35,7 +35,8 @@ describe("help", function()
     local out = repl [[help "ctx:wait" help "ctx.store:put" help "ctx.now" help "migrate_row" help "keys"]]
     for _, text in ipairs {
       "context:wait(prefix, seconds)", "store:put(key, value, seconds?)", "a field of lunode.service.context",
-      "migrate_row?: fun(key: string", "converts one row", "keys?: table<string, integer|integer[]>",
+      "migrate_row?: table<integer, function>|fun(key: string", "converts one row",
+      "keys?: table<string, integer|integer[]>",
     } do
       has(text, out)
     end
