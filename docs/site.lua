@@ -4,7 +4,7 @@
 local TARGET = assert(arg[1], "usage: site.lua DIR [DOCS]")
 local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
-local TUTORIAL = "guide/tutorial.md"
+local TUTORIAL = "guide/tutorial-node.md"
 local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
 
 ---@param text string

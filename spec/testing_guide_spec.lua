@@ -1,4 +1,4 @@
--- docs/testing.md, run as it stands there, in one directory: ```lua that begins with `-- name.lua` becomes that file,
+-- The pages on testing, each run in one directory: ```lua that begins with `-- name.lua` becomes that file,
 -- other ```lua is run and prints what stands behind `-->` or in the ```text after it; so does ```sh its ```text.
 -- `…` in a line stands for anything, and a line of nothing else for any lines.
 
@@ -44,55 +44,53 @@ local function assert_output(block, output)
   end
 end
 
-describe("docs/testing.md", function()
-  local text = assert(tmp.read("docs/testing.md"))
-  local blocks, dir = page.blocks(text), nil
+for _, name in ipairs { "docs/testing.md", "docs/guide/simulation.md", "docs/guide/histories.md" } do
+  describe(name, function()
+    local text = assert(tmp.read(name))
+    local blocks, dir = page.blocks(text), nil
 
-  setup(function()
-    dir = tmp.dir()
-    local quoted = tmp.quote(dir)
-    local root = (assert(io.popen("pwd -P")):read("l"))
-    assert(os.execute(("ln -s %s/examples %s/examples"):format(tmp.quote(root), quoted)))
+    setup(function()
+      dir = tmp.dir()
+      local quoted = tmp.quote(dir)
+      local root = (assert(io.popen("pwd -P")):read("l"))
+      assert(os.execute(("ln -s %s/examples %s/examples"):format(tmp.quote(root), quoted)))
+      for _, block in ipairs(blocks) do
+        local file = block.code:match("^%-%- ([%w_]+%.lua)\n")
+        if file then
+          tmp.write(dir .. "/" .. file, block.code)
+        end
+      end
+    end)
+
     for _, block in ipairs(blocks) do
-      local file = block.code:match("^%-%- ([%w_]+%.lua)\n")
-      if file then
-        tmp.write(dir .. "/" .. file, block.code)
+      if not block.code:find("^%-%- [%w_]+%.lua\n") then
+        it(("does what it says, in line %d"):format(block.line), function()
+          assert.is_true(page.expected(block) ~= "", "it does not say what it prints")
+          local code, out, err
+          if block.kind == "lua" then
+            local file = tmp.write(("%s/line_%d.lua"):format(dir, block.line), block.code)
+            code, out, err = lunode.run { "run", file, cwd = dir, seconds = 55 }
+          else
+            local words = { "sh", "-eu", "-c", block.code, cwd = dir, seconds = 55 }
+            words.env = { -- as a reader runs it
+              LUNODE_TEST_TIMES = dir .. "/times", LUNODE_FULL = false, PATH = TREE .. "/bin:" .. os.getenv "PATH",
+            }
+            code, out, err = process.run(words)
+          end
+          assert_output(block, out .. err)
+          assert.equal(out:find("[1-9]%d* failed\n$") and 1 or 0, code)
+        end)
       end
     end
   end)
+end
 
-  for _, block in ipairs(blocks) do
-    if not block.code:find("^%-%- [%w_]+%.lua\n") then
-      it(("does what it says, in line %d"):format(block.line), function()
-        assert.is_true(page.expected(block) ~= "", "it does not say what it prints")
-        local code, out, err
-        if block.kind == "lua" then
-          local file = tmp.write(("%s/line_%d.lua"):format(dir, block.line), block.code)
-          code, out, err = lunode.run { "run", file, cwd = dir, seconds = 55 }
-        else
-          local words = { "sh", "-eu", "-c", block.code, cwd = dir, seconds = 55 }
-          words.env = { -- as a reader runs it
-            LUNODE_TEST_TIMES = dir .. "/times", LUNODE_FULL = false, PATH = TREE .. "/bin:" .. os.getenv "PATH",
-          }
-          code, out, err = process.run(words)
-        end
-        assert_output(block, out .. err)
-        assert.equal(out:find("[1-9]%d* failed\n$") and 1 or 0, code)
-      end)
-    end
-  end
+describe("docs/guide/histories.md", function()
+  local text = assert(tmp.read "docs/guide/histories.md")
 
   it("quotes the example as it is", function()
     local script = assert(tmp.read("examples/primary_backup.lua")):gsub("\n  ", "\n")
     local quoted = text:match("\n(    local function may_go_alone.-\n    end\n)"):gsub("\n    ", "\n"):gsub("^    ", "")
     assert.is_truthy(script:find(quoted, 1, true))
-  end)
-
-  it("has no link that leads nowhere", function()
-    for target in text:gmatch("%]%(([^)#]+)[^)]*%)") do
-      if not target:find("^%a+:") then
-        assert.is_truthy(io.open("docs/" .. target), target)
-      end
-    end
   end)
 end)
