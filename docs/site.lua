@@ -5,7 +5,9 @@ local TARGET = assert(arg[1], "usage: site.lua DIR [DOCS]")
 local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
 local TUTORIAL = "guide/tutorial-node.md"
-local CONCEPTS = { "guarantees.md", "architecture.md", "performance.md" }
+local CONCEPTS = {
+  "guarantees.md", "architecture.md", "performance.md", "internals/modules.md", "internals/development.md",
+}
 
 ---@param text string
 ---@return string
