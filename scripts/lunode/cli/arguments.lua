@@ -1,4 +1,4 @@
--- Reads the command lines of the subcommands that are not nodes; a node's settings have more sources (options/parser).
+-- Applies options/parser to the subcommands that are not nodes: they have arguments, and no config file.
 -- A request for help and a usage error end the process, because nothing is open yet.
 
 local files = require "lunode.cli.files"
@@ -44,69 +44,54 @@ end
 
 ---Passes on a result of options/parser, unless that is an error or a request for help.
 ---@param words string[]
----@param result table|"help"|nil
+---@param result any
 ---@param message string?
----@return table result
+---@return any result
 function M.settle(words, result, message)
   if result == "help" then
     print(require("lunode.cli").help(words[1]))
     os.exit(0, true)
   end
-  return result or M.refuse(words, "%s", message) --[[@as table]]
+  return result or M.refuse(words, "%s", message)
 end
 
-local function refuse_unknown(words, word, known)
-  local names = { "--help" }
-  for name in pairs(known) do
-    names[#names + 1] = name:find "^%-" and name or "--" .. name
+---Reads the options from words[i] up to the first other word.
+---@param words string[]
+---@param known table<string, lunode.cli.option>  by name without `--`; a short option keeps its `-`
+---@param i integer
+---@param given table<string, any>  receives the values of the options
+---@param if_unknown? string  advice for an unknown option
+---@return integer position  of that word
+function M.scan(words, known, i, given, if_unknown)
+  local list = { if_unknown = if_unknown }
+  for at, name in ipairs(suggest.names(known)) do
+    list[at] = { name = name, bare = known[name].flag, optional = known[name].optional }
   end
-  table.sort(names)
-  M.refuse(words, "unknown option %s%s", word, suggest.hint(word, names))
-end
-
--- Reads the option at words[i], and returns the position of its last word.
----@param known table<string, lunode.cli.option>
-local function read_option(words, i, known, given)
-  local word, text = words[i]:match "^(%-%-[^=]+)=(.*)$"
-  word = word or words[i]
-  local name = word:match "^%-%-(%w.*)" or word
-  local option = known[name]
-  if not option then
-    refuse_unknown(words, word, known)
-  elseif option.flag and text then
-    M.refuse(words, "%s takes no value", word)
-  elseif option.flag or option.optional and not text then
-    given[name] = true
-    return i
-  elseif not text then
-    i = i + 1
-    text = words[i] or option.if_missing or M.refuse(words, "%s: a value is required; give %s", word, option.accepts)
-  end
-  ---@cast text string
-  if option.take then
-    option.take(text)
-  else
-    given[name] = option.parse(text)
+  return M.settle(words, options.caught(options.scan, list, words, i, function(syntax, text, word)
+    local option = known[syntax.name]
+    if not text and (option.flag or option.optional) then
+      given[syntax.name] = true
+      return
+    end
+    text = text or option.if_missing or M.refuse(words, "%s: a value is required; give %s", word, option.accepts)
+    if option.take then
+      return option.take(text)
+    end
+    given[syntax.name] = option.parse(text)
       or M.refuse(words, "%s: %q is not acceptable; give %s", word, text, option.accepts)
-  end
-  return i
+  end))
 end
 
 ---@param words string[]
----@param known table<string, lunode.cli.option>  by name without `--`; a short option keeps its `-`
+---@param known table<string, lunode.cli.option>
 ---@return string[] names  the words that are not options
 ---@return table<string, any> given  the values of the options
 function M.read(words, known)
-  local names, given, i = {}, {}, 2
+  local names, given = {}, {}
+  local i = M.scan(words, known, 2, given)
   while words[i] and words[i] ~= "--" do
-    if words[i] == "--help" or words[i] == "-h" then
-      M.settle(words, "help")
-    elseif words[i]:find "^%-." then
-      i = read_option(words, i, known, given)
-    else
-      names[#names + 1] = words[i]
-    end
-    i = i + 1
+    names[#names + 1] = words[i]
+    i = M.scan(words, known, i + 1, given)
   end
   return table.move(words, i + 1, #words, #names + 1, names), given
 end

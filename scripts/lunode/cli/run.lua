@@ -1,11 +1,14 @@
 -- `lunode run`: a script, as the stock `lua` runs one, and then the loop until nothing is active.
 
+local arguments = require "lunode.cli.arguments"
 local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
 local text_file = require "lunode.text_file"
 
 local M = {}
+
+local OPTIONS = { repl = arguments.FLAG, ["log-format"] = { parse = options.anything, if_missing = "" } }
 
 M.help = [[
 usage: lunode run [--repl] [--log-format text|json] FILE [ARGUMENT…]
@@ -85,32 +88,15 @@ end
 ---@param words string[]  the whole command line; words[1] is the verb
 ---@return integer code
 function M.main(words)
-  local position, with_prompt, format = 2, false, os.getenv "LUNODE_LOG_FORMAT"
-  while words[position] == "--repl" or (words[position] or ""):find "^%-%-log%-format%f[=%z]" do
-    if words[position] == "--repl" then
-      with_prompt = true
-    else
-      format = words[position]:match "=(.*)"
-      position = format and position or position + 1
-      format = format or words[position] or ""
-    end
-    position = position + 1
-  end
+  local given = {}
+  local position = arguments.scan(words, OPTIONS, 2, given, "the script's options come after its name")
+  local with_prompt, format = given.repl or false, given["log-format"] or os.getenv "LUNODE_LOG_FORMAT"
   if format and not options.one_of(log.FORMATS)(format) then
     complain(("--log-format: %q is not acceptable; give %s"):format(format, table.concat(log.FORMATS, " or ")))
     return 2
   end
-  local word = words[position]
-  local is_literal = word == "--"
-  if is_literal then
-    position = position + 1
-  elseif word == "--help" or word == "-h" then
-    print(M.help)
-    return 0
-  elseif word and word:find("^%-.") then
-    complain(("unknown option %s; the script's options come after its name"):format(word))
-    return 2
-  end
+  local is_literal = words[position] == "--"
+  position = is_literal and position + 1 or position
   local file = words[position]
   if not file then
     complain("run needs a script file; see `lunode help run`")

@@ -108,12 +108,12 @@ local function check(name, options)
     fail(name, "a name must consist of at most %d letters, digits, '_', '-' and '.'", LONGEST_NAME)
   elseif type(options) ~= "table" then
     fail(name, "needs a table of options")
+  elseif suggest.unknown_key(options, FIELDS) then
+    fail(name, "unknown option %s%s", suggest.unknown_key(options, FIELDS))
   end
   for field, value in pairs(options) do
     local expected = FIELDS[field]
-    if not expected then
-      fail(name, "unknown option %s%s", tostring(field), suggest.hint(tostring(field), suggest.names(FIELDS)))
-    elseif expected ~= "any" and type(value) ~= expected then
+    if expected ~= "any" and type(value) ~= expected then
       fail(name, "%s must be a %s, not a %s", field, expected, type(value))
     end
   end

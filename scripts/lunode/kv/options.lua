@@ -100,13 +100,11 @@ end
 
 -- Of several faults, the one whose words come first.
 local function table_fault(given, shape, prefix)
-  local first
+  local unknown, hint = suggest.unknown_key(given, shape)
+  local first = unknown and ("kv.start: unknown option %s%s%s"):format(prefix, unknown, hint)
   for name, value in pairs(given) do
-    local expected = shape[name]
-    local fault = expected and value_fault(value, expected)
+    local fault = shape[name] and value_fault(value, shape[name])
     fault = fault and ("kv.start: %s%s %s"):format(prefix, name, fault)
-      or not expected and ("kv.start: unknown option %s%s%s"):format(prefix, tostring(name),
-        suggest.hint(tostring(name), suggest.names(shape)))
     first = fault and (not first or fault < first) and fault or first
   end
   return first

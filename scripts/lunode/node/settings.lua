@@ -60,10 +60,9 @@ local function declare_one(name, given)
     return nil, "a name must consist of lowercase letters, digits and _, and cannot be help"
   end
   given = type(given) == "table" and given or { default = given }
-  for _, field in ipairs(suggest.names(given)) do
-    if field ~= "default" and field ~= "type" and field ~= "help" then
-      return nil, ("unknown field %s; a table can have default, type and help"):format(tostring(field))
-    end
+  local field = suggest.unknown_key(given, { default = true, type = true, help = true })
+  if field then
+    return nil, ("unknown field %s; a table can have default, type and help"):format(field)
   end
   local kind = given.type or OF_DEFAULT[math.type(given.default) or type(given.default)]
   kind = name == "port" and kind == "integer" and not given.type and "port" or kind
@@ -200,21 +199,20 @@ function M.given(given, getenv)
   given = given or {}
   return M.source({}, function(list)
     local found, names = {}, {}
-    for i, option in ipairs(list) do
+    for _, option in ipairs(list) do
       local name = option.setting:sub(#KEY + 1)
       local value, variable = given[name], getenv and getenv("LUNODE_" .. name:upper())
       if value == nil and variable ~= "" then
         value = variable
       end
-      names[i], found[option.setting] = name, convert(option.parse, value)
+      names[name], found[option.setting] = true, convert(option.parse, value)
       if value ~= nil and found[option.setting] == nil then
         return nil, ("the setting %s must be %s"):format(name, option.accepts), EXIT_USAGE
       end
     end
-    for _, name in ipairs(suggest.names(given)) do
-      if found[KEY .. tostring(name)] == nil then
-        return nil, ("there is no setting %s%s"):format(tostring(name), suggest.hint(tostring(name), names)), EXIT_USAGE
-      end
+    local name, hint = suggest.unknown_key(given, names)
+    if name then
+      return nil, ("there is no setting %s%s"):format(name, hint), EXIT_USAGE
     end
     return found
   end)

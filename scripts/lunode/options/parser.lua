@@ -131,14 +131,6 @@ local function refuse(code, format, ...)
   error({ message = format:format(...), code = code }, 0)
 end
 
-local function by_name(list)
-  local map = {}
-  for _, option in ipairs(list) do
-    map[option.name] = option
-  end
-  return map
-end
-
 local function parse_value(option, text, where)
   local value, reason = option.parse(text)
   if value == nil and option.explains then
@@ -149,55 +141,67 @@ local function parse_value(option, text, where)
   return value
 end
 
-local function unknown_option(list, word)
+---How an option is written on the command line. `lunode.options.option` is one kind.
+---@class lunode.options.syntax
+---@field name string  without `--`; a short option keeps its `-`
+---@field accepts? string
+---@field flag? boolean  it means "yes", unless a word such as "no" follows
+---@field bare? boolean  it takes no value
+---@field optional? boolean  it takes a value only after `=`
+
+local function spelling(option)
+  return option.name:find "^%-" and option.name or "--" .. option.name
+end
+
+local function refuse_unknown(list, word)
   local names, advice = {}, list.if_unknown and "; " .. list.if_unknown or ""
   for _, option in ipairs(list) do
-    names[#names + 1] = not option.hidden and "--" .. option.name or nil
-    for _, other in ipairs(option.instead_of or {}) do
-      if word == other then
-        refuse(M.EXIT_USAGE, "unknown option %s; use --%s %s instead%s", word, option.name, option.value, advice)
-      end
+    names[#names + 1] = not option.hidden and spelling(option) or nil
+    if M.one_of(option.instead_of or {})(word) then
+      refuse(M.EXIT_USAGE, "unknown option %s; use --%s %s instead%s", word, option.name, option.value, advice)
     end
   end
   names[#names + 1] = "--help"
   refuse(M.EXIT_USAGE, "unknown option %s%s%s", word, suggest.hint(word, names), advice)
 end
 
--- Returns the words of the command line as a map of option names to texts, or "help".
-local function read_words(list, words, is_lenient)
-  local known, given = by_name(list), {}
-  local i = 1
-  while i <= #words do
-    local word = words[i]
-    if word == "--help" or word == "-h" then
+---Reads the options from words[i] up to the first other word. Raises for `M.caught`.
+---@param list { [integer]: lunode.options.syntax|lunode.options.option, if_unknown: string? }
+---@param words string[]
+---@param i integer
+---@param take fun(option: any, text: string?, word: string)  gets no text if the value is missing
+---@param is_lenient? boolean  unknown options and other words are skipped
+---@return integer|"help" position  of that word, which may be `--`
+function M.scan(list, words, i, take, is_lenient)
+  local known = {}
+  for _, option in ipairs(list) do
+    known[spelling(option)] = option
+  end
+  while words[i] and (is_lenient or words[i] ~= "--" and words[i]:find "^%-.") do
+    local word, text = words[i]:match "^(%-%-[^=]+)=(.*)$"
+    word = word or words[i]
+    local option, following = known[word], words[i + 1]
+    if words[i] == "--help" or words[i] == "-h" then
       return "help"
-    end
-    local name, text = word:match("^%-%-([^=]+)=(.*)$")
-    name = name or word:match("^%-%-(.+)$")
-    if is_lenient and not known[name] then
-      name = ""
-    elseif not name then
-      if word:sub(1, 1) == "-" then
-        unknown_option(list, word)
+    elseif not option then
+      if not is_lenient then
+        refuse_unknown(list, word)
       end
-      refuse(M.EXIT_USAGE, "unexpected argument %q", word)
-    elseif not known[name] then
-      unknown_option(list, "--" .. name)
-    elseif not text and known[name].flag then
-      local has_value = M.yes_no(words[i + 1] or "") ~= nil
-      i, text = has_value and i + 1 or i, has_value and words[i + 1] or "yes"
-    elseif not text then
+    elseif text and option.bare then
+      refuse(M.EXIT_USAGE, "%s takes no value", word)
+    elseif text or option.bare or option.optional then
+      take(option, text, word)
+    elseif option.flag and M.yes_no(following or "") == nil then
+      take(option, "yes", word)
+    else
+      -- The next option was hardly meant as the value of a setting; after `=` anything is.
+      local is_option = following and option.value and known[following:match "^[^=]*"]
       i = i + 1
-      text = words[i]
-      -- The next option was hardly meant as the value of this one; after `=` anything is.
-      if not text or known[text:match("^%-%-([^=]+)") or ""] then
-        refuse(M.EXIT_USAGE, "--%s needs a value: %s", name, known[name].accepts)
-      end
+      take(option, not is_option and following or nil, word)
     end
-    given[name] = text
     i = i + 1
   end
-  return given
+  return i
 end
 
 -- The text of a config file's value, as if it were on the command line.
@@ -287,9 +291,14 @@ local function from_outside(option, given, getenv)
 end
 
 local function gather(list, words, getenv, loaded, is_lenient)
-  local given = read_words(list, words, is_lenient)
-  if given == "help" then
+  local given = {}
+  local position = M.scan(list, words, 1, function(option, text, word)
+    given[option.name] = text or refuse(M.EXIT_USAGE, "%s needs a value: %s", word, option.accepts)
+  end, is_lenient)
+  if position == "help" then
     return "help"
+  elseif words[position] then
+    refuse(M.EXIT_USAGE, "unexpected argument %q", words[position])
   end
   local outside, path = {}, nil
   for _, option in ipairs(list) do

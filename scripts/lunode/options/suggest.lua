@@ -91,7 +91,22 @@ function M.unknown(name, known)
   return ("unknown option '%s'%s"):format(name, M.hint(name, ordered))
 end
 
----Raises where a table of options has a key that is not among the known ones; of several, always for the same one.
+---Finds a key that is not among the known ones; of several, always the same one.
+---@param given table
+---@param known table<any, any>  a set
+---@return string? name
+---@return string? hint
+function M.unknown_key(given, known)
+  local first
+  for name in pairs(given) do -- in any order: the first of the unknown ones by name
+    if not known[name] and (not first or tostring(name) < first) then
+      first = tostring(name)
+    end
+  end
+  return first, first and M.hint(first, M.names(known))
+end
+
+---Raises if a table of options has an unknown key.
 ---@param what string?     who was called, for the error
 ---@param given table
 ---@param known string[]
@@ -101,15 +116,11 @@ function M.check(what, given, known, level)
   if type(given) ~= "table" then
     error(("%soptions must be a table, got a %s"):format(what, type(given)), level + 1)
   end
-  local is_known, first = {}, nil
+  local is_known = {}
   for _, name in ipairs(known) do
     is_known[name] = true
   end
-  for name in pairs(given) do -- in any order: the first of the unknown ones by name
-    if not is_known[name] and (not first or tostring(name) < first) then
-      first = tostring(name)
-    end
-  end
+  local first = M.unknown_key(given, is_known)
   if first then
     error(what .. M.unknown(first, known), level + 1)
   end

@@ -24,12 +24,10 @@ function M.check(what, given, known, level)
   if type(given) ~= "table" then
     error(("%s: expected a table of options, got a %s"):format(what, type(given)), level + 1)
   end
-  for _, name in ipairs(suggest.names(given)) do
-    if not known[name] then
-      local near = suggest.nearest(tostring(name), suggest.names(known))
-      error(("%s: unknown option '%s'; expected one of %s%s"):format(what, name,
-        table.concat(suggest.names(known), ", "), near and ("; did you mean %s?"):format(near) or ""), level + 1)
-    end
+  local name, hint = suggest.unknown_key(given, known)
+  if name and hint then
+    error(("%s: unknown option '%s'; expected one of %s%s"):format(what, name,
+      table.concat(suggest.names(known), ", "), hint:match "^; did you mean.*" or ""), level + 1)
   end
 end
 

@@ -111,7 +111,6 @@ function methods:fault(options)
   return fault
 end
 
-local PARTITION_OPTIONS = fields.set "bridge duration flapping id isolate one_way text"
 local PARTITION = 'a partition needs groups, as { {"a"}, {"b", "c"} }, or isolate, or one_way = {from, to}'
 
 ---A partition: `{ {"a", "b"}, {"c"} }` splits; with `bridge = "d"`, which reaches all; with `flapping = seconds`, it
@@ -123,12 +122,10 @@ function methods:partition(options)
   if type(options) ~= "table" then
     error(PARTITION, 2)
   end
-  for key in pairs(options) do
-    if not PARTITION_OPTIONS[key] and not math.tointeger(key) then
-      local text = "net:partition: unknown option '%s'; expected one of bridge, duration, flapping, isolate, one_way"
-      error(text:format(tostring(key)), 2)
-    end
-  end
+  local known = fields.set "bridge duration flapping id isolate one_way text"
+  fields.check("net:partition", options, setmetatable(known, { __index = function(_, key)
+    return math.tointeger(key) -- a group
+  end }), 2)
   local given = { duration = options.duration, text = options.text, id = options.id }
   if options.isolate then
     given.kind, given.nodes = "isolate", options.isolate
