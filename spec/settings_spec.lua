@@ -51,12 +51,16 @@ describe("a script's settings", function()
       { 0, "a = 1024-1", 1023 }, { 0, "a = 0x10", 16 }, { 0, "a, b = 3, 4", 3 }, { 0, "b, a = 3, 4", 4 },
       { 0.5, "a = 1/4", 0.25 }, { 0, "a = 2; b = 3", 2 }, { false, "a = on", true }, { true, "a = False", false },
       { true, "a = 0", false }, { "", "a = no", "no" }, { 0.5, "a = 1-1e-05", 1 - 1e-05 },
-      { 0, "a = 2 * 3 local c, d = 1, 2", 6 },
+      { 0, "a = 2 * 3 local c, d = 1, 2", 6 }, { 0, "b,\na = 3, 4", 4 }, { 0, "a, -- first\nb =\n3,\n4", 3 },
+      { "", "a = 1.5", "1.5" }, { "", "return { a = 1.5 }", "1.5" }, { "", "a =\n  007\nb = 2", "007" },
+      { "", "if b then a = 007 end", "007" }, { 0, "a = 0x0100-1", 255 }, { 0, "a = 010\n  + 1", 11 },
+      { 0, "local t = { a = 1, 2 } a = t.a", 1 }, { 0, "a = 1\nb, b = 2, 3", 1 },
     } do
       assert.equal(case[3], value_of(case[1], case[2]))
     end
     for _, text in ipairs {
       "a = 10,000", "a = 0,75", "a = 2024-11-20", "a = 555-0100", 'a = "x", "y"', "a = 60 * 1,000", "a = (b + 1)/0,5",
+      "a =\n  10,000", "a = 10,\n  000",
     } do
       assert.matches("file:2: ", value_of(0.5, text))
     end
@@ -74,6 +78,15 @@ describe("a script's settings", function()
     assert.same({ new = 1 }, read({ new = 1 }, words))
     table.insert(words, "--typo")
     assert.matches("unknown option %-%-typo", error_of(read({ new = 1 }, words)))
+  end)
+
+  -- The sample is from a script with { rate = 0.5, is_on = true, name = "", key = secret }, and is never made again.
+  it("are read from the sample of their format", function()
+    local source = source_of { "--is-on=no", "--key", "k" }
+    source:load "spec/formats/script-settings-1"
+    assert(source:read {})
+    assert.same({ rate = 0.25, is_on = false, name = "", key = "k" }, source:for_logged_code():read(
+      settings.declare { rate = 0.5, is_on = true, name = "", key = settings.secret }))
   end)
 
   it("leave no recorded value behind when they become secret", function()

@@ -3,6 +3,8 @@
 
 local M = {}
 
+local ASSIGNMENT = "()%f[%w_]([%a_][%w_]*)%s*=()%f[^=]"
+
 -- The text with each string as "" and without comments. Lines keep their numbers.
 local function skeleton(text)
   local parts, at = {}, 1
@@ -32,33 +34,57 @@ local function has_second_value(rest)
   return rest:gsub("%s+", " "):gsub(" ?([*+/^-]) ?", "%1"):find "^%s*[%w_.\"()*+/^-]+%s*,%s*[%w\"]"
 end
 
----Sets `typed` and the line in the entries whose number was not typed as Lua prints it.
+-- Each `key =` of the text, by key: its line, the text up to the next one, and whether it is part of a list.
+local function assignments(text)
+  local by_key, line, from = {}, 1, 1
+  for first, key, after in text:gmatch(ASSIGNMENT) do
+    local between = text:sub(from, first - 1)
+    line = line + select(2, between:gsub("\n", ""))
+    from = first
+    local before = (between:reverse():match "%S+" or ""):reverse()
+    local last = (text:find(ASSIGNMENT, after) or #text + 1) - 1
+    by_key[key] = by_key[key] or {}
+    table.insert(by_key[key], {
+      line = line, first = after, last = last, is_listed = before:find "[,{]$" or before == "local",
+    })
+  end
+  return by_key
+end
+
+-- Lua reports the line on which an assignment ends, so it is the last one that begins at or before that line.
+local function last_up_to(list, line)
+  local low, high = 0, #list
+  while low < high do
+    local middle = (low + high + 1) // 2
+    low, high = list[middle].line <= line and middle or low, list[middle].line <= line and high or middle - 1
+  end
+  return list[low]
+end
+
+---Sets `typed` and the line in the entries whose number is a float, or was not typed as Lua prints it.
 ---@param entries lunode.options.config_entry[]
 ---@param text string
 ---@param path string
 ---@return string? err  a value has a comma, after which Lua has ignored the rest
 function M.annotate(entries, text, path)
-  local by_line, by_key, number = {}, {}, 0
-  for line in skeleton(text):gmatch "([^\n]*)\n?" do
-    number = number + 1
-    for first, key, after in line:sub(1, 4096):gmatch "()%f[%w_]([%a_][%w_]*)%s*=()%f[^=]" do
-      local rest = line:sub(after, after + 4096):gsub("%b()", "()"):gsub("%b{}", "()")
-      rest = rest:match "^[^;}]*":gsub("%s[%a_][%w_]*%s*=[^=].*", "")
-      local found = { where = path .. ":" .. number, is_listed = line:sub(1, first - 1):find ",%s*$", rest = rest }
-      by_line[found.where .. key], by_key[key] = found, found
-    end
-  end
+  text = skeleton(text)
+  local by_key = assignments(text)
   for _, entry in ipairs(entries) do
     local is_returned = entry.where == path
-    local found = is_returned and by_key[entry.key] or by_line[entry.where .. tostring(entry.key)]
-    if found and not is_returned and not found.is_listed and has_second_value(found.rest) then
-      return ("%s: %s has a comma, after which Lua ignores the rest; write a number as 10000 or 0.75, and put text in "
-        .. "quotes"):format(found.where, entry.key)
-    elseif found and (is_returned or not found.is_listed) then
-      local typed = found.rest:match "^%s*(%-?[%d.][%w./-]*)%s*,?%s*$"
+    local found = last_up_to(by_key[entry.key] or {}, is_returned and math.huge or tonumber(entry.where:match "%d+$"))
+    if found and (is_returned or not found.is_listed) then
+      local where = path .. ":" .. found.line
+      found.rest = found.rest or text:sub(found.first, math.min(found.last, found.first + 4096)):gsub("%b()", "()")
+        :gsub("%b{}", "()"):match "^[^;}]*"
+      if not is_returned and has_second_value(found.rest) then
+        return ("%s: %s has a comma, after which Lua ignores the rest; write a number as 10000 or 0.75, and put text "
+          .. "in quotes"):format(where, entry.key)
+      end
+      local typed = (found.rest .. " ,"):match "^%s*(%-?[%d.][%w./-]*)%f[%s,]%s*[,%a_]"
       local chunk = typed and load("return " .. typed, "=typed", "t", {})
-      if chunk and typed ~= tostring(entry.value) and select(2, pcall(chunk)) == entry.value then
-        entry.typed, entry.where = typed, found.where
+      if chunk and (typed ~= tostring(entry.value) or math.type(entry.value) == "float")
+        and select(2, pcall(chunk)) == entry.value then
+        entry.typed, entry.where = typed, where
       end
     end
   end

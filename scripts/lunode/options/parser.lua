@@ -209,8 +209,8 @@ local function text_of(option, entry)
   local value, typed = entry.value, entry.typed
   local kind = math.type(value) or type(value)
   -- Where text is wanted, 007 is not 7. A date, or an operand with a leading zero, is not meant as arithmetic.
-  local is_data = typed and (tonumber(typed) or typed:gsub("[eE]%-?%d+", ""):find "%f[%d.]0%d"
-    or typed:find "^%d%d%d%d%-%d%d?%-%d%d?$")
+  local is_data = typed and (tonumber(typed) or typed:find "^%d%d%d%d%-%d%d?%-%d%d?$"
+    or typed:gsub("0[xX]%x+", "1"):gsub("[eE]%-?%d+", ""):find "%f[%d.]0%d")
   if typed and (option.type == "string" or option.type == "secret" or is_data and option.parse(typed) == typed) then
     return typed
   elseif is_data and not tonumber(typed) then
