@@ -52,6 +52,28 @@ describe("a member with a password", function()
       return answered:wait()
     end))
   end)
+
+  sim_it("ends a request that never does, on each protocol", { seeds = 1 }, function(world)
+    local cluster = start(world)
+    for _, case in ipairs {
+      { 7000, "\xdd\0\1\x86\xa0" .. ("\xa1x"):rep(50000) }, { 6379, "*100000\r\n" .. ("$1\r\nx\r\n"):rep(20000) },
+      { 6379, LARGE }, { 80, "POST /size HTTP/1.1\r\nX: " .. LARGE },
+      { 80, "POST /size HTTP/1.1\r\nHost: n1\r\nTransfer-Encoding: chunked\r\n\r\n100000\r\n" .. LARGE },
+    } do
+      local began = world.now
+      assert.truthy(cluster:run(function()
+        local ended, was_open = require("lunode.task").event(), false
+        local conn = require("lunode.tcp_client").connect("n1", case[1], {
+          on_connect = function() was_open = true end,
+          on_read = function(own) own:close() end, on_close = function() ended:resolve() end,
+        })
+        conn:write(case[2])
+        ended:wait()
+        return was_open
+      end))
+      assert(world.now - began < 3, "only a timeout has ended it")
+    end
+  end)
 end)
 
 describe("an effect", function()
