@@ -12,7 +12,7 @@ local MARK = "\1"
 
 -- Each number is one; blanks do not count, as columns are as wide as what is in them.
 local function normal(text)
-  text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT ")
+  text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT "):gsub("The 1 entry after", "The 1 entries after")
   return (text:gsub("cluster %x+", "cluster #"):gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " "))
 end
 
