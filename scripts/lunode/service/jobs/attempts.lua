@@ -61,7 +61,7 @@ end
 ---@param code any
 local function describe(job, err, code)
   local seconds = type(err) == "table" and tonumber(err.retry_after)
-  if seconds and seconds > 0 then -- "at once" would use up the attempts in an instant
+  if seconds and seconds >= 0 then
     job.retry_after = math.ceil(math.min(seconds, MAX_RETRY_AFTER) * 1000)
   end
   if type(err) == "table" and (err.message or err.code or err.retry_after or err.permanent) then
@@ -183,7 +183,8 @@ local function record_outcome(job, writer)
   if not job.error then
     conclude(job, writer, record, effect.done, job.args)
   elseif not job.verdict and not job.is_permanent and record.tries < effect.attempts then
-    retry(job, writer, record, job.retry_after or backoff(record.tries))
+    local is_hasty = job.retry_after == 0 and record.tries > 1 -- "at once" would use up the attempts in an instant
+    retry(job, writer, record, not is_hasty and job.retry_after or backoff(record.tries))
   elseif effect.failed and job.verdict ~= "keep" then
     conclude(job, writer, record, effect.failed, with_result(record, job.cause))
   else
