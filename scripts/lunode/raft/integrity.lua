@@ -190,6 +190,9 @@ local function take_verdict(self, index, reason, rows, is_complete)
     driver.storage:keep_note("source", nil, driver:when_durable())
   end
   self.suspect, self.recheck_at = self.suspect and self.suspect > index and self.suspect or nil, loop.now() + RECHECK
+  if reason and not rows and not is_complete and driver.health.causes.outvoted then
+    return -- a comparison with only some voters does not overturn the majority's verdict
+  end
   local is_outvoted = reason and rows
   if reason and rows and not driver.health.causes.outvoted then
     self.repair:report(reason, rows)
