@@ -31,7 +31,9 @@ end
 -- Returns when the next entry is in g2's log, but not applied yet.
 local function await_entry(world, node, is_it)
   local last = node.cluster.core.log.last
-  world:fault { kind = "disk_latency", nodes = { "g1-1", "g2-1" }, seconds = 0.2, duration = 3 }
+  -- g1 is a little faster, so that it has taken a slot when g2 applies the next entry. Until then, commands wait.
+  world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.197, duration = 3 }
+  world:fault { kind = "disk_latency", nodes = { "g2-1" }, seconds = 0.2, duration = 3 }
   assert(world:run_until(is_it or function()
     return node.cluster.core.log.last > last
   end, 10))

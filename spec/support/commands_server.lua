@@ -111,7 +111,7 @@ M.families.server = {
   end },
   { 3, function(g)
     return { { "COMMAND", g:word "INFO", g:word(g.chance:pick {
-      "GET", "SET", "MSET", "EXPIRE", "DEL", "PING", "RENAME", "NOTHING", "", "KEYS", "SCAN", "INCRBYFLOAT",
+      "GET", "HSET", "MSET", "EXPIRE", "DEL", "PING", "RENAME", "NOTHING", "", "KEYS", "SCAN", "INCRBYFLOAT",
       "CLIENT|ID",
     }) }, exact = true }
   end },
