@@ -27,4 +27,20 @@ describe("a service", function()
     world:run(0.3)
     assert.is_true(cluster:member(name).writer.number - before >= 3)
   end)
+
+  sim_it("paces large results to a follower, so that their connection does not overflow", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[
+      write = { export = function(ctx) ctx.store:put("k", true) return ("x"):rep(1 << 20) end },
+    ]])
+    local leader, follower = cluster:roles()
+    local conn, calls = cluster:member(leader).driver.transport.incoming[follower], {}
+    conn:set { cap = 3 << 20 } -- instead of 64 MiB, with smaller results
+    for i = 1, 6 do
+      calls[i] = cluster:send(follower, "export")
+    end
+    for _, call in ipairs(calls) do
+      assert.equal(1 << 20, #assert(cluster:wait(call, 20)))
+    end
+    assert.equal(conn, cluster:member(leader).driver.transport.incoming[follower])
+  end)
 end)

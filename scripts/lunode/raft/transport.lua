@@ -39,6 +39,7 @@ local MAX_TOLD = 1000 -- peers and addresses of which it is known what was said 
 local MAX_LINES = 10 -- of the log about refusals, in a third of `patience`
 local LARGE = 1 << 20 -- bytes of a frame that keeps the loop busy for long
 local CAP = 64 << 20 -- bytes queued for one peer, past which its connection is given up
+local MAX_ANSWERS = 8 * CAP -- bytes of answers that wait for one connection, likewise
 local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 
 ---@class lunode.raft.transport_options
@@ -442,6 +443,28 @@ local function greet(self, conn, frame)
   end
 end
 
+local function write_answers(conn)
+  local state = conn.data
+  while state.answers[1] and not state.is_full do
+    local bytes = table.remove(state.answers, 1)
+    state.answer_bytes, state.is_full = state.answer_bytes - #bytes, not conn:write(bytes)
+  end
+end
+
+-- A short request can have a long answer. Answers wait here while the connection is full, because they would otherwise
+-- exceed its cap, and delay the pongs and the messages of `send_ahead`.
+local function answer(conn, frame)
+  local state = conn.data
+  if state.id and conn:is_open() then
+    local bytes = msgpack.encode(frame)
+    state.answers[#state.answers + 1], state.answer_bytes = bytes, state.answer_bytes + #bytes
+    if state.answer_bytes > MAX_ANSWERS then
+      return conn:abort()
+    end
+    write_answers(conn)
+  end
+end
+
 local adopt
 
 -- Gives a new connection to the transport that its hello names.
@@ -472,10 +495,8 @@ local function on_message(conn, frame, count)
     self.options.on_message(conn, frame, count)
   else
     local hear = state.asks and self.options.on_question or self.options.on_frame
-    hear(state.id, frame, function(answer)
-      if state.id and conn:is_open() then
-        conn:write(msgpack.encode(answer))
-      end
+    hear(state.id, frame, function(reply)
+      answer(conn, reply)
     end, state.disk)
   end
 end
@@ -515,7 +536,7 @@ function adopt(self, conn)
   self.accepted = self.accepted + 1
   conn.data = {
     transport = self, id = nil, known = false, handshake = auth.accept(self:credentials()), since = loop.now(),
-    number = self.accepted,
+    number = self.accepted, answers = {}, answer_bytes = 0, is_full = false,
   }
   conn:set { read_timeout = self.options.patience, write_timeout = self.options.patience }
   self.connections[conn] = true
@@ -559,6 +580,8 @@ local function listen(self)
     end,
     on_writable = function(conn)
       local on_writable = conn.data.transport.options.on_writable
+      conn.data.is_full = false
+      write_answers(conn)
       return on_writable and on_writable(conn)
     end,
     on_close = on_close,
