@@ -21,4 +21,10 @@ return {
     module = "lunode.raft.follower", from = "not self.installing and find_fork(self, m)", to = "false",
     violation = "a healthy cluster takes no writes",
   },
+  {
+    name = "a log that is cut short and passes as a torn write",
+    module = "lunode.raft.storage",
+    from = 'guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")',
+    to = 'require("lunode.log").open(dir, given)', violation = "a leader lacks an acknowledged write",
+  },
 }

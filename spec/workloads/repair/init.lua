@@ -4,9 +4,12 @@
 --   * a cluster whose members all report that they are healthy takes writes, and gives them the right time
 --   * an acknowledged write that a fault has left on some disk is still on one
 --   * a row that was wrong on one member is wrong on no other
+--   * no leader contradicts a committed entry, unless a disk has returned to an older image
 
+local directories = require "lunode.sim.directory"
 local kit = require "spec.sim.health_kit"
 local sim_store = require "lunode.sim.store"
+local sorted = require "lunode.sorted"
 
 local STEPS = 6
 local SETTLE = 8 -- seconds in which members notice a fault: longer than a sync may take, and a repair waits
@@ -62,6 +65,7 @@ local function check_copies(run)
   for _, name in ipairs(run.cluster.names) do
     look_at(run, name)
     local node = is_up(run, name)
+    assert(run.is_restored or not (node and node.health.causes.forked), "a leader lacks an acknowledged write")
     wrong = wrong + (node and node.cluster.store:get(run.cluster.row "k") == run.cluster.encode "wrong" and 1 or 0)
   end
   assert(wrong <= 1, "a repair has copied a wrong row")
@@ -156,9 +160,34 @@ function steps.lose_store(run, name)
   damage(run, name, run.cluster.first_row)
 end
 
--- The member misses nothing but the writes since the copy of its disk, while any of the others may be down.
-function steps.restore(run, name)
+-- Each returns a function that takes away what the member writes from now on.
+local function roll_back(run, name)
   local older = run.world:fault { kind = "disk_rollback", nodes = { name } }
+  run.is_restored = true
+  return function()
+    older:stop()
+  end
+end
+
+local function cut_log(run, name)
+  local journal, sizes = run.world:get(name).disk:find "data/log (log)", {}
+  local view = directories.view(journal)
+  for file, id in pairs(view.names) do
+    sizes[file] = file:find "%.log$" and view.inodes[id].used or nil
+  end
+  return function()
+    view = directories.view(journal)
+    for _, file in ipairs(sorted.keys(sizes)) do
+      if view.names[file] and view.inodes[view.names[file]].used > sizes[file] then
+        return directories.cut_file(journal, file, sizes[file])
+      end
+    end
+  end
+end
+
+-- The member misses nothing but its latest writes, while any of the others may be down.
+function steps.restore(run, name)
+  local lose = run.loss(run, name)
   write(run, name)
   run.world:run(0.3)
   for _, other in ipairs(run.cluster.names) do
@@ -171,7 +200,7 @@ function steps.restore(run, name)
       (is_up(run, other) and stop or start)(run, other)
     end
   end
-  older:stop()
+  lose()
   start(run, name)
 end
 
@@ -194,6 +223,7 @@ return function(world)
   local cluster = kit.start(world, rng:pick { "kv", "service" })
   local run = {
     world = world, rng = rng, cluster = cluster, written = { k = true }, copies = {}, count = 0,
+    loss = world:stream("loss"):pick { roll_back, cut_log },
     epoch = world:get("n1"):wall_clock(world.now) - world.now,
   }
   -- With few kinds in a seed, each pair of them meets often.
