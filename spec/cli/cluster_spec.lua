@@ -357,8 +357,11 @@ describe("members that do not belong together", function()
     d:ok("n1", "wait")
     d:member("n4", "--join", "127.0.0.1:" .. d.ports.n1)
     d:ok("n1", "wait", "n4")
-    d:ok("n1", "add", "n6", n2) -- whose member is n2 of the other one
+    local status, _, refusal = d:run("n1", "add", "n6", n2) -- whose member is n2 of the other one
+    assert.equal(1, status)
+    assert.matches("n6 cannot be added at .*it expects to reach n6, but this is n2", refusal)
     c:logged("n2", "from 127.0.0.1 is refused: it expects to reach n6, but this is n2")
+    d:ok("n1", "add", "n6", "127.0.0.1:" .. ports.free()) -- not started yet
     d:ok("n1", "remove", "n6")
     c:ok("n1", "wait")
     assert.same({ ok = "OK" }, c:call("n3", "SET", "k", "v"))
@@ -416,6 +419,29 @@ describe("lunode cluster recover", function()
     c:member("n4", "--join", "127.0.0.1:" .. c.ports.n1)
     c:ok("n1", "wait", "n4")
     assert.equal("v7", c:call("n4", "GET", "k7"))
+  end)
+
+  it("takes a log that is cut short, once that is confirmed", function()
+    local c = start(3)
+    c:ok("n1", "wait")
+    assert.same({ ok = "OK" }, c:call("n1", "SET", "k", "v"))
+    assert.same({ ok = "OK" }, c:call("n1", "SET", "last", "precious"))
+    for _, id in ipairs(c.ids) do
+      c.nodes[id]:kill9()
+    end
+    local dir = c.dir .. "/n1"
+    local segment = data.sh("grep -l precious %s/log/*.log", dir):match "[^\n]+"
+    tmp.write(segment, tmp.read(segment):match "^(.-)precious")
+    local code, out, err = lunode.run { "cluster", "recover", dir, stdin = "no\n" }
+    assert.equal(1, code)
+    assert.matches("can be cut back", out)
+    assert.matches("nothing was changed", err)
+    code, out = lunode.run { "cluster", "recover", dir, "--yes" }
+    assert.equal(0, code)
+    assert.matches("WARNING: n1 may have lost entries", out)
+    c.nodes.n1:start()
+    c:ok("n1", "wait")
+    assert.equal("v", c:call("n1", "GET", "k"))
   end)
 
   it("leaves alone what is no member's directory", function()

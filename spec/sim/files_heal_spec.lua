@@ -77,6 +77,57 @@ for _, kind in ipairs { "kv", "service" } do
       end)
     end
 
+    sim_it("names `recover` if two of three members have lost entries", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, a, b = cluster:roles()
+      assert(cluster:append(leader, "k", "precious"))
+      world:run(0.2)
+      for _, name in ipairs { a, b } do
+        world:kill(name)
+        LOSSES["cut short"](cluster, name)
+      end
+      world:run(3)
+      world:restart(a)
+      world:restart(b)
+      world:run(3)
+      assert.matches("run `lunode cluster recover DATA`", cluster:node(a).health:problem(), 1, true)
+    end)
+
+    sim_it("ignores the METADATA of another member", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local _, odd, other = cluster:roles()
+      cluster:reopen(other) -- each start advances its metadata
+      cluster:reopen(other)
+      cluster:reopen(odd, function()
+        world:get(odd).disk.files["data/METADATA"] = world:get(other).disk.files["data/METADATA"]
+      end)
+      assert_all_have(cluster, "v")
+    end)
+
+    sim_it("keeps a verdict of divergence for `recover` to show", SEEDS, function(world)
+      local cluster = kit.start(world, kind, { self_repair = false })
+      local _, odd = cluster:roles()
+      kit.causes.diverged(cluster, odd)
+      cluster:await(odd, "diverged")
+      world:run(0.5)
+      assert.matches("differ", cluster:inside(odd, function(node, load)
+        node.cluster:close()
+        local survivor = assert(load("lunode.raft.recover").open "data")
+        survivor:close()
+        return survivor.warning
+      end))
+    end)
+
+    sim_it("names the full disk that keeps it from repairing itself", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local _, odd = cluster:roles()
+      kit.causes.damaged(cluster, odd)
+      kit.causes.full(cluster, odd)
+      cluster:await(odd, "damaged")
+      world:run(12)
+      assert.matches("a rebuild needs space", cluster:node(odd).health:problem())
+    end)
+
     sim_it("needs no peer if the damaged entries are in its store", SEEDS, function(world)
       local cluster = kit.start(world, kind)
       local leader, a, b = cluster:roles()

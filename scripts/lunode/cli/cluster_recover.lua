@@ -72,7 +72,14 @@ function M.run(dir, yes)
   if foreign then
     return files.complain("nothing was changed: " .. foreign)
   end
-  local survivor, err, code = recover.open(dir)
+  local survivor, err, code, reason = recover.open(dir)
+  if code == "ECORRUPT" and reason == "files" then
+    print(("%s.\nThe log can be cut back to its intact entries; the old segments are kept as *.damaged.")
+      :format((assert(err):gsub("; nothing was changed.*", ""))))
+    if files.confirm(yes) then
+      survivor, err, code = recover.open(dir, true)
+    end
+  end
   if not survivor then
     return files.complain(("nothing was changed: %s%s"):format(files.without_option(err), code == "ELOCKED"
       and "; only a stopped member can be recovered" or ""))

@@ -15,6 +15,7 @@ local departure = require "lunode.raft.departure"
 local integrity = require "lunode.raft.integrity"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local probe = require "lunode.raft.probe"
 local sorted = require "lunode.sorted"
 local version = require "lunode.version"
 
@@ -188,6 +189,13 @@ local function change_here(admin, change, fn)
       fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
         :format(change.address, change.id), true)
     end)
+  elseif change.kind == "add" and change.address and member:is_leader() and member:config():with(change) then
+    probe.check(member, change.id, change.address, function(fault, has_answered)
+      if fault and has_answered then -- silence is accepted: a server may be added before it is started
+        return fn(false, ("%s cannot be added at %s: %s"):format(change.id, change.address, fault), true)
+      end
+      member:change(change, finish)
+    end, true)
   else
     member:change(change, finish)
   end

@@ -49,6 +49,11 @@ local function rebuild(self)
   return ("%s; run %s"):format(self.obstacle, command(self, "rebuild " .. self.member))
 end
 
+local function catch_up(self)
+  return self.lacks_voters and ("too many voters may have lost entries to elect a leader; if that lasts, stop all "
+    .. "members, and run `lunode cluster recover DATA` for the one with the longest log") or rebuild(self)
+end
+
 local function choose(self)
   return ("no majority is known to agree; see %s"):format(command(self, "verify"))
 end
@@ -98,7 +103,7 @@ local CAUSES = {
   -- The store could not be opened; an empty one stands in for it.
   { name = "blank", state = "damaged", handicap = 3, is_wrong = true, halts = true, repairs = true, remedy = rebuild },
   -- The log lacks entries that the member has acknowledged.
-  { name = "outdated", state = "outdated", handicap = 3, is_wrong = true, repairs = true, remedy = rebuild },
+  { name = "outdated", state = "outdated", handicap = 3, is_wrong = true, repairs = true, remedy = catch_up },
   -- The store failed in the middle of an entry or an operation.
   { name = "halted", state = "damaged", handicap = 2, is_wrong = true, halts = true, repairs = true, remedy = rebuild },
   -- It differs from a voter that agrees with the majority.
@@ -128,6 +133,7 @@ local CAUSES = {
 ---@field needs_repair boolean
 ---@field refusal string?  why clients get no data here
 ---@field floor { term: integer, index: integer }?  of an outdated member: its log cannot have gone further
+---@field lacks_voters boolean  there is no leader, and too many voters are outdated for this one to get a floor
 ---@field member string?  this member's id, if there are others
 ---@field group string?  in a sharded deployment
 ---@field has_sound_leader boolean  other than this member
@@ -162,7 +168,7 @@ function M.new(dir, store)
     needs_repair = false, refusal = nil, floor = nil, member = nil, group = nil, has_sound_leader = false,
     obstacle = nil, on_change = nil, repairs = 0, scrubs = 0, probes = {}, failures = 0, pass = nil,
     scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
-    always_refuses = false,
+    always_refuses = false, lacks_voters = false,
   }, metatable)
 end
 

@@ -36,10 +36,16 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.metadata" }
 
-local function read_copy(dir)
+local function identity_of(rows)
+  return rows.identity and msgpack.decode(rows.identity) or {}
+end
+
+-- The copy of another member is ignored: it would replace this member's identity and promises.
+local function read_copy(dir, owner)
   local text = file_io.read_now(dir .. "/METADATA", MAX_BYTES)
   local copy = text and #text > 8 and (">i8"):unpack(text) == hash.of(0, text:sub(9)) and msgpack.decode(text:sub(9))
-  return copy and copy.version == VERSION and copy or nil
+  local identity = copy and copy.version == VERSION and identity_of(copy.rows)
+  return identity and identity.id == owner.id and identity.cluster == owner.cluster and copy or nil
 end
 
 local function read_rows(store)
@@ -80,6 +86,9 @@ local function open(self, copy)
       return store:get "identity" and read_rows(store) or {}
     end)
     err, code = select(2, store:failures())
+    if ok and copy and rows.identity and identity_of(rows).disk ~= identity_of(copy.rows).disk then
+      copy = nil -- of a namesake
+    end
     if ok and store:failures() == 0 and not (copy and store:applied() < copy.applied) then
       self.store, self.rows = store, rows
       return true
@@ -96,10 +105,11 @@ end
 
 ---@param dir string
 ---@param wants_copy boolean?  a copy that exists is maintained in any case
+---@param owner { cluster: string, id: string }
 ---@return lunode.raft.metadata?
 ---@return string? err, lunode.code? code
-function M.open(dir, wants_copy)
-  local copy = read_copy(dir)
+function M.open(dir, wants_copy, owner)
+  local copy = read_copy(dir, owner)
   local self = setmetatable({
     dir = dir, store = nil, rows = nil, has_copy = wants_copy or copy ~= nil, text = nil, syncing = 0,
   }, metatable)

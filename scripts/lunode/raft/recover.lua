@@ -74,21 +74,23 @@ local function read_log(self)
   self.config = config
 end
 
----Opens the directory of a member that does not run, and changes nothing in it.
+---Opens the directory of a member that does not run, and changes nothing in it unless `heals` is set.
 ---@param dir string
+---@param heals boolean?  replace a damaged log, as a start does
 ---@return lunode.raft.survivor?
 ---@return string? err, lunode.code? code  "ELOCKED": it runs; "EFOREIGN": it is no member's
-function M.open(dir)
+---@return string? reason  "files": `heals` may help
+function M.open(dir, heals)
   local identity, err, code = identify(dir)
   if not identity then
     return nil, err, code
   end
-  local disk, committed
-  disk, err, code = storage.open {
-    dir = dir, cluster = identity.cluster, id = identity.id, founders = configs.new {},
+  local disk, committed, reason
+  disk, err, code, reason = storage.open {
+    dir = dir, cluster = identity.cluster, id = identity.id, founders = configs.new {}, heals = heals,
   }
   if not disk then
-    return nil, err, code
+    return nil, err, code, reason
   end
   committed, err, code = committed_in(dir, disk.snapshot)
   if not committed then
@@ -167,6 +169,9 @@ function methods:recover(fn)
     local ok, failure = log:set_state(term)
     if ok and self.committed > self.last then
       ok, failure = skip_lost_entries(self, term)
+    end
+    if ok then -- no other member is left to catch up with
+      ok, failure = self.disk:set_outdated(nil)
     end
     if ok then
       ok, failure = log:append(core.CONFIG, alone(self):encode(), term)

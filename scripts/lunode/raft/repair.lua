@@ -100,10 +100,12 @@ end
 local function recall(self, answers)
   local driver = self.driver
   local config, count, term, floor = driver.core.config, 0, 0, { term = 0, index = 0 }
-  local leading, is_known = -1, true
+  local leading, is_known, outdated = -1, true, 0
   for _, own in ipairs(answers) do
     local last_term = own.last_term or own.role == "leader" and own.term -- older releases do not report it
-    if own.state ~= "outdated" and own.role ~= "starting" then
+    if own.state == "outdated" then
+      outdated = outdated + 1
+    elseif own.role ~= "starting" then
       count, term, is_known = count + 1, math.max(term, own.term), is_known and last_term
       leading = own.role == "leader" and math.max(leading, own.term) or leading
       if last_term and (last_term > floor.term or last_term == floor.term and own.last > floor.index) then
@@ -112,7 +114,9 @@ local function recall(self, answers)
     end
   end
   local others = #config.voters - (config:is_voter(driver.id) and 1 or 0)
-  if count >= math.min(#config.voters - config.quorum + 1, others) and (is_known or leading == term) then
+  local needed = math.min(#config.voters - config.quorum + 1, others)
+  driver.health.lacks_voters = others - outdated < needed and leading < 0
+  if count >= needed and (is_known or leading == term) then
     driver.health.floor = floor
     driver:step { type = "recall", term = term }
   end

@@ -308,7 +308,7 @@ function M.open(options)
     receiving = nil, read_failure = nil, heals = options.heals, on_damage = nil,
   }, metatable)
   local err, code, ok, reason
-  self.metadata, err, code = metadata.open(options.dir, options.heals)
+  self.metadata, err, code = metadata.open(options.dir, options.heals, options)
   if not self.metadata then
     return nil, err, code, "files"
   end
