@@ -35,9 +35,15 @@ describe("a service", function()
     local leader, follower = cluster:roles()
     local conn, calls = cluster:member(leader).driver.transport.incoming[follower], {}
     conn:set { cap = 3 << 20 } -- instead of 64 MiB, with smaller results
+    local incoming = cluster:member(follower).driver.transport.peers[leader].conn
+    incoming:pause() -- a follower that reads late
     for i = 1, 6 do
       calls[i] = cluster:send(follower, "export")
     end
+    world:run(0.5)
+    cluster:inside(follower, function()
+      incoming:resume()
+    end)
     for _, call in ipairs(calls) do
       assert.equal(1 << 20, #assert(cluster:wait(call, 20)))
     end
