@@ -109,7 +109,7 @@ describe("an effect", function()
   sim_it("backs off if it is asked to retry at once", { seeds = 1 }, function(world)
     local cluster = start(world)
     cluster:call("n1", "go", 1, { retry_after = "0" })
-    world:run(1.2)
+    world:run(0.9) -- the first retry is immediate, and the second comes after at least a second
     assert.equal(2, #cluster:call("n1", "started"))
   end)
 
