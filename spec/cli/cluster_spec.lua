@@ -436,6 +436,7 @@ describe("lunode cluster recover", function()
     assert.equal(1, code)
     assert.matches("can be cut back", out)
     assert.matches("nothing was changed", err)
+    assert.matches("only the log was cut", select(3, lunode.run { "cluster", "recover", dir, stdin = "yes\nno\n" }))
     code, out = lunode.run { "cluster", "recover", dir, "--yes" }
     assert.equal(0, code)
     assert.matches("WARNING: n1 may have lost entries", out)

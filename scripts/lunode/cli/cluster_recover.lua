@@ -41,14 +41,14 @@ If another member can still be started, start it instead. If it has a longer log
     .. "add servers with empty directories and new ids."):format(survivor.id))
 end
 
-local function run(dir, survivor, yes)
+local function run(dir, survivor, yes, outcome)
   local obstacle = survivor:obstacle()
   if obstacle then
-    return files.complain(("nothing was changed: %s"):format(obstacle))
+    return files.complain(("%s: %s"):format(outcome, obstacle))
   end
   tell(dir, survivor)
   if not files.confirm(yes) then
-    return files.complain("nothing was changed: not confirmed (--yes skips the confirmation)")
+    return files.complain(outcome .. ": not confirmed (--yes skips the confirmation)")
   end
   local done = task.event()
   survivor:recover(function(err, group)
@@ -73,18 +73,20 @@ function M.run(dir, yes)
     return files.complain("nothing was changed: " .. foreign)
   end
   local survivor, err, code, reason = recover.open(dir)
+  local outcome = "nothing was changed" -- if it goes no further
   if code == "ECORRUPT" and reason == "files" then
     print(("%s.\nThe log can be cut back to its intact entries; the old segments are kept as *.damaged.")
       :format((assert(err):gsub("; nothing was changed.*", ""))))
     if files.confirm(yes) then
       survivor, err, code = recover.open(dir, true)
+      outcome = survivor and "only the log was cut" or "the log may have been cut"
     end
   end
   if not survivor then
-    return files.complain(("nothing was changed: %s%s"):format(files.without_option(err), code == "ELOCKED"
+    return files.complain(("%s: %s%s"):format(outcome, files.without_option(err), code == "ELOCKED"
       and "; only a stopped member can be recovered" or ""))
   end
-  local result = run(dir, survivor, yes)
+  local result = run(dir, survivor, yes, outcome)
   survivor:close()
   return result
 end
