@@ -15,6 +15,13 @@ describe("a run of specs", function()
     passes('it("a", function() end) it("b", function() pending "later" end)', "1 passed, 0 failed, 1 skipped\n")
   end)
 
+  it("that a spec starts takes its ports from that spec's share", function()
+    local file = tmp.dir() .. "/x_spec.lua"
+    tmp.write(file, 'it("a", function() assert.equal("5/8", os.getenv "LUNODE_TEST_SLOT") end)')
+    local code, out = lunode.run { "test", "--jobs", "2", file, env = { LUNODE_TEST_SLOT = "3/4" } }
+    assert.equal(0, code, out)
+  end)
+
   it("fails where a test fails or raises, and says where and what", function()
     local specs = 'it("a", function() assert.equal(1, 2) end)\nit("b", function() error("x") end)'
     fails(specs, "FAILED spec/x_spec.lua: a\n    spec/x_spec.lua:1: Expected", "0 passed, 2 failed\n")

@@ -111,9 +111,12 @@ function methods:start()
   -- What it makes for the time of a test goes with our directory, also when it is killed. A spec that runs as root may
   -- give up its rights, and must still get there.
   os.execute("chmod 711 " .. tmp.quote(dir))
+  -- A runner that a spec has started divides that spec's ports, so that it takes none of the other specs.
+  local outer, outers = (os.getenv "LUNODE_TEST_SLOT" or ""):match "^(%d+)/(%d+)$"
+  local first = ((tonumber(outer) or 1) - 1) * options.jobs
   local env = {
     TMPDIR = dir, LUNODE_REWRITE = options.rewrite and "1" or nil,
-    LUNODE_TEST_SLOT = ("%d/%d"):format(self.slot, options.jobs),
+    LUNODE_TEST_SLOT = ("%d/%d"):format(first + self.slot, (tonumber(outers) or 1) * options.jobs),
   }
   self.process = process.start { self.runner.bin, "test", "--child", dir, env = env }
 end
