@@ -103,7 +103,11 @@ local function check_progress(run)
       world:run(SETTLE) -- a member notices a stalled disk only after it has written
       assert(not is_healthy(run) or write(run, name), "a healthy cluster takes no writes")
     elseif was_healthy then
-      local time = run.cluster:node(name).cluster.time / 1000 - run.epoch
+      local time = -math.huge
+      for _, other in ipairs(run.cluster.names) do -- a follower that has forwarded the write may not have applied it
+        local node = run.cluster:node(other)
+        time = node and math.max(time, node.cluster.time / 1000 - run.epoch) or time
+      end
       assert(time > began - 2 and time < world.now + 2, "one wrong clock has set the time of a write")
     end
   end
