@@ -24,6 +24,10 @@ bool ln_signal_take(int signum) {
     return atomic_exchange(&caught[signum].come, false);
 }
 
+bool ln_signal_pending(int signum) {
+    return atomic_load(&caught[signum].come);
+}
+
 void ln_signal_deliver(struct ln_loop *loop, int signum) {
     for (struct ln_signal *s = loop->signals.next; s != &loop->signals; s = loop->next_signal) {
         loop->next_signal = s->next;
