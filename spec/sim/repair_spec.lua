@@ -147,20 +147,79 @@ for _, kind in ipairs { "kv", "service" } do
 end
 
 describe("a service", function()
-  sim_it("gives a member that has caught up by a snapshot no vote of its own", ONCE, function(world)
-    local cluster = kit.start(world, "service", { is_log_short = true })
-    local leader, lagging, right = cluster:roles()
-    world:kill(lagging)
+  -- The member misses so many entries that it needs a snapshot.
+  local function lag(cluster, name, leader, meanwhile)
+    cluster.world:kill(name)
     for i = 1, 12 do
       assert(cluster:append(leader, "filler" .. i, ("x"):rep(2000)))
-      world:run(0.2)
+      cluster.world:run(0.2)
     end
-    corrupt(cluster, leader)
-    world:restart(lagging)
+    if meanwhile then
+      meanwhile()
+    end
+    cluster.world:restart(name)
+    cluster.world:run(1)
+  end
+
+  local function start_dispute(world)
+    local cluster = kit.start(world, "service", { is_log_short = true })
+    local leader, copy, right = cluster:roles()
+    lag(cluster, copy, leader, function()
+      corrupt(cluster, leader)
+    end)
     cluster:await(leader, "diverged") -- nobody has asked for a verification
     world:run(10)
-    assert.equal("wrong", (cluster:get(lagging, "k", true)))
+    return cluster, leader, copy, right
+  end
+
+  sim_it("gives a member that has caught up by a snapshot no vote of its own", ONCE, function(world)
+    local cluster, _, copy, right = start_dispute(world)
+    assert.equal("wrong", (cluster:get(copy, "k", true)))
     assert.equal("v", (cluster:get(right, "k", true)))
+  end)
+
+  sim_it("does not decide a dispute for the member that has missed its verdict", ONCE, function(world)
+    local cluster, leader, _, right = start_dispute(world)
+    cluster:inside(leader, function(member)
+      member.driver:keep_cause("disputed", nil)
+    end)
+    cluster:verify()
+    world:run(20)
+    assert.equal("v", (cluster:get(right, "k", true)))
+  end)
+
+  sim_it("repairs an outvoted member and its copy from the only other voter", ONCE, function(world)
+    local cluster, leader, copy, right = start_dispute(world)
+    cluster:inside(leader, function(member)
+      member.driver:keep_cause("outvoted", "by a majority with a voter that has left since")
+    end)
+    cluster:await(right, "ok", 90)
+    for _, name in ipairs { leader, copy } do
+      cluster:await(name, "ok")
+      assert.equal("v", (cluster:get(name, "k", true)))
+    end
+  end)
+
+  sim_it("keeps the store with which a member entered a dispute, however often it lags", ONCE, function(world)
+    local cluster, leader, _, right = start_dispute(world)
+    for _ = 1, 2 do
+      lag(cluster, right, leader)
+      assert.equal(cluster.encode "v", kept_row(cluster, right, "k"))
+    end
+  end)
+
+  sim_it("keeps a damaged store if only a copy has confirmed the leader", ONCE, function(world)
+    local cluster = kit.start(world, "service", { is_log_short = true })
+    local leader, copy, right = cluster:roles()
+    lag(cluster, copy, leader, function()
+      cluster:reopen(right)
+      cluster:rot(right, cluster.row "filler1")
+      cluster:await(right, "damaged")
+      world:run(3)
+      corrupt(cluster, leader)
+    end)
+    cluster:await(right, "ok")
+    assert.equal(cluster.encode "v", kept_row(cluster, right, "k"))
   end)
 
   sim_it("ends the watches of a member whose disk is full", ONCE, function(world)

@@ -1,7 +1,7 @@
 -- A member's side of a verification: holds a view of its store at one log index, and reads it for the coordinator
 -- (verification.lua) in slices short enough not to delay heartbeats. Compares nothing.
 --
---   {"pin", run, index}      {diverged, source}, once the member has applied exactly that index: its last verdict,
+--   {"pin", run, index}      {outvoted, source}, once the member has applied exactly that index: its last verdict,
 --                            and the member whose snapshot it has, unless all voters have been compared since
 --   {"hash", run, from}      {hash, rows, next}: of a chunk of rows that begins at the key `from`
 --   {"list", run, from}      {{key, summary, key, summary, …}, next}: of a slice of rows
@@ -88,7 +88,7 @@ function methods:advance()
     return self:release(err)
   end
   pin.view = view
-  pin.reply { self.driver.health:is_diverged(), self.driver.storage:note "source" }
+  pin.reply { self.driver.health.causes.outvoted ~= nil, self.driver.storage:note "source" }
 end
 
 function methods:tick()

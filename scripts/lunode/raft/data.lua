@@ -18,7 +18,7 @@ local rename = stores["rename"] or os.rename -- the first only in the simulator
 local M = {}
 
 local NAMES = { "data-0", "data-1" } -- one is in force; the other is being received, or is left over
-local KEPT = "data-kept" -- the last store that was replaced because it differed from the others'
+local KEPT = "data-kept" -- the last store that was replaced although it may have the only right copy of a row
 local STEPS = 16 -- in how many steps the log that is kept moves on
 local HELD = 16 -- times `log_keep`, which the log may grow to for who is being sent a copy
 local LOST = { ECORRUPT = true, EIO = true, ENOENT = true }
@@ -109,7 +109,7 @@ local function set_aside(self)
     if not ok then
       return nil, ("the old store cannot be kept as %s: %s; move one of them away"):format(kept, err), "EEXIST"
     end
-    logger.warn("raft: the store that differed is kept in %s until another one does; read it with `lunode dump %s`, "
+    logger.warn("raft: the old store is kept in %s until another one replaces it; read it with `lunode dump %s`, "
       .. "and delete it when it is no longer needed", kept, kept)
   end
   self.driver.storage:keep_note("set aside", nil, self.driver:when_durable())
@@ -487,12 +487,8 @@ function methods:begin_install(meta)
     row[key] = row[key] or value
   end
   self.cutting, self.installing = true, true
-  local driver, is_kept = self.driver, self.driver.health:is_diverged()
-  if is_kept or driver.storage:note "set aside" then -- the notes are written before that row
-    driver.storage:keep_note("set aside", is_kept and self.name or nil, driver:when_durable())
-  end
   if self.observer then
-    self.observer:will_be_replaced()
+    self.observer:will_be_replaced(self.name, row.data) -- its notes are written before that row
   end
   return row
 end

@@ -126,11 +126,24 @@ function methods:was_applied(entry)
   end
 end
 
+local function set_note(driver, name, text)
+  if driver.storage:note(name) ~= (text or nil) then
+    driver.storage:keep_note(name, text or nil, driver:when_durable())
+  end
+end
+
 ---A snapshot is about to replace the store. Nobody has checked the source of one that a member gets because it lags.
-function methods:will_be_replaced()
+---Only one old store is kept, so such a copy must not displace the store with which the member entered a dispute.
+---@param old string  the directory of the store
+---@param new string  and that of the snapshot
+function methods:will_be_replaced(old, new)
   local driver = self.driver
-  local source = self.rebuild.state ~= "running" and driver.core.installing.from or nil
-  driver.storage:keep_note("source", source, driver:when_durable())
+  local source = self.rebuild.state ~= "running" and driver.core.installing.from
+  local may_be_right = driver.health:is_diverged()
+    or self.repair.is_running and self.repair.is_doubtful and not driver.health.causes.blank
+  set_note(driver, "set aside", may_be_right and driver.storage:note "expendable" ~= old and old)
+  set_note(driver, "expendable", may_be_right and source and new)
+  set_note(driver, "source", source)
 end
 
 ---A snapshot has replaced the store.
@@ -186,8 +199,9 @@ end
 
 local function take_verdict(self, index, reason, rows, is_complete)
   local driver = self.driver
-  if is_complete and not reason and driver.storage:note "source" and index >= (self.suspect or 0) then
-    driver.storage:keep_note("source", nil, driver:when_durable())
+  if is_complete and not reason and index >= (self.suspect or 0) then
+    set_note(driver, "source", nil)
+    set_note(driver, "expendable", nil)
   end
   self.suspect, self.recheck_at = self.suspect and self.suspect > index and self.suspect or nil, loop.now() + RECHECK
   if reason and not rows and not is_complete and driver.health.causes.outvoted then

@@ -29,6 +29,7 @@ local REPORT, KEPT_REPORTS = "/repair-report.txt", 10
 
 ---@class lunode.raft.repair
 ---@field is_running boolean  the rebuild in progress is an automatic one
+---@field is_doubtful boolean  a copy was among the voters that confirmed its source
 ---@field private admin lunode.raft.admin
 ---@field private driver lunode.raft.driver
 ---@field private rebuild lunode.raft.rebuild
@@ -53,7 +54,7 @@ function M.new(admin, driver, rebuild)
   return setmetatable({
     admin = admin, driver = driver, rebuild = rebuild, is_running = false, attempts = {}, since = nil, scrubs = nil,
     survey_at = 0, hand_over_at = 0, stuck_since = nil, lost_at = -math.huge, reports = {},
-    verify_at = 0, is_unconfirmed = false,
+    verify_at = 0, is_unconfirmed = false, is_doubtful = false,
   }, metatable)
 end
 
@@ -184,7 +185,7 @@ local function verify_and_rebuild(self, leader, cause)
     self.verify_at = self.is_unconfirmed and now + math.max(RETRY, RETRY_FACTOR * (now - began)) or now
     if report and not self.is_unconfirmed and driver.health.needs_repair and self.rebuild.state ~= "running"
       and not self.rebuild:start(leader) then
-      self.attempts[#self.attempts + 1], self.is_running = now, true
+      self.attempts[#self.attempts + 1], self.is_running, self.is_doubtful = now, true, report["has-copies"] == "yes"
       self:report(("rebuilding from %s because %s"):format(leader, cause))
     end
   end

@@ -15,8 +15,8 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@class lunode.raft.verified_member
 ---@field id string
 ---@field voter boolean
----@field was_diverged boolean  according to an earlier verification
----@field origin string  its own id, or that of the member of whose store it has an unverified copy
+---@field was_outvoted boolean  in an earlier verification
+---@field is_copy boolean  its store is a snapshot that has not been compared with all voters
 ---@field is_witness boolean  it has a view, and may be able to read single rows even if the comparison has failed
 ---@field failure string?  why it could not be compared
 ---@field differing integer  rows in which it differs from the majority, or on which no majority agrees
@@ -32,7 +32,8 @@ local MAX_KEY = 1024 -- bytes of a key in a report
 ---@field private leader string
 ---@field private has_copies boolean
 ---@field private quorum integer
----@field private is_confirmed boolean  another voter has the leader's version of each row, and they are the majority
+---@field private voters integer
+---@field private is_confirmed boolean  the leader has the majority's version of each row
 ---@field private differences { row: string, summaries: table<string, string> }[]
 ---@field private pinning lunode.task.event[]
 ---@field private pins table<lunode.raft.verified_member, any[]>  the answers
@@ -50,8 +51,8 @@ function M.new(run, core, ask, essence)
   local members = {}
   for i, id in ipairs(core.config.ids) do
     members[i] = {
-      id = id, voter = core.config:is_voter(id), was_diverged = false, failure = nil, differing = 0, fingerprint = 0,
-      origin = id, is_witness = false,
+      id = id, voter = core.config:is_voter(id), was_outvoted = false, failure = nil, differing = 0, fingerprint = 0,
+      is_copy = false, is_witness = false,
     }
   end
   -- No member can have applied more than the leader's last entry, and later entries reach it after the request to pin
@@ -59,7 +60,7 @@ function M.new(run, core, ask, essence)
   return setmetatable({
     run = run, index = core.log.last, ask = ask, members = members, rows = 0, differing = 0, differences = {},
     done = false, pinning = {}, pins = {}, essence = essence, leader = core.id, quorum = core.config.quorum,
-    is_confirmed = true, has_copies = false,
+    is_confirmed = true, has_copies = false, voters = #core.config.voters,
   }, metatable)
 end
 
@@ -123,15 +124,17 @@ local function earlier(a, b)
 end
 
 -- The version of a row that most of the voters have: its summary, or false if they lack it. nil if there is none.
--- A copy is no independent witness, so it shares one vote with its source.
-local function majority(members, summaries, without_diverged)
-  local votes, voters, counted = {}, 0, {}
-  for _, member in ipairs(members) do
-    local summary = summaries[member.id] or false ---@type any  the checker takes a false key for nil
-    local vote = member.origin .. (summary and "=" .. summary or "")
-    if member.voter and not counted[vote] and not (without_diverged and member.was_diverged) then
-      counted[vote] = true
-      votes[summary], voters = (votes[summary] or 0) + 1, voters + 1
+-- A copy is no independent witness. Its source may be a copy too, or be gone, so copies count only for a version that
+-- no other voter has, and then as one vote.
+local function majority(members, summaries, without_outvoted)
+  local votes, voters = {}, 0
+  for _, is_copy in ipairs { false, true } do
+    for _, member in ipairs(members) do
+      local summary = summaries[member.id] or false ---@type any  the checker takes a false key for nil
+      if member.voter and member.is_copy == is_copy and not (is_copy and votes[summary]) then
+        local weight = without_outvoted and member.was_outvoted and 0 or 1
+        votes[summary], voters = (votes[summary] or 0) + weight, voters + weight
+      end
     end
   end
   for summary, count in pairs(votes) do -- at most one qualifies
@@ -174,12 +177,13 @@ local function compare_row(self, members, row, summaries)
   if right == nil then
     right = majority(with_witnesses(self, members, row, summaries), summaries, false)
   end
-  self.is_confirmed = self.is_confirmed and right == (summaries[self.leader] or false)
-  if right == nil and (#members < #self.members or self.has_copies) then
-    -- While a sound member is down or has no vote of its own, one that is known to have diverged must not take the
-    -- other sound ones with it.
-    right = majority(members, summaries, true)
+  local is_partial = select(2, self:compared()) < self.voters
+  if right == nil and (is_partial or self.has_copies) then
+    -- While a sound member is down or has no vote of its own, one that was outvoted must not take the other sound ones
+    -- with it. A repair still waits for a voter that is down, but a copy would never get its vote.
+    right, self.is_confirmed = majority(members, summaries, true), self.is_confirmed and not is_partial
   end
+  self.is_confirmed = self.is_confirmed and right == (summaries[self.leader] or false)
   for _, member in ipairs(members) do
     member.fingerprint = hash.of(member.fingerprint, row, summaries[member.id])
     if (summaries[member.id] or false) ~= right then
@@ -238,24 +242,6 @@ local function compare_chunk(self, from)
   return at
 end
 
--- Gives the members whose stores are copies of each other one origin. A copy of a diverged store is as suspect.
-local function trace_copies(self)
-  for _, member in ipairs((self:compared())) do
-    local source, before = self.pins[member][2], member.origin
-    if type(source) == "string" then
-      local origin = source
-      for _, other in ipairs(self.members) do
-        origin = other.id == source and other.origin or origin
-        member.was_diverged = member.was_diverged or other.id == source and other.was_diverged
-      end
-      for _, other in ipairs(self.members) do
-        other.origin = other.origin == before and origin or other.origin
-      end
-      self.has_copies = true
-    end
-  end
-end
-
 ---Asks all members to pin the index. Must be called in the same iteration of the event loop as `new`.
 function methods:pin()
   self.pinning, self.pins = send_all(self, "pin", self.index)
@@ -267,9 +253,10 @@ function methods:compare()
     event:wait()
   end
   for _, member in ipairs((self:compared())) do
-    member.was_diverged, member.is_witness = self.pins[member][1] == true, member.voter
+    local pin = self.pins[member]
+    member.was_outvoted, member.is_copy, member.is_witness = pin[1] == true, type(pin[2]) == "string", member.voter
+    self.has_copies = self.has_copies or member.is_copy and member.voter
   end
-  trace_copies(self)
   local from = "" ---@type string|false
   while from do
     from = compare_chunk(self, from)
@@ -325,6 +312,7 @@ function methods:report()
     "run", self.run, "state", self.done and "done" or "running", "index", self.index, "rows", self.rows,
     "differing", self.differing, "members", members, "differences", differences,
     "leader-confirmed", self.done and self.is_confirmed and "yes" or "no",
+    "has-copies", self.has_copies and "yes" or "no",
   }
 end
 
