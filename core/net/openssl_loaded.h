@@ -48,11 +48,17 @@ static int load_openssl(struct ln_detail *detail) {
         return LN_OK;
     /* It finds libcrypto, which it is linked to. */
     void *library = dlopen(LUNODE_LIBSSL, RTLD_NOW | RTLD_LOCAL);
-    if (!library)
-        return ln_detail_set(
+    if (!library) {
+        int status = ln_detail_set(
             detail, -ENOSYS,
             "TLS needs OpenSSL, which cannot be loaded: %s; install OpenSSL's shared library",
             dlerror());
+        /* The relocatable archive has a copy. The system's is preferred, because it gets security
+         * updates and knows where the trusted certificates are. */
+        library = dlopen("$ORIGIN/../lib/lunode/openssl/" LUNODE_LIBSSL, RTLD_NOW | RTLD_LOCAL);
+        if (!library)
+            return status;
+    }
 #define OPENSSL_LOAD(name)                                                                         \
     *(void **)&openssl.name = dlsym(library, #name);                                               \
     if (!openssl.name)                                                                             \
