@@ -1,8 +1,8 @@
-/* string.find, match, gmatch, gfind, gsub: Lua's patterns, whose steps count. Those of the
- * library go on for hours with some patterns, and no hook is called meanwhile.
+/* string.find, match, gmatch, gfind and gsub, with their work charged to the script's budget. The
+ * standard functions can backtrack for hours without calling a hook.
  *
- * The matcher follows the structure of Lua's lstrlib.c: see share/debian/copyright.
- * This file is built twice: for the Lua 5.1 of EVAL, and for the Lua 5.4 of services. */
+ * This file is built twice: for the Lua 5.1 of EVAL, and for the Lua 5.4 of services. Every member
+ * of a cluster runs an EVAL and must stop it at the same point, so the charges may not change. */
 #include <lua.h>
 
 #define IS_51 (LUA_VERSION_NUM == 501)
@@ -17,521 +17,469 @@
 #include <assert.h>
 #include <ctype.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 
 enum {
-    CAPTURES = 32,
-    DEPTH = 1000, /* of items with a repetition or a capture behind each other */
-    LOOK = 1000,  /* steps between two looks at what is left */
-    OPEN = -1,    /* the length of a capture that has not ended */
-    PLACE = -2,   /* of (), which is a position */
+    MAX_CAPTURES = 32,
+    MAX_COMPLEXITY = 999, /* repetitions and parentheses in one match */
+    STEPS_PER_CHARGE = 1000,
 };
 
-struct match {
+/* A part of the subject. A position capture has no end. */
+struct span {
+    const char *start, *end;
+};
+
+/* The state of an attempt to match. Backtracking restores a copy of it. Patterns have no
+ * alternation, so the resumed attempt overwrites every capture that was made after the copy. */
+struct cursor {
+    const char *subject, *pattern;
+    uint32_t unclosed; /* a bit for each capture */
+    uint16_t captures, complexity;
+};
+
+/* An iteration over the matches of a pattern. */
+struct search {
     lua_State *L;
-    const char *text, *end, *pattern_end;
-    size_t steps;
-    int depth, count;
-    struct {
-        const char *at;
-        ptrdiff_t len;
-    } captures[CAPTURES];
+    struct span subject, pattern;
+    const char *from, *last; /* the first and the last start that remain to be tried */
+    unsigned steps;
+    struct span match; /* the latest; NULL before the first */
+    struct cursor final;
+    struct span captures[MAX_CAPTURES];
 };
 
-static const char *match_here(struct match *m, const char *s, const char *p);
-
-static void step(struct match *m) {
-    if (++m->steps % LOOK == 0)
-        spend(m->L, (size_t)2 * LOOK);
-}
-
-/* ---- one character */
-
-static bool is_of(int c, int class) {
-    bool is;
-    switch (tolower(class)) {
-    case 'a':
-        is = isalpha(c);
-        break;
-    case 'c':
-        is = iscntrl(c);
-        break;
-    case 'd':
-        is = isdigit(c);
-        break;
-    case 'g':
-        if (IS_51)
-            return class == c;
-        is = isgraph(c);
-        break;
-    case 'l':
-        is = islower(c);
-        break;
-    case 'p':
-        is = ispunct(c);
-        break;
-    case 's':
-        is = isspace(c);
-        break;
-    case 'u':
-        is = isupper(c);
-        break;
-    case 'w':
-        is = isalnum(c);
-        break;
-    case 'x':
-        is = isxdigit(c);
-        break;
-    case 'z':
-        is = c == 0;
-        break;
-    default:
-        return class == c;
+static void step(struct search *s) {
+    if (++s->steps == STEPS_PER_CHARGE) {
+        s->steps = 0;
+        spend(s->L, (size_t)2 * STEPS_PER_CHARGE);
     }
-    return is != (isupper(class) != 0);
 }
 
-/* Past the item that begins at p: a character, an escape, or a set. */
-static const char *past_item(const struct match *m, const char *p) {
-    if (*p == '%') {
-        if (p + 1 == m->pattern_end)
-            luaL_error(m->L, "malformed pattern (ends with '%%')");
-        return p + 2;
-    }
-    if (*p != '[')
-        return p + 1;
-    p += p[1] == '^' ? 2 : 1;
-    do { /* a ] right at the start is one of the set */
-        if (p == m->pattern_end)
-            luaL_error(m->L, "malformed pattern (missing ']')");
-        p += *p == '%' && p + 1 < m->pattern_end ? 2 : 1;
-    } while (*p != ']');
-    return p + 1;
+/* ---- character classes: a byte, a dot, an escape or a set */
+
+static int is_zero(int byte) {
+    return byte == 0;
 }
 
-/* p: at its [; last: at its ]. */
-static bool is_in_set(int c, const char *p, const char *last) {
-    bool wanted = p[1] != '^';
-    p += wanted ? 1 : 2;
-    while (p < last) {
-        if (*p == '%') {
-            if (is_of(c, (unsigned char)p[1]))
-                return wanted;
-            p += 2;
-        } else if (p[1] == '-' && p + 2 < last) {
-            if ((unsigned char)p[0] <= c && c <= (unsigned char)p[2])
-                return wanted;
-            p += 3;
-        } else if ((unsigned char)*p++ == c) {
-            return wanted;
+static bool escape_accepts(char letter, char byte) {
+    static int (*const tests[256])(int) = {
+        ['a'] = isalpha, ['c'] = iscntrl,  ['d'] = isdigit, ['g'] = IS_51 ? NULL : isgraph,
+        ['l'] = islower, ['p'] = ispunct,  ['s'] = isspace, ['u'] = isupper,
+        ['w'] = isalnum, ['x'] = isxdigit, ['z'] = is_zero};
+    enum { LOWERCASE = 'a' - 'A' };
+    int (*test)(int) = tests[(uint8_t)letter | LOWERCASE];
+    return test ? !test((uint8_t)byte) == !(letter & LOWERCASE) : letter == byte;
+}
+
+static bool set_accepts(struct span set, char byte) {
+    bool is_negated = set.start[1] == '^', is_listed = false;
+    for (const char *p = set.start + 1 + is_negated; !is_listed && p < set.end - 1; p++) {
+        uint8_t low = (uint8_t)*p;
+        if (low == '%') {
+            is_listed = escape_accepts(*++p, byte);
+        } else {
+            p += p[1] == '-' && set.end - p > 3 ? 2 : 0;
+            is_listed = low <= (uint8_t)byte && (uint8_t)byte <= (uint8_t)*p;
         }
     }
-    return !wanted;
+    return is_listed != is_negated;
 }
 
-static bool is_item(const struct match *m, const char *s, const char *p, const char *past) {
-    if (s >= m->end)
+static inline bool accepts(const struct search *s, struct span class, const char *at) {
+    char first = *class.start;
+    return at < s->subject.end && (first == '%'   ? escape_accepts(class.start[1], *at)
+                                   : first == '[' ? set_accepts(class, *at)
+                                                  : first == *at || first == '.');
+}
+
+/* A pattern is parsed as it is matched, because Lua reports only the mistakes that it reaches. */
+static inline struct span read_class(const struct search *s, struct cursor *c) {
+    const char *start = c->pattern;
+    ptrdiff_t available = s->pattern.end - start, last = *start == '%';
+    if (*start == '[') {
+        ptrdiff_t first = start[1] == '^' ? 2 : 1; /* a ] in this place is a member */
+        for (last = first; last < available && (last == first || start[last] != ']'); last++)
+            last += start[last] == '%';
+    }
+    if (last >= available)
+        luaL_error(s->L, "malformed pattern (%s)", *start == '[' ? "missing ']'" : "ends with '%'");
+    c->pattern += last + 1;
+    return (struct span){start, c->pattern};
+}
+
+/* ---- items that match in one way at most: each advances the cursor, or returns false */
+
+static void add_complexity(const struct search *s, struct cursor *c) {
+    if (++c->complexity > MAX_COMPLEXITY)
+        luaL_error(s->L, "pattern too complex");
+}
+
+static bool take_parenthesis(struct search *s, struct cursor *c) {
+    if (*c->pattern++ == ')') {
+        if (c->unclosed == 0)
+            return luaL_error(s->L, "invalid pattern capture");
+        int innermost = 31 - __builtin_clz(c->unclosed);
+        s->captures[innermost].end = c->subject;
+        c->unclosed ^= UINT32_C(1) << innermost;
+    } else {
+        if (c->captures == MAX_CAPTURES)
+            return luaL_error(s->L, "too many captures");
+        if (*c->pattern == ')')
+            c->pattern++;
+        else
+            c->unclosed |= UINT32_C(1) << c->captures;
+        s->captures[c->captures++] = (struct span){c->subject, NULL};
+    }
+    add_complexity(s, c);
+    return true;
+}
+
+/* %1 to %9 */
+static bool take_reference(struct search *s, struct cursor *c) {
+    unsigned index = (unsigned)(c->pattern[1] - '1');
+    if (index >= c->captures || c->unclosed >> index & 1)
+        return luaL_error(s->L, "invalid capture index");
+    struct span earlier = s->captures[index];
+    if (!earlier.end && !IS_51)
         return false;
-    int c = (unsigned char)*s;
-    switch (*p) {
-    case '.':
-        return true;
-    case '%':
-        return is_of(c, (unsigned char)p[1]);
-    case '[':
-        return is_in_set(c, p, past - 1);
-    default:
-        return (unsigned char)*p == c;
-    }
-}
-
-/* ---- repetitions */
-
-/* As many as there are, then fewer. */
-static const char *match_most(struct match *m, const char *s, const char *p, const char *past) {
-    ptrdiff_t count = 0;
-    for (; is_item(m, s + count, p, past); count++)
-        step(m);
-    for (; count >= 0; count--) {
-        const char *found = match_here(m, s + count, past + 1);
-        if (found)
-            return found;
-    }
-    return NULL;
-}
-
-/* None, then more. */
-static const char *match_least(struct match *m, const char *s, const char *p, const char *past) {
-    for (;; s++) {
-        const char *found = match_here(m, s, past + 1);
-        if (found || !is_item(m, s, p, past))
-            return found;
-    }
-}
-
-/* ---- captures */
-
-static const char *open_capture(struct match *m, const char *s, const char *p, ptrdiff_t len) {
-    if (m->count == CAPTURES)
-        luaL_error(m->L, "too many captures");
-    m->captures[m->count].at = s;
-    m->captures[m->count].len = len;
-    m->count++;
-    const char *found = match_here(m, s, p);
-    if (!found)
-        m->count--;
-    return found;
-}
-
-static const char *close_capture(struct match *m, const char *s, const char *p) {
-    int i = m->count - 1;
-    while (i >= 0 && m->captures[i].len != OPEN)
-        i--;
-    if (i < 0)
-        luaL_error(m->L, "invalid pattern capture");
-    m->captures[i].len = s - m->captures[i].at;
-    const char *found = match_here(m, s, p);
-    if (!found)
-        m->captures[i].len = OPEN;
-    return found;
-}
-
-/* %1: what a capture has matched comes again. */
-static const char *past_repeated(struct match *m, const char *s, int digit) {
-    int i = digit - '1';
-    if (i < 0 || i >= m->count || m->captures[i].len == OPEN)
-        luaL_error(m->L, "invalid capture index");
-    if (!IS_51 && m->captures[i].len == PLACE)
-        return NULL;
-    size_t len = m->captures[i].len > 0 ? (size_t)m->captures[i].len : 0;
-    spend(m->L, len / 16);
-    return (size_t)(m->end - s) >= len && memcmp(m->captures[i].at, s, len) == 0 ? s + len : NULL;
+    size_t length = earlier.end ? (size_t)(earlier.end - earlier.start) : 0;
+    spend(s->L, length / 16);
+    if (length > (size_t)(s->subject.end - c->subject))
+        return false;
+    c->pattern += 2;
+    c->subject += length;
+    return memcmp(c->subject - length, earlier.start, length) == 0;
 }
 
 /* %bxy */
-static const char *past_balanced(struct match *m, const char *s, const char *p) {
-    if (p + 1 >= m->pattern_end)
-        luaL_error(m->L, "unbalanced pattern");
-    if (s >= m->end || *s != p[0])
-        return NULL;
-    size_t open = 1;
-    while (++s < m->end) {
-        step(m);
-        if (*s == p[1]) {
-            if (--open == 0)
-                return s + 1;
-        } else if (*s == p[0]) {
-            open++;
+static bool take_balanced(struct search *s, struct cursor *c) {
+    if (s->pattern.end - c->pattern < 4)
+        return luaL_error(s->L, "unbalanced pattern");
+    char opening = c->pattern[2], closing = c->pattern[3];
+    c->pattern += 4;
+    if (c->subject == s->subject.end || *c->subject++ != opening)
+        return false;
+    ptrdiff_t level = 1;
+    for (; level > 0 && c->subject < s->subject.end; c->subject++) {
+        step(s);
+        level += *c->subject == closing ? -1 : *c->subject == opening;
+    }
+    return level == 0;
+}
+
+/* %f[set]. Both ends of the subject count as a zero byte, and Lua stores one after each string. */
+static bool take_frontier(const struct search *s, struct cursor *c) {
+    c->pattern += 2;
+    if (*c->pattern != '[')
+        return luaL_error(s->L, "missing '[' after '%%f' in pattern");
+    struct span set = read_class(s, c);
+    const char *previous = c->subject > s->subject.start ? c->subject - 1 : "";
+    return set_accepts(set, *c->subject) && !set_accepts(set, *previous);
+}
+
+/* ---- repetitions and backtracking */
+
+/* The repetitions of the current attempt, each of which may match with another length. */
+struct choices {
+    size_t count;
+    struct choice {
+        struct cursor after;
+        const char *class, *shortest; /* shortest: the end of the fewest repetitions allowed */
+    } list[MAX_COMPLEXITY];
+};
+
+/* A class and its quantifier, if it has one. */
+static bool take_class(struct search *s, struct cursor *c, struct choices *choices) {
+    struct span class = read_class(s, c);
+    char quantifier = *c->pattern;
+    if (quantifier != '*' && quantifier != '+' && quantifier != '-' && quantifier != '?')
+        return accepts(s, class, c->subject++);
+    c->pattern++;
+    const char *shortest = c->subject + (quantifier == '+');
+    if (quantifier == '+' || quantifier == '?') {
+        if (!accepts(s, class, c->subject))
+            return quantifier == '?';
+        c->subject++;
+    }
+    if (quantifier == '+' || quantifier == '*')
+        for (; accepts(s, class, c->subject); c->subject++)
+            step(s);
+    add_complexity(s, c);
+    assert(choices->count < c->complexity);
+    choices->list[choices->count++] = (struct choice){*c, class.start, shortest};
+    return true;
+}
+
+/* Resumes after the latest repetition that has an untried length. False if there is none. */
+static bool backtrack(const struct search *s, struct cursor *c, struct choices *choices) {
+    for (; choices->count > 0; choices->count--) {
+        struct choice *choice = &choices->list[choices->count - 1];
+        struct span class = {choice->class, choice->after.pattern - 1};
+        const char *end = choice->after.subject;
+        bool is_lazy = *class.end == '-';
+        if (is_lazy ? !accepts(s, class, end) : end == choice->shortest)
+            continue;
+        *c = choice->after;
+        c->subject = choice->after.subject = is_lazy ? end + 1 : end - 1;
+        if (*class.end == '?') { /* an absent optional item does not count */
+            c->complexity--;
+            choices->count--;
+        }
+        return true;
+    }
+    return false;
+}
+
+static bool take_item(struct search *s, struct cursor *c, struct choices *choices) {
+    char first = c->pattern[0], second = c->pattern[1];
+    step(s);
+    if (first == '(' || first == ')')
+        return take_parenthesis(s, c);
+    if (first == '%' && second == 'b')
+        return take_balanced(s, c);
+    if (first == '%' && second == 'f')
+        return take_frontier(s, c);
+    if (first == '%' && second >= '0' && second <= '9')
+        return take_reference(s, c);
+    if (first != '$' || c->pattern + 1 < s->pattern.end)
+        return take_class(s, c, choices);
+    c->pattern++;
+    return c->subject == s->subject.end;
+}
+
+/* Finds the next match. Not inlined: gsub's callbacks can nest, and the choices are large. */
+__attribute__((noinline)) static bool advance(struct search *s) {
+    struct choices choices;
+    assert(s->from != NULL);
+    for (; s->from <= s->last; s->from++) {
+        struct cursor c = {.subject = s->from, .pattern = s->pattern.start};
+        bool is_alive = true;
+        choices.count = 0;
+        step(s);
+        while (is_alive && c.pattern < s->pattern.end)
+            is_alive = take_item(s, &c, &choices) || backtrack(s, &c, &choices);
+        /* To make progress, Lua 5.4 ignores a match that ends where the previous one did, and
+         * Lua 5.1 skips a byte after an empty match. */
+        if (is_alive && (IS_51 || c.subject != s->match.end)) {
+            s->match = (struct span){s->from, c.subject};
+            s->final = c;
+            s->from = c.subject + (IS_51 && c.subject == s->from);
+            return true;
         }
     }
-    return NULL;
+    return false;
 }
 
-/* %f[set]: between a character that is not of the set and one that is. */
-static bool is_frontier(const struct match *m, const char *s, const char *p, const char *past) {
-    int before = s == m->text ? 0 : (unsigned char)s[-1],
-        here = s == m->end ? 0 : (unsigned char)*s;
-    return !is_in_set(before, p, past - 1) && is_in_set(here, p, past - 1);
+/* ---- arguments and results */
+
+static size_t length_of(struct span span) {
+    return (size_t)(span.end - span.start);
 }
 
-/* ---- matching */
-
-/* Items that need no way back: goes on to the next as long as there are such. */
-static const char *match_items(struct match *m, const char *s, const char *p) {
-    while (p < m->pattern_end) {
-        step(m);
-        if (*p == '(')
-            return p[1] == ')' ? open_capture(m, s, p + 2, PLACE) : open_capture(m, s, p + 1, OPEN);
-        if (*p == ')')
-            return close_capture(m, s, p + 1);
-        if (*p == '$' && p + 1 == m->pattern_end)
-            return s == m->end ? s : NULL;
-        if (*p == '%' && (p[1] == 'b' || isdigit((unsigned char)p[1]))) {
-            s = p[1] == 'b' ? past_balanced(m, s, p + 2) : past_repeated(m, s, p[1]);
-            p += p[1] == 'b' ? 4 : 2;
-            if (!s)
-                return NULL;
-            continue;
-        }
-        if (*p == '%' && p[1] == 'f') {
-            p += 2;
-            if (*p != '[')
-                luaL_error(m->L, "missing '[' after '%%f' in pattern");
-            const char *past = past_item(m, p);
-            if (!is_frontier(m, s, p, past))
-                return NULL;
-            p = past;
-            continue;
-        }
-        const char *past = past_item(m, p);
-        if (*past == '*')
-            return match_most(m, s, p, past);
-        if (*past == '-')
-            return match_least(m, s, p, past);
-        bool is = is_item(m, s, p, past);
-        if (*past == '+')
-            return is ? match_most(m, s + 1, p, past) : NULL;
-        if (*past == '?') {
-            const char *found = is ? match_here(m, s + 1, past + 1) : NULL;
-            if (found)
-                return found;
-            p = past + 1;
-            continue;
-        }
-        if (!is)
-            return NULL;
-        s++;
-        p = past;
-    }
-    return s;
+static struct span check_span(lua_State *L, int index) {
+    size_t length;
+    const char *start = luaL_checklstring(L, index, &length);
+    return (struct span){start, start + length};
 }
 
-/* The end of the match of pattern p at s, or NULL. */
-static const char *match_here(struct match *m, const char *s, const char *p) {
-    if (++m->depth > DEPTH)
-        luaL_error(m->L, "pattern too complex");
-    const char *found = match_items(m, s, p);
-    m->depth--;
-    return found;
+/* subject, pattern: their indexes on the stack. */
+static void begin(struct search *s, lua_State *L, int subject, int pattern) {
+    s->L = L;
+    s->subject = check_span(L, subject);
+    s->pattern = check_span(L, pattern);
+    if (IS_51) /* a zero byte ends its patterns */
+        s->pattern.end = s->pattern.start + strlen(s->pattern.start);
+    s->from = s->subject.start;
+    s->last = s->subject.end;
+    s->steps = 0;
+    s->match = (struct span){NULL, NULL};
 }
 
-static const char *match_at(struct match *m, const char *s, const char *p) {
-    assert(s != NULL);
-    m->count = m->depth = 0;
-    step(m);
-    return match_here(m, s, p);
+/* Applies the third argument, a position that counts from 1, or backwards from the end. */
+static void skip_to_start(struct search *s) {
+    lua_Integer at = luaL_optinteger(s->L, 3, 1), length = s->subject.end - s->subject.start;
+    if (at > length + 1) /* Lua 5.4 finds nothing there, not even the empty string */
+        s->from += length + !IS_51;
+    else if (at > 0)
+        s->from += at - 1;
+    else if (at < 0 && at > -length)
+        s->from += length + at;
 }
 
-/* ---- results */
-
-static void push_capture(const struct match *m, int i, const char *s, const char *end) {
-    if (i >= m->count) {
-        if (i > 0)
-            luaL_error(m->L, "invalid capture index");
-        lua_pushlstring(m->L, s, (size_t)(end - s));
-    } else if (m->captures[i].len == PLACE) {
-        lua_pushinteger(m->L, m->captures[i].at - m->text + 1);
-    } else if (m->captures[i].len == OPEN) {
-        luaL_error(m->L, "unfinished capture");
-    } else {
-        lua_pushlstring(m->L, m->captures[i].at, (size_t)m->captures[i].len);
-    }
+static bool apply_anchor(struct search *s) {
+    if (*s->pattern.start != '^' || s->from > s->last)
+        return false;
+    s->pattern.start++;
+    s->last = s->from;
+    return true;
 }
 
-/* All of them; where there are none, the whole match, if s tells where it begins. */
-static int push_captures(const struct match *m, const char *s, const char *end) {
-    int count = m->count == 0 && s ? 1 : m->count;
-    luaL_checkstack(m->L, count, "too many captures");
+/* Pushes a result of the latest match. Without captures, its one result is the whole match. */
+static void push_result(const struct search *s, int index) {
+    if (index > 0 && index >= s->final.captures)
+        luaL_error(s->L, "invalid capture index");
+    if (s->final.unclosed >> index & 1)
+        luaL_error(s->L, "unfinished capture");
+    struct span result = index < s->final.captures ? s->captures[index] : s->match;
+    if (result.end)
+        lua_pushlstring(s->L, result.start, length_of(result));
+    else
+        lua_pushinteger(s->L, result.start - s->subject.start + 1);
+}
+
+static int push_results(const struct search *s) {
+    int count = s->final.captures > 0 ? s->final.captures : 1;
+    luaL_checkstack(s->L, count, "too many captures");
     for (int i = 0; i < count; i++)
-        push_capture(m, i, s, end);
+        push_result(s, i);
     return count;
 }
 
-/* In Lua 5.1 a zero byte ends a pattern. */
-static size_t length_of(const char *p, size_t plen) {
-    return IS_51 ? strlen(p) : plen;
-}
+/* ---- find and match */
 
-static void begin(struct match *m, lua_State *L, const char *text, size_t len, const char *p,
-                  size_t plen) {
-    m->L = L;
-    m->pattern_end = p + length_of(p, plen);
-    m->text = text;
-    m->end = text + len;
-    m->steps = 0;
-}
-
-/* Where a search begins: the argument at index, from 1 on, or from the end. */
-static size_t start_of(lua_State *L, int index, size_t len) {
-    lua_Integer at = luaL_optinteger(L, index, 1);
-    if (at < 0)
-        at += (lua_Integer)len + 1;
-    if (at < 1)
-        at = 1;
-    if ((size_t)at > len + 1) /* Lua 5.4 finds nothing there, not even the empty string */
-        return IS_51 ? len : len + 1;
-    return (size_t)at - 1;
-}
-
-static bool is_plain(const char *p, size_t plen) {
-    for (const char *end = p + length_of(p, plen); p <= end; p += strlen(p) + 1)
-        if (strpbrk(p, "^$*+?.([%-"))
+static bool is_literal(struct span pattern) {
+    for (const char *p = pattern.start; p <= pattern.end; p += strlen(p) + 1)
+        if (strpbrk(p, "$%(*+-.?[^"))
             return false;
     return true;
 }
 
-static int find_plain(lua_State *L, const char *text, size_t len, size_t from, const char *p,
-                      size_t plen) {
-    const char *found = memmem(text + from, len - from, p, plen);
-    /* The cost for EVAL is fixed: all members have to count alike. */
-    spend(L, ((found && !IS_51 ? (size_t)(found - text) : len) - from) / 8);
-    if (!found) {
+static bool advance_to_literal(struct search *s, struct span literal) {
+    const char *end = s->subject.end;
+    const char *found = memmem(s->from, (size_t)(end - s->from), literal.start, length_of(literal));
+    spend(s->L, (size_t)((found && !IS_51 ? found : end) - s->from) / 8);
+    if (found)
+        s->match = (struct span){found, found + length_of(literal)};
+    return found != NULL;
+}
+
+static int string_find(lua_State *L) {
+    struct search s;
+    begin(&s, L, 1, 2);
+    skip_to_start(&s);
+    bool is_plain = s.from <= s.last && (lua_toboolean(L, 4) || is_literal(s.pattern));
+    (void)apply_anchor(&s);
+    if (!(is_plain ? advance_to_literal(&s, check_span(L, 2)) : advance(&s))) {
         lua_pushnil(L);
         return 1;
     }
-    lua_pushinteger(L, found - text + 1);
-    lua_pushinteger(L, found - text + (lua_Integer)plen);
-    return 2;
+    lua_pushinteger(L, s.match.start - s.subject.start + 1);
+    lua_pushinteger(L, s.match.end - s.subject.start);
+    return 2 + (is_plain || s.final.captures == 0 ? 0 : push_results(&s));
 }
 
-static int search(lua_State *L, bool finds) {
-    size_t len, plen;
-    const char *text = luaL_checklstring(L, 1, &len), *p = luaL_checklstring(L, 2, &plen);
-    size_t from = start_of(L, 3, len);
-    if (finds && from <= len && (lua_toboolean(L, 4) || is_plain(p, plen)))
-        return find_plain(L, text, len, from, p, plen);
-    struct match m;
-    bool anchored = *p == '^';
-    begin(&m, L, text, len, p, plen);
-    p += anchored;
-    for (const char *s = text + from; s <= m.end; s++) {
-        const char *end = match_at(&m, s, p);
-        if (end && !finds)
-            return push_captures(&m, s, end);
-        if (end) {
-            lua_pushinteger(L, s - text + 1);
-            lua_pushinteger(L, end - text);
-            return push_captures(&m, NULL, NULL) + 2;
-        }
-        if (anchored)
-            break;
-    }
+static int string_match(lua_State *L) {
+    struct search s;
+    begin(&s, L, 1, 2);
+    skip_to_start(&s);
+    (void)apply_anchor(&s);
+    if (advance(&s))
+        return push_results(&s);
     lua_pushnil(L);
     return 1;
 }
 
-static int string_find(lua_State *L) {
-    return search(L, true);
-}
-
-static int string_match(lua_State *L) {
-    return search(L, false);
-}
-
 /* ---- gmatch */
 
-/* Upvalues: the text, the pattern, where to go on, and whether a match has ended there. Lua 5.4
- * takes no empty match at the end of the one before. */
+/* Upvalues: the subject, the pattern, the offset to resume at, and whether a match precedes it. */
 static int next_match(lua_State *L) {
-    size_t len, plen;
-    const char *text = lua_tolstring(L, lua_upvalueindex(1), &len),
-               *p = lua_tolstring(L, lua_upvalueindex(2), &plen),
-               *s = text + lua_tointeger(L, lua_upvalueindex(3)),
-               *last = !IS_51 && lua_toboolean(L, lua_upvalueindex(4)) ? s : NULL;
-    struct match m;
-    begin(&m, L, text, len, p, plen);
-    for (; s <= m.end; s++) {
-        const char *end = match_at(&m, s, p);
-        if (end && end != last) {
-            lua_pushinteger(L, end - text + (IS_51 && end == s));
-            lua_replace(L, lua_upvalueindex(3));
-            lua_pushboolean(L, 1);
-            lua_replace(L, lua_upvalueindex(4));
-            return push_captures(&m, s, end);
-        }
-    }
-    return 0;
+    struct search s;
+    begin(&s, L, lua_upvalueindex(1), lua_upvalueindex(2));
+    s.from += lua_tointeger(L, lua_upvalueindex(3));
+    if (lua_toboolean(L, lua_upvalueindex(4)))
+        s.match.end = s.from;
+    if (!advance(&s))
+        return 0;
+    lua_pushinteger(L, s.from - s.subject.start);
+    lua_replace(L, lua_upvalueindex(3));
+    lua_pushboolean(L, 1);
+    lua_replace(L, lua_upvalueindex(4));
+    return push_results(&s);
 }
 
 static int string_gmatch(lua_State *L) {
-    size_t len;
-    (void)luaL_checklstring(L, 1, &len);
-    (void)luaL_checkstring(L, 2);
-    size_t from = IS_51 ? 0 : start_of(L, 3, len);
+    struct search s;
+    begin(&s, L, 1, 2);
+    if (!IS_51)
+        skip_to_start(&s);
     lua_settop(L, 2);
-    lua_pushinteger(L, (lua_Integer)from);
+    lua_pushinteger(L, s.from - s.subject.start);
     lua_pushboolean(L, 0);
     lua_pushcclosure(L, next_match, 4);
     return 1;
 }
 
-/* ---- gsub */
+/* ---- gsub: the third argument is the replacement */
 
-/* The replacement's text, where %1 is a capture and %0 all. */
-static void add_text(const struct match *m, luaL_Buffer *b, const char *s, const char *end) {
-    size_t len;
-    const char *text = lua_tolstring(m->L, 3, &len);
-    for (size_t i = 0; i < len; i++) {
-        if (text[i] != '%') {
-            luaL_addchar(b, text[i]);
-            continue;
-        }
-        i++; /* the byte behind the text is a zero */
-        if (!isdigit((unsigned char)text[i])) {
-            if (!IS_51 && text[i] != '%')
-                luaL_error(m->L, "invalid use of '%%' in replacement string");
-            luaL_addchar(b, text[i]);
-        } else if (text[i] == '0') {
-            luaL_addlstring(b, s, (size_t)(end - s));
-        } else {
-            push_capture(m, text[i] - '1', s, end);
-            luaL_addvalue(b);
-        }
-    }
+static void append(luaL_Buffer *out, const char *start, const char *end) {
+    if (start < end)
+        luaL_addlstring(out, start, (size_t)(end - start));
 }
 
-static void add_replacement(const struct match *m, luaL_Buffer *b, const char *s, const char *end) {
-    lua_State *L = m->L;
-    int type = lua_type(L, 3);
-    if (type == LUA_TSTRING || type == LUA_TNUMBER) {
-        add_text(m, b, s, end);
-        return;
+static void append_template(const struct search *s, luaL_Buffer *out) {
+    struct span rest = check_span(s->L, 3);
+    const char *escape;
+    while (rest.start < rest.end && (escape = memchr(rest.start, '%', length_of(rest)))) {
+        append(out, rest.start, escape);
+        rest.start = escape + 2;
+        char code = escape[1]; /* a final % escapes the zero byte after the string */
+        if (code >= '1' && code <= '9') {
+            push_result(s, code - '1');
+            luaL_addvalue(out);
+        } else if (code == '0') {
+            append(out, s->match.start, s->match.end);
+        } else if (code == '%' || IS_51) {
+            luaL_addchar(out, code);
+        } else {
+            luaL_error(s->L, "invalid use of '%%' in replacement string");
+        }
     }
-    if (type == LUA_TFUNCTION) {
-        lua_pushvalue(L, 3);
-        lua_call(L, push_captures(m, s, end), 1);
-    } else {
-        push_capture(m, 0, s, end);
+    append(out, rest.start, rest.end);
+}
+
+/* Appends what a table or a function maps the match to. nil and false keep the match. */
+static void append_mapped(const struct search *s, luaL_Buffer *out) {
+    lua_State *L = s->L;
+    if (lua_istable(L, 3)) {
+        push_result(s, 0);
         lua_gettable(L, 3);
+    } else {
+        lua_pushvalue(L, 3);
+        lua_call(L, push_results(s), 1);
     }
-    if (!lua_toboolean(L, -1)) {
-        lua_pop(L, 1);
-        lua_pushlstring(L, s, (size_t)(end - s));
-    } else if (!lua_isstring(L, -1)) {
-        luaL_error(L, "invalid replacement value (a %s)", luaL_typename(L, -1));
+    if (!lua_isstring(L, -1)) {
+        if (lua_toboolean(L, -1))
+            luaL_error(L, "invalid replacement value (a %s)", luaL_typename(L, -1));
+        lua_pushlstring(L, s->match.start, length_of(s->match));
+        lua_replace(L, -2);
     }
-    luaL_addvalue(b);
+    luaL_addvalue(out);
 }
 
 static int string_gsub(lua_State *L) {
-    size_t len, plen;
-    const char *s = luaL_checklstring(L, 1, &len), *p = luaL_checklstring(L, 2, &plen),
-               *last = NULL;
-    int type = lua_type(L, 3);
-    lua_Integer most = luaL_optinteger(L, 4, (lua_Integer)len + 1), count = 0;
+    struct search s;
+    begin(&s, L, 1, 2);
+    lua_Integer limit = luaL_optinteger(L, 4, s.last - s.from + 1), count = 0;
     if (IS_51)
-        most = (int)most;
-    luaL_argcheck(L,
-                  type == LUA_TNUMBER || type == LUA_TSTRING || type == LUA_TFUNCTION ||
-                      type == LUA_TTABLE,
-                  3, "string/function/table expected");
-    bool anchored = *p == '^';
-    struct match m;
-    luaL_Buffer b;
-    begin(&m, L, s, len, p, plen);
-    p += anchored;
-    luaL_buffinit(L, &b);
-    while (count < most) {
-        const char *end = match_at(&m, s, p);
-        if (end == last && !IS_51)
-            end = NULL;
-        if (end) {
-            count++;
-            add_replacement(&m, &b, s, end);
-        }
-        if (end && (end > s || !IS_51))
-            s = last = end;
-        else if (s < m.end)
-            luaL_addchar(&b, *s++);
-        else
-            break;
-        if (anchored)
-            break;
+        limit = (int)limit;
+    if (apply_anchor(&s) && limit > 1)
+        limit = 1;
+    bool is_template = lua_isstring(L, 3);
+    luaL_argcheck(L, is_template || lua_istable(L, 3) || lua_isfunction(L, 3), 3,
+                  "string/function/table expected");
+    luaL_Buffer out;
+    luaL_buffinit(L, &out);
+    const char *copied = s.subject.start;
+    for (; count < limit && advance(&s); count++) {
+        append(&out, copied, s.match.start);
+        (is_template ? append_template : append_mapped)(&s, &out);
+        copied = s.match.end;
     }
-    luaL_addlstring(&b, s, (size_t)(m.end - s));
-    luaL_pushresult(&b);
-    (void)lua_tolstring(L, -1, &len);
-    spend(L, len / 16);
+    append(&out, copied, s.subject.end);
+    luaL_pushresult(&out);
+    spend(L, length_of(check_span(L, -1)) / 16);
     lua_pushinteger(L, count);
     return 2;
 }

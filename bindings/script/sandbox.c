@@ -183,25 +183,10 @@ static int base_pairs(lua_State *L) {
 /* ---- functions that show addresses or the collector */
 
 static int base_tostring(lua_State *L) {
-    luaL_checkany(L, 1);
-    if (luaL_callmeta(L, 1, "__tostring"))
-        return 1;
-    switch (lua_type(L, 1)) {
-    case LUA_TNUMBER:
-        lua_pushstring(L, lua_tostring(L, 1));
-        break;
-    case LUA_TSTRING:
-        lua_pushvalue(L, 1);
-        break;
-    case LUA_TBOOLEAN:
-        lua_pushstring(L, lua_toboolean(L, 1) ? "true" : "false");
-        break;
-    case LUA_TNIL:
-        lua_pushliteral(L, "nil");
-        break;
-    default:
-        lua_pushfstring(L, "%s: 0x0", luaL_typename(L, 1));
-    }
+    bool has_address = !lua_isnoneornil(L, 1) && !lua_isboolean(L, 1) && !lua_isstring(L, 1);
+    if (!has_address || luaL_getmetafield(L, 1, "__tostring"))
+        return go_on(L);
+    lua_pushfstring(L, "%s: 0x0", luaL_typename(L, 1));
     return 1;
 }
 
@@ -347,29 +332,21 @@ static int cjson_decode(lua_State *L) {
     return go_on_in_cjson(L);
 }
 
-/* ---- chance */
+/* ---- random numbers */
 
-/* As Redis has it: the same numbers from the same seed, on each machine. */
+/* A seed gives the same numbers on every machine, and the same as in Redis. */
 static int math_random(lua_State *L) {
-    double r = (double)(nrand48(ln_script_of(L)->random) % INT32_MAX) / (double)INT32_MAX;
-    int low = 1, high;
-    switch (lua_gettop(L)) {
-    case 0:
-        lua_pushnumber(L, r);
-        return 1;
-    case 1:
-        high = luaL_checkint(L, 1);
-        luaL_argcheck(L, low <= high, 1, "interval is empty");
-        break;
-    case 2:
-        low = luaL_checkint(L, 1);
-        high = luaL_checkint(L, 2);
-        luaL_argcheck(L, low <= high, 2, "interval is empty");
-        break;
-    default:
+    double value = (double)(nrand48(ln_script_of(L)->random) % INT32_MAX) / (double)INT32_MAX;
+    int bounds = lua_gettop(L);
+    if (bounds > 2)
         return luaL_error(L, "wrong number of arguments");
+    if (bounds > 0) {
+        double low = bounds == 2 ? luaL_checkint(L, 1) : 1;
+        double size = luaL_checkint(L, bounds) - low + 1;
+        luaL_argcheck(L, size > 0, bounds, "interval is empty");
+        value = low + floor(value * size);
     }
-    lua_pushnumber(L, floor(r * ((double)high - low + 1)) + low);
+    lua_pushnumber(L, value);
     return 1;
 }
 
@@ -408,7 +385,6 @@ static void open_library(lua_State *L, const char *name, lua_CFunction open) {
 static void fill_base(lua_State *L) {
     static const luaL_Reg functions[] = {
         {"next", base_next},
-        {"tostring", base_tostring},
         {"collectgarbage", base_collectgarbage},
         {"gcinfo", base_collectgarbage},
         {"loadstring", base_loadstring},
@@ -423,6 +399,7 @@ static void fill_base(lua_State *L) {
         {NULL, NULL}};
     for (const luaL_Reg *f = functions; f->name; f++)
         set(L, f->name, f->func);
+    wrap(L, "tostring", base_tostring);
     wrap(L, "rawset", base_rawset);
     wrap(L, "setmetatable", base_setmetatable);
     lua_pushcfunction(L, step);
