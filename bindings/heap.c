@@ -44,6 +44,10 @@ void ln_heap_favor_speed(void) {
     favors_speed = true;
 }
 
+bool ln_heap_favors_speed(void) {
+    return favors_speed;
+}
+
 void ln_heap_trim(void) {
     if (collect)
         collect(true);

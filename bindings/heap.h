@@ -6,6 +6,7 @@
 #ifndef LUNODE_BINDINGS_HEAP_H
 #define LUNODE_BINDINGS_HEAP_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 /* Loads mimalloc. If that fails, under a sanitizer, and under a limit on the address space, malloc
@@ -23,7 +24,8 @@ void ln_heap_trim(void);
 void ln_heap_grown(size_t bytes);
 
 /* For simulations, which keep the heaps of many nodes in one state: from now on, keep empty pages
- * as a small heap does. */
+ * as a small heap does, and collect less often. */
 void ln_heap_favor_speed(void);
+bool ln_heap_favors_speed(void);
 
 #endif

@@ -124,6 +124,7 @@ static void handle_signals(void) {
  * instead, up to MAX_PAUSE percent. A quarter of Lua's work per step spreads the collection of a
  * large heap over more iterations of the loop. */
 enum { MIN_GROWTH = 8, DEFAULT_PAUSE = 200, MAX_PAUSE = 400, STEP_MULTIPLIER = 24 };
+enum { SIMULATION_GROWTH = 64 }; /* replaces MIN_GROWTH in a process that simulates nodes */
 
 /* Thread-local, because a C module may run states of its own with our allocator in other threads.
  */
@@ -140,7 +141,8 @@ static void adapt_pause(struct collector *c) {
     if (c->is_main && c->bytes >> 20 > c->mebibytes)
         ln_heap_grown(c->bytes);
     c->mebibytes = c->bytes >> 20;
-    int pause = 100 + (int)((size_t)100 * MIN_GROWTH / (c->mebibytes + 1)) / 4 * 4; /* Lua's unit */
+    size_t growth = c->is_main && ln_heap_favors_speed() ? SIMULATION_GROWTH : MIN_GROWTH;
+    int pause = 100 + (int)(100 * growth / (c->mebibytes + 1)) / 4 * 4; /* Lua's unit */
     pause = pause < DEFAULT_PAUSE ? DEFAULT_PAUSE : pause > MAX_PAUSE ? MAX_PAUSE : pause;
     int before = c->L ? lua_gc(c->L, LUA_GCSETPAUSE, pause) : -1; /* also -1 in a finalizer */
     if (before == c->pause) {

@@ -1,5 +1,6 @@
 /* lunode.sim.keys: the keys of a table in an order that depends on no address and no hash seed.
- * Internal: scripts/lunode/sim/order.lua has its types, and builds `pairs` and `next` on it. */
+ * Internal: scripts/lunode/sim/order.lua has its types, and builds `pairs` and `next` on it. The
+ * common cases of that module's other functions are here too. */
 #include "common.h"
 
 #include <stdlib.h>
@@ -117,6 +118,13 @@ static bool has_grown(lua_State *L, int table, int keys) {
     return unknown > 0;
 }
 
+static int keys_has_grown(lua_State *L) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_checktype(L, 2, LUA_TTABLE);
+    lua_pushboolean(L, has_grown(L, 1, 2));
+    return 1;
+}
+
 static int next_pair(lua_State *L) {
     enum { TABLE = 1, KEYS, ON_GROWTH, POSITION };
     lua_Integer i = lua_tointeger(L, lua_upvalueindex(POSITION));
@@ -147,9 +155,85 @@ static int keys_iterator(lua_State *L) {
     return 1;
 }
 
+/* The upvalues of the replacements below: Lua's own function, which runs in their frame, and the
+ * one for the remaining cases. */
+enum { REAL = 1, OTHERWISE, ORDINALS };
+
+static int call_real(lua_State *L) {
+    return lua_tocfunction(L, lua_upvalueindex(REAL))(L);
+}
+
+static int call_otherwise(lua_State *L) {
+    lua_pushvalue(L, lua_upvalueindex(OTHERWISE));
+    lua_insert(L, 1);
+    lua_call(L, lua_gettop(L) - 1, 1);
+    return 1;
+}
+
+static bool may_show_address(lua_State *L) {
+    int top = lua_gettop(L);
+    for (int i = 1; i <= top; i++)
+        if (lua_type(L, i) != LUA_TSTRING && lua_topointer(L, i))
+            return true;
+    size_t len = 0;
+    const char *format = top > 1 && lua_type(L, 1) == LUA_TSTRING ? lua_tolstring(L, 1, &len) : "";
+    for (const char *c = format; c < format + len; c++)
+        if (*c == '%' && c[1 + strspn(c + 1, "-0123456789")] == 'p')
+            return true;
+    return false;
+}
+
+static int to_text(lua_State *L) {
+    return may_show_address(L) ? call_otherwise(L) : call_real(L);
+}
+
+/* text_function(real, otherwise): for tostring and string.format. */
+static int keys_text_function(lua_State *L) {
+    luaL_argcheck(L, lua_iscfunction(L, REAL), REAL, "Lua's own function expected");
+    lua_settop(L, OTHERWISE);
+    lua_pushcclosure(L, to_text, OTHERWISE);
+    return 1;
+}
+
+static int set_metatable(lua_State *L) {
+    int ordinals = lua_upvalueindex(ORDINALS);
+    if (!lua_istable(L, 2))
+        return call_real(L);
+    lua_pushliteral(L, "__gc");
+    lua_rawget(L, 2);
+    if (lua_toboolean(L, -1))
+        return call_otherwise(L);
+    (void)call_real(L);
+    lua_pushvalue(L, 1);
+    if (lua_rawget(L, ordinals) == LUA_TNIL) {
+        lua_rawgeti(L, ordinals, 1);
+        lua_pushvalue(L, 1);
+        lua_pushinteger(L, lua_tointeger(L, -2) + 1);
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, ordinals, 1);
+        lua_rawset(L, ordinals);
+    }
+    lua_settop(L, 1);
+    return 1;
+}
+
+/* metatable_function(real, on_finalizer, ordinals): a setmetatable that gives its object an
+ * ordinal. ordinals[1] is the latest one. */
+static int keys_metatable_function(lua_State *L) {
+    luaL_argcheck(L, lua_iscfunction(L, REAL), REAL, "Lua's own function expected");
+    luaL_checktype(L, ORDINALS, LUA_TTABLE);
+    lua_settop(L, ORDINALS);
+    lua_pushcclosure(L, set_metatable, ORDINALS);
+    return 1;
+}
+
 int luaopen_lunode_sim_keys(lua_State *L) {
-    static const luaL_Reg functions[] = {
-        {"list", keys_list}, {"iterator", keys_iterator}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"list", keys_list},
+                                         {"iterator", keys_iterator},
+                                         {"has_grown", keys_has_grown},
+                                         {"text_function", keys_text_function},
+                                         {"metatable_function", keys_metatable_function},
+                                         {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

@@ -120,13 +120,36 @@ local function trim(text, is_of_other_thread)
   return message .. frames:gsub("%(skipping %d+ levels%)", "(skipping levels)")
 end
 
----debug.traceback, as a node sees it.
+local SHALLOW = 16 -- levels
+local tracebacks = {} -- by stack
+
+-- Identifies the stack of a coroutine, from a level of the caller on.
+local function name_of_stack(first)
+  local frames = {}
+  for level = 1, SHALLOW do
+    local info = debug.getinfo(first + level, "Slnt")
+    if not info then
+      return table.concat(frames, "\n")
+    end
+    frames[level] = info.short_src .. ":" .. info.currentline .. ":" .. info.linedefined
+      .. (info.istailcall and "^" or " ") .. (info.name or "")
+  end
+end
+
+---debug.traceback, as a node sees it. Lua searches all modules for the name of each frame, and a task takes a traceback
+---whenever a handler refuses a call, so those are cached.
 function M.traceback(...)
-  if type((...)) == "thread" then
+  local message, level = ...
+  if type(message) == "thread" or level ~= nil and not math.tointeger(level) then
     return debug.traceback(...)
   end
-  local message, level = ...
-  local text = debug.traceback(message, (level or 1) + 1)
+  level = (level or 1) + 1
+  local stack = message == nil and name_of_stack(level)
+  if stack then
+    tracebacks[stack] = tracebacks[stack] or debug.traceback(nil, level)
+    return tracebacks[stack]
+  end
+  local text = debug.traceback(message, level)
   return type(text) == "string" and trim(text) or text
 end
 

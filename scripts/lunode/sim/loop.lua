@@ -149,8 +149,9 @@ local function on_alarm(self)
 end
 
 ---Makes a turn come at a virtual time, unless one comes earlier.
+---@param self lunode.sim.loop
 ---@param at number
-function methods:wake(at)
+local function wake(self, at)
   if self.turning or self.queued or self.dead then
     return -- the end of the turn looks what there is
   end
@@ -175,6 +176,7 @@ function methods:wake(at)
     world.agenda:add(alarm, at)
   end
 end
+methods.wake = wake
 
 ---Whether anything is active: what keeps `run` from returning.
 ---@return boolean
@@ -185,9 +187,11 @@ end
 local function schedule(self, due)
   self.due = due
   if due < 0 or self.ready_count > 0 or self.phase > 0 then
-    return self:wake(self.world.now)
-  elseif due < huge then
-    self:wake(due + self.late)
+    return wake(self, self.world.now)
+  end
+  local alarm, at = self.alarm, due + self.late
+  if due < huge and not (alarm and alarm.at <= at and at > self.world.now) then -- most turns leave the next timer alone
+    wake(self, at)
   end
   if self.step_limit then
     self:wake(self.step_limit)

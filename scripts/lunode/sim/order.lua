@@ -10,10 +10,14 @@ local hash = require "lunode.hash"
 ---@class lunode.sim.keys
 ---@field list fun(t: table, bits: integer|false, objects: any[]?): any[]?
 ---@field iterator fun(t: table, keys: any[], on_growth: function|false): function
+---@field has_grown fun(t: table, keys: any[]): boolean
+---@field text_function fun(real: function, otherwise: function): function
+---@field metatable_function fun(real: function, on_finalizer: function, ordinals: table): function
 local key_lists = require "lunode.sim.keys"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
 local getmetatable, next, rawget, type = getmetatable, next, rawget, type
+local format, setmetatable, tostring = string.format, setmetatable, tostring
 
 local M = {}
 
@@ -27,8 +31,8 @@ local metatable = { __index = methods, __name = "lunode.sim.order" }
 function methods:take(object)
   local ordinals = self.ordinals
   if not ordinals[object] then
-    local count = self.count + 1
-    self.count, ordinals[object] = count, count
+    local count = ordinals[1] + 1
+    ordinals[1], ordinals[object] = count, count
   end
   return object
 end
@@ -141,10 +145,8 @@ local function make_next(self)
       end
     end
     last = nil
-    for other in next, self.bits and key ~= nil and t or {} do
-      if not place_of(walk, other) then
-        on_growth()
-      end
+    if self.bits and key ~= nil and key_lists.has_grown(t, keys) then
+      on_growth()
     end
     return nil
   end
@@ -153,17 +155,12 @@ end
 -- ---------------------------------------------------------------- text
 
 local function make_tostring(self)
-  return function(...)
-    local value = ...
+  return key_lists.text_function(tostring, function(value)
     local kind = type(value)
-    if kind == "string" then
-      return value
-    elseif value == nil and select("#", ...) == 0 then
-      error("bad argument #1 to 'tostring' (value expected)", 2)
-    elseif not HAS_ADDRESS[kind] then
+    if not HAS_ADDRESS[kind] then
       return tostring(value)
     end
-    local meta = getmetatable(value)
+    local meta = debug.getmetatable(value)
     local name = kind
     if type(meta) == "table" then
       if meta.__tostring then
@@ -173,16 +170,17 @@ local function make_tostring(self)
     end
     self:take(value)
     return ("%s: 0x%014x"):format(name, self.ordinals[value])
-  end
+  end)
 end
 
 local function string_library(self, to_text)
   local library = collections.merge({}, string)
-  local format, rep = string.format, string.rep
+  local rep = string.rep
 
   local function with_text(template, ...)
     local values = table.pack(...)
     local position = 0
+    template = type(template) ~= "string" and format(template) or template
     template = template:gsub("%%([%-+ #0]*%d*%.?%d*)(.)", function(flags, letter)
       if letter == "%" then
         return nil
@@ -203,17 +201,7 @@ local function string_library(self, to_text)
     return format(template, table.unpack(values, 1, values.n))
   end
 
-  function library.format(template, ...)
-    for i = 1, select("#", ...) do
-      if HAS_ADDRESS[type((select(i, ...)))] then
-        return (with_text(template, ...))
-      end
-    end
-    if type(template) == "string" and template:find("%%[%-+ #0]*%d*%.?%d*p") then
-      return (with_text(template, ...))
-    end
-    return format(template, ...)
-  end
+  library.format = key_lists.text_function(format, with_text)
 
   -- What the system would refuse sooner or later, and what no budget can interrupt.
   function library.rep(text, count, separator)
@@ -272,18 +260,10 @@ end
 -- ---------------------------------------------------------------- all of it
 
 local function make_setmetatable(self)
-  return function(object, ...)
-    local meta = ...
-    if type(meta) == "table" and rawget(meta, "__gc") then
-      error(("%s: a finalizer (__gc) runs at a nondeterministic time; use __close, or close resources explicitly")
-        :format(self.node:where()), 2)
-    end
-    setmetatable(object, ...)
-    if meta then
-      self:take(object)
-    end
-    return object
-  end
+  return key_lists.metatable_function(setmetatable, function()
+    error(("%s: a finalizer (__gc) runs at a nondeterministic time; use __close, or close resources explicitly")
+      :format(self.node:where()), 3)
+  end, self.ordinals)
 end
 
 -- Timers, connections and other handles are numbered by their process.
@@ -298,7 +278,7 @@ local ORDINALS = {
 ---@param node lunode.sim.node
 ---@return table  pairs, next, setmetatable, tostring, string, table; take(object)
 function M.new(node)
-  local self = setmetatable({ node = node, count = 0, bits = false, ordinals = setmetatable({}, ORDINALS) }, metatable)
+  local self = setmetatable({ node = node, bits = false, ordinals = setmetatable({ 0 }, ORDINALS) }, metatable)
   self.pairs, self.next = make_pairs(self), make_next(self)
   self.tostring, self.setmetatable = make_tostring(self), make_setmetatable(self)
   self.string, self.table = string_library(self, self.tostring), table_library()

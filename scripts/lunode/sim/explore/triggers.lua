@@ -59,7 +59,7 @@ function M.listener(plan, triggers, on_send)
     if not seen or not wanted[what] then
       return
     end
-    local kind = data and ('%s "%s"'):format(VERBS[what], M.words_of(data)) or VERBS[what]
+    local kind = data and VERBS[what] .. ' "' .. M.words_of(data) .. '"' or VERBS[what]
     local gap = at - (seen[kind] or -math.huge)
     seen[kind] = at
     for _, trigger in ipairs(wanted[what]) do
