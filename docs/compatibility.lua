@@ -32,13 +32,11 @@ local NOTES = {
   debug = "Redis also refuses it by default",
   dump = "at most 512 MiB",
   eval = "a script that exceeds a [limit](guide/kv.md#scripts) is aborted and rolled back",
-  evalsha = "see EVAL",
   fcall = "a library's variables do not persist between calls ([why](guide/kv.md#scripts))",
   failover = "use `lunode cluster transfer` or `RAFT TRANSFER`",
   flushall = "writes one range tombstone, regardless of the number of keys; ASYNC and SYNC are equivalent",
   flushdb = "writes one or two range tombstones, regardless of the number of keys",
   georadius = "goes through the log in a cluster, because it may write; GEOSEARCH and GEORADIUS_RO do not",
-  georadiusbymember = "see GEORADIUS",
   info = "the Redis fields that apply, and some lunode fields",
   ["latency|histogram"] = "fast commands are sampled (see SLOWLOG GET); calls under 32 µs are averaged",
   ["latency|latest"] = "only the event `command`",
@@ -46,7 +44,6 @@ local NOTES = {
   ["latency|doctor"] = "different output",
   linsert = "moves the elements on the shorter side, at up to a few microseconds each",
   lolwut = "different output",
-  lrem = "see LINSERT",
   ["memory|usage"] = "the size of the key's rows in the store",
   ["memory|stats"] = "reports the memory of Lua, the store's caches and overlay, and client queues",
   ["memory|doctor"] = "different output",
@@ -82,15 +79,12 @@ local NOTES = {
     .. "ZRANGE family, GEODIST, PFCOUNT and scripts; other commands are always timed. Names of commands with few "
     .. "arguments can be in upper case, unless the threshold is 0",
   ["script|debug"] = "there is no debugger",
-  ["function|kill"] = "see SCRIPT KILL",
   ["script|kill"] = "also kills a script that has written, and rolls it back; from a plain client, it reaches all "
     .. "shards",
   ["script|load"] = "the script survives restarts, and is replicated to every member",
   set = "also supports Valkey's `IFEQ`",
   sort = "equal elements have a fixed order; ALPHA compares bytes, regardless of the locale; each number is parsed "
     .. "independently (Redis may reject any number after one that is outside a double's range)",
-  sort_ro = "see SORT",
-  spublish = "see PUBLISH",
   swapdb = "not available in a sharded deployment",
   sync = "replication uses Raft; see `lunode cluster`",
   wait = "replies immediately: 0 on a standalone node, and the quorum size minus one in a cluster, because a quorum "
@@ -104,14 +98,18 @@ local NOTES = {
   ["xinfo|groups"] = "`lag` can include unread entries that were trimmed; Redis 7.4.7 leaves those out",
   ["xinfo|stream"] = "there is no radix tree; its statistics are computed as if each node held 100 entries. "
     .. "`seen-time` and `active-time` are equal",
-  xtrim = "see XADD",
-  zlexcount = "see ZRANGEBYLEX",
   zrangebylex = "if the scores differ, Redis's result is unspecified, and can have members outside the range; a node "
     .. "returns only members in the range, but perhaps not all. The same holds for ZREVRANGEBYLEX and `BYLEX`",
   zremrangebylex = "if the members do not rise with their scores, removes only the first consecutive ones in the range",
   zscan = "large integer scores have all their digits, as Redis returns them for a small set",
   watch = "goes through the log in a cluster",
 }
+for name, other in pairs {
+  evalsha = "eval", georadiusbymember = "georadius", lrem = "linsert", ["function|kill"] = "script|kill",
+  sort_ro = "sort", spublish = "publish", xtrim = "xadd", zlexcount = "zrangebylex",
+} do
+  NOTES[name] = NOTES[other]
+end
 
 local FITTING = [[
 An application can use lunode if it sends only supported commands and does not need PSYNC replication. To list the
@@ -123,30 +121,22 @@ redis-cli -p 6379 info commandstats | sed -n 's/^cmdstat_\([^:]*\):.*/\1/p' | so
 done
 ```
 
-`lunode import 127.0.0.1:6379` then copies that server's keys to the node and follows its changes, so the application
-can [migrate](guide/import.md) without downtime. It can also import a `dump.rdb`.
-
-Specs run these clients and applications:
+Then [import its data](guide/import.md). Specs run these clients and applications:
 
 | client or application | topology | spec |
 |---|---|---|
 | redis-py, hiredis, ioredis, node-redis, redis-benchmark, BullMQ, RQ | standalone | `kv/libraries_spec.lua` |
 | redis-py, ioredis, node-redis, BullMQ, RQ | cluster, through a failover | `cluster/libraries_spec.lua` |
 | socket.io's Redis adapter, with node-redis and ioredis | cluster, on all members | `cluster/libraries_spec.lua` |
-| RQ, Sidekiq | three shards with `--cross-slot yes` | `cluster/workers_spec.lua` |
-
-Scripts run in a Lua 5.1 sandbox with `cjson`, `cmsgpack`, `struct` and `bit`; see their
-[limits](guide/kv.md#scripts).]]
+| RQ, Sidekiq | three shards with `--cross-slot yes` | `cluster/workers_spec.lua` |]]
 
 local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details
   that later releases changed: error wording, floating-point formatting, `CONFIG` parameters, and the encodings of
   lists and sets. Scripts have no `os.clock`, and cannot call `WAIT` or `WAITAOF`.
 - **Databases.** There are 16, regardless of the `databases` setting. A sharded deployment has only database 0.
-- **Multi-key commands.** A command, script or transaction may use keys of several slots, because each member of a
-  cluster has all keys: `MSET a 1 b 2` succeeds, whereas Redis Cluster replies `CROSSSLOT`. A [sharded
-  deployment](guide/groups.md) also replies `CROSSSLOT`, unless its nodes run with [`--cross-slot
-  yes`](guide/groups.md#transactions-over-several-groups).
+- **Multi-key commands** may use keys of several slots, unlike in Redis Cluster, unless the deployment is
+  [sharded](guide/clients.md#sharded-stores).
 - **Durability.** Acknowledged writes are in the write-ahead log, as with `appendonly yes`, and `appendfsync` sets
   when the log is synced. `always` holds replies until the sync; the other two values behave as in Redis.
 - **Key expiry.** Expired keys are deleted through the log, based on the time of its entries. If a read in a
@@ -156,19 +146,15 @@ local GENERAL = [[
   not exist. Fields are deleted in the background, like keys; `hexpired` events and invalidations are sent then. Such
   a hash uses one row per field and two per deadline, and lists its fields in no particular order. `INFO keyspace` has
   no `subexpiry`.
-- **Eviction.** Values are stored on disk, and memory holds only caches. With an evicting `maxmemory-policy`,
-  `maxmemory` is an approximate limit on the size of the stored keys and values; with `noeviction`, the default, it
-  has no effect. The `lfu` policies behave like `lru`. In a cluster, the leader selects the keys, and takes reads on
-  other members into account.
+- **Memory.** Values are stored on disk, so [`maxmemory`](guide/clients.md#client-and-memory-limits) limits their stored
+  size, and has no effect with `noeviction`, the default. The `lfu` policies behave like `lru`. `maxmemory-clients`
+  defaults to 1gb, whereas Redis has no limit.
 - **Transactions.** A transaction is one command in the log. The connection is closed at 512 MiB of queued commands;
   in a cluster, a log entry is limited to 16 MiB.
 - **WATCH** uses the declared keys of commands: a command that changes anything counts as changing all keys that it
   may write (both keys of `LMPOP 2 a b`).
 - **Keyspace notifications.** Each node, including every member of a cluster, notifies its own subscribers when it
   runs the command. The `expired` event is sent when the key is deleted.
-- **Output buffers.** A client may send a whole pipeline before it reads; its replies are queued in the node's memory.
-  `client-output-buffer-limit` limits each client, as in Redis, and `maxmemory-clients` limits the total. Its default
-  is 1gb, whereas Redis has no limit. Above it, the clients with the longest queues are disconnected and logged.
 - **Disconnects.** A client that closes only its sending side has disconnected: a cluster member may run its last
   commands without answering them. A blocking pop that arrives together with its client's disconnect can take an
   element.
@@ -181,67 +167,47 @@ local GENERAL = [[
 - **Revoked permissions** [end](guide/security.md#passwords-and-users) blocked commands, subscriptions, monitors and
   tracking at once. In Redis, only the loss of a channel or of the user does.
 - **SCAN**, HSCAN, SSCAN and ZSCAN use stateless 64-bit cursors, and return keys in a different order than Redis.
-- **Unsupported commands** get Redis's error for an unknown command.
 - **CLIENT TRACKING** sends invalidations at the end of an event loop iteration, after its replies. In a cluster, each
   member tracks the reads of its own clients.
 - **Protected mode** works as in Redis: without a password, clients from other machines are refused. `lunode kv
   --protected no` disables it.]]
 
-local function read_list()
-  local groups, order = {}, {}
-  local file = assert(io.open("docs/redis-commands.txt"))
-  for line in file:lines() do
-    local name, group, since = line:match("^(%S+) (%S+) (%S+)$")
-    if name then
-      if not groups[group] then
-        groups[group] = {}
-        order[#order + 1] = group
-      end
-      table.insert(groups[group], { name = name, since = since })
-    end
-  end
-  file:close()
-  table.sort(order)
-  return groups, order
-end
-
 local known, total, have = {}, 0, 0
 
-local function row(group, one)
-  local entry = command.resolve(one.name)
-  local container = one.name:match("^(.-)|")
-  local note = NOTES[one.name] or not entry and (NOTES[container] or GROUPS[group]) or ""
-  known[one.name] = true
-  total, have = total + 1, have + (entry and 1 or 0)
-  return ("| %s | %s | %s |"):format(one.name:upper():gsub("|", " "), entry and "yes" or "no", note)
+-- Commands with the same note share a row.
+local function add_note(rows, name, note)
+  if not rows[note] then
+    rows[note] = { note = note }
+    rows[#rows + 1] = rows[note]
+  end
+  table.insert(rows[note], (name:upper():gsub("|", " ")))
 end
 
-local function tables()
-  local groups, order = read_list()
+local function format_notes(rows)
   local lines = {}
-  for _, group in ipairs(order) do
-    local rows, any = {}, false
-    for _, one in ipairs(groups[group]) do
-      local text = row(group, one)
-      local container = one.name:match("^(.-)|")
-      if not container or command.find(container) then -- one row for all of those that are not here
-        rows[#rows + 1] = text
-      end
-      any = any or command.resolve(one.name) ~= nil
-    end
-    lines[#lines + 1] = "\n### " .. group .. "\n"
-    if any then
-      lines[#lines + 1] = "| command | supported | notes |\n|---|---|---|"
-      table.move(rows, 1, #rows, #lines + 1, lines)
-    else
-      local names = {}
-      for i, one in ipairs(groups[group]) do
-        names[i] = one.name:upper():gsub("|", " ")
-      end
-      lines[#lines + 1] = ("Not supported: %s (%s)."):format(table.concat(names, ", "), GROUPS[group] or "not built")
-    end
+  for i, row in ipairs(rows) do
+    lines[i] = ("| %s | %s |"):format(table.concat(row, ", "), row.note)
   end
   return table.concat(lines, "\n")
+end
+
+-- Returns the table rows of the unsupported commands, and of those that differ.
+local function tables()
+  local missing, different = {}, {}
+  for line in io.lines "docs/redis-commands.txt" do
+    local name, group = line:match "^(%S+) (%S+) %S+$"
+    if name then
+      local entry, container = command.resolve(name), name:match "^(.-)|"
+      known[name] = true
+      total, have = total + 1, have + (entry and 1 or 0)
+      if entry and NOTES[name] then
+        add_note(different, name, NOTES[name])
+      elseif not entry and (not container or command.find(container)) then -- else the container's row covers it
+        add_note(missing, name, assert(NOTES[name] or GROUPS[group], name))
+      end
+    end
+  end
+  return format_notes(missing), format_notes(different)
 end
 
 local function own()
@@ -254,27 +220,39 @@ local function own()
   return table.concat(lines, "\n")
 end
 
-local body = tables()
+local missing, different = tables()
 print(wrap(([[
 # Redis compatibility
 
-lunode supports %d of the %d commands and subcommands of Redis 7.4. Replies match Redis's byte for byte, which
-differential specs check with generated commands against `redis-server`. This page lists the intentional differences.
-`./dev docs` generates it from the command definitions.
+<!-- Generated by docs/compatibility.lua. -->
+
+lunode supports %d of the %d commands and subcommands of Redis 7.4: all but [these](#unsupported-commands). Apart from
+the differences on this page, replies match Redis's byte for byte, which specs check against `redis-server`.
 
 ## Checking an application
 
+%s
+
+## Unsupported commands
+
+These get Redis's error for an unknown command.
+
+| commands | reason or alternative |
+|---|---|
 %s
 
 ## General differences
 
 %s
 
-## Commands
+## Differences by command
+
+| commands | difference |
+|---|---|
 %s
 
 ## Additional commands
 
 | command | summary |
 |---|---|
-%s]]):format(have, total, FITTING, GENERAL, body, own())))
+%s]]):format(have, total, FITTING, missing, GENERAL, different, own())))
