@@ -136,4 +136,16 @@ describe("the guide", function()
       assert.is_true(name == "README.md" or index:find("](" .. name .. ")", 1, true) ~= nil, name)
     end
   end)
+
+  it("shows the console that lets `lunode backup` copy a script's own node", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/node.lua", [[
+      local repl, node = require "lunode.repl", assert(require("lunode.kv").start { port = 0, dir = "data" })
+    ]] .. tmp.read("docs/guide/operations.md"):match "\n    repl%.listen[^\n]*" .. " print 'ready'")
+    local node = lunode.start { "run", "node.lua", cwd = dir }
+    wait.till(function() return node:stdout() == "ready\n" end)
+    local code, out, err = lunode.run { "backup", "data", "copy", cwd = dir }
+    assert.same({ 0, "" }, { code, err })
+    assert.matches("^backed up data to copy", out)
+  end)
 end)

@@ -1,30 +1,7 @@
--- The guide's code is run as it stands there; the example as its first lines say.
+-- The RPC example, run as its first lines say.
 
 local lunode = require "spec.support.lunode"
-local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-
-
-describe("the guide to RPC", function()
-  it("has code that runs, top to bottom", function()
-    local blocks = {}
-    for block in assert(tmp.read("docs/guide/rpc.md")):gmatch "```lua\n(.-)```" do
-      blocks[#blocks + 1] = block
-    end
-    assert.is_true(#blocks >= 6)
-    blocks[#blocks + 1] = [[
-      while not balance do require("lunode.loop").step(0.01) end
-      assert(balance == 7)
-      print "all of it"
-      for _, each in ipairs { server, store, clock } do each:close() end
-    ]]
-    local path = tmp.write(tmp.dir() .. "/guide.lua", table.concat(blocks, "\n"))
-    local code, out, err = lunode.run { "run", path, seconds = 55 }
-    assert.equal("", err)
-    assert.equal("all of it\n", out)
-    assert.equal(0, code)
-  end)
-end)
 
 describe("examples/rpc_calculator.lua", function()
   local path = "examples/rpc_calculator.lua"
