@@ -7,10 +7,14 @@
 -- The leader is the member with the first id; there are no elections, so appends fail while it is down. An entry
 -- leaves a member only after it is on that member's disk, so a follower's log is always a prefix of the leader's.
 -- The leader keeps no queue for a follower, only a position in its store: a member that returns after any absence
--- catches up in bounded memory, at the speed at which it reads.
+-- catches up in constant memory, at the speed of its disk.
 
 local node = require "lunode.node"
 local task = require "lunode.task"
+
+-- Bytes sent to a follower and not yet on its disk. A full connection shows only that the network is slow: a follower
+-- keeps reading while it syncs.
+local WINDOW = 4 << 20
 
 local function key_of(index)
   return (">I8"):pack(index) -- big-endian, so that the keys sort as the numbers do
@@ -22,6 +26,7 @@ local function start(self)
   state.last = last_key and (">I8"):unpack(last_key) or 0
   state.next = state.next or {} -- by follower: the entry to send next; nil until the follower has said
   state.is_full = state.is_full or {} -- by follower: its connection has no room
+  state.unsynced = state.unsynced or {} -- by follower: the used part of its window
   state.stored = state.stored or {} -- by follower: the last entry on its disk
   state.waiting = state.waiting or {} -- by index: the event of an append that has no majority yet
   state.committed = state.committed or 0
@@ -34,11 +39,13 @@ local function start(self)
   -- The leader
 
   local function send(id)
-    while state.next[id] and state.next[id] <= state.last and not state.is_full[id] do
+    while state.next[id] and state.next[id] <= state.last and not state.is_full[id] and state.unsynced[id] < WINDOW do
       local index = state.next[id]
-      local has_room, err, code = peers:write(id, { "entry", index, store:get(key_of(index)) })
+      local entry = store:get(key_of(index))
+      local has_room, err, code = peers:write(id, { "entry", index, entry })
       assert(has_room ~= nil or code == "ENOTCONN", err)
       state.next[id], state.is_full[id] = index + 1, not has_room -- on_writable or on_connect continues
+      state.unsynced[id] = state.unsynced[id] + #entry
     end
   end
 
@@ -81,21 +88,19 @@ local function start(self)
   end
 
   function messages.entry(id, index, entry)
-    if index == state.last + 1 then
-      add(entry)
-      peers:write(id, { "stored", index }) -- sent after the entry is on disk
-    end
+    if index == state.last + 1 then add(entry) end
+    peers:write(id, { "stored", state.last, #entry }) -- sent after the entry is on disk
   end
 
-  function messages.stored(id, index)
-    state.stored[id] = index
+  function messages.stored(id, index, bytes)
+    state.stored[id], state.unsynced[id] = index, math.max((state.unsynced[id] or 0) - bytes, 0)
     commit()
+    send(id)
   end
 
   function messages.resume(id, index)
-    state.next[id] = index + 1
-    messages.stored(id, index)
-    send(id)
+    state.next[id], state.unsynced[id] = index + 1, 0
+    messages.stored(id, index, 0)
   end
 
   peers:listen {
