@@ -156,6 +156,14 @@ for kind, start in pairs(KINDS) do
       assert.same({ "new", "new", 1 }, { get(world, "n1/")(), datagram(), printed(world, "new runs") })
     end)
 
+    it("gives an address back that failed code has claimed for another host", function()
+      local world = sim.new()
+      local BODY = 'assert(http.listen("%s:80", { ["GET /"] = function() return %q end }))'
+      start(world, BODY:format("0.0.0.0", "old"))(BODY:format(world:get "n1".address, "bad")
+        .. " task.sleep(0) error 'broken'")
+      assert.equal("old", get(world, "n1/")())
+    end)
+
     for hook, line in pairs {
       ["task.sleep(0.5) print 'has stopped'"] = "has stopped", ["error 'broken'"] = "stop failed: .*broken",
       ["task.sleep(1e6)"] = "stop did not return",
@@ -311,6 +319,17 @@ describe("a custom node", function()
     reload ""
     local closed_at, answer = answers()
     assert.same({ true, "done" }, { closed_at < 1.5, answer })
+  end)
+
+  it("gets a UDP socket back from failed code, after an earlier reload has kept that socket", function()
+    local world = sim.new()
+    local BODY = 'assert(udp.bind(%q, 82, { on_message = function() print "received" end }))'
+    local reload = KINDS["a custom node"](world, BODY:format "0.0.0.0")
+    reload(BODY:format "0.0.0.0")
+    reload(BODY:format(world:get "n1".address) .. " error 'broken'")
+    client(world, function(c) c.require("lunode.udp").bind("0.0.0.0", 0, {}):send("?", world:get "n1".address, 82) end)
+    world:run(1)
+    assert.equal(1, printed(world, "received"))
   end)
 
   it("opens, keeps and closes named ports", function()

@@ -34,7 +34,7 @@ function M.run(script, text, find, new_globals)
         local value = compile(source, name:gsub("%.", "/") .. ".lua")(name)
         loaded[name] = value == nil or value
       else
-        others[name] = script.resources:require(name)
+        others[name] = require("lunode.node.wrappers").require(script.resources, name) -- `kind` does not need it
       end
     end
     return others[name] or loaded[name]

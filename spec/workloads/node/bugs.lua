@@ -26,16 +26,16 @@ return {
   {
     name = "a reloaded state machine that does not get its store",
     module = "lunode.node.custom.member",
-    from = "ports.load_machine(port, given, self.saved)",
+    from = "self.replicated:load(machine, self.saved)",
     to = "",
     violation = "upvalue 'rows'",
   },
   {
     name = "a timer that a running handler sets again after a reload",
-    module = "lunode.node.resources",
-    from = "local function timer(self, fn, delay, on_time, ...)\n",
-    to = "local function timer(self, fn, delay, on_time, ...) "
-      .. "if self.is_retired then return fn(delay, on_time, ...) end\n",
+    module = "lunode.node.wrappers",
+    from = "local function timer(set, fn, delay, on_time, ...)\n",
+    to = "local function timer(set, fn, delay, on_time, ...) "
+      .. "if set.is_retired then return fn(delay, on_time, ...) end\n",
     violation = "^not exactly one version of the script runs",
   },
 }

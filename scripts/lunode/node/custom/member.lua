@@ -2,7 +2,6 @@
 -- runs in a process (cli/custom) and in a simulation (sim/cluster).
 
 local codes = require "lunode.node.custom.code"
-local collections = require "lunode.collections"
 local links = require "lunode.node.custom.links"
 local loop = require "lunode.loop"
 local membership = require "lunode.node.custom.membership"
@@ -44,7 +43,7 @@ local POLL = 0.01 -- seconds
 ---@field values table<string, any>?  of the settings
 ---@field store lunode.node.store
 ---@field links lunode.node.custom.links
----@field ports table<string, lunode.node.custom.port>  by the method that opened them, and their name and number
+---@field ports table<string, lunode.node.custom.port>  of `code`, by their method, name and number
 ---@field shape table<string, string>  which of the unnamed ports and `peers` the script uses
 ---@field staged table<string, table>?  what a `start` that is running has registered
 ---@field starting lunode.node.custom.code?  whose `start` is running
@@ -114,7 +113,7 @@ end
 
 -- ---------------------------------------------------------------- starting and reloading
 
-local SAME_ADDRESS = { { "listen", "serve", "--listen" } }
+local SAME_ADDRESS = { listen = "serve", serve = "listen" }
 
 local function fault_of(staged, what, key, given)
   if not staged then
@@ -123,12 +122,8 @@ local function fault_of(staged, what, key, given)
     return ("expects a table, got a %s"):format(type(given))
   elseif staged[key] then
     return "was called twice; pass everything in one table"
-  end
-  for _, pair in ipairs(SAME_ADDRESS) do
-    local other = pair[1] == key and pair[2] or pair[2] == key and pair[1]
-    if staged[other] then
-      return ("cannot be used together with %s, because both need the address in %s"):format(other, pair[3])
-    end
+  elseif staged[SAME_ADDRESS[key]] then
+    return ("cannot be used together with %s, because both need the address in --listen"):format(SAME_ADDRESS[key])
   end
   for _, name in ipairs(suggest.names(given)) do
     if type(name) ~= "string" or type(given[name]) ~= "function" and (what:find "serve" or what == "peers:listen") then
@@ -160,6 +155,17 @@ local function check_number(self, what, name)
   end
 end
 
+local function replicate(self, machine)
+  if self.replicated then
+    self.replicated:load(machine, self.saved)
+  else
+    local replicated, err = require("lunode.node.custom.replicated").open(self, machine)
+    self.replicated = replicated or error(err, 0)
+    self.cluster, self.links.is_replicated = self.replicated.driver, true
+  end
+  return self.cluster
+end
+
 ---Takes the callbacks of a `start` that is running. They take effect when it has succeeded.
 ---@param what string  the method that the script has called
 ---@param name any  of a port; or, if there is none, the callbacks
@@ -173,28 +179,29 @@ function methods:register(what, name, given)
     name, given = nil, name
   end
   local fault = fault_of(self.staged, what, key, given)
-  local port = self.ports[key] ---@type any
+  local old = what == "replicate" and self.replicated or self.ports[key] ---@type any
   if fault then
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
     suggest.check(what, given, { "on_close", "on_connect", "on_members", "on_read", "on_writable" }, 3)
   end
-  if name and not port then
+  if what:find "^peers:" then
+    self.staged[key] = given
+    return nil
+  elseif name and not old then
     check_number(self, what, name)
-  end
-  if ports[what] and not port and (name or not self.code) then
-    local ok, opened = pcall(ports[what], self, given, name)
-    port = ok and opened or error(what .. ": " .. tostring(opened):gsub("^%S+%.lua:%d+: ", ""), 3)
-  elseif ports[what] and not port then
+  elseif self.code and not old then
     error(what .. " is new in this version, which requires a restart", 3)
-  elseif port and not port.methods and ports.shape(port.callbacks) ~= ports.shape(given) then
-    error(("%s changes from { %s } to { %s }, which requires a restart"):format(key, ports.shape(port.callbacks),
+  elseif old and what ~= "serve" and ports.shape(old.callbacks) ~= ports.shape(given) then
+    error(("%s changes from { %s } to { %s }, which requires a restart"):format(key, ports.shape(old.callbacks),
       ports.shape(given)), 3)
-  elseif what == "replicate" then
-    ports.load_machine(port, given, self.saved)
   end
-  self.staged[key], self.ports[key] = given, port
-  return port and port.object
+  local ok, object = pcall(what == "replicate" and replicate or ports.get, self, given, key, what, name)
+  if not ok then -- with `old`, the error is the state machine's, and has its position
+    error(old and object or what .. ": " .. tostring(object):gsub("^%S+%.lua:%d+: ", ""), old and 0 or 3)
+  end
+  self.staged[key] = given
+  return object
 end
 
 local function shape_of(staged)
@@ -224,50 +231,43 @@ local function open_links(self, shape)
   return self.links:open(self.name, options)
 end
 
--- Takes the ports that are not among `kept` out of service, and returns them.
-local function remove_ports(self, kept)
-  local removed = {}
-  for _, key in ipairs(sorted.keys(self.ports)) do
-    if not kept[key] then
-      self.ports[key].object:close()
-      removed[#removed + 1], self.ports[key] = self.ports[key], nil
-    end
+local function ports_of(code, staged)
+  local found = {}
+  for key, listener in pairs(code.resources.listeners) do -- into another table: the order does not show
+    found[key] = staged[key] and listener.object
   end
-  return removed
+  return found
 end
 
 local function switch(self, code, staged)
-  local old, removed, addresses = self.code and self.code.resources, remove_ports(self, staged), {}
-  for _, key in ipairs(sorted.keys(self.ports)) do
-    local port = self.ports[key]
-    ports.switch(port, staged[key])
-    if port.methods then
-      code.resources.served[port.methods] = true
+  local old, set, addresses = self.code and self.code.resources, code.resources, {}
+  for _, port in pairs(self.ports) do -- into other tables: the order does not show
+    if port.handlers then
+      set.served[port.handlers] = true
     end
     if port.name then
       addresses[port.name] = port.address
     end
   end
+  if self.replicated then
+    self.replicated.callbacks = staged.replicate
+  end
   ports.refill(self.links.methods, staged["peers:serve"])
   self.code, self.links.callbacks, self.self.addresses = code, staged["peers:listen"] or {}, addresses
-  code.resources.served[self.links.methods], code.resources.predecessors = true, {}
-  code.resources:was_loaded(self.name)
+  set.served[self.links.methods] = true
+  set:was_loaded(self.name)
   if old then
     self.draining[old] = true
-    old:close(HANDLER_GRACE, function()
-      for _, port in ipairs(removed) do
-        ports.close(port)
-      end
-      self.draining[old] = nil
-    end)
   end
+  set:take_over(HANDLER_GRACE, function()
+    self.draining[old] = nil
+  end)
 end
 
 -- The failed `start` may have changed state that both machines share.
-local function undo(self, old_ports)
-  remove_ports(self, old_ports)
+local function restore_machine(self)
   if self.saved then
-    local ok, err = pcall(ports.load_machine, self.ports.replicate, self.ports.replicate.callbacks, self.saved)
+    local ok, err = pcall(self.replicated.load, self.replicated, self.replicated.callbacks, self.saved)
     return ok or self.options.on_failure("the state machine cannot restore its own snapshot: " .. tostring(err))
   end
 end
@@ -277,21 +277,21 @@ local function run(self, code)
   local values, err, exit_code = self.options.settings:read(code.settings)
   if not values then
     return err, exit_code
-  elseif self.cluster and self.cluster.applies_on and not self.ports.replicate.callbacks.attach then
+  elseif self.cluster and self.cluster.applies_on and not self.replicated.callbacks.attach then
     return "the state machine is in the middle of an entry; try again"
   end
-  local staged, old_values, old_ports = {}, self.values, collections.merge({}, self.ports)
-  self.saved = self.cluster and ports.save_machine(self.ports.replicate)
+  local staged, old_values, old_ports = {}, self.values, self.ports
+  self.saved = self.replicated and self.replicated:save()
   self.staged, self.values, self.starting = staged, values, code
   local ok, failure = pcall(code.start, self.self)
-  self.staged, self.starting = nil, nil
+  self.staged, self.starting, self.ports = nil, nil, ports_of(code, staged)
   local shape = ok and shape_of(staged)
   err = not ok and tostring(failure) or membership.fault(self, self.is_member)
   exit_code = ok and err and EXIT_USAGE or nil
   err = err or (self.code and check_shape or open_links)(self, shape)
   if err then
-    self.values = old_values
-    undo(self, self.code and old_ports or self.ports)
+    self.values, self.ports = old_values, old_ports
+    restore_machine(self)
   else
     self.shape = shape
     switch(self, code, staged)
@@ -396,7 +396,7 @@ end
 local function disconnect(self)
   for _, how in ipairs { "close", "abort" } do
     for _, port in ipairs(self:clients()) do
-      ports.close(port, how)
+      port:close(how)
     end
     wait_while(self, loop.now() + resources.GRACE, function(port) return next(port.conns) end)
   end
@@ -408,6 +408,9 @@ local function shut_down(self)
     set.deadline = math.min(set.deadline, deadline)
   end
   wait_while(self, deadline, function(port) return port.server and port.server:is_busy() end)
+  for _, port in pairs(self.ports) do -- `stop` can still use them; the order does not show
+    code.resources:forget(port)
+  end
   code.resources:close(nil, function()
     while next(self.draining) do
       task.sleep(POLL)
@@ -433,7 +436,7 @@ function methods:stop()
   if not self.is_stopping then
     self.is_stopping = true
     for _, port in ipairs(self:clients()) do
-      port.object:close()
+      port:stop()
     end
     task.spawn(shut_down, self)
   end
@@ -455,7 +458,7 @@ function methods:close()
     self.replicated:close()
   end
   for _, key in ipairs(sorted.keys(self.ports)) do
-    ports.close(self.ports[key])
+    self.ports[key]:close()
   end
   stores.close(self.store)
 end

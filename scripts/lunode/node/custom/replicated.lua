@@ -4,9 +4,11 @@
 local admins = require "lunode.raft.admin"
 local collections = require "lunode.collections"
 local forwarding = require "lunode.raft.forwarding"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local membership = require "lunode.node.custom.membership"
 local places = require "lunode.node.member"
+local ports = require "lunode.node.custom.ports"
 
 local M = {}
 
@@ -14,6 +16,7 @@ local ELECTION_TIMEOUT = 1 -- seconds; members of 0.3.0 have no option for it, a
 
 ---@class lunode.node.custom.replicated
 ---@field driver lunode.raft.driver
+---@field callbacks lunode.node.machine  of the code that runs
 ---@field admin lunode.raft.admin
 ---@field private forwarding lunode.raft.forwarding
 ---@field private timer lunode.timer
@@ -42,7 +45,7 @@ end
 ---@return lunode.node.custom.replicated? replicated
 ---@return string? err
 function M.open(member, machine)
-  local options, talk, self = member.options, places.parts(), setmetatable({}, metatable)
+  local options, talk, self = member.options, places.parts(), setmetatable({ callbacks = machine }, metatable)
   if not options.cluster then
     return nil, "self:replicate needs a cluster; use `lunode up`, or give --id, --cluster-listen and --cluster-init"
   elseif type(machine.forward or false) ~= "boolean" then
@@ -51,8 +54,8 @@ function M.open(member, machine)
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
   given.self_repair = false
   local driver, err = places.open(given, talk, {
-    id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen, machine = machine,
-    on_failure = options.on_failure,
+    id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen,
+    machine = ports.forward(self), on_failure = options.on_failure,
   })
   if not driver then
     return nil, err
@@ -66,6 +69,46 @@ function M.open(member, machine)
     driver:propose_through(self.forwarding)
   end
   return self
+end
+
+local function snapshot_of(machine)
+  local snapshot, pieces = machine.snapshot(), {}
+  if type(snapshot) == "string" then
+    return { snapshot }
+  end
+  for piece in snapshot do
+    pieces[#pieces + 1] = piece
+  end
+  return pieces
+end
+
+---Takes a snapshot of the running machine, because its state may be in variables that a reload replaces.
+---@return string[]? pieces  nil for a machine whose state is a store
+function methods:save()
+  if self.callbacks.attach then
+    return nil
+  end
+  local ok, pieces = pcall(snapshot_of, self.callbacks)
+  if not ok then
+    logger.warn("the new state machine has only what is in self.state, because snapshot fails: %s", tostring(pieces))
+  end
+  return ok and pieces or nil
+end
+
+---Gives a machine the current state, as the driver does at startup. Raises the machine's errors.
+---@param machine lunode.raft.machine
+---@param pieces string[]?  from `save`
+function methods:load(machine, pieces)
+  if machine.attach then
+    local ok, err = machine.attach(self.driver.store)
+    return ok or error("attach has refused the store: " .. tostring(err), 0)
+  elseif pieces then
+    local at = 0
+    machine.restore(function()
+      at = at + 1
+      return pieces[at]
+    end)
+  end
 end
 
 function methods:close()

@@ -50,9 +50,6 @@ end
 
 local function close_set(self, last)
   local set = self.set
-  if self.previous then
-    self.previous:reclaim()
-  end
   self.set, self.start = nil, nil
   return set and set:close(nil, last)
 end
@@ -72,8 +69,8 @@ end
 
 local function settle(self)
   if self.start and has_started(self) then
-    self.start, self.failure, self.set.predecessors = nil, nil, {}
-    close_previous(self)
+    self.start, self.failure, self.previous = nil, nil, nil
+    self.set:take_over()
     self.member.upgrades:announce()
   end
 end

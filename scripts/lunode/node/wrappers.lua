@@ -1,0 +1,248 @@
+-- The I/O modules as a script's `require` returns them: each function that opens something adds it to a set of
+-- node/resources. That is the set of the calling task, or that of the code outside of tasks. What other tasks open,
+-- such as effects, is not tracked.
+
+local collections = require "lunode.collections"
+local file_io = require "lunode.file_io"
+local listeners = require "lunode.node.listeners"
+local resources = require "lunode.node.resources"
+local scheduler = require "lunode.task.scheduler"
+local task = require "lunode.task"
+
+local M = {}
+
+local cancel, release = resources.cancel, resources.release
+local receivers = setmetatable({}, { __mode = "k" }) ---@type table<lunode.udp_socket, function>
+local streams = setmetatable({}, { __mode = "k" }) ---@type table<lunode.task, any>  of the tasks of `task.listen`
+local in_timer ---@type lunode.node.resources?  the set whose timer is calling back
+
+local function close(object)
+  object:close()
+end
+
+local function drain(server, seconds)
+  server:close(seconds or resources.GRACE)
+end
+
+local function stop_listening(server)
+  server:stop_listening()
+end
+
+local function note_certificates(set, options)
+  local tls = not set.is_whole and type(options) == "table" and options.tls
+  if type(tls) ~= "table" then
+    return
+  end
+  for _, name in ipairs { "cert", "key", "ca" } do
+    if type(tls[name]) == "string" then
+      set:note_file(tls[name], (file_io.read_now(tls[name], resources.MAX_FILE)))
+    end
+  end
+end
+
+local function listen_on_address(set, stop, fn, address, first, second)
+  note_certificates(set, second)
+  return listeners.listen(set, { address = tostring(address), stop = stop, open = function(is_spare)
+    return fn(is_spare and (address:find "^unix:" and "127.0.0.1:0" or address:gsub("%d+$", "0")) or address, first,
+      second)
+  end })
+end
+
+local function listen_on_port(set, prefix, fn, host, port, first, second)
+  note_certificates(set, first)
+  local is_unix = tostring(host):find "^unix:"
+  local address = is_unix and host or ("%s%s:%s"):format(prefix, host, port)
+  return listeners.listen(set, { address = address, stop = close, open = function(is_spare)
+    return fn(is_spare and is_unix and "127.0.0.1" or host, is_spare and 0 or port, first, second)
+  end })
+end
+
+-- A UDP port cannot have two sockets, so the versions of a custom node share one.
+local function bind(set, fn, host, port, options)
+  local on_message = set.is_whole and type(options) == "table" and options.on_message
+  if type(on_message) ~= "function" then
+    return listen_on_port(set, "udp ", fn, host, port, options)
+  end
+  local function switch(socket, ...)
+    if socket then
+      receivers[socket] = on_message
+    end
+    return socket, ...
+  end
+  options = collections.merge({}, options)
+  function options.on_message(socket, ...)
+    return receivers[socket](socket, ...)
+  end
+  return listeners.listen(set, {
+    address = ("udp %s:%s"):format(host, port), stop = close, switch = switch,
+    open = function() return switch(fn(host, port, options)) end,
+  })
+end
+
+local function in_set(set, handler, stop)
+  return type(handler) == "function" and function(...)
+    set.handlers[set:adopt(task.current(), stop)] = true
+    return handler(...)
+  end or handler
+end
+
+-- A connection that waits for input is idle, and ends at once. Any other may be answering a request.
+local function cancel_idle(one)
+  return streams[one].reader == one and cancel(one)
+end
+
+local function with_grace(set, handler)
+  return type(handler) == "function" and function(stream)
+    streams[task.current()] = stream
+    set:adopt(task.current(), cancel_idle)
+    return handler(stream)
+  end or handler
+end
+
+-- A rehearsal ends before anything has an effect outside of the process.
+local function outside(set, fn, ...)
+  if set.is_rehearsal and not set.is_loading then
+    scheduler.check_wait()
+  end
+  return fn(...)
+end
+
+local function client(set, fn, ...)
+  return set:add(nil, outside(set, fn, ...))
+end
+
+local function callback(set, fn, ...)
+  return set:add(release, fn(...))
+end
+
+local LEAVE_TIMER = setmetatable({}, { __close = function()
+  in_timer = nil
+end })
+
+-- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
+local function timer(set, fn, delay, on_time, ...)
+  local holder = resources.caller()
+  return callback(set, fn, delay, type(on_time) == "function" and function(object)
+    if set.is_closed or set.is_retired and not resources.is_running(holder) then
+      return object:close()
+    end
+    local _ <close> = LEAVE_TIMER
+    in_timer = set
+    on_time(object)
+  end or on_time, ...)
+end
+
+local function defer(set, fn, deferred)
+  return fn(type(deferred) == "function" and function()
+    return not set.is_closed and deferred()
+  end or deferred)
+end
+
+-- A script cannot wait while it loads, or in a rehearsal.
+local function read_file(set, fn, path, options)
+  local text, err, code
+  if type(path) ~= "string" or options and options.callback then
+    return outside(set, fn, path, options)
+  elseif set.is_loading or set.is_rehearsal then
+    text, err, code = file_io.read_now(path, options and options.max or resources.MAX_FILE)
+  else
+    text, err, code = fn(path, options)
+  end
+  if set.is_loading or not (set.is_whole or set.handlers[task.current()]) then
+    set:note_file(path, text)
+  end
+  return text, err, code
+end
+
+local WRAPPERS = {
+  ["lunode.file"] = { read = read_file, write = outside },
+  ["lunode.process"] = { run = outside, start = outside },
+  ["lunode.etcd"] = { connect = client },
+  ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
+  ["lunode.redis"] = { connect = client },
+  ["lunode.service"] = { connect = client, shards = client },
+  ["lunode.socket"] = { tcp = client },
+  ["lunode.tcp_client"] = {
+    connect = function(set, fn, host, port, options)
+      if set.is_closed then -- without its callbacks, because `on_close` would connect again
+        return set:add(close, fn(host, port, {}))
+      end
+      return set:add(not set.is_whole and release or nil, outside(set, fn, host, port, options))
+    end,
+  },
+  ["socket.core"] = { tcp = client, connect = client }, -- as lunode.socket installs them
+  ssl = { wrap = client },
+  ["lunode.http"] = {
+    websocket = client,
+    client = function(set, fn, ...) -- it connects at its first request
+      return set:add(nil, fn(...))
+    end,
+    listen = function(set, fn, address, routes, options)
+      if type(routes) == "table" then
+        routes = collections.merge({}, routes)
+        for route, handler in pairs(routes) do -- replaces each
+          routes[route] = in_set(set, handler)
+        end
+      end
+      return listen_on_address(set, drain, fn, address, routes, options)
+    end,
+  },
+  ["lunode.rpc"] = {
+    peer = client,
+    serve = function(set, fn, address, served, options)
+      set.served[served or set] = true
+      return listen_on_address(set, stop_listening, fn, address, served, options)
+    end,
+  },
+  ["lunode.task"] = {
+    connect = client,
+    handler = function(set, fn, handler)
+      return fn(in_set(set, handler))
+    end,
+    spawn = function(set, fn, ...)
+      return set:adopt(fn(...), (set.is_loading or not set.is_whole) and cancel or nil)
+    end,
+    listen = function(set, fn, host, port, options, handler)
+      return listen_on_port(set, "", fn, host, port, options, set.is_whole and with_grace(set, handler)
+        or in_set(set, handler, cancel))
+    end,
+  },
+  ["lunode.tcp_server"] = {
+    listen = function(set, fn, host, port, options)
+      if type(options) == "table" then
+        local on_connect = options.on_connect
+        options = collections.merge({}, options)
+        function options.on_connect(conn)
+          set:add(close, conn)
+          return on_connect and on_connect(conn)
+        end
+      end
+      return listen_on_port(set, "", fn, host, port, options)
+    end,
+  },
+  ["lunode.udp"] = { bind = bind },
+}
+
+---One of lunode's modules, as a script gets it.
+---@param of_code lunode.node.resources
+---@param name string
+---@return any
+function M.require(of_code, name)
+  local wrappers = WRAPPERS[name]
+  if not wrappers then
+    return require(name)
+  end
+  local module, own = require(name), {}
+  for field, wrapper in pairs(wrappers) do -- into another table: the order does not show
+    own[field] = function(...)
+      local set = of_code:for_caller(in_timer)
+      if set then
+        return wrapper(set, module[field], ...)
+      end
+      return module[field](...)
+    end
+  end
+  return setmetatable(own, { __index = module, __newindex = module })
+end
+
+return M
