@@ -2961,7 +2961,8 @@ local watchdog = {}
 ---Gives each later `call` a budget of CPU time, which is checked four times per budget. Calls of `start` nest: the
 ---first budget applies until the last `stop`. Uses SIGVTALRM.
 ---@param seconds number  0.001 … 1e6
-function watchdog.start(seconds) end
+---@param after_signal? boolean  count only the time for which SIGTERM or SIGINT has waited for the loop
+function watchdog.start(seconds, after_signal) end
 
 ---Disables the budget, once it has been called as often as `start`.
 function watchdog.stop() end

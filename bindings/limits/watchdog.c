@@ -8,6 +8,7 @@
  * never comes to a hook: after GRACE times the budget the process ends, with one line that says
  * where. */
 #include "common.h"
+#include "loop.h"
 #include "probe.h"
 
 #include <errno.h>
@@ -42,6 +43,7 @@ static struct {
     const char *volatile what;
     timer_t timer;
     bool has_timer;
+    bool after_signal; /* the budget runs only while SIGTERM or SIGINT waits for the loop */
     int starts;
     double seconds;
 } dog;
@@ -103,7 +105,8 @@ static void on_tick(int signum) {
     (void)signum;
     if (dog.calls == 0)
         return;
-    if (dog.serial != dog.seen) {
+    bool is_exempt = dog.after_signal && !ln_signal_pending(SIGTERM) && !ln_signal_pending(SIGINT);
+    if (dog.serial != dog.seen || is_exempt) {
         dog.seen = dog.serial;
         dog.ticks = 0;
         return;
@@ -145,6 +148,7 @@ static int watchdog_start(lua_State *L) {
         if (!dog.has_timer)
             make_timer(L);
         dog.seconds = seconds;
+        dog.after_signal = lua_toboolean(L, 2);
         set_timer(seconds);
     }
     dog.starts++;

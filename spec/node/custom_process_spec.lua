@@ -31,6 +31,47 @@ local function run(dir, ...)
   return member, "127.0.0.1:" .. lunode.port_of(member)
 end
 
+describe("an endless loop in a reloaded script", function()
+  local LOOP = '\nio.stderr:write "looping\\n" while true do pcall(function() while true do end end) end\n'
+  local IN_START = SCRIPT:gsub("\n", " self.store:put('key', 'unfinished')" .. LOOP, 1)
+
+  local function call(address, name, ...)
+    local peer <close> = rpc.peer(address, { timeout = 60 })
+    return (peer:call(name, { ... }))
+  end
+
+  for place, text in pairs { ["its top level"] = LOOP .. SCRIPT, start = IN_START } do
+    it("in " .. place .. " ends at SIGTERM, and the log names its line", function()
+      local dir = tmp.dir()
+      local member, address = run(dir)
+      call(address, "put", "key", "kept")
+      tmp.write(dir .. "/test.lua", text)
+      lunode.start { "reload", "data", cwd = dir }
+      wait.till(function() return member:stderr():find "looping" end, 60)
+      member:kill "TERM"
+      assert.equal(place == "start" and 1 or 0, member:wait(60))
+      assert.matches("test.lua:2: aborted because it delays the shutdown", member:stderr())
+      assert.equal("kept", call(select(2, run(dir)), "get", "key"))
+    end)
+
+    it("in " .. place .. " fails the reload with --operation-seconds", function()
+      local dir = tmp.dir()
+      local _, address = run(dir, "--operation-seconds", "1")
+      tmp.write(dir .. "/test.lua", text)
+      local code, _, err = lunode.run { "reload", "data", cwd = dir, seconds = 60 }
+      assert.matches("test.lua:2: aborted after 1 s", err)
+      assert.same({ 1, 1 }, { code, call(address, "get", "size") })
+    end)
+  end
+
+  it("is not assumed of a start that is only slow", function()
+    local dir = tmp.dir()
+    run(dir)
+    tmp.write(dir .. "/test.lua", (SCRIPT:gsub("\n", " local to = os.clock() + 1.6 repeat until os.clock() > to", 1)))
+    assert.equal(0, (lunode.run { "reload", "data", cwd = dir, seconds = 60 }))
+  end)
+end)
+
 describe("examples/dynamo.lua under lunode up", function()
   it("serves redis-cli while a member is killed, and reloads without closing a connection", function()
     body.extend()

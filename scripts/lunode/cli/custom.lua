@@ -21,6 +21,12 @@ local UNUSED = " requirepass requirepass-file aclfile announce redirect self-rep
 -- Scripts for 0.3.0 may have settings with these names, which take precedence.
 local YIELDING = " cluster-address join election-timeout heartbeat-interval "
 
+local LIMIT = {
+  name = "operation-seconds", value = "SECONDS", yields = true,
+  help = "maximum CPU time of the script's top level, and of start, at a reload (default: no limit)",
+  accepts = "whole seconds from 1 to 86400", parse = options.integer(1, 86400),
+}
+
 local HELP = [[
 usage: lunode run %s [OPTION…]
 
@@ -38,7 +44,7 @@ that sets values. `lunode reload DATA` reloads the script and its settings.
 ---@return lunode.node.settings_source
 function M.source(words)
   local base = {}
-  for _, option in ipairs(node_options.with("127.0.0.1:7000", {}, cluster_options.options)) do
+  for _, option in ipairs(node_options.with("127.0.0.1:7000", { LIMIT }, cluster_options.options)) do
     if YIELDING:find(" " .. option.name .. " ", 1, true) then
       option = setmetatable({ yields = true, help = (option.help:gsub("default 300", "default 1000")) },
         { __index = option })
@@ -64,7 +70,7 @@ local function console(member)
     return stores.copies(member.store):serve(ctx, request)
   end
   local function rows(prefix)
-    return require("lunode.repl.rows").list({ member.store }, prefix)
+    return require("lunode.repl.rows").list({ member.store, member.cluster and member.cluster.store }, prefix)
   end
   local function reload()
     local done = task.event()
@@ -129,7 +135,7 @@ function M.main(file, words)
     asks_help = ("lunode run %s --help"):format(file), options = list, console = console, collect = collect,
     view = view, changes = { cluster_init = function() end }, -- `renew` applies it
     options_now = function()
-      local new = codes.load(file, nil, running and running.code)
+      local new = codes.load(file, nil, running and running.code, running and running.options.reload_limit)
       if new then
         new.resources:discard()
       end
@@ -149,7 +155,7 @@ function M.main(file, words)
       running, fault, exit_code = members.start({
         file = file, settings = source, id = given.id or "n1", dir = given.data, engine = given.engine,
         listen = process.join(given.listen.host, given.listen.port), tls = given.tls, cluster = given.cluster,
-        on_failure = on_failure,
+        on_failure = on_failure, reload_limit = given.operation_seconds or true,
       }, code)
       source:keep(running and given.data)
       return running, fault, exit_code

@@ -1,10 +1,15 @@
 -- Loads the script of a custom node with node/script, and checks what it returns.
 
+local blame = require "lunode.blame"
+local logger = require "lunode.logger"
 local resources = require "lunode.node.resources"
 local scripts = require "lunode.node.script"
 local text_file = require "lunode.text_file"
+local watchdog = require "lunode.watchdog"
 
 local M = {}
+
+local AFTER_SIGNAL = 1 -- seconds of CPU time
 
 ---Returns the script's text and a function that finds the texts of its modules; or nil and an error.
 ---@alias lunode.node.custom.reader fun(path: string): string?, any
@@ -25,12 +30,36 @@ local function new_globals(require)
   return setmetatable({ require = require }, { __index = _ENV })
 end
 
+---Calls the script's code as xpcall does. The loop is blocked meanwhile, so only the watchdog can end an endless loop.
+---@param limit number|boolean|nil  seconds of CPU time; true: until the process is told to stop; nil: no watchdog
+---@param fn function
+---@param handler fun(err: any): string
+---@return boolean ok, any result, boolean? was_aborted
+function M.call(limit, fn, handler, ...)
+  if not limit then
+    local ok, result = xpcall(fn, handler, ...)
+    return ok, result
+  end
+  watchdog.start(tonumber(limit) or AFTER_SIGNAL, limit == true)
+  local ok, result, reason, traceback = watchdog.call("the reloaded script", handler, fn, ...)
+  watchdog.stop()
+  if not ok and reason then
+    local place = (traceback or ""):match "\n\t([^\n]-:%d+):" or "the script"
+    result = blame.line(("%s: aborted %s; check it for an infinite loop"):format(place, limit == true
+      and "because it delays the shutdown" or ("after %g s (--operation-seconds)"):format(limit)), traceback, place)
+    logger.error("%s", result)
+    return false, result, true
+  end
+  return ok, result
+end
+
 ---@param path string
 ---@param read? lunode.node.custom.reader  (default: from the file)
 ---@param running? lunode.node.custom.code  whose listening sockets the new code can take over
+---@param limit? number|boolean  see `call`
 ---@return lunode.node.custom.code? code
 ---@return string? err
-function M.load(path, read, running)
+function M.load(path, read, running, limit)
   local text, find = (read or text_file.script)(path)
   if not text then
     return nil, find
@@ -38,7 +67,7 @@ function M.load(path, read, running)
   local opened, traceback = resources.new(), nil
   local code = { file = path, resources = opened, modules = {} }
   opened.is_loading, opened.is_whole, opened.predecessors = true, true, { running and running.resources }
-  local ok, result = xpcall(scripts.run, function(err)
+  local ok, result = M.call(limit, scripts.run, function(err)
     traceback = debug.traceback()
     return tostring(err)
   end, code, text, find, new_globals)

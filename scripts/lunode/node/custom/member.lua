@@ -30,6 +30,7 @@ local POLL = 0.01 -- seconds
 ---@field engine? string
 ---@field tls? lunode.tls_options  for clients
 ---@field cluster? lunode.node.cluster_options
+---@field reload_limit? number|boolean  for the script's top level and for its `start`: see `call` in code.lua
 ---@field on_failure fun(err: string)  must end the process, so that no queued reply is sent
 
 ---@class lunode.node.custom.member: lunode.node.running
@@ -283,10 +284,14 @@ local function run(self, code)
   local staged, old_values, old_ports = {}, self.values, self.ports
   self.saved = self.replicated and self.replicated:save()
   self.staged, self.values, self.starting = staged, values, code
-  local ok, failure = pcall(code.start, self.self)
+  local limit = self.code and self.options.reload_limit
+  local ok, failure, was_aborted = codes.call(limit, code.start, tostring, self.self)
+  if was_aborted and limit == true then -- it may have been only slow, and in the middle of a migration
+    self.options.on_failure "exiting at once, so that the unfinished writes of start are not stored"
+  end
   self.staged, self.starting, self.ports = nil, nil, ports_of(code, staged)
   local shape = ok and shape_of(staged)
-  err = not ok and tostring(failure) or membership.fault(self, self.is_member)
+  err = not ok and failure or membership.fault(self, self.is_member)
   exit_code = ok and err and EXIT_USAGE or nil
   err = err or (self.code and check_shape or open_links)(self, shape)
   if err then
@@ -309,7 +314,7 @@ function methods:reload(list)
   if self.is_stopping then
     return "the node is shutting down"
   end
-  local code, err = codes.load(self.options.file, self.options.read, self.code)
+  local code, err = codes.load(self.options.file, self.options.read, self.code, self.options.reload_limit)
   if code and code.name ~= self.name then
     err = ("the name changes from %s to %s; a node cannot be renamed"):format(self.name, code.name)
   end
