@@ -48,7 +48,7 @@ describe("the data of a custom node", function()
     call(address, "put", "a\n", { 1, "two" })
     says(0, '"a\\n" +{ 1, "two" }', "attach", "data", "-e", "rows 'a'")
     for _, name in ipairs { "online", "offline" } do
-      says(0, "backed up", "backup", "data", name)
+      says(0, "backed up .*: 2 rows, 27 bytes", "backup", "data", name)
       for _, path in ipairs { "data", name } do
         says(0, "1 key.*" .. path .. ": no damage\n", "check", path)
         says(0, 'identity { 1, "test", "n1" }\nkey "a\\n" { 1, "two" }\n', "dump", path)
@@ -56,7 +56,7 @@ describe("the data of a custom node", function()
       says(1, "already contains data", "restore", name, "data")
       says(1, "lunode restore " .. name, "run", "test.lua", "--data", name)
       says(1, "custom node", "kv", "--listen", "127.0.0.1:0", "--data", name)
-      says(0, "restored", "restore", name, name .. "-data")
+      says(0, "restored .*: 2 rows, 27 bytes", "restore", name, name .. "-data")
       local restored, its_address = start("", "--data", name .. "-data")
       assert.same({ 1, "two" }, call(its_address, "get", "a\n"))
       stop(restored)
@@ -76,6 +76,21 @@ describe("the data of a custom node", function()
     handle:close()
     says(1, 'row "rk" is malformed.*never finished', "check", "data")
     says(1, "not restored completely", "run", "test.lua")
+  end)
+
+  it("has entries and rows of self:replicate that are not read as those of lunode kv", function()
+    local address = "127.0.0.1:" .. ports.free()
+    local member = start([[local rows
+      self.state.raft = self:replicate { forward = true, attach = function(given) rows = given return true end,
+        apply = function(entry) rows:put(entry.payload, "v") return true end }]],
+      "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+    for _, payload in ipairs { "'short'", "('long'):rep(20)", [['\0\1\0key']], [['\0\1\1key']] } do
+      says(0, "true", "attach", "data", "-e", ("self.state.raft:propose(%s)"):format(payload))
+    end
+    says(0, '"short" +"v"', "attach", "data", "-e", "rows 's'")
+    stop(member)
+    says(0, " 4 commands.* 4 keys.*data/raft: no damage", "check", "data")
+    says(0, 'Z: "short"\n.*Z: "longlong.*\nrow "\\x00\\x01\\x00key" "v"\nrow "\\x00\\x01\\x01key" "v"', "dump", "data")
   end)
 
   it("is checked and dumped, but not backed up, with self:replicate", function()

@@ -68,6 +68,7 @@ end
 -- What the entries of a cluster's log mean depends on the state machine: `foreign` of them were no commands of keys.
 local function check_log(report)
   local damages, count, commands, foreign = report.damages, 0, 0, 0
+  local is_opaque = custom_data.is_replicated(report.dir)
   local function damage(format, ...)
     count = count + 1
     if count <= MOST then
@@ -80,6 +81,8 @@ local function check_log(report)
     elseif found.kind == "torn" then
       report.notes[#report.notes + 1] = ("log: a torn tail in %s (%s): a crash interrupted the last write; "
         .. "the next start truncates it"):format(place(found), found.what)
+    elseif found.kind == "entry" and found.type == 1 and is_opaque then
+      commands = commands + 1
     elseif found.kind == "entry" and found.type == 1 then
       local time, why = readable.commands(found, function()
         commands = commands + 1
@@ -158,7 +161,8 @@ local function check_store(report, on_interrupt, config)
   on_interrupt(function()
     interrupted = true
   end)
-  check = check or check_service.is_due(opened.store) and check_service or check_rows
+  check = check or report.member and report.member.dir and custom_data.is_replicated(report.dir) and custom_data.machine
+    or check_service.is_due(opened.store) and check_service or check_rows
   local ok, result, skipped = pcall(check.check, opened.store, function(why)
     return opened:explain(why)
   end, function(so_far)
@@ -273,7 +277,7 @@ local function run(dir, format, span, config, name)
     if not name then -- a custom node's store has no log
       check_log(report)
     end
-    if info.locked and select(2, custom_data.parts(dir .. "/..")) then -- self:replicate: there is no backup
+    if info.locked and custom_data.is_replicated(dir) then -- there is no backup
       report.not_checked[1] = ("the store, because process %s has it open"):format(info.pid or "?")
     elseif info.locked then
       report.not_checked[1] = ("the store, because process %s has it open: make a backup (lunode backup %s OUT) and "

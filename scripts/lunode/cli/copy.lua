@@ -143,6 +143,10 @@ function M.copy(from, to, on_interrupt, limit, is_restore)
   if target then
     result, seconds = perform(from, opened.store, tail, target, on_interrupt)
   end
+  local saved = result and custom_data.is_due(opened.store) and opened.store:get(keys.SAVED_ROW)
+  if result and saved then -- a backup's timestamp is not among the rows that were backed up
+    result.rows, result.bytes = result.rows - 1, result.bytes - #keys.SAVED_ROW - #saved
+  end
   opened:close()
   return result, result and seconds or opened:explain(seconds)
 end

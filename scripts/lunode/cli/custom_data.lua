@@ -1,6 +1,8 @@
 -- The data directory of a custom node, for backup, restore, check and dump. Its store is in store/, whereas a backup is
 -- a store itself, like that of any node.
 
+local core = require "lunode.raft.core"
+local effects = require "lunode.raft.effects"
 local files = require "lunode.cli.files"
 local inspect = require "lunode.repl.inspect"
 local interruptible = require "lunode.cli.interruptible"
@@ -24,6 +26,13 @@ function M.parts(dir)
   if files.exists(dir .. "/store/FORMAT") and not files.exists(dir .. "/FORMAT") then
     return dir .. "/store", files.exists(dir .. "/raft/FORMAT") and dir .. "/raft" or nil
   end
+end
+
+---Whether a store belongs to a node that calls `self:replicate`, whose entries and rows only its script understands.
+---@param path string
+---@return boolean
+function M.is_replicated(path)
+  return select(2, M.parts(path .. "/..")) ~= nil
 end
 
 ---The store that a backup of a directory copies.
@@ -77,6 +86,18 @@ function M.create(dir)
   return names and dir .. "/store", err
 end
 
+---One line about an entry of `self:replicate`.
+---@param entry lunode.log_finding
+---@return string
+function M.entry(entry)
+  if entry.type ~= core.COMMAND or #entry.payload < effects.HEAD:packsize() then
+    return readable.entry(entry)
+  end
+  local clock, _, _, at = effects.HEAD:unpack(entry.payload)
+  return ("entry %d term %d %s: %s"):format(entry.index, entry.term, readable.time(clock),
+    readable.quote(entry.payload:sub(at)))
+end
+
 ---One line about a row.
 ---@param row string
 ---@param bytes string
@@ -106,5 +127,14 @@ end
 function M.check(handle, explain, yield)
   return require("lunode.cli.check_service").scan(handle, explain, yield, check_row)
 end
+
+---The check for the store of a state machine, in which every row is a key of the script.
+M.machine = {
+  check = function(handle, explain, yield)
+    return require("lunode.cli.check_service").scan(handle, explain, yield, function(report)
+      report.keys = report.keys + 1
+    end)
+  end,
+}
 
 return M

@@ -49,10 +49,10 @@ local function say(line)
   end
 end
 
-local function record(found)
+local function record(found, entry)
   local where = ("%016x:%d"):format(found.segment, found.offset)
   if found.kind == "entry" then
-    return ("%s %s"):format(where, readable.entry(found))
+    return ("%s %s"):format(where, entry(found))
   elseif found.kind == "segment" then
     return ("%s segment behind entry %d"):format(where, found.index or 0)
   elseif found.what and found.what ~= found.kind then
@@ -64,8 +64,9 @@ local function record(found)
 end
 
 local function dump_log(dir)
+  local entry = custom_data.is_replicated(dir) and custom_data.entry or readable.entry
   local report, err, code = log.check(dir .. "/log", function(found)
-    say(record(found))
+    say(record(found, entry))
   end)
   if report then
     return report.ok and 0
@@ -79,8 +80,9 @@ end
 local function dump_rows(opened, state)
   local count, of_service, is_custom = 0, check_service.is_due(opened.store), custom_data.is_due(opened.store)
   for row, value in opened.store:scan("") do
-    say(is_custom and custom_data.row(row, value) or of_service and readable_service.row(row, value)
-      or readable.row(row, value))
+    say(is_custom and custom_data.row(row, value)
+      or state.is_opaque and ("row %s %s"):format(readable.quote(row), readable.quote(value))
+      or of_service and readable_service.row(row, value) or readable.row(row, value))
     count = count + 1
     if count % TURN == 0 then
       task.yield()
@@ -92,7 +94,7 @@ local function dump_rows(opened, state)
 end
 
 local function dump_store(dir, info, state)
-  if info.locked and select(2, custom_data.parts(dir .. "/..")) then -- self:replicate: there is no backup
+  if info.locked and state.is_opaque then -- self:replicate: there is no backup
     return files.complain(("the store in %s is not shown because process %s has it open"):format(dir, info.pid or "?"))
   elseif info.locked then
     return files.complain(("the store in %s is not shown because process %s has it open; "
@@ -126,7 +128,7 @@ local function run(dir, given)
   end
   if both or given.store then
     code = math.max(code, interruptible.run(function(on_interrupt)
-      local state = { interrupted = false }
+      local state = { interrupted = false, is_opaque = custom_data.is_replicated(dir) }
       on_interrupt(function()
         state.interrupted = true
       end)
