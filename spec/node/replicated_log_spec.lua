@@ -47,6 +47,19 @@ describe(EXAMPLE, function()
     assert_replicated(world, cluster, log)
   end)
 
+  sim_it("sends a member with a slow disk only a window of entries", { seeds = 1 }, function(world)
+    local cluster = world:cluster(EXAMPLE, 3)
+    world:run(0.5)
+    world:fault { kind = "disk_latency", nodes = { "n3" }, seconds = 1.5, duration = 5 }
+    local log, leader, ahead = append(world, 20, 1000000), cluster:get "n1".state, 0
+    assert(world:run_until(function()
+      ahead = math.max(ahead, (leader.next.n3 or 0) - 1 - (leader.stored.n3 or 0))
+      return log.is_done
+    end, 60))
+    assert.is_true(ahead <= 5, ahead)
+    assert_replicated(world, cluster, log)
+  end)
+
   sim_it("streams to a returning member no faster than it reads, through a reload", { seeds = 1 }, function(world)
     local cluster = world:cluster(EXAMPLE, 3)
     world:run(0.5)
