@@ -568,24 +568,49 @@ describe("a table whose last blocks change while the store is open", function()
   end
 end)
 
-describe("a LevelDB whose MANIFEST has lost its last record", function()
-  local tmp = require "lunode.test.tmp"
+for _, engine in ipairs { "leveldb", "rocksdb" } do
+  describe(("a store of %s whose MANIFEST is cut short"):format(engine), function()
+    local tmp = require "lunode.test.tmp"
 
-  it("is damaged, and keeps the table that the record named", function()
-    local dir = tmp.dir() .. "/data"
-    local s = assert(store.open(dir))
-    local listing <close> = assert(io.popen(("ls %s/db/MANIFEST-*"):format(dir)))
-    local manifest = listing:read "l"
-    local before = tmp.read(manifest)
-    for i = 1, 20 do -- more than a memtable
-      s:put("k" .. i, ("v"):rep(1 << 20))
-      assert.is_true(s:commit(true))
+    local function find(pattern)
+      local listing <close> = assert(io.popen("ls " .. pattern))
+      return listing:read "l"
     end
-    require("lunode.test.wait").till(function()
-      return not io.open(dir .. "/db/000003.log")
-    end, 60, "the first table")
-    s:close()
-    tmp.write(manifest, before)
-    assert.equal("ECORRUPT", select(3, store.open(dir)))
+
+    for _, starts in ipairs { 1, 3 } do
+      it(("is damaged, and keeps the table that the lost record named (start %d)"):format(starts), function()
+        local dir = tmp.dir() .. "/data"
+        local s, err, code = store.open(dir, { engine = engine })
+        if code == "ENOSYS" then
+          return pending(err)
+        end
+        for i = 2, starts do
+          s:put("start", tostring(i))
+          s:delete_range("a", "b")
+          assert.is_true(s:commit(true))
+          s:close()
+          s = assert(store.open(dir))
+        end
+        local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
+        local before = tmp.read(manifest)
+        for i = 1, 20 do -- more than a memtable
+          s:put("k" .. i, ("v"):rep(1 << 20))
+          assert.is_true(s:commit(true))
+        end
+        require("lunode.test.wait").till(function()
+          local file <close> = io.open(log)
+          return not file
+        end, 60, "a new table")
+        s:close()
+        local whole = tmp.read(manifest)
+        for _, length in ipairs { #before, #before + 10 } do
+          tmp.write(manifest, whole:sub(1, length))
+          assert.equal("ECORRUPT", select(3, store.open(dir)))
+        end
+        tmp.write(manifest, whole)
+        local restored <close> = assert(store.open(dir))
+        assert.equal(1 << 20, #restored:get "k1")
+      end)
+    end
   end)
-end)
+end

@@ -36,8 +36,9 @@ struct repair {
     bool rocksdb;
     struct ln_detail *detail;
     uint64_t oldest; /* log that is not in tables */
+    uint64_t last;   /* sequence number; no row in a table has a higher one */
+    uint64_t first;  /* sequence number of the first batch in the logs; 0: there is none */
     uint64_t next;   /* sequence number of the batch that follows; 0: unknown */
-    uint64_t batches;
     struct file *logs;
     size_t count;
 };
@@ -78,10 +79,11 @@ static int scan(struct repair *r, struct file *f, size_t keep, record_fn *on_rec
     return f->damaged ? fail_damaged(r, f) : LN_OK;
 }
 
-/* ---- the MANIFEST: each record was synced before the next one was written. LevelDB's are lists of
- * tag:varint, and numbers and strings as the tag has them. */
+/* ---- the MANIFEST: each record was synced before the next one was written. A record is a list of
+ * tag:varint value. Both engines put the single numbers and names before the lists of tables. */
 
-enum { LOG_NUMBER = 2 };
+enum { COMPARATOR = 1, LOG_NUMBER, NEXT_FILE, LAST_SEQUENCE, PREVIOUS_LOG = 9 };
+enum { MIN_LOG = 10, MAX_FAMILY = 203, OPTIONAL_STRING = 1 << 13 }; /* only RocksDB's */
 
 static bool read_number(const char **at, const char *end, uint64_t *value) {
     *value = 0;
@@ -95,18 +97,18 @@ static bool read_number(const char **at, const char *end, uint64_t *value) {
 }
 
 static void on_edit(struct repair *r, struct file *f, const struct ln_buffer *record) {
-    static const char *const fields[] = {"", "s", "n", "n", "n", "ns", "nn", "nnnss", "", "n"};
     const char *at = ln_buffer_data(record), *end = at + ln_buffer_len(record);
-    uint64_t tag, value = 0;
+    uint64_t tag, value;
     f->damaged |= f->hole;
-    while (!r->rocksdb && read_number(&at, end, &tag) && tag < sizeof fields / sizeof *fields) {
-        for (const char *field = fields[tag]; *field; field++) {
-            if (!read_number(&at, end, &value) || (*field == 's' && value > (uint64_t)(end - at)))
-                return; /* LevelDB will say so */
-            at += *field == 's' ? value : 0;
-        }
+    while (read_number(&at, end, &tag) && read_number(&at, end, &value)) {
         if (tag == LOG_NUMBER)
-            r->oldest = value;
+            r->oldest = value > r->oldest ? value : r->oldest;
+        else if (tag == LAST_SEQUENCE)
+            r->last = value > r->last ? value : r->last;
+        else if ((tag == COMPARATOR || tag & OPTIONAL_STRING) && value <= (uint64_t)(end - at))
+            at += value;
+        else if (tag != NEXT_FILE && tag != PREVIOUS_LOG && tag != MIN_LOG && tag != MAX_FAMILY)
+            return;
     }
 }
 
@@ -149,8 +151,7 @@ static int read_current(struct repair *r, char name[NAME]) {
 
 /* ---- the logs */
 
-/* Batches number their writes without a gap, over all logs. RocksDB passes over what does not
- * follow, once it has met a hole; which of its logs are in tables, it knows alone. */
+/* Batches number their writes without a gap, over all logs. */
 static void on_batch(struct repair *r, struct file *f, const struct ln_buffer *record) {
     uint64_t sequence = 0;
     uint32_t count = 0;
@@ -159,13 +160,13 @@ static void on_batch(struct repair *r, struct file *f, const struct ln_buffer *r
         memcpy(&count, ln_buffer_data(record) + 8, 4);
         sequence = le64toh(sequence);
     }
-    f->hole |= sequence == 0 || (!r->rocksdb && r->next > 0 && sequence != r->next);
+    f->hole |= sequence == 0 || (r->next > 0 && sequence != r->next);
     if (f->hole) { /* an old block has lower numbers */
         f->damaged |= count == 0 && sequence > r->next;
         return;
     }
+    r->first = r->first ? r->first : sequence;
     r->next = sequence + le32toh(count);
-    r->batches++;
 }
 
 static int compare_files(const void *a, const void *b) {
@@ -205,17 +206,16 @@ static int scan_logs(struct repair *r) {
     int rc = list(r, add_log);
     if (r->count > 0)
         qsort(r->logs, r->count, sizeof *r->logs, compare_files);
-    /* A log is deleted only after the MANIFEST names the table with its rows. LevelDB would open
-     * without those rows if that record were lost, and delete the table. */
-    if (rc == LN_OK && r->oldest > 0 && (r->count == 0 || r->logs[0].number != r->oldest))
+    for (size_t i = 0; rc == LN_OK && i < r->count; i++)
+        rc = scan(r, &r->logs[i], BATCH_HEADER, on_batch);
+    /* A log is deleted only after the MANIFEST names the table with its rows. The engine would open
+     * without those rows if that record were lost, and delete the table. After a start, RocksDB
+     * names a log that never existed, so there only a gap in the sequence numbers is proof. */
+    bool is_missing = r->count == 0 || r->logs[0].number != r->oldest;
+    if (rc == LN_OK && is_missing && (r->first > r->last + 1 || (!r->rocksdb && r->oldest > 0)))
         return ln_detail_set(r->detail, LN_ECORRUPT,
                              "%s/%06llu.log is missing, or the MANIFEST is cut short", r->path,
                              (unsigned long long)r->oldest);
-    for (size_t i = 0; rc == LN_OK && i < r->count; i++) {
-        if (r->rocksdb)
-            r->next = 0;
-        rc = scan(r, &r->logs[i], BATCH_HEADER, on_batch);
-    }
     return rc;
 }
 
@@ -264,7 +264,7 @@ static int repair(struct repair *r) {
     struct file manifest = {0};
     int rc = read_current(r, manifest.name);
     if (rc == LN_OK)
-        rc = scan(r, &manifest, r->rocksdb ? 0 : SIZE_MAX, on_edit);
+        rc = scan(r, &manifest, SIZE_MAX, on_edit);
     if (rc == LN_OK)
         rc = check_edit(r, &manifest);
     if (rc == LN_OK)
@@ -276,7 +276,7 @@ static int repair(struct repair *r) {
         torn |= r->logs[i - 1].hole;
         rc = cut(r, &r->logs[i - 1]);
     }
-    if (rc == LN_OK && !torn && r->batches > 0)
+    if (rc == LN_OK && !torn && r->first > 0)
         rc = list(r, remove_torn);
     free(r->logs);
     return rc == LN_EOF ? LN_OK : rc;
