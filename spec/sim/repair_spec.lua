@@ -1,6 +1,7 @@
 -- A repair spreads no wrong row and destroys no good copy; a member that cannot work says so; removals cost nothing.
 
 local kit = require "spec.sim.health_kit"
+local service_kit = require "spec.service.kit"
 local sim_store = require "lunode.sim.store"
 
 local ONCE = { seeds = 1, full = 10, world = { compare = false } }
@@ -220,6 +221,29 @@ describe("a service", function()
     end)
     cluster:await(right, "ok")
     assert.equal(cluster.encode "v", kept_row(cluster, right, "k"))
+  end)
+
+  sim_it("replicates no large result for a follower, and runs the call once if that is lost", ONCE, function(world)
+    local cluster = service_kit.start(world, service_kit.script [[
+      write = {
+        export = function(ctx, bytes)
+          ctx.store:put("n", (ctx.store:get "n" or 0) + 1)
+          return bytes and ("x"):rep(bytes) or ctx.store:get "n"
+        end,
+      },
+    ]])
+    local leader, follower = cluster:roles()
+    local state = cluster:member(leader).driver.state
+    assert.equal(5 << 20, #assert(cluster:call(follower, "export", 5 << 20)))
+    assert.is_true(state.bytes < 1 << 20)
+    local before, call = state.bytes, cluster:send(follower, "export", 5 << 20)
+    assert(world:run_until(function()
+      return state.bytes > before
+    end, 5))
+    world:fault { kind = "reset", nodes = { leader, follower } }
+    local _, err = cluster:wait(call, 20)
+    assert.same({ "ERESULT", false }, { err.code, err.definite })
+    assert.equal(3, cluster:call(follower, "export"))
   end)
 
   sim_it("ends the watches of a member whose disk is full", ONCE, function(world)

@@ -9,7 +9,7 @@
 -- tick                {now}                  at `deadline()`, or more often
 -- message             {message}              from a peer, as it came
 -- propose             {entries, id?}         entries: a list of payloads (strings)
--- announce            {bytes}                so much will be proposed next, in long entries
+-- announce            {bytes, is_early}      so much will be proposed next, in long entries
 -- persisted           what update.persisted holds: all of that update, and of those before, is durable
 -- applied             {index}                the state machine has applied all up to here
 -- read                {id}                   asks for a read index (6.4)

@@ -4,7 +4,7 @@ local config = require "lunode.raft.config"
 
 local M = {}
 
-local MOST_BUSY = 10 -- seconds that a leader is given at once
+local MAX_BUSY = require("lunode.raft.election").MAX_BUSY
 
 -- The leader vouches for this index: it agrees with its log up to there.
 local function commit_to(self, index)
@@ -158,7 +158,7 @@ function M:step_follower(m)
     end
     self.leader, self.heard = m.from, self.now
     if m.type == "heartbeat" then
-      self.busy_until = self.now + math.min(m.busy or 0, MOST_BUSY)
+      self.busy_until = self.now + math.min(m.busy or 0, MAX_BUSY)
     end
     self:reset_election_timer(math.max(0, self.busy_until - self.now))
   end

@@ -7,6 +7,7 @@ local progress = require "lunode.raft.progress"
 local M = {}
 
 local COMMAND = 1
+local MAX_BUSY = require("lunode.raft.election").MAX_BUSY
 local BYTES_A_SECOND = 5 << 20 -- of long entries, on a machine that has much else to do
 local NONE = {} -- no entries; never changed
 
@@ -150,10 +151,11 @@ end
 
 ---Long entries will be proposed next. They keep every member busy: each copies, writes and applies them, and says
 ---nothing meanwhile. So the leader tells the others before, and for a time nobody is missed for being silent.
----@param event { bytes: integer }
+---@param event { bytes: integer, is_early: boolean? }  is_early: the entries, if any, will be announced again
 function M:announce(event)
   if self.role == "leader" then
-    self.busy_until = math.max(self.busy_until, self.now) + event.bytes / BYTES_A_SECOND
+    local from = event.is_early and self.now or math.max(self.busy_until, self.now)
+    self.busy_until = math.max(self.busy_until, math.min(from + event.bytes / BYTES_A_SECOND, self.now + MAX_BUSY))
     self:broadcast_heartbeat()
   end
 end

@@ -268,6 +268,12 @@ function M:raise_format(format)
   self.applied_format = math.max(self.applied_format, format)
 end
 
+---Internal: the next iteration of the event loop copies so many bytes, so a leader asks its followers for patience.
+---@param bytes integer
+function M:announce(bytes)
+  self:step { type = "announce", bytes = bytes, is_early = true }
+end
+
 ---Calls `fn` after each step of the Raft core; nil ends that. Steps cost nothing extra otherwise. REQUIRES: started.
 ---@param fn fun(event: table, update: table)?
 function M:trace_steps(fn)
