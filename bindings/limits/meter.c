@@ -3,6 +3,7 @@
 #include "probe.h"
 
 #include <stdint.h>
+#include <string.h>
 
 _Thread_local struct ln_meter *ln_meter;
 
@@ -47,9 +48,19 @@ static int call_guarded(lua_State *L) {
 /* The memory limit bounds every repetition but that of the empty string. */
 static int counted_rep(lua_State *L) {
     size_t length, separator;
-    (void)luaL_checklstring(L, 1, &length);
-    (void)luaL_checkinteger(L, 2);
+    const char *text = luaL_checklstring(L, 1, &length);
+    lua_Integer times = luaL_checkinteger(L, 2);
     (void)luaL_optlstring(L, 3, "", &separator);
+    /* Lua copies each repetition by itself, which no hook interrupts: 0.1 s for 14 million. */
+    if (separator == 0 && length > 0 && times > 1 && (lua_Unsigned)times <= INT32_MAX / length) {
+        luaL_Buffer buffer;
+        size_t total = length * (size_t)times;
+        char *to = memcpy(luaL_buffinitsize(L, &buffer, total), text, length);
+        for (size_t done = length; done < total; done *= 2)
+            memcpy(to + done, to, done < total - done ? done : total - done);
+        luaL_pushresultsize(&buffer, total);
+        return 1;
+    }
     if (length + separator > 0)
         return call_own(L);
     lua_pushliteral(L, "");
