@@ -66,18 +66,23 @@ static void take(struct ln_msgpack_token *token, const mpack_token_t *t) {
 /* The common tokens, for which libmpack takes ten times as long. Returns the size, or 0. */
 static size_t take_common(struct ln_msgpack_token *token, const unsigned char *at, size_t len) {
     unsigned char byte = *at;
-    size_t width = byte >= 0xcc && byte <= 0xce ? (size_t)1 << (byte - 0xcc) : 0;
+    size_t width = byte >= 0xcc && byte <= 0xcf ? (size_t)1 << (byte - 0xcc) : 0;
     if (byte >= 0xa0 && byte < 0xc0) {
         *token = (struct ln_msgpack_token){.type = LN_MSGPACK_STR, .count = byte & 0x1fU};
     } else if (byte >= 0x80 && byte < 0xa0) {
         *token = (struct ln_msgpack_token){.type = byte < 0x90 ? LN_MSGPACK_MAP : LN_MSGPACK_ARRAY,
                                            .count = byte & 0x0fU};
-    } else if (byte < 0x80 || (width > 0 && width < len)) {
-        uint32_t value = width ? 0 : byte;
+    } else if (byte == 0xd9 && len > 1) {
+        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_STR, .count = at[++width]};
+    } else if (byte == 0xc0 || byte == 0xc2 || byte == 0xc3) {
+        *token = (struct ln_msgpack_token){
+            .type = byte == 0xc0 ? LN_MSGPACK_NIL : LN_MSGPACK_BOOLEAN, .integer = byte & 1};
+    } else if (byte < 0x80 || (width > 0 && width < len && (width < 8 || at[1] < 0x80))) {
+        uint64_t value = width ? 0 : byte;
         for (size_t i = 1; i <= width; i++)
             value = value << 8 | at[i];
         *token = (struct ln_msgpack_token){
-            .type = LN_MSGPACK_INTEGER, .integer = value, .unsigned_ = value};
+            .type = LN_MSGPACK_INTEGER, .integer = (int64_t)value, .unsigned_ = value};
     } else {
         return 0;
     }
@@ -221,8 +226,9 @@ static int put_common(struct ln_buffer *b, unsigned byte, uint64_t value, size_t
 
 static int put_string(struct ln_buffer *b, mpack_token_t token, const char *data, size_t len) {
     size_t before = ln_buffer_len(b);
-    int rc = token.type == MPACK_TOKEN_STR && len < 32 ? put_common(b, 0xa0 | token.length, 0, 0)
-                                                       : put_token(b, token);
+    int rc = token.type != MPACK_TOKEN_STR || len > UINT8_MAX ? put_token(b, token)
+             : len < 32 ? put_common(b, 0xa0 | token.length, 0, 0)
+                        : put_common(b, 0xd9, len, 1);
     if (rc == LN_OK)
         rc = ln_buffer_append(b, data, len);
     if (rc != LN_OK)
@@ -235,7 +241,7 @@ int ln_msgpack_put_nil(struct ln_buffer *b) {
 }
 
 int ln_msgpack_put_boolean(struct ln_buffer *b, bool value) {
-    return put_token(b, mpack_pack_boolean(value));
+    return put_common(b, value ? 0xc3 : 0xc2, 0, 0);
 }
 
 int ln_msgpack_put_integer(struct ln_buffer *b, int64_t value) {
@@ -257,7 +263,8 @@ int ln_msgpack_put_float(struct ln_buffer *b, double value) {
 
 int ln_msgpack_put_str(struct ln_buffer *b, const char *data, size_t len) {
     assert(len <= UINT32_MAX);
-    return put_string(b, mpack_pack_str((uint32_t)len), data, len);
+    return put_string(b, (mpack_token_t){.type = MPACK_TOKEN_STR, .length = (uint32_t)len}, data,
+                      len);
 }
 
 int ln_msgpack_put_bin(struct ln_buffer *b, const char *data, size_t len) {
