@@ -27,6 +27,9 @@ local function sample(seconds)
       probe.attach(one.thread)
     end
   end
+  for _, thread in ipairs(scheduler.spare) do
+    probe.attach(thread)
+  end
   task.sleep(seconds)
   return probe.stop_sampling()
 end

@@ -465,6 +465,18 @@ local function body(fn, ...)
   return ended(xpcall(fn, M.on_raise, ...))
 end
 
+-- Coroutines whose tasks have ended, for `start`: growing a new stack costs more than most short tasks do.
+local spare, MAX_SPARE = {}, 256
+M.spare = spare
+
+local function reusable_body()
+  body(yield())
+  while #spare < MAX_SPARE do
+    spare[#spare + 1] = running()
+    body(yield())
+  end
+end
+
 ---The error of a failed task in words, with its traceback.
 function M.failure_text(task)
   local err, traceback = task.values[1], task.values[2]
@@ -508,8 +520,7 @@ function settle(task, alive, err)
   end
 end
 
-local function make(fn, ...)
-  local thread = create(body)
+local function make(thread, fn, ...)
   local ok, err = resume(thread, fn, ...)
   if not ok then
     error(err, 4)
@@ -543,7 +554,7 @@ end
 ---Makes a task that starts with the next drain.
 ---@return table task
 function M.spawn(fn, ...)
-  local task = make(fn, ...)
+  local task = make(create(body), fn, ...)
   ready_count = ready_count + 1
   ready[ready_count] = task
   if not current or current.hosted then
@@ -554,13 +565,18 @@ end
 
 ---Makes a task and runs it until it waits or ends. For callbacks of the loop.
 function M.start(fn, ...)
-  M.wake_now(make(fn, ...), START)
+  local thread = table.remove(spare)
+  if not thread then
+    thread = create(reusable_body)
+    resume(thread)
+  end
+  M.wake_now(make(thread, fn, ...), START)
 end
 
 ---Makes a task that runs only in `resume`.
 ---@return table task
 function M.host(fn, ...)
-  local task = make(fn, ...)
+  local task = make(create(body), fn, ...)
   task.hosted = true
   return task
 end
