@@ -20,7 +20,7 @@ local sorted = require "lunode.sorted"
 
 local pcall, xpcall, unpack = pcall, xpcall, table.unpack
 local now, current, null = loop.clock, scheduler.current, msgpack.null
-local has_ready, on_raise = scheduler.has_ready, scheduler.on_raise
+local has_ready, on_raise, write = scheduler.has_ready, scheduler.on_raise, msgpack.write
 
 local M = {}
 
@@ -265,26 +265,39 @@ local function begin(worker, conn, request, deadline)
   return setmetatable(request, metatable)
 end
 
+local response = msgpack.array { 1, 0, null, null, n = 4 }
+
 -- Runs a handler. While handlers return a result without waiting, it continues with the next requests of the batch, up
 -- to `last`, as `admit` would start them; `batch.at` tells `start` how far it has come.
 local function serve(worker, task, handler, batch, last)
   local ctx = worker.ctx
-  local conn = ctx.conn
+  local conn, at = ctx.conn, batch and batch.at or last
+  local socket, served, stats, waiting = conn.conn, conn.methods, conn.gate.stats, conn.gate.waiting
   while true do
     local args = ctx.args
-    local ok, result, message, code = xpcall(handler, on_raise, ctx, unpack(args, 1, args.n))
-    local following = batch and ok and message == nil and batch.at < last and batch[batch.at + 1]
-    handler = following and conn.methods[following.name]
+    local count = args.n or #args
+    local ok, result, message, code
+    if count == 1 then
+      ok, result, message, code = xpcall(handler, on_raise, ctx, args[1])
+    else
+      ok, result, message, code = xpcall(handler, on_raise, ctx, unpack(args, 1, count))
+    end
+    local following = ok and message == nil and at < last and batch[at + 1]
+    handler = following and served[following.name]
     if not handler or is_direct[handler] or ctx.key or task.alarmed or conn.nested or conn.closed or has_ready()
-      or conn.queue.first or conn.gate.waiting.first or conn.running.entries[following.msgid] then
+      or conn.queue.first or waiting.first or conn.running.entries[following.msgid] then
       return finish(ctx, task, ok, result, message, code)
     end
-    ctx.worker = false
-    if not answer(conn, ctx.id, nil, result) or conn.full then
-      return M.release(conn, 1)
+    response[2], response[4] = ctx.id, result
+    local is_encoded, room = pcall(write, socket, response, conn.max_sent)
+    ctx.worker, response[4] = false, null
+    if not is_encoded or room == nil then -- nothing was sent: `finish` fails too, and reports why
+      return finish(ctx, task, true, result)
+    elseif not room or conn.full then
+      return M.release(conn, 1, not room)
     end
-    local stats = conn.gate.stats
-    batch.at, stats.calls = batch.at + 1, stats.calls + 1
+    at = at + 1
+    batch.at, stats.calls = at, stats.calls + 1
     ctx = begin(worker, conn, following, now() + conn.handler_time)
   end
 end

@@ -1,33 +1,38 @@
 -- The connection of a member to itself: each MessagePack value written to it is received from it soon after. It has
 -- the methods of lunode.conn that rpc/wire uses, so a call to oneself takes the same path as any other.
 
+local decoders = require "lunode.decoder"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
 
 local M = {}
 
 local HIGH = 1 << 20 -- bytes queued, above which `write` returns false
-local LIMITS = { max_values = 0xffffffff } -- the sender has limited the size
+local DECODER = { decoder = "lunode.calls", max_message = 1 << 29, max_values = 1 << 29 } -- the sender has limits
 
----@param on_message fun(conn: lunode.conn, message: any)
+---@param on_message fun(conn: lunode.conn, message: any, count: integer?)
 ---@param on_writable fun(conn: lunode.conn)
 ---@return lunode.conn
 function M.new(on_message, on_writable)
   local conn = {} ---@type any
-  local queue, spare, queued, total, is_open, is_scheduled = {}, {}, 0, 0, true, false
+  local decoder = decoders.new(DECODER)
+  local queue, queued, total, is_open, is_scheduled = {}, 0, 0, true, false
 
   local function deliver()
-    local batch, was_full = queue, queued > HIGH
-    queue, spare, queued, total = spare, queue, 0, total + queued
+    local was_full = queued > HIGH
+    for i = 1, #queue do -- not in `write`, because feeding ends the views that its caller may have
+      decoder:feed(queue[i])
+      queue[i] = nil
+    end
+    queued, total = 0, total + queued
     if was_full and is_open then
       on_writable(conn)
     end
-    for i = 1, #batch do
-      local bytes = batch[i]
-      batch[i] = nil
-      if is_open then
-        on_message(conn, (msgpack.decode(bytes, 1, was_full and LIMITS or nil)))
+    while is_open do
+      local kind, message, count = decoder:next()
+      if not kind then
+        return assert(not message, message)
       end
+      on_message(conn, message, count)
     end
   end
 
