@@ -69,6 +69,7 @@ local METHODS = [[
       local _ <close> = setmetatable({}, { __close = function() state.running = state.running - 1 end })
       task.sleep(seconds)
     end,
+    forward = function(_, id, name, ...) return self.peers:call(id, name, { ... }, { timeout = 30 }) end,
     bounce = function(ctx, depth, value)
       local function call() return self.peers:call(ctx.peer, "bounce", { depth - 1, value }, { timeout = 30 }) end
       if depth == 2 then return task.spawn(call):join() end
@@ -147,6 +148,27 @@ describe("links under load", function()
     assert.equal(0, cluster:get "n1".state.lost)
   end)
 
+  it("stay connected while large calls time out faster than the network carries them", function()
+    local _, cluster, run = start(METHODS, 2, { bandwidth = 1 << 20 })
+    local big = MIB:rep(8)
+    run("n1", function(self)
+      for _ = 1, 12 do self.peers:call("n2", "size", { big }, { timeout = 0.1 }) end
+    end)
+    assert.equal(0, cluster:get "n1".state.lost)
+    assert.same({ ok = 1 }, run("n1", many(1, "n2", "size", { "" }, { timeout = 60 })))
+  end)
+
+  it("carry a member's own calls while its handlers' calls fill their limit", function()
+    local _, cluster, run = start(METHODS, 2)
+    links_of(cluster, "n1").outgoing.n2.max_calls = 2
+    assert.same({ ok = 1 }, run("n1", function(self, task)
+      task.spawn(many(20, "n1", "forward", { "n2", "hold", 5 }, LONG), self, task)
+      task.sleep(0.1)
+      return many(1, "n2", "size", { "" })(self, task)
+    end))
+    assert.equal(8, cluster:get "n2".state.most)
+  end)
+
   it("carry calls while a writer keeps the queue full", function()
     local _, _, run = start([[
       local function fill(id) while state.is_on and self.peers:write(id, ("x"):rep(1 << 18)) do end end
@@ -182,6 +204,27 @@ describe("members", function()
       end
     end)
   end
+
+  it("can all answer a member that starts last in a cluster of 100", function()
+    local world, all, answerable = sim.new { latency = 0.01 }, {}, 0
+    for i = 1, 100 do all["n" .. i] = ("n%d:7001"):format(i) end
+    for i = 100, 1, -1 do
+      local id = "n" .. i
+      world:run(i == 1 and 3 or 0)
+      world:node(id, function()
+        local links = require("lunode.node.custom.links").new(id)
+        links.is_replicated = true -- the lists differ, to spare the connections among the others
+        links.callbacks = {
+          on_connect = function(other) return i == 1 and links.outgoing[other]:write "ask" end,
+          on_read = function() answerable = answerable + (links.outgoing.n1 and 1 or 0) end,
+        }
+        links:set_members(i == 1 and all or { n1 = all.n1, [id] = all[id] })
+        assert(not links:open("test", { cluster = { listen = "0.0.0.0:7001" } }))
+      end)
+    end
+    world:run(1)
+    assert.equal(99, answerable)
+  end)
 
   it("are listed while connected, and show why they were lost", function()
     local world, cluster, run = start(METHODS, 3)

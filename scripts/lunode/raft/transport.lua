@@ -172,7 +172,7 @@ end
 local function on_answer(self, peer, conn, frame)
   if peer.conn ~= conn then
     return
-  elseif conn.data.known then
+  elseif peer.ready or conn.data.known then
     if not peer.ready or type(frame) == "table" and frame[1] == "pong" then
       return
     elseif self.options.on_message then
@@ -526,7 +526,7 @@ local function end_oldest_stranger(self)
       oldest = (not oldest or conn.data.number < oldest.data.number) and conn or oldest
     end
   end
-  if count > MAX_STRANGERS then
+  if count > MAX_STRANGERS and count > MAX_STRANGERS + #sorted.keys(self.peers) then -- all members may connect at once
     self.connections[oldest] = nil
     oldest:abort()
   end

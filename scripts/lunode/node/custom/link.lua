@@ -2,8 +2,8 @@
 --
 -- A receiver never stops reading and starts every handler at once, so that replies and pings always get through and a
 -- handler can call other members. The sender bounds the memory of both: it limits its unanswered calls, and further
--- ones wait. Calls made by a handler, or by its tasks, have a larger limit and their own queue, because the calls that
--- fill the ordinary limit may be waiting for them.
+-- ones wait. Calls made by a handler, or by its tasks, have their own queue and limits, because the other calls may be
+-- waiting for them. Neither kind can take the room of the other.
 --
 -- A request is encoded once, and has the same msgid on all links. The notification "$/timeout" sets the timeout of the
 -- requests that follow it.
@@ -26,7 +26,9 @@ M.MAX_CALLS, M.NESTED_FACTOR = 16384, 4 -- unanswered calls, and how many times 
 M.ids = { next = 0 } -- the source of msgids
 local MAX_BYTES = 64 << 20 -- of unanswered calls
 local RESERVED = 1 << 20 -- bytes of unanswered calls that are sent even if the socket's queue is full
+local MAX_QUEUED = 2 * M.MAX_MESSAGE -- unless it has this many: calls that have timed out still occupy it
 local MAX_HELD = 16 << 20 -- bytes of waiting calls that are kept encoded; others are encoded again in their turn
+local OLD_QUEUE = 1024 -- release 0.3.0 stops reading, pings included, when this many calls wait for its 64 handlers
 local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 
 ---@alias lunode.node.custom.on_end fun(request: table, id: string, value: any, err: lunode.rpc.error?, wake: function)
@@ -38,6 +40,7 @@ local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 ---@field size integer  of its encoding
 ---@field deadline number
 ---@field timeout number
+---@field kind "direct"|"nested"  its queue
 ---@field on_end lunode.node.custom.on_end  called once for each link that has taken it, unless it is withdrawn
 ---@field unencoded? lunode.node.custom.link[]  the links that need `params`
 ---@field [string] any  the caller's own state
@@ -47,14 +50,12 @@ local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 ---@field connection lunode.rpc.connection
 ---@field incarnation string  identifies the member's process; "" in release 0.3.0
 ---@field calls lunode.rpc.deadlines  the requests, sent or waiting
----@field count integer  of unanswered calls
----@field private bytes integer  of unanswered calls
 ---@field private max_calls integer
 ---@field private timeout number  seconds that the receiver gives each handler
 ---@field private held table<integer, table>  the entries of the two queues, by msgid
 ---@field private held_bytes integer
----@field private nested table  the queue of calls made by handlers
----@field private queue table  the queue of other calls
+---@field private nested table  calls made by handlers: a list of waiting ones, the `count` and `bytes` of those sent
+---@field private direct table  the same for other calls
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.link" }
 
@@ -63,8 +64,9 @@ local metatable = { __index = methods, __name = "lunode.node.custom.link" }
 ---@param params table
 ---@param timeout number?
 ---@param on_end lunode.node.custom.on_end
+---@param is_nested? boolean
 ---@return lunode.node.custom.request, string bytes
-function M.request(name, params, timeout, on_end)
+function M.request(name, params, timeout, on_end, is_nested)
   local id = M.ids.next
   M.ids.next = (id + 1) & 0xffffffff
   local ok, bytes = pcall(wire.encode_request, id, name, params)
@@ -74,7 +76,7 @@ function M.request(name, params, timeout, on_end)
   timeout = timeout or M.TIMEOUT
   return {
     id = id, name = name, params = params, size = #bytes, deadline = loop.clock() + timeout, timeout = timeout,
-    on_end = on_end, task = false, replies = false,
+    kind = is_nested and "nested" or "direct", on_end = on_end, task = false, replies = false,
   }, bytes
 end
 
@@ -82,13 +84,14 @@ local function too_large(what, size)
   return ("%s was not sent: it is %d bytes, but a message can have at most %d"):format(what, size, M.MAX_MESSAGE)
 end
 
-local function has_room(self, factor)
-  return self.count < self.max_calls * factor
-    and (self.bytes < RESERVED or not self.connection.full and self.bytes < MAX_BYTES * factor)
+local function has_room(self, queue)
+  local connection = self.connection
+  return queue.count < self.max_calls * queue.factor and queue.bytes < MAX_BYTES * queue.factor
+    and (not connection.full or queue.bytes < RESERVED and connection.conn:stats().queued < MAX_QUEUED)
 end
 
 -- If the write fails, the connection is closing, and `lose` ends the call.
-local function transmit(self, request, bytes, has_waited)
+local function transmit(self, queue, request, bytes, has_waited)
   local connection, is_other = self.connection, request.timeout ~= self.timeout
   if has_waited or is_other and self.incarnation == "" then
     connection:send_notification("$/deadline", { request.id, math.max(request.deadline - loop.clock(), 0) })
@@ -96,7 +99,7 @@ local function transmit(self, request, bytes, has_waited)
     self.timeout = request.timeout
     connection:send_notification("$/timeout", { request.timeout })
   end
-  self.count, self.bytes = self.count + 1, self.bytes + request.size
+  queue.count, queue.bytes = queue.count + 1, queue.bytes + request.size
   if connection.conn:write(bytes) == false then
     connection.full = true
   end
@@ -108,8 +111,8 @@ local function release(self, entry)
   self.held_bytes = self.held_bytes - (entry.bytes and #entry.bytes + OVERHEAD or 0)
 end
 
-local function drain(self, queue, factor)
-  while queue.first and has_room(self, factor) do
+local function drain(self, queue)
+  while queue.first and has_room(self, queue) do
     local entry = queue.first
     local request, ok, bytes = entry.request, true, entry.bytes
     release(self, entry)
@@ -117,7 +120,7 @@ local function drain(self, queue, factor)
       ok, bytes = pcall(wire.encode_request, request.id, request.name, request.params)
     end
     if ok and #bytes <= M.MAX_MESSAGE then
-      transmit(self, request, bytes, true)
+      transmit(self, queue, request, bytes, true)
     else
       self.calls.entries[request.id] = nil
       request:on_end(self.id, nil, errors.definite("EINVAL", "the arguments changed while the call waited"),
@@ -128,23 +131,23 @@ end
 
 ---Sends the waiting calls that have room.
 function methods:pump()
-  drain(self, self.nested, M.NESTED_FACTOR)
-  drain(self, self.queue, 1)
+  drain(self, self.nested)
+  drain(self, self.direct)
 end
 
 ---@param request lunode.node.custom.request
 ---@param bytes string
 ---@return lunode.rpc.error? refusal
 function methods:send(request, bytes)
-  local calls, id = self.calls, request.id
+  local calls, id, queue = self.calls, request.id, self[request.kind]
   if #bytes > M.MAX_MESSAGE then
     return errors.definite("EMSGSIZE", too_large(request.name, #bytes))
   elseif calls.entries[id] then
     return errors.definite("EBUSY", "the msgid is still in use, 2^32 calls later")
   end
   calls:add(id, request)
-  if not (self.queue.first or self.nested.first) and has_room(self, 1) then
-    return transmit(self, request, bytes, false)
+  if not queue.first and has_room(self, queue) then
+    return transmit(self, queue, request, bytes, false)
   end
   local entry = { request = request, bytes = self.held_bytes + #bytes < MAX_HELD and bytes }
   if entry.bytes then
@@ -154,9 +157,7 @@ function methods:send(request, bytes)
     table.insert(request.unencoded, self)
   end
   self.held[id] = entry
-  local caller = scheduler.current()
-  list.append(caller and caller.origin == self.connection.gate and self.nested or self.queue, entry)
-  self:pump()
+  list.append(queue, entry)
 end
 
 ---Forgets a request if it is still waiting.
@@ -169,9 +170,10 @@ function methods:withdraw(request)
 end
 
 local function settle(self, request)
-  self.count, self.bytes = self.count - 1, self.bytes - request.size
-  if self.queue.first or self.nested.first then
-    self:pump()
+  local queue = self[request.kind]
+  queue.count, queue.bytes = queue.count - 1, queue.bytes - request.size
+  if queue.first then
+    drain(self, queue)
   end
 end
 
@@ -242,10 +244,11 @@ end
 ---@return lunode.node.custom.link
 function M.new(connection, incarnation)
   local self = setmetatable({
-    id = connection.address, connection = connection, incarnation = incarnation, count = 0, bytes = 0,
-    max_calls = incarnation == "" and 1024 or M.MAX_CALLS, -- release 0.3.0 stops reading if it gets more
+    id = connection.address, connection = connection, incarnation = incarnation,
+    max_calls = incarnation == "" and OLD_QUEUE // (1 + M.NESTED_FACTOR) or M.MAX_CALLS,
     timeout = M.TIMEOUT, held = {}, held_bytes = 0,
-    nested = { first = false, last = false }, queue = { first = false, last = false },
+    nested = { first = false, last = false, count = 0, bytes = 0, factor = M.NESTED_FACTOR },
+    direct = { first = false, last = false, count = 0, bytes = 0, factor = 1 },
   }, metatable)
   self.calls = deadlines.new(function(_, request)
     expire(self, request)

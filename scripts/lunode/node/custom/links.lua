@@ -44,6 +44,7 @@ local RPC_OPTIONS = {
 ---@field lost table<string, string>  by id, why the connection was lost, until there is a new one
 ---@field lists table<string, string>  by id, the member list that it has sent
 ---@field duplicates table<string, { text: string, at: number }>  by id, the last refusal of a second process
+---@field gate table  the `origin` of tasks that work for a handler
 ---@field private reported table<string, string>  by id, the difference between the lists that was logged
 ---@field private by_conn table<lunode.conn, lunode.node.custom.link>
 ---@field private settings table  for rpc/wire
@@ -116,7 +117,8 @@ local function receiver(self)
     elseif kind == 2 and frame[2] == "$/timeout" then
       connection.handler_time = frame[3][1]
     elseif kind == 2 and frame[2] == "$/members" then
-      self.lists[connection.address] = tostring(frame[3][1])
+      local list = tostring(frame[3][1])
+      self.lists[connection.address] = list == self.list and self.list or list -- one copy, not one for each member
       compare(self, connection.address)
     else
       dispatch.on_message(conn, frame, count)
@@ -196,7 +198,7 @@ function M.new(id)
   settings.accepted, settings.ids = false, link.ids -- only accepted connections would stop reading
   local self = setmetatable({
     id = id, members = {}, list = "", methods = handlers, callbacks = {}, outgoing = {}, by_conn = {}, lost = {},
-    former = {}, lists = {}, reported = {}, duplicates = {}, settings = settings,
+    former = {}, lists = {}, reported = {}, duplicates = {}, settings = settings, gate = settings.gate,
   }, metatable)
   self.on_message = receiver(self)
   add_link(self, loopback.new(self.on_message, function(conn) on_writable(self, conn) end), id, id)
@@ -275,7 +277,7 @@ function methods:is_busy()
       return true
     end
   end
-  return self.settings.gate.active > 0
+  return self.gate.active > 0
 end
 
 ---@param tls lunode.raft.tls_options

@@ -167,8 +167,9 @@ end
 local function gather(member, what, waiter, name, args, options, count)
   local ids, outgoing = options.members or member.ids, member.links.outgoing
   check_members(member, what, ids, count)
-  local request, bytes = link.request(name, params_of(args), options.timeout, on_reply)
-  local replies, failures = {}, {}
+  local request, bytes = link.request(name, params_of(args), options.timeout, on_reply,
+    waiter.origin == member.links.gate)
+  local replies, failures = { nil, nil }, {} -- with room for the usual majority
   request.replies, request.failures, request.count, request.total = replies, failures, count, #ids
   for i = 1, #ids do
     local id = ids[i]
@@ -216,7 +217,8 @@ function methods:call(id, name, args, options)
     rpc_options.check(options, CALL, "peers:call")
   end
   local waiter, to = scheduler.waiter "peers:call", member.links.outgoing[id]
-  local request, bytes = link.request(name, params_of(args), options and options.timeout, on_only_reply)
+  local request, bytes = link.request(name, params_of(args), options and options.timeout, on_only_reply,
+    waiter.origin == member.links.gate)
   local err = not to and not_connected(id) or to:send(request, bytes)
   bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)
   if err then
