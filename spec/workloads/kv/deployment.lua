@@ -109,6 +109,10 @@ function methods:has_fault(kind)
   return false
 end
 
+function methods:has_lost_data()
+  return self:has_fault "bit_rot" or self:has_fault "file_cut" or self:has_fault "file_lost"
+end
+
 ---Does what `lunode check` does.
 function methods:check_store(name, store)
   local report = check_rows.check(store, tostring, function() end)
@@ -139,7 +143,7 @@ function methods:ids(group)
   local leader, ids = self:leader(group), {}
   local all = leader and (leader.cluster and leader.cluster.core.config.ids or { group.members[1].id })
   for _, id in ipairs(all or {}) do
-    ids[#ids + 1] = not (self.members[id].is_corrupt and self:has_fault "bit_rot") and id or nil
+    ids[#ids + 1] = not (self.members[id].is_corrupt and self:has_lost_data()) and id or nil
   end
   return ids
 end
@@ -151,7 +155,7 @@ function methods:cannot_bootstrap()
     has_corrupt = has_corrupt or member.is_corrupt
     has_started = has_started or member.node and not (member.node.cluster and not member.node.cluster.core)
   end
-  return has_corrupt and not has_started and self:has_fault "bit_rot"
+  return has_corrupt and not has_started and self:has_lost_data()
 end
 
 local function has_settled(self, group)

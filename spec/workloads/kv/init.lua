@@ -2,6 +2,7 @@
 
 local calls = require "spec.workloads.kv.calls"
 local deployments = require "spec.workloads.kv.deployment"
+local health = require "spec.workloads.health"
 local history = require "lunode.sim.history"
 local kv_kit = require "spec.sim.kv_kit"
 local list_append = require "spec.support.list_append"
@@ -14,6 +15,7 @@ local SECONDS, QUIET = 7, 2 -- heavy faults let few commands through, so some co
 
 -- A node that syncs once a second may lose acknowledged writes in a power cut or when its disk fails.
 local WITHOUT_DISK_FAULTS = { "kill", "pause", "reset", "slow_reader", "disk_latency", "clock_jump" }
+local DAMAGE = { "read_error", "bit_rot", "file_cut", "file_lost" }
 local WITH_DAMAGE = { "kill", "isolate", "reset" } -- few other kinds, so that most of these seeds draw damage
 
 local function start_client(run, name, fn)
@@ -108,15 +110,19 @@ local function check(run)
   assert(run.histories.list:check "list")
   for _, key in ipairs(run.lists) do
     -- Custom commands are refused until a member that died before it could report its version is removed.
-    ask(deployment:has_fault "bit_rot" and { "SET", key, "still serves" } or { "RUN", "SET", key, "still serves" })
+    ask(deployment:has_lost_data() and { "SET", key, "still serves" } or { "RUN", "SET", key, "still serves" })
     assert(ask { "GET", key } == "still serves")
   end
   deployment:settle()
   deployment:check()
+  run.health:check_lasting_fault(not deployment.etcd and deployment:ids(deployment.groups[1]) or {}, function(id)
+    return kv_kit.ask_at(world, { host = id, port = server.PORT, patience = 5 }, { "DEL", "absent" })[1] == 0
+  end)
 end
 
 ---@param world lunode.sim.world
 return function(world)
+  local watch = health.watch(world)
   local deployment, rng = deployments.new(world), world:stream "workload"
   local tag = deployment.topology == "sharded" and "{lists}" or ""
   local run = {
@@ -125,14 +131,14 @@ return function(world)
     types = rng:chance(0.3) and noise.TYPES or { rng:pick(noise.TYPES), rng:pick(noise.TYPES) },
     has_databases = not deployment.etcd and rng:chance(0.3),
     lists = { tag .. "w", tag .. "x", tag .. "y", tag .. "z" }, transactions = history.new { world = world },
-    histories = {},
+    histories = {}, health = watch,
   }
   for _, model in ipairs { "register", "counter", "list" } do
     run.histories[model] = history.new { world = world }
   end
   world:sometimes("the topology is " .. deployment.topology, true)
   world:explore {
-    duration = SECONDS, quiet = QUIET, also = deployment.has_disk_damage and { "read_error", "bit_rot" } or nil,
+    duration = SECONDS, quiet = QUIET, also = deployment.has_disk_damage and DAMAGE or nil,
     kinds = deployment.sync == "everysec" and WITHOUT_DISK_FAULTS or deployment.has_disk_damage and WITH_DAMAGE or nil,
   }
   start_clients(run)

@@ -1,18 +1,17 @@
 -- A workload of faults that last, and that meet each other and the repairs that they cause, for kv and for a service.
--- The whole-product workloads end every fault within seconds. Each seed draws a few steps; after each of them:
+-- Each seed draws a few steps. After each of them, beside the properties of ../health.lua:
 --
---   * a cluster whose members all report that they are healthy takes writes, and gives them the right time
+--   * a healthy cluster gives writes the right time
 --   * an acknowledged write that a fault has left on some disk is still on one
 --   * a row that was wrong on one member is wrong on no other
---   * no leader contradicts a committed entry, unless a disk has returned to an older image
 
 local directories = require "lunode.sim.directory"
+local health = require "spec.workloads.health"
 local kit = require "spec.sim.health_kit"
-local sim_store = require "lunode.sim.store"
 local sorted = require "lunode.sorted"
 
 local STEPS = 6
-local SETTLE = 8 -- seconds in which members notice a fault: longer than a sync may take, and a repair waits
+local SETTLE = health.SETTLE
 
 local function is_up(run, name)
   local node = run.cluster:node(name)
@@ -65,7 +64,6 @@ local function check_copies(run)
   for _, name in ipairs(run.cluster.names) do
     look_at(run, name)
     local node = is_up(run, name)
-    assert(run.is_restored or not (node and node.health.causes.forked), "a leader lacks an acknowledged write")
     wrong = wrong + (node and node.cluster.store:get(run.cluster.row "k") == run.cluster.encode "wrong" and 1 or 0)
   end
   assert(wrong <= 1, "a repair has copied a wrong row")
@@ -75,16 +73,6 @@ local function check_copies(run)
 end
 
 -- ---------------------------------------------------------------- progress
-
-local function is_healthy(run)
-  for _, name in ipairs(run.cluster.names) do
-    local node = is_up(run, name)
-    if not node or node.health:problem() or not node.cluster:leader() then
-      return false
-    end
-  end
-  return true
-end
 
 local function write(run, name)
   run.count = run.count + 1
@@ -97,20 +85,18 @@ local function write(run, name)
 end
 
 local function check_progress(run)
-  for _, name in ipairs(run.cluster.names) do
-    local world, was_healthy, began = run.world, is_healthy(run), run.world.now
-    if was_healthy and not write(run, name) then
-      world:run(SETTLE) -- a member notices a stalled disk only after it has written
-      assert(not is_healthy(run) or write(run, name), "a healthy cluster takes no writes")
-    elseif was_healthy then
+  run.health:check_progress(run.cluster.names, function(name)
+    local world, began = run.world, run.world.now
+    if write(run, name) then
       local time = -math.huge
       for _, other in ipairs(run.cluster.names) do -- a follower that has forwarded the write may not have applied it
         local node = run.cluster:node(other)
         time = node and math.max(time, node.cluster.time / 1000 - run.epoch) or time
       end
       assert(time > began - 2 and time < world.now + 2, "one wrong clock has set the time of a write")
+      return true
     end
-  end
+  end)
 end
 
 -- ---------------------------------------------------------------- steps
@@ -144,7 +130,7 @@ end
 function steps.falsify(run, name)
   if not run.is_falsified and run.copies[name].k then
     run.is_falsified, run.copies[name].k = true, nil
-    sim_store.corrupt(run.cluster:node(name).cluster.store, run.cluster.row "k", run.cluster.encode "wrong")
+    run.health:falsify(run.cluster:node(name).cluster.store, run.cluster.row "k", run.cluster.encode "wrong")
     run.written.k = has_copy(run, "k")
   end
 end
@@ -167,7 +153,7 @@ end
 -- Each returns a function that takes away what the member writes from now on.
 local function roll_back(run, name)
   local older = run.world:fault { kind = "disk_rollback", nodes = { name } }
-  run.is_restored = true
+  run.health.may_lose_entries = true
   return function()
     older:stop()
   end
@@ -223,10 +209,10 @@ local FAULTS = { "stop", "stall", "skew", "falsify", "rot", "lose_store", "resto
 ---@param world lunode.sim.world
 return function(world)
   world.replicas = nil -- the simulator would report the wrong row itself
-  local rng = world:stream "workload"
+  local rng, watch = world:stream "workload", health.watch(world)
   local cluster = kit.start(world, rng:pick { "kv", "service" })
   local run = {
-    world = world, rng = rng, cluster = cluster, written = { k = true }, copies = {}, count = 0,
+    world = world, rng = rng, cluster = cluster, written = { k = true }, copies = {}, count = 0, health = watch,
     loss = world:stream("loss"):pick { roll_back, cut_log },
     epoch = world:get("n1"):wall_clock(world.now) - world.now,
   }

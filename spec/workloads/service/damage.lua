@@ -3,7 +3,6 @@
 
 local msgpack = require "lunode.msgpack"
 local operator = require "spec.workloads.service.operator"
-local sim_store = require "lunode.sim.store"
 
 local M = {}
 
@@ -63,8 +62,8 @@ local function corrupt_silently(run)
     local machine = is_running(host) and host.member.machine
     local row = machine and machine:prefix(key) .. key .. ".seal"
     if not host.has_bad_disk and row and machine.store:get(row) then
-      host.has_bad_disk, world.replicas = true, nil
-      sim_store.corrupt(machine.store, row, msgpack.encode "corrupt")
+      host.has_bad_disk = true
+      run.health:falsify(machine.store, row, msgpack.encode "corrupt")
     elseif host.has_bad_disk and machine and host.member.driver.health.causes.outvoted then
       run.journal.exposed_seals.corrupt = not is_copied and world.now or nil
       world:sometimes("a corrupt member is found", true)

@@ -114,12 +114,15 @@ local function complete_deployment(run)
   end
 end
 
+local function probe_at(run, name)
+  return with_client(run, run.deployment:members(), function()
+    return run.node:require("spec.workloads.service.clients").probe(run, name)
+  end)
+end
+
 local function probe(run, except)
-  local hosts = run.deployment:members()
-  for _, host in ipairs(hosts) do
-    local err = host ~= except and with_client(run, hosts, function()
-      return run.node:require("spec.workloads.service.clients").probe(run, host.name)
-    end)
+  for _, host in ipairs(run.deployment:members()) do
+    local err = host ~= except and probe_at(run, host.name)
     if err then
       return err
     end
@@ -300,6 +303,16 @@ local function check_backup(run, backup, entries)
   run.world:sometimes("a backup is restored", true)
 end
 
+local function check_status(run)
+  local names = {}
+  for i, host in ipairs(run.deployment.topology == "replicated" and run.deployment:members() or {}) do
+    names[i] = host.name
+  end
+  run.health:check_lasting_fault(names, function(name)
+    return not probe_at(run, name)
+  end)
+end
+
 function M.check(run)
   recover(run)
   local entries = drain(run)
@@ -307,6 +320,7 @@ function M.check(run)
   check_watchers(run)
   check_idle(run)
   check_members(run)
+  check_status(run)
   if run.backup and not run.backup.host.has_bad_disk then
     for _, watcher in ipairs(run.watchers) do
       watcher.is_stopped = true

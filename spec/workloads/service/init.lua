@@ -4,6 +4,7 @@
 local damage = require "spec.workloads.service.damage"
 local deployments = require "spec.workloads.service.deployment"
 local finale = require "spec.workloads.service.finale"
+local health = require "spec.workloads.health"
 local indexes = require "lunode.service.state.indexes"
 local journals = require "spec.workloads.service.journal"
 local operator = require "spec.workloads.service.operator"
@@ -167,12 +168,13 @@ function M.run(world, topology)
   local drawn = rng:pick { "standalone", "replicated", "replicated", "replicated", "replicated", "sharded", "sharded",
     "sharded" }
   observe(world)
+  local watch = health.watch(world)
   local deployment = deployments.start(world, rng, topology or drawn)
   local is_bootstrapped = deployment.groups and rng:chance(0.85) and bootstrap(deployment)
   local run = {
     world = world, rng = rng, deployment = deployment, journal = journals.new(deployment), ends = world.now + SECONDS,
     keys = table.move(journals.KEYS, 1, rng:integer(1, 3), 1, {}), inbox = {}, tasks = 0, watchers = {}, users = 0,
-    shadows = {},
+    shadows = {}, health = watch,
     pause = rng:spread(0.05, 0.5), slowness = rng:pick { 0, 0.1, 0.4 },
     brief_rows = rng:pick { 0, 20, deployment.groups and 20 or 0 },
   }
