@@ -91,6 +91,12 @@ describe("a runner", function()
     assert.same({ true, "", n = 2 }, (run(function() return guarded.rep("", math.maxinteger) end)))
   end)
 
+  it("repeats strings as Lua does", function()
+    for times = -1, 9 do
+      assert.equal(("abc"):rep(times), run(function() return guarded.rep("abc", times) end)[2])
+    end
+  end)
+
   it("limits the memory that a call keeps, not its garbage", function()
     local list = { ("x"):rep(100000):byte(1, -1) }
     for _, fn in ipairs {
