@@ -569,7 +569,7 @@ describe("a table whose last blocks change while the store is open", function()
 end)
 
 for _, engine in ipairs { "leveldb", "rocksdb" } do
-  describe(("a store of %s whose MANIFEST is cut short"):format(engine), function()
+  describe(("a store of %s whose MANIFEST is damaged"):format(engine), function()
     local tmp = require "lunode.test.tmp"
 
     local function find(pattern)
@@ -577,8 +577,28 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
       return listing:read "l"
     end
 
+    it("fails its scrub while it is open, as it does for CURRENT", function()
+      local dir = tmp.dir() .. "/data"
+      local s <close>, err, code = store.open(dir, { engine = engine })
+      if code == "ENOSYS" then
+        return pending(err)
+      end
+      for _, path in ipairs { find(dir .. "/db/MANIFEST-*"), dir .. "/db/CURRENT" } do
+        local whole = tmp.read(path)
+        for _, damaged in ipairs { "", whole:sub(1, 10) .. "?" .. whole:sub(12), false } do
+          os.remove(path)
+          if damaged then
+            tmp.write(path, damaged)
+          end
+          assert.equal("ECORRUPT", select(3, s:scrub(1 << 20)))
+          tmp.write(path, whole)
+          assert.is_true(s:scrub(1 << 20))
+        end
+      end
+    end)
+
     for _, starts in ipairs { 1, 3 } do
-      it(("is damaged, and keeps the table that the lost record named (start %d)"):format(starts), function()
+      it(("does not open after a cut, and keeps its tables (start %d)"):format(starts), function()
         local dir = tmp.dir() .. "/data"
         local s, err, code = store.open(dir, { engine = engine })
         if code == "ENOSYS" then

@@ -1,8 +1,11 @@
 #include "store_health.h"
 
 #include "store_impl.h"
+#include "wal_repair.h"
 
 #include <errno.h>
+#include <limits.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -37,6 +40,15 @@ static int read_rows(struct ln_store *s, struct ln_engine_iter *iter, size_t byt
     return rc;
 }
 
+/* The engine reads these files only when it opens, and then it is too late to save the rows. */
+static int finish_pass(const struct ln_store *s, struct ln_detail *cause) {
+    char path[PATH_MAX];
+    if (s->sim || !s->dir || snprintf(path, sizeof path, "%s/db", s->dir) >= (int)sizeof path)
+        return LN_EOF;
+    int rc = ln_wal_verify(path, cause);
+    return rc == LN_ECORRUPT || rc == -EIO ? rc : LN_EOF;
+}
+
 int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
     if (!s->engine || !s->ops->durable)
         return LN_EOF;
@@ -47,6 +59,8 @@ int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
     int rc = s->ops->scrub ? s->ops->scrub(s->engine, &cause) : LN_OK;
     if (rc == LN_OK)
         rc = iter ? read_rows(s, iter, bytes, &cause) : -ENOMEM;
+    if (rc == LN_EOF)
+        rc = finish_pass(s, &cause);
     if (iter)
         s->ops->iter_close(iter);
     if (view)

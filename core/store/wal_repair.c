@@ -16,7 +16,8 @@
 
 enum {
     NAME = 64,
-    BATCH_HEADER = 12, /* sequence:u64 count:u32, little-endian */
+    BATCH_HEADER = 12,  /* sequence:u64 count:u32, little-endian */
+    VERIFIED = 4 << 20, /* bytes of a MANIFEST that is in use: the event loop waits meanwhile */
     SECTOR = 512,
     SECTOR_LEAST = 16, /* bytes of one that count: a record may end in some zeros */
 };
@@ -33,7 +34,7 @@ struct file {
 struct repair {
     const char *path;
     int dir;
-    bool rocksdb;
+    bool rocksdb, is_open;
     struct ln_detail *detail;
     uint64_t oldest; /* log that is not in tables */
     uint64_t last;   /* sequence number; no row in a table has a higher one */
@@ -71,6 +72,11 @@ static int scan(struct repair *r, struct file *f, size_t keep, record_fn *on_rec
             on_record(r, f, &reader->record);
         if (!f->hole)
             f->end = reader->end;
+        if (r->is_open && (f->hole || f->end > VERIFIED)) {
+            f->damaged = f->hole; /* no power failure explains it */
+            rc = LN_EOF;
+            break;
+        }
     }
     ln_wal_reader_free(reader);
     close(fd);
@@ -288,6 +294,21 @@ int ln_wal_repair(const char *path, bool rocksdb, struct ln_detail *detail) {
     if (r.dir < 0)
         return errno == ENOENT ? LN_OK : ln_detail_set(detail, -errno, "%s: %m", path);
     int rc = repair(&r);
+    close(r.dir);
+    return rc;
+}
+
+int ln_wal_verify(const char *path, struct ln_detail *detail) {
+    struct repair r = {.path = path, .is_open = true, .detail = detail};
+    struct file manifest = {0};
+    r.dir = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (r.dir < 0)
+        return fail(&r, "", -errno);
+    int rc = read_current(&r, manifest.name);
+    if (rc == LN_OK)
+        rc = scan(&r, &manifest, SIZE_MAX, on_edit);
+    if (rc == LN_EOF || (rc == LN_OK && manifest.end == 0))
+        rc = ln_detail_set(detail, LN_ECORRUPT, "%s has lost its CURRENT or MANIFEST", path);
     close(r.dir);
     return rc;
 }

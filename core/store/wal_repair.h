@@ -11,7 +11,7 @@
  * damage. What is cut off FILE stays in FILE.torn until the engine has been written to and opened
  * again: the power may have failed between the sync and that batch.
  *
- * REQUIRES: nobody has the engine open. */
+ * REQUIRES: nobody has the engine open, except for ln_wal_verify. */
 #ifndef LUNODE_WAL_REPAIR_H
 #define LUNODE_WAL_REPAIR_H
 
@@ -22,5 +22,8 @@
 /* LN_OK; LN_ECORRUPT, with the file and the place: something that was synced is damaged, and
  * nothing was changed; or why a file cannot be read or written. rocksdb: else it is LevelDB's. */
 int ln_wal_repair(const char *path, bool rocksdb, struct ln_detail *detail);
+
+/* Verifies CURRENT and the checksums of the MANIFEST, and changes nothing. Returns the same. */
+int ln_wal_verify(const char *path, struct ln_detail *detail);
 
 #endif
