@@ -112,6 +112,16 @@ describe("a script's settings", function()
     end
   end)
 
+  it("are redacted in the JSON of either library, also inside other JSON", function()
+    local secret, encoders = 'wJal/K7+"\b\f\127=', { require("cjson").encode, require("lunode.json").encode, tostring }
+    assert(read({ key = settings.secret }, { "--key", secret }))
+    for _, inner in ipairs(encoders) do
+      for _, outer in ipairs(encoders) do
+        assert.not_matches("wJal", secrets.redact(outer(inner(secret))))
+      end
+    end
+  end)
+
   it("refuse a value of another type, a missing value, and the name of a node's option", function()
     assert.matches("%-%-port: .* a port from 0 to 65535", error_of(read({ port = 80 }, { "--port", "65536" })))
     assert.matches("LUNODE_N: .* an integer", error_of(read({ n = 1 }, {}, { LUNODE_N = "1.5" })))

@@ -35,6 +35,7 @@ local function insert(secret)
 end
 
 local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\" }
+local IN_JSON = setmetatable({ ["\b"] = "\\b", ["\f"] = "\\f", ["/"] = "\\/" }, { __index = NAMED })
 
 local function escaper(pattern, format, named)
   return function(text)
@@ -44,7 +45,10 @@ local function escaper(pattern, format, named)
   end
 end
 
+local json, cjson = escaper('[\0-\31"\\]', "\\u%04x", IN_JSON), escaper('[%c"\\/]', "\\u%04x", IN_JSON)
+
 local ESCAPES = {
+  json, cjson,
   escaper("%c", "\\x%02x", NAMED), escaper("[%c\128-\255]", "\\x%02x", NAMED), -- the log
   escaper('[%c"\\]', "\\u%04x", NAMED), escaper('[%c"\\]', "\\x%02x", NAMED), -- JSON, and the prompt
   escaper("[^%w._~-]", "%%%02X"), escaper("[^%w._~-]", "%%%02X", { [" "] = "+" }), -- URLs and forms
@@ -62,6 +66,8 @@ function M.add(secret)
   insert(secret)
   for _, escape in ipairs(ESCAPES) do
     insert(escape(secret))
+    insert(escape(json(secret))) -- an error often quotes a JSON body
+    insert(escape(cjson(secret)))
   end
   for line in secret:gmatch "[^\r\n]+" do
     if #line >= MIN_LINE then
