@@ -1,5 +1,6 @@
 -- A service's settings, files and modules: the same in `run`, `simulate` and `check`, and read again by a reload.
 local http = require "lunode.http"
+local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
@@ -107,6 +108,27 @@ describe("lunode run, with settings,", function()
       assert.matches("2 lunode: " .. message, run("run", script, "--api-key", SECRET), 1, true)
       assert.matches("1 lunode: the old code stays: " .. message, run("reload", dir .. "/data"), 1, true)
     end
+  end)
+
+  it("refuses a reload with a config file that would stop a restart, also if the script has no settings", function()
+    local conf = tmp.write(dir .. "/conf", "")
+    start(kit.script "read = { price = function() return 1 end }", "--config", conf)
+    for text, message in pairs {
+      ["vat = 7"] = "unknown key vat", ["tls_clients = 'yes'"] = "needs a certificate",
+      ["aclfile = 'absent'"] = "absent", ["requirepass_file = 'absent'"] = "absent",
+    } do
+      tmp.write(conf, text)
+      assert.matches("^1 .*the old code stays: .*" .. message, run("reload", dir .. "/data"))
+    end
+    tmp.write(conf, "log_level = 'warn'")
+    assert.matches("^0 ", run("reload", dir .. "/data"))
+  end)
+
+  it("reloads although a file that it has read at the start is gone", function()
+    local users = tmp.write(dir .. "/users", "")
+    start(release(dir, 100), "--config", tmp.write(dir .. "/conf", "api_key = 'abcd'"), "--aclfile", users)
+    os.remove(users)
+    assert.matches("^0 ", run("reload", dir .. "/data"))
   end)
 
   it("does not quote a config file that has a secret and an error", function()

@@ -13,6 +13,7 @@ local members = require "lunode.service.member"
 local node_options = require "lunode.node.process.options"
 local nodes = require "lunode.node.process"
 local options = require "lunode.options.parser"
+local reconfigure = require "lunode.node.process.reconfigure"
 local script_settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -390,7 +391,7 @@ function M.main(read_code, definition, file, words)
         },
       })
       if member then
-        member.usage = usages.new(member)
+        member.usage, source.verify = usages.new(member), reconfigure.verifier(words, settings)
         member:watch(settings.watch)
       end
       return member, not member and err .. (code == "EFOREIGN" and settings.cluster

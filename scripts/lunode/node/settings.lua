@@ -181,6 +181,7 @@ end
 ---@field package history lunode.node.settings_history
 ---@field package own table<string, string>  the types of the settings in the script's file, by name
 ---@field package warned table<string, boolean>  removed settings that are still given
+---@field verify? fun(list: lunode.options.option[]): string?  of a running node: why it would not start again
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.settings_source" }
 
@@ -293,7 +294,8 @@ end
 ---@return string? err, integer? exit_code
 function methods:read(declared)
   local list, err = self:options(declared)
-  if not list then
+  err = err or list and self.verify and self.verify(list)
+  if err or not list then
     return nil, err, EXIT_USAGE
   elseif #declared == 0 and self.base[1] and not next(self.history.types) then
     return {} -- the node itself reads the config file, and reports its errors

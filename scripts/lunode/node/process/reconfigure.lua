@@ -2,6 +2,7 @@
 -- in the log. No error in a file ends the node, and no file is opened that could block it.
 local certificates = require "lunode.node.process.certificates"
 local collections = require "lunode.collections"
+local file_io = require "lunode.file_io"
 local log = require "lunode.node.process.log"
 local logger = require "lunode.logger"
 local node_options = require "lunode.node.process.options"
@@ -12,6 +13,7 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 local RESTART = "this requires a restart"
+local MAX_FILE = 64 << 20 -- bytes
 local FILE_KEYS = {
   "config", "requirepass_file", "aclfile", "cluster_secret_file", "cluster_alternate_secret_file", "tls_cert_file",
   "tls_key_file", "tls_ca_cert_file",
@@ -63,6 +65,29 @@ end
 local function blocking_file(paths)
   local path = shell.first_special(paths)
   return path and path .. " is not a regular file, and reading it could block the node"
+end
+
+---Returns a function that tells why the node would not start with its config file as it is now. It gives no verdict if
+---a file that the node has started with is unreadable: that may be a pipe, or one that is provided for each start.
+---@param words string[]
+---@param settings table  in effect
+---@return fun(list: lunode.options.option[]): string?
+function M.verifier(words, settings)
+  return function(list)
+    for _, path in ipairs(paths_of(settings)) do
+      if not (settings.config and file_io.read_now(path, MAX_FILE)) then
+        return nil
+      end
+    end
+    return settings.config and (select(2, node_options.read(list, words, function(given)
+      for _, key in ipairs(FILE_KEYS) do
+        local err = given[key] and select(2, file_io.read_now(given[key], MAX_FILE))
+        if err then
+          return ("%s: %s"):format(key, err)
+        end
+      end
+    end)))
+  end
 end
 
 ---@param kind lunode.node.kind
