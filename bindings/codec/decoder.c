@@ -66,7 +66,8 @@ static void take_frame_field(lua_State *L, const char *key, struct ln_decoder_op
     } else if (strcmp(key, "max") == 0) {
         o->frame_max = (size_t)ln_check_count(L, "decoder.max", 1, MOST_BYTES);
     } else {
-        luaL_error(L, "unknown option 'decoder.%s'", key);
+        const char *const names[] = {"decoder.endian", "decoder.length", "decoder.max", NULL};
+        ln_unknown_option(L, lua_pushfstring(L, "decoder.%s", key), names);
     }
 }
 

@@ -530,6 +530,7 @@ local function contract(world)
       ['option \'decoder.endian\' must be "big" or "little"'] = { decoder = { length = 4, endian = "middle" } },
       ["option 'decoder.max' must be an integer from 1"] = { decoder = { length = 4, max = 0 } },
       ["unknown option 'decoder.size'"] = { decoder = { size = 4 } },
+      ["did you mean decoder.length?"] = { decoder = { lenght = 4 } },
       ["option 'decoder': fields are named; found a number"] = { decoder = { 4 } },
       ["option 'max_line' must be an integer from 1"] = { max_line = 0 },
       ["option 'max_message' must be an integer from 1"] = { max_message = 1 << 40 },

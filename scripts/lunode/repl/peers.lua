@@ -5,9 +5,11 @@
 --   kind, address, state() → string, ping() → seconds (in a task; raises), close(), closed: boolean
 
 local addresses = require "lunode.rpc.options"
+local collections = require "lunode.collections"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
+local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 
 local M = {}
@@ -30,17 +32,18 @@ local function check_options(options, what)
   if options ~= nil and type(options) ~= "table" then
     error(("%s: options must be a table, such as { timeout = 10 }, got a %s"):format(what, type(options)), 0)
   end
+  local known = what == "udp" and { "name", "timeout" } or { "name", "timeout", "user", "password", "tls" }
+  known[#known + 1] = IS_RAW[what] and "decoder" or nil
+  local unknown = suggest.unknown_key(options or {}, collections.set_of(known))
+  if unknown then
+    error(("%s: unknown option '%s'; expected one of %s"):format(what, unknown, table.concat(known, ", ")), 0)
+  end
   for name, value in pairs(options or {}) do
-    if name == "decoder" and IS_RAW[what] or name == "tls" and value == true and what ~= "udp" then
-      goto continue
-    elseif not OPTIONS[name] or what == "udp" and name ~= "name" and name ~= "timeout" then
-      error(("%s: unknown option '%s'; expected one of name, timeout%s%s"):format(what, tostring(name),
-        what == "udp" and "" or ", user, password, tls", IS_RAW[what] and ", decoder" or ""), 0)
-    elseif type(value) ~= OPTIONS[name] or value ~= value or name == "timeout" and value <= 0 then
+    if name ~= "decoder" and not (name == "tls" and value == true)
+      and (type(value) ~= OPTIONS[name] or value ~= value or name == "timeout" and value <= 0) then
       error(("%s: option '%s' must be a %s%s"):format(what, name, name == "timeout" and "positive " or "",
         OPTIONS[name]), 0)
     end
-    ::continue::
   end
   return options or {}
 end
