@@ -83,7 +83,7 @@ M.settings = settings.view(function() end)
 ---@field effects table<string, function>
 ---@field migrate? function
 ---@field migrate_row? function
----@field steps table<string, table<integer, function>>  of those two, if they were given by version
+---@field steps table<string, any>  of those two, if they were given by version; `running`: the latest of `migrate`
 ---@field serve? function
 ---@field stop? function
 ---@field settings lunode.node.setting[]

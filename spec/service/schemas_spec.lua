@@ -67,6 +67,46 @@ describe("a change of the schema", function()
     end, "migrate%[2%]: a step must be a function under the version")
   end)
 
+  for kind, rest in pairs {
+    migrate = "[3] = function(ctx) local t = ctx.tables.t t:update('1', { c = t:get('1').b }) end }",
+    migrate_row = "}, migrate_row = { [3] = function(_, row) row.c, row.b = row.b, nil end }",
+  } do
+    sim_it("keeps a renamed field for a later step of " .. kind, { seeds = 1 }, function(world)
+      local app = start(world, "string", "", "")
+      app.on("put", { id = "1", a = "old", b = "kept" })
+      assert.is_nil(app.deploy("string", "", [[
+        version = 3, tables = { t = { fields = { a = "string", c = "string?" } } },
+        migrate = { [2] = function(ctx) ctx.tables.t:put(ctx.tables.t:update("1", { a = "new" })) end, ]] .. rest))
+      assert.same({ id = "1", a = "new", c = "kept" }, app.on("get", "1"))
+    end)
+  end
+
+  sim_it("does not run a plain migrate before an earlier version's migrate_row", { seeds = 1 }, function(world)
+    assert.matches("deploy that version first", (start(world, "string", "", "").deploy("string", "",
+      "version = 3, migrate = function() end, migrate_row = { [2] = function() end }")))
+  end)
+
+  sim_it("warns of a new step for a version that the rows already have", { seeds = 1 }, function(world)
+    local app, step = start(world, "string", "", "version = 2"), "version = 2, migrate = { [2] = function() end }"
+    assert.matches("migrate[2] is new, but does not run", select(2, app.deploy("string", "", step)), 1, true)
+    assert.same({}, { app.deploy("string", '"a"', step) })
+  end)
+
+  sim_it("refuses a retyped index also if the old code lacks its secret", { seeds = 1 }, function(world)
+    local given = { old = "secret" }
+    local app = kit.start(world, kit.script(SCRIPT:format("string", '"a"', "settings = { old = service.secret }")),
+      { members = 1, settings = given })
+    app:settle()
+    app:call("n1", "fill", 1)
+    given.old, app.files.n1 = nil, kit.source(SCRIPT:format("integer", '"a"', ""))
+    world:crash "n1"
+    world:restart "n1"
+    world:run(5)
+    local member = app:member "n1"
+    assert.matches("t.a is indexed, and its type has changed", member.upgrades.refused[member.upgrades.own.id])
+    assert.matches("the setting old is missing", member.machine.code_failure)
+  end)
+
   it("passes a row that is false through steps that keep it", function()
     local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
       [2] = function() end, [3] = function(_, value) return { is_on = value } end,
@@ -87,6 +127,8 @@ describe("a change of the schema", function()
     app.deploy("integer", "", "")
     app.deploy("integer", '"a"', "")
     assert.matches("its field a is a string", app:member("n1").migrator.failure)
+    assert.matches("reload without the new index",
+      (app.deploy("integer", '"a"', "version = 2, migrate_row = function() end")))
     app.on("update", "1", { a = 100 })
     world:run(10)
     assert.same({ "1", {} }, { app.on("find", "a", 100).id, problems() })

@@ -33,6 +33,15 @@ local function add_repeated(list, old, new)
   end
 end
 
+local function add_late(list, old, new)
+  for _, kind in ipairs { "migrate", "migrate_row" } do
+    if (new.steps[kind] or {})[old.version] and not steps.next(old, kind, old.version - 1) then
+      list[#list + 1] = ("%s[%d] is new, but does not run, because the rows already have that version; if they need "
+        .. "it, move it to a higher `version`"):format(kind, old.version)
+    end
+  end
+end
+
 local function add_stricter(list, old, new)
   for _, name in ipairs(suggest.names(new.tables)) do
     local before = rawget(old.tables, name)
@@ -50,10 +59,11 @@ end
 ---@param code lunode.service.code
 ---@return string?
 function M.of(machine, code)
-  local old, new = machine.code, code.definition
+  local old, new = machine.code or machine.unconfigured, code.definition
   local list = { (select(2, pcall(failures.orphans, machine, new))) }
   if old then
     add_repeated(list, old, code)
+    add_late(list, old.definition, new)
     if old.definition.tables and new.tables and not steps.next(new, "migrate", machine.version)
       and not steps.next(new, "migrate_row", machine.version) then
       add_stricter(list, old.definition.tables, new.tables)

@@ -108,7 +108,8 @@ end
 
 -- The field of an index whose type differs from that in the running code.
 local function retyped_part(machine, index)
-  local schema = machine.code and machine.code.definition.tables
+  local code = machine.code or machine.unconfigured
+  local schema = code and code.definition.tables
   local before = schema and rawget(schema.tables, index.table.name)
   for _, part in ipairs(before and index.parts or NONE) do
     if before.fields[part] and M.key_type(before.fields[part].type) ~= M.key_type(index.table.fields[part].type) then

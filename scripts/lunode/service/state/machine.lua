@@ -47,6 +47,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field code lunode.service.code?  nil: no entry has brought any yet, or it cannot be loaded here
 ---@field code_id integer?  of the code in row "c"
 ---@field code_failure string?  why that code cannot be loaded here
+---@field unconfigured lunode.service.code?  that code, if it lacks only settings: new code is compared with it
 ---@field version integer?  of the rows
 ---@field is_spread boolean
 ---@field is_migrating boolean  some rows may be of an earlier version (migration.lua)
@@ -82,7 +83,7 @@ function M.new(options)
   return setmetatable({
     options = options, store = nil, code = nil, code_id = nil, code_failure = nil, version = nil, is_spread = false,
     format = 0, has_write_sets = false, time = 0, seen = 0.0, ids = 0, users = users.new(), groups = nil,
-    applying = nil, has_parts = false, is_migrating = false, legacy = nil, era = 0,
+    applying = nil, has_parts = false, is_migrating = false, legacy = nil, era = 0, unconfigured = nil,
   }, metatable)
 end
 
@@ -101,6 +102,10 @@ local function load_code(self)
   self.code, self.code_id, self.code_failure = nil, packed and hash.of(0, packed), nil
   if packed and not self.options.is_copy then
     self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
+    self.unconfigured = not self.code and codes.unpack(packed) or nil
+    if self.unconfigured and not self.unconfigured.settings then
+      self.unconfigured.resources:discard()
+    end
   end
 end
 

@@ -178,10 +178,11 @@ function M.refusal(machine, view, definition, outdated)
   local online = steps.next(definition, "migrate_row", machine.version)
   local from, is_converting = M.state(view), converts(machine, view, definition)
   local is_plain = definition.migrate_row and not definition.steps.migrate_row
+  local if_stuck = next(indexes.filling(machine)) and ". If it is stuck, first reload without the new index" or ""
   if retyped and not (online or steps.next(definition, "migrate", machine.version)) then
     return ("%s is indexed, and its type has changed: raise `version`, and convert the stored values with "
       .. "`migrate_row`"):format(retyped)
-  elseif online and definition.steps.migrate and steps.next(definition, "migrate", online) then
+  elseif online and steps.next(definition, "migrate", online) then
     return ("a step of `migrate` needs the rows of version %d, which `migrate_row` converts in the background; deploy "
       .. "that version first"):format(online)
   elseif outdated and (is_plain or definition.spread) and not is_raised(machine, definition)
@@ -193,8 +194,9 @@ function M.refusal(machine, view, definition, outdated)
     return nil
   elseif definition.version > machine.version or definition.spread ~= machine.is_spread or added and is_converting then
     return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
+      .. if_stuck
   elseif not is_converting and steps.next(definition, "migrate_row", from) then
-    return "indexes are still being filled; add `migrate_row` with a higher version when that has finished"
+    return "indexes are still being filled; add `migrate_row` with a higher version when that has finished" .. if_stuck
   elseif is_converting and not steps.next(definition, "migrate_row", from) then
     return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
   end

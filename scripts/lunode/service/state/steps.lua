@@ -4,11 +4,15 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
-local function chain_migrate(steps, version)
+local function chain_migrate(steps, version, state)
+  local function run(ctx, to)
+    state.running = to
+    return steps[to](ctx, to - 1)
+  end
   return function(ctx, from)
     for to = from + 1, version do
       if steps[to] then
-        local result, message, code = steps[to](ctx, to - 1)
+        local result, message, code = run(ctx, to)
         if result == nil and message ~= nil then
           return nil, message, code
         end
@@ -50,7 +54,7 @@ function M.compile(service, given)
             .. "is %d"):format(kind, tostring(to), service.version)
         end
       end
-      service.steps[kind], service[kind] = steps, CHAINS[kind](steps, service.version)
+      service.steps[kind], service[kind] = steps, CHAINS[kind](steps, service.version, service.steps)
     elseif steps == nil or type(steps) == "function" then
       service[kind] = steps
     else
@@ -71,6 +75,14 @@ function M.next(service, kind, from)
       return to
     end
   end
+end
+
+---Whether the same deploy has a step after the current one. REQUIRES: `migrate` is running.
+---@param service lunode.service
+---@param from integer  the version of the rows
+---@return boolean
+function M.has_later(service, from)
+  return (M.next(service, "migrate", service.steps.running) or M.next(service, "migrate_row", from)) ~= nil
 end
 
 return M

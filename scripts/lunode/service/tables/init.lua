@@ -10,6 +10,7 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local schemas = require "lunode.service.tables.schema"
+local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
@@ -154,6 +155,17 @@ function methods:insert(record)
   return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
 end
 
+-- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
+local function keep_undeclared(self, op, new, ...)
+  for _, source in ipairs(steps.has_later(op.definition, op.machine.version) and { ... } or NONE) do
+    for name, value in next, source do
+      if not self.names[name] then
+        new[name] = (value ~= msgpack.null or nil) and value
+      end
+    end
+  end
+end
+
 local function replaced_by(self, record)
   return type(record.id) == "string" and load(self, operation(), record.id)
 end
@@ -165,6 +177,9 @@ function methods:put(record)
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record, nil, replaced_by)
   local row, old = stored(self, op, record.id)
+  if op.definition then
+    keep_undeclared(self, op, new, record)
+  end
   return write(self, op, record.id, row, old, new)
 end
 
@@ -178,6 +193,8 @@ function methods:update(id, changes)
   local new = old and schemas.validate(self, changes, old)
   if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
     refuse(self, "id", "EINVAL", "cannot be changed")
+  elseif new and op.definition then
+    keep_undeclared(self, op, new, old, changes)
   end
   return new and write(self, op, id, op.prefix .. self.prefix .. id,
     op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
