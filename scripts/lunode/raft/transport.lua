@@ -40,6 +40,7 @@ local MAX_LINES = 10 -- of the log about refusals, in a third of `patience`
 local LARGE = 1 << 20 -- bytes of a frame that keeps the loop busy for long
 local CAP = 64 << 20 -- bytes queued for one peer, past which its connection is given up
 local MAX_ANSWERS = 8 * CAP -- bytes of answers that wait for one connection, likewise
+local EARLY = 0.01 -- seconds by which a timer may be ahead of the wall clock
 local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 
 ---@class lunode.raft.transport_options
@@ -663,9 +664,13 @@ function M.open(options)
     return nil, err, code
   end
   self.server = server
-  self.timer = loop.timer(options.patience / 3, function()
+  local interval = options.patience / 3
+  self.timer = loop.timer(interval, function()
     tick(self)
-  end, options.patience / 3)
+    if options.is_mutual then -- members that ping at the same time of day wake each other once, not once for each
+      self.timer:again(interval - (loop.time() + EARLY) % interval + EARLY)
+    end
+  end, interval)
   return self
 end
 
