@@ -33,7 +33,14 @@ answers() { # EXPECTED NAME WORDS...
 
 start_links() { # NAME COUNT
   launch_members "$1" "$2" run bench/node_lunode.lua
-  for i in $(seq "$2"); do await "$1$i" answers "$2" "$1$i" connected; done
+  give_up=$(($(date +%s) + 60))
+  for i in $(seq "$2"); do
+    until answers "$2" "$1$i" connected; do
+      alive "$(pid_of "$1$i")" || lost "$1$i"
+      [ "$(date +%s)" -lt $give_up ] || return 1
+      sleep 0.2
+    done
+  done
 }
 
 # One scheduler that does not spin, like lunode's loop. The nodes need no epmd, because only the server listens.
@@ -54,7 +61,7 @@ start_erlang() {
 start_node() {
   case $1 in
     lunode)
-      start_links links 2
+      start_links links 2 || lost links
       start_rpc lunode
       launch_members dynamo 3 run examples/dynamo.lua
       await dynamo1 answers OK dynamo1 set key value
@@ -124,18 +131,26 @@ memory_of() { awk '/^RssAnon/ { print $2 }' "/proc/$(pid_of "$1")/status"; } # N
 
 # A link is one member's connection to another. Its memory is what the last member needs beyond one of a pair.
 measure_size() { # MEMBERS
-  start_links "size$1-" "$1"
+  start_links "size$1-" "$1" || return
   sleep 1
   memory=$(memory_of "size$1-$1") before=$(cpu_of_group "size$1-") began=$(date +%s%N)
   pair_memory=${pair_memory:-$memory}
   sleep 4
   idle=$(($(cpu_of_group "size$1-") - before)) elapsed=$(($(date +%s%N) - began))
   count=$((requests * 10 / ($1 - 1) + 1)) before=$(cpu_of_group "size$1-")
-  load_links "size$1-1" broadcast 1 $count >/dev/null || lost "size$1-1"
+  load_links "size$1-1" broadcast 1 $count >/dev/null || return
   awk -v n="$1" -v idle="$idle" -v elapsed="$elapsed" -v busy=$(($(cpu_of_group "size$1-") - before)) \
     -v count="$count" -v memory=$((memory - pair_memory)) 'BEGIN {
     printf "%7d %24.0f %24.2f %14s\n", n, idle / elapsed * 1e6 / (n * (n - 1)), busy / 1000 / count / (n - 1),
       (n > 2 ? sprintf("%.0f", memory / (n - 2)) : "") }'
+}
+
+# All links share this machine: the heartbeats of 100 members alone need more than half a core.
+report_size() { # MEMBERS
+  if ! measure_size "$1"; then
+    tail -n 5 "$work/size$1-1/log" >&2
+    printf '%7d   FAILED: the members did not stay connected; is the machine busy?\n' "$1"
+  fi
   for file in "$work/size$1-"*/pid; do kill "$(cat "$file")"; done
   for file in "$work/size$1-"*/pid; do wait "$(cat "$file")" && rm "$file"; done
 }
@@ -150,6 +165,6 @@ bench_node() {
   runs lunode || return 0
   {
     printf '%7s %24s %24s %14s\n' members "idle, CPU us/s a link" "broadcast, CPU us/value" "KiB a link"
-    for members in 2 $member_list; do measure_size "$members"; done
+    for members in 2 $member_list; do report_size "$members"; done
   } >"$work/notes"
 }
