@@ -21,11 +21,12 @@ local NONE = { version = 0, tag = 0 } -- the record of a key that was never writ
 local function ring_of(members, count)
   local ring = {}
   for _, id in ipairs(members) do
-    for i = 1, POINTS do ring[#ring + 1] = { at = hash.of(i, id), id = id, replicas = {} } end
+    for i = 1, POINTS do ring[#ring + 1] = { at = hash.of(i, id), id = id } end
   end
   table.sort(ring, function(a, b) return a.at < b.at end)
   for i, point in ipairs(ring) do
-    local ids, seen = point.replicas, {}
+    local ids, seen = {}, {}
+    point.replicas = { members = ids, timeout = 5 } -- as the options of a quorum
     while #ids < math.min(count, #members) do
       local id = ring[i].id
       if not seen[id] then ids[#ids + 1], seen[id] = id, true end
@@ -62,15 +63,16 @@ local function start(self)
   }
 
   local function quorum(method, key, argument)
-    return assert(self.peers:quorum(method, { key, argument }, { members = replicas_of(ring, key), timeout = 5 }))
+    return assert(self.peers:quorum(method, { key, argument }, replicas_of(ring, key)))
   end
 
   -- Returns the newest record of a majority, and whether some of that majority lack it.
   local function newest(key, omits_value)
-    local best, oldest = NONE, nil
-    for _, reply in ipairs(quorum("get", key, omits_value)) do
-      best = is_newer(reply.value, best) and reply.value or best
-      oldest = (not oldest or is_newer(oldest, reply.value)) and reply.value or oldest
+    local replies = quorum("get", key, omits_value)
+    local best, oldest = replies[1].value, replies[1].value
+    for i = 2, #replies do
+      local record = replies[i].value
+      if is_newer(record, best) then best = record elseif is_newer(oldest, record) then oldest = record end
     end
     return best, is_newer(best, oldest)
   end
