@@ -175,8 +175,19 @@ local function cut_log(run, name)
   end
 end
 
--- The member misses nothing but its latest writes, while any of the others may be down.
+-- Each of the other members may stop, or start.
+local function toggle_others(run, name, chance)
+  for _, other in ipairs(run.cluster.names) do
+    if other ~= name and run.rng:chance(chance) then
+      (is_up(run, other) and stop or start)(run, other)
+    end
+  end
+end
+
+-- The member loses its latest writes. Any of the others may be down when they are written, and when it returns.
 function steps.restore(run, name)
+  toggle_others(run, name, 0.4)
+  run.world:run(1)
   local lose = run.loss(run, name)
   write(run, name)
   run.world:run(0.3)
@@ -185,11 +196,7 @@ function steps.restore(run, name)
   end
   run.world:kill(name)
   forget(run, name)
-  for _, other in ipairs(run.cluster.names) do
-    if other ~= name and run.rng:chance(0.7) then
-      (is_up(run, other) and stop or start)(run, other)
-    end
-  end
+  toggle_others(run, name, 0.7)
   lose()
   start(run, name)
 end
