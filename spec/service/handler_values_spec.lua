@@ -28,6 +28,24 @@ describe("a service", function()
     assert.is_true(cluster:member(name).writer.number - before >= 3)
   end)
 
+  sim_it("keeps its leader while a slow machine copies a large result", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, kit.script [[
+      write = { export = function() return ("x"):rep(8 << 20) end },
+    ]])
+    local leader = cluster:roles()
+    local host, member = world:get(leader), cluster:member(leader)
+    local term, conclude = member.driver:term(), member.executor.conclude
+    function member.executor.conclude(...)
+      host.loop.lag = host.loop.lag + 0.05 -- the handler's time
+      local value, bytes, err = conclude(...)
+      world:at(world.now, world.fault, world, { kind = "pause", nodes = { leader }, duration = 1 })
+      return value, bytes, err
+    end
+    assert.equal(8 << 20, #assert(cluster:call(leader, "export")))
+    world:run(2)
+    assert.equal(term, member.driver:term())
+  end)
+
   sim_it("paces large results to a follower, so that their connection does not overflow", { seeds = 1 }, function(world)
     local cluster = kit.start(world, kit.script [[
       write = { export = function(ctx) ctx.store:put("k", true) return ("x"):rep(1 << 20) end },

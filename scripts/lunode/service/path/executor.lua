@@ -24,7 +24,7 @@ M.BETWEEN_CHECKS = buggify.value("service handlers between checks", 8, 1)
 local MAX_RESULT = 15 << 20 -- bytes: it has to fit into a message between members
 ---Bytes that a connection may have to queue. Reads wait while it is full, but all its writes in progress may commit.
 M.MAX_UNSENT = (64 << 20) + 256 * (MAX_RESULT + 4096)
-local SMALL_RESULT = 256 << 10
+local SMALL_RESULT, LARGE_RESULT = 256 << 10, 1 << 20
 local MAX_TEXT = 4096 -- bytes of an error's message, and of its other fields
 local ENVELOPE = 2 -- arrays around a result in a reply
 local OWN_FRAMES = "\n\t%[C%]: in %?\n\t%[C%]: in [^\n]*run'\n.*$"
@@ -48,6 +48,7 @@ local EXCEEDED = {
 ---@field op lunode.service.operation  what the next handler sees; its caller sets the rows, prefix and time
 ---@field is_suspended boolean  in the middle of a handler: the rows must not change
 ---@field slices integer  counts the time slices, so a change shows that a handler has been suspended
+---@field copying integer?  bytes of a result that the next time slice copies
 ---@field runner lunode.runner_object
 ---@field rejection lunode.rpc.error?  the last error that a handler gave on purpose; any other is a crash
 ---@field args table|false  of the handler that is running, or has run last in this time slice
@@ -113,6 +114,7 @@ end
 function methods:abort()
   if self.is_suspended then
     self.runner:close()
+    self.copying = nil
     self.runner, self.is_suspended, self.op = runners.new(self.body, loop.clock), false, contexts.new(self.op.machine)
     self:scale(1)
     if self.measuring then
@@ -192,8 +194,25 @@ function M.warn_of_false(handler, message)
   end
 end
 
+local function await_slice(self, slice)
+  repeat until self.slices ~= slice -- the runner suspends only code that runs
+end
+
+-- A large result is copied several times on its way into the log, which no hook interrupts. The followers have to hear
+-- of that before, or they take the silence for a failure.
+local function before_copies(self, bytes)
+  if #bytes >= LARGE_RESULT and self.op.is_writable and self.runner:is_due() then
+    self.copying = #bytes
+    self.runner:call(await_slice, self, self.slices)
+    self.copying = nil
+  end
+end
+
 -- A result is encoded at once: a later call might change the same table.
 local function encode_result(self, result)
+  if type(result) == "string" then
+    before_copies(self, result)
+  end
   local wrapped, exceeded, _ = { { result } }, nil, nil
   local ok, bytes = pcall(msgpack.encode_within, type(result) == "table" and SMALL_RESULT or MAX_RESULT, wrapped)
   if ok and not bytes and type(result) == "table" then -- in time slices, and with limits of its own
@@ -207,6 +226,7 @@ local function encode_result(self, result)
   elseif not bytes then
     return nil, nil, errors.definite("EMSGSIZE", ("the result is larger than %d bytes"):format(MAX_RESULT))
   end
+  before_copies(self, bytes)
   return nil, bytes:sub(ENVELOPE + 1)
 end
 

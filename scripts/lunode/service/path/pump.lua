@@ -92,6 +92,9 @@ local function work(self)
   elseif member.driver.store:failures() ~= self.failures then
     error("the store has failed", 0)
   elseif executor.is_suspended then
+    if executor.copying then
+      member.driver:announce(executor.copying)
+    end
     self.timer = self.timer or loop.timer(BETWEEN_SLICES, nothing)
     self.timer:again(BETWEEN_SLICES)
   else
