@@ -366,6 +366,7 @@ set(BINDING_SOURCES
     bindings/codec/resp_grammar.c
     bindings/codec/resp_names.c
     bindings/codec/resp_value.c
+    bindings/codec/rpc_result.c
     bindings/codec/view.c
     bindings/common.c
     bindings/heap.c

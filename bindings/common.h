@@ -98,6 +98,7 @@ void ln_check_names(lua_State *L, int index, const char *const names[]);
     X(runner, "runner")                                                                            \
     X(score, "score")                                                                              \
     X(script, "script")                                                                            \
+    X(rpc_result, "rpc.result")                                                                    \
     X(service_handler, "service.handler")                                                          \
     X(service_replies, "service.replies")                                                          \
     X(service_writes, "service.writes")                                                            \

@@ -284,24 +284,39 @@ void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struc
     (void)ln_msgpack_encode_within(L, types, out, index, SIZE_MAX);
 }
 
+/* With an id, the value is the result of a response. Appends nothing if it fails. */
+static inline int encode_whole(struct encoder *e, int index, const lua_Integer *id) {
+    int top = lua_gettop(e->L), rc = -ENOMEM;
+    size_t max = e->max;
+    if (lua_istable(e->L, index))
+        lua_pushliteral(e->L, "n");
+    e->n = top + 1;
+    e->max = max < MOST_ENCODED ? max : MOST_ENCODED;
+    e->start = ln_buffer_len(e->out); /* now: a finalizer may have written, too */
+    bool has_head = !id || !(ln_buffer_append(e->out, "\x94\x01", 2) ||
+                             ln_msgpack_put_integer(e->out, *id) || ln_msgpack_put_nil(e->out));
+    if (has_head && lua_checkstack(e->L, 6 * (LN_MSGPACK_MAX_DEPTH + 2)))
+        rc = encode_value(e, index, id ? 1 : 0);
+    lua_settop(e->L, top);
+    if (rc == LN_OK && ln_buffer_len(e->out) - e->start > max)
+        rc = -EMSGSIZE;
+    if (rc != LN_OK)
+        ln_buffer_truncate(e->out, e->start);
+    return rc;
+}
+
+bool ln_msgpack_encode_response(lua_State *L, const struct ln_msgpack_types *types,
+                                struct ln_buffer *out, lua_Integer id, int index, size_t max) {
+    struct encoder e = {.L = L, .types = types, .out = out, .max = max};
+    return encode_whole(&e, index, &id) == LN_OK;
+}
+
 bool ln_msgpack_encode_within(lua_State *L, const struct ln_msgpack_types *types,
                               struct ln_buffer *out, int index, size_t max) {
-    struct encoder e = {
-        .L = L, .types = types, .out = out, .max = max < MOST_ENCODED ? max : MOST_ENCODED};
-    index = lua_absindex(L, index);
-    int top = lua_gettop(L);
-    int rc = -ENOMEM;
-    lua_pushliteral(L, "n");
-    e.n = top + 1;
-    e.start = ln_buffer_len(out); /* now: a finalizer may have written, too */
-    if (lua_checkstack(L, 6 * (LN_MSGPACK_MAX_DEPTH + 2)))
-        rc = encode_value(&e, index, 0);
-    lua_settop(L, top);
-    if (rc == LN_OK && ln_buffer_len(out) - e.start <= max)
-        return true;
-    ln_buffer_truncate(out, e.start);
+    struct encoder e = {.L = L, .types = types, .out = out, .max = max};
+    int rc = encode_whole(&e, lua_absindex(L, index), NULL);
     if (rc == LN_OK || rc == -EMSGSIZE)
-        return false;
+        return rc == LN_OK;
     if (rc == -EINVAL)
         luaL_error(L, "%s%s", e.problem, e.what ? e.what : "");
     return luaL_error(L, "%s", ln_status_text(rc));

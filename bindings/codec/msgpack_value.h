@@ -48,6 +48,11 @@ void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struc
 bool ln_msgpack_encode_within(lua_State *L, const struct ln_msgpack_types *types,
                               struct ln_buffer *out, int index, size_t max);
 
+/* Appends the MessagePack-RPC response [1, id, nil, value at the absolute index]. False, with out
+ * as it was, where the function above would return false or raise. */
+bool ln_msgpack_encode_response(lua_State *L, const struct ln_msgpack_types *types,
+                                struct ln_buffer *out, lua_Integer id, int index, size_t max);
+
 /* Whether the value at index has to be charged before it is encoded. */
 bool ln_msgpack_is_metered(lua_State *L, int index);
 

@@ -30,6 +30,21 @@ describe("requests that arrive together", function()
     assert.same({ #names, 11, 0 }, { #client.got, server:stats().calls, server:stats().active })
   end)
 
+  it("get an error for a result that cannot be sent, and the others their results", function()
+    local loop, deep = require "lunode.loop", {}
+    for _ = 2, 32 do deep = { deep } end
+    local results = { { a = { 1 } }, { 1, print }, false, deep, deep[1], ("x"):rep(5000), 1 << 40, "last" }
+    local _, address = kit.serve { get = function(_, id) return results[id] end }
+    local client, report = kit.raw(address), stub(loop, "report")
+    finally(function() report:revert() end)
+    client.conn:write(msgpack.encode { 0, 0, "$/hello", { { lunode = 1, max_message = 4096 } } })
+    send(client, { "get", "get", "get", "get", "get", "get", "get", "get" })
+    for id, result in ipairs(results) do
+      assert.same((id == 2 or id == 4 or id == 6) and msgpack.null or result, client.response(id)[4])
+    end
+    assert.stub(report).was.called(3)
+  end)
+
   it("do not run after a handler has closed the connection", function()
     local count = 0
     local server, address = kit.serve {

@@ -17,10 +17,11 @@ local msgpack = require "lunode.msgpack"
 local nested = require "lunode.rpc.nested"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
+local write_result = require "lunode.rpc.result" --[[@as function]]
 
-local pcall, xpcall, unpack = pcall, xpcall, table.unpack
+local pcall, xpcall, setmetatable, unpack = pcall, xpcall, setmetatable, table.unpack
 local now, current, null = loop.clock, scheduler.current, msgpack.null
-local has_ready, on_raise, write = scheduler.has_ready, scheduler.on_raise, msgpack.write
+local has_ready, on_raise = scheduler.has_ready, scheduler.on_raise
 
 local M = {}
 
@@ -265,8 +266,6 @@ local function begin(worker, conn, request, deadline)
   return setmetatable(request, metatable)
 end
 
-local response = msgpack.array { 1, 0, null, null, n = 4 }
-
 -- Runs a handler. While handlers return a result without waiting, it continues with the next requests of the batch, up
 -- to `last`, as `admit` would start them; `batch.at` tells `start` how far it has come.
 local function serve(worker, task, handler, batch, last)
@@ -288,13 +287,10 @@ local function serve(worker, task, handler, batch, last)
       or conn.queue.first or waiting.first or conn.running.entries[following.msgid] then
       return finish(ctx, task, ok, result, message, code)
     end
-    response[2], response[4] = ctx.id, result
-    local is_encoded, room = pcall(write, socket, response, conn.max_sent)
-    ctx.worker, response[4] = false, null
-    if not is_encoded or room == nil then -- nothing was sent: `finish` fails too, and reports why
-      return finish(ctx, task, true, result)
-    elseif not room or conn.full then
-      return M.release(conn, 1, not room)
+    ctx.worker = false
+    local room = write_result(socket, ctx.id, result, conn.max_sent)
+    if room == false or not (room or answer(conn, ctx.id, nil, result)) or conn.full then
+      return M.release(conn, 1, room == false)
     end
     at = at + 1
     batch.at, stats.calls = at, stats.calls + 1

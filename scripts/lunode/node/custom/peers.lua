@@ -9,6 +9,8 @@ local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
+local getmetatable, math_type, next, type = getmetatable, math.type, next, type
+
 local M = {}
 
 ---The members of the cluster, this one included. Connections are authenticated, are opened again with backoff, and
@@ -69,7 +71,7 @@ local function are_valid(options, known)
   for name, value in next, options do -- any order gives the same answer
     if not (known[name] and (name == "members" and type(value) == "table"
       or name == "timeout" and type(value) == "number" and value > 0 and value < math.huge
-      or name == "count" and math.type(value) == "integer" and value > 0)) then
+      or name == "count" and math_type(value) == "integer" and value > 0)) then
       return false
     end
   end
@@ -80,7 +82,7 @@ end
 local function params_of(args)
   local count, last = 0, 0
   for i in next, args or NO_OPTIONS do
-    if math.type(i) ~= "integer" or i < 1 or i > MAX_ARGS then
+    if math_type(i) ~= "integer" or i < 1 or i > MAX_ARGS then
       return calls.params(args)
     end
     count, last = count + 1, i > last and i or last
