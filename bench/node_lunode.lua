@@ -43,7 +43,9 @@ local function start(self)
 
   local function write(ids, count)
     local before = assert(peers:call(ids[#ids], "received"))
-    for _ = 1, count do
+    local rounds = 16384 // #ids
+    for round = 1, count do
+      if round % rounds == 0 then task.yield() end -- filling 99 queues at once would stop the heartbeats for seconds
       for i = 1, #ids do
         local has_room, err = peers:write(ids[i], TEXT)
         if not has_room then
@@ -71,6 +73,7 @@ local function start(self)
 
   self:listen { decoder = "resp", on_message = function(conn, kind, depth, count)
     if kind == "connected" then return #peers:connected() end
+    if kind == "heap" then return collectgarbage() and math.floor(collectgarbage "count") end
     task.spawn(function()
       local began = loop.clock()
       local ok, p50, p99 = pcall(loads[kind], tonumber(depth), tonumber(count))
