@@ -94,6 +94,29 @@ describe("a script", function()
     ]])
   end)
 
+  it("cannot sort a long list by an invalid order", function()
+    assert.matches("invalid order function", output [[
+      local list = { ("x"):rep(500):byte(1, -1) }
+      print(pcall(function() table.sort(list, function(a, b) return a <= b end) end))
+    ]])
+  end)
+
+  it("uses the __pairs of a protected metatable, and loads a module again that has returned false", function()
+    assert.equal("1\t7\nloads\nloads\n", output [[
+      local object = setmetatable({}, { __metatable = false, __pairs = function() return ipairs { 7 } end })
+      for key, value in pairs(object) do print(key, value) end
+      function package.preload.m() return print "loads" or false end
+      return require "m" or require "m" or nil
+    ]])
+  end)
+
+  it("exits with the low byte of its status", function()
+    local path, world = tmp.write(dir .. "/main.lua", "assert(not pcall(os.exit, 1.5)) os.exit(259)"), sim.new()
+    local node = world:node("n", path)
+    world:run(1)
+    assert.same({ 3, 3 }, { node.exit_code, (lunode.run { "run", path }) })
+  end)
+
   it("is told its mistakes in the same words, and where they are", function()
     local told = output(MISTAKES)
     assert.equal(2 * 35 + 1, select(2, told:gsub("\n", "")))

@@ -5,6 +5,7 @@
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local errors = require "lunode.sim.errors"
+local marks = require "lunode.sim.marks"
 local order = require "lunode.sim.order"
 local output = require "lunode.sim.output"
 local watchdog = require "lunode.watchdog"
@@ -52,17 +53,15 @@ local function os_library(node)
   local env = node.options.env
   return guard(node, "os", {
     getenv = env and function(name)
-      return env[name]
+      return env[errors.check_string(name, 1, "getenv")]
     end,
     exit = function(status)
-      if type(status) == "string" and not math.tointeger(tonumber(status)) or type(status) == "table" then
-        error(("bad argument #1 to 'exit' (number expected, got %s)"):format(type(status)), 2)
-      elseif status == nil or status == true then
-        status = 0
-      elseif status == false then
-        status = 1
+      if status ~= nil and type(status) ~= "boolean" and not math.tointeger(tonumber(status)) then
+        local why = tonumber(status) and "number has no integer representation"
+          or "number expected, got " .. type(status)
+        error(("bad argument #1 to 'exit' (%s)"):format(why), 2)
       end
-      node:exit(math.tointeger(tonumber(status)) or 1)
+      node:exit(status == false and 1 or (math.tointeger(tonumber(status)) or 0) & 0xFF)
     end,
   })
 end
@@ -90,7 +89,7 @@ local COLLECTOR = { -- what each option returns; nothing of it may depend on how
 }
 
 local function collectgarbage_function(option)
-  option = option or "collect"
+  option = option == nil and "collect" or errors.check_string(option, 1, "collectgarbage")
   local result = COLLECTOR[option]
   if result == nil then
     error(("bad argument #1 to 'collectgarbage' (invalid option '%s')"):format(tostring(option)), 2)
@@ -138,6 +137,8 @@ local function add_require(node, environment, doors)
     config = package.config })
   environment.package, loaded.package = library, library
 
+  local pure = collections.set_of(node.options.pure or {}) -- its creator vouches for these
+
   local function keep(name, value, ...)
     if value ~= nil then
       loaded[name] = value
@@ -151,15 +152,14 @@ local function add_require(node, environment, doors)
   end
 
   function environment.require(name)
-    if type(name) ~= "string" then
-      error(("bad argument #1 to 'require' (string expected, got %s)"):format(type(name)), 2)
-    elseif loaded[name] ~= nil then
+    name = loaded[name] and name or errors.check_string(name, 1, "require")
+    if loaded[name] then
       return loaded[name]
     elseif preload[name] then
       return keep(name, preload[name](name, ":preload:"), ":preload:")
     elseif doors[name] then
       return keep(name, doors[name]())
-    elseif code.PURE[name] or collections.index_of(node.options.pure or {}, name) then -- its creator vouches for it
+    elseif code.PURE[name] or pure[name] then
       return keep(name, real_require(name))
     elseif code.is_for_tests(name) or name:find("^lunode%.cli") then
       error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
@@ -196,6 +196,12 @@ function M.new(node, doors, globals)
   end)
   function environment.load(chunk, name, mode, ...)
     if select("#", ...) > 0 then
+      local is_script = type(chunk) == "string" and mode == "t" and tostring(name):find "^@"
+        and environment.package.loaded["lunode.node.custom.member"]
+      local marked = is_script and marks.load(node.world, chunk, name, (...))
+      if marked then
+        return marked
+      end
       return load(chunk, name, mode, (...))
     end
     return load(chunk, name, mode, environment)

@@ -30,6 +30,18 @@ local function count_as_method(text)
   end))
 end
 
+---As luaL_checkstring, for a function that replaces one in C.
+---@param value any
+---@param position integer
+---@param name string
+---@return string
+function M.check_string(value, position, name)
+  if type(value) ~= "string" and type(value) ~= "number" then
+    error(("bad argument #%d to '%s' (string expected, got %s)"):format(position, name, type(value)))
+  end
+  return value .. ""
+end
+
 local last_assertion -- the message of the latest failure of luassert in a node
 
 ---Whether an error that a node reports is a failed assertion of the spec, which no `loop.on_error` may swallow.

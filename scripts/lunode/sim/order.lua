@@ -16,7 +16,7 @@ local hash = require "lunode.hash"
 local key_lists = require "lunode.sim.keys"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
-local getmetatable, next, rawget, type = getmetatable, next, rawget, type
+local getmetatable, next, rawget, type = debug.getmetatable, next, rawget, type
 local format, setmetatable, tostring = string.format, setmetatable, tostring
 
 local M = {}
@@ -134,7 +134,7 @@ local function make_next(self)
         return nil
       end
       walk = { t = t, keys = ordered_keys(self, t), at = 0, places = false }
-      last, i = walk, key == nil and 0 or place_of(walk, key) or error("invalid key to 'next'", 2)
+      last, i = walk, key == nil and 0 or place_of(walk, key) or error("invalid key to 'next'", 0)
     end
     local keys = walk.keys
     for at = i + 1, #keys do
@@ -160,7 +160,7 @@ local function make_tostring(self)
     if not HAS_ADDRESS[kind] then
       return tostring(value)
     end
-    local meta = debug.getmetatable(value)
+    local meta = getmetatable(value)
     local name = kind
     if type(meta) == "table" then
       if meta.__tostring then
@@ -249,7 +249,8 @@ end
 local function table_library()
   local library = collections.merge({}, table)
   function library.sort(list, less)
-    if less == nil or type(list) ~= "table" or type(less) ~= "function" or #list <= OWN_SORT then
+    -- Lua's sort mostly raises an error for an order such as <=, which a merge sort would accept.
+    if type(less) ~= "function" or type(list) ~= "table" or #list <= OWN_SORT or less(list[1], list[1]) then
       return table.sort(list, less)
     end
     merge_sort(list, less)

@@ -1,6 +1,8 @@
 -- What a node prints: print, io.write, io.stdout and io.stderr, line by line into the trace. Nothing reaches the
 -- terminal.
 
+local errors = require "lunode.sim.errors"
+
 local M = {}
 
 local KEPT = 10000 -- lines of each kind that a node keeps
@@ -42,13 +44,11 @@ function M.finish(node)
   end
 end
 
-local function write(node, kind, name, ...)
+local function write(node, kind, first, ...)
   for i = 1, select("#", ...) do
     local value = select(i, ...)
-    if type(value) ~= "string" and type(value) ~= "number" then
-      error(("bad argument #%d to '%s' (string expected, got %s)"):format(i, name, type(value)), 3)
-    end
-    take(node, kind, tostring(value))
+    value = math.type(value) == "float" and ("%.14g"):format(value) or value
+    take(node, kind, errors.check_string(value, first + i - 1, "write"))
   end
 end
 
@@ -56,17 +56,23 @@ local function new_file(node, kind, forbid)
   local file = {}
   local methods = {
     write = function(self, ...)
-      write(node, kind, "write", ...)
+      if self ~= file then
+        error(("bad argument #1 to 'write' (FILE* expected, got %s)"):format(type(self)), 2)
+      end
+      write(node, kind, 2, ...)
       return self
     end,
     flush = function(self)
       return self
     end,
-    setvbuf = function()
+    setvbuf = function(_, mode)
+      if errors.check_string(mode, 2, "setvbuf") ~= "no" and mode ~= "line" and mode ~= "full" then
+        error(("bad argument #1 to 'setvbuf' (invalid option '%s')"):format(mode), 2)
+      end
       return true
     end,
     close = function()
-      return true
+      return nil, "cannot close standard file"
     end,
     seek = function()
       return nil, "Illegal seek", 29
@@ -100,14 +106,11 @@ function M.add(node, environment, orders, forbid)
   end
 
   local warnings = true
-  function environment.warn(first, ...)
-    for i, word in ipairs { first or false, ... } do
-      if type(word) ~= "string" and type(word) ~= "number" then
-        local got = word and type(word) or "no value"
-        error(("bad argument #%d to 'warn' (string expected, got %s)"):format(i, got), 2)
-      end
+  function environment.warn(...)
+    local text = ""
+    for i = 1, math.max(1, select("#", ...)) do
+      text = text .. errors.check_string(select(i, ...), i, "warn")
     end
-    local text = table.concat { first, ... }
     if text == "@on" or text == "@off" then
       warnings = text == "@on"
     elseif warnings then
@@ -119,11 +122,14 @@ function M.add(node, environment, orders, forbid)
     stdout = stdout,
     stderr = stderr,
     write = function(...)
-      write(node, "print", "write", ...)
+      write(node, "print", 1, ...)
       return stdout
     end,
-    type = function(value)
-      return (value == stdout or value == stderr) and "file" or nil
+    flush = function()
+      return true
+    end,
+    type = function(...)
+      return (... == stdout or ... == stderr) and "file" or io.type(...)
     end,
     output = function(file)
       if file ~= nil and file ~= stdout then

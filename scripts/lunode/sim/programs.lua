@@ -55,9 +55,9 @@ function M.module(node)
         node = node, callback = callback, over = false, pipes_closed = false, timer = nil,
       }, metatable)
       self.timer = node.loop:internal_timer(seconds or SECONDS, function()
-        for what, text in pairs { output = output, errors = errors } do -- either first: they are apart
-          if text ~= "" then
-            write(self, what, text)
+        for _, pipe in ipairs { { "output", output or "" }, { "errors", errors or "" } } do
+          if pipe[2] ~= "" then
+            write(self, pipe[1], pipe[2])
           end
         end
         finish(self, "exit", code or 0)

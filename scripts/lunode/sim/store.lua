@@ -39,13 +39,6 @@ local function adapt(node, options)
   return adapted
 end
 
-local function check_dir(dir, name)
-  if type(dir) ~= "string" and type(dir) ~= "number" then
-    error(("bad argument #1 to '%s' (string expected, got %s)"):format(name, dir == nil and "no value" or type(dir)), 3)
-  end
-  return tostring(dir)
-end
-
 ---The module for one life of a node.
 ---@param node lunode.sim.disk_node
 ---@return table
@@ -59,7 +52,7 @@ function M.module(node)
   end
 
   function module.inspect(dir)
-    local journal = node.disk:find(check_dir(dir, "inspect"))
+    local journal = node.disk:find(errors.check_string(dir, 1, "inspect"))
     local directory = journal and journal.directory
     if not directory then
       return nil, directories.fail(dir, "open", "ENOENT")
@@ -70,7 +63,7 @@ function M.module(node)
   end
 
   function module.remove(dir)
-    local info, err, code = module.inspect(check_dir(dir, "remove"))
+    local info, err, code = module.inspect(errors.check_string(dir, 1, "remove"))
     if info and info.locked then
       return nil, directories.in_use(node, dir)
     elseif not info then

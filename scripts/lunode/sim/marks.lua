@@ -1,0 +1,92 @@
+-- Records which branches of the user's scripts, and which conditions of `sometimes`, a run reaches. Each is a mark.
+--
+-- Scripts are compiled with a call at the start of each branch. A line hook would also slow lunode's own code, which is
+-- most of a run, and the debugger needs the hook.
+
+local hash = require "lunode.hash"
+
+local M = {}
+
+---@class lunode.sim.mark
+---@field number integer  four digits, derived from its text, so that a replay survives edits of other lines
+---@field text string  what the node has done, as in "runs node.lua:12"
+
+---@class lunode.sim.marks
+---@field reached {number: integer, at: number, left: number, count: integer}[]  `left` is the share of the faults'
+---  period that follows the first time
+---@field listener? fun(mark: lunode.sim.mark)
+
+---@param identity string
+---@param text string
+---@return lunode.sim.mark
+function M.new(identity, text)
+  return { number = 1000 + hash.of(0, identity) % 9000, text = text }
+end
+
+-- Returns the position of the last byte of the token or comment at `at`. REQUIRES: the source compiles.
+local function token_end(source, at)
+  local level, quote = source:match("^%[(=*)%[", at) or source:match("^%-%-%[(=*)%[", at), source:match("^['\"]", at)
+  if level then
+    return select(2, source:find("]" .. level .. "]", at, true))
+  elseif not quote then
+    return (source:match("^%-%-[^\r\n]*()", at) or source:match("^[%w_]+()", at) or at + 1) - 1
+  end
+  repeat
+    at = source:find("[\\" .. quote .. "]", source:sub(at, at) == "\\" and at + 2 or at + 1)
+  until source:sub(at, at) == quote
+  return at
+end
+
+local OPENS = { ["do"] = true, ["function"] = true, ["if"] = true }
+local CLOSES = { ["else"] = true, ["elseif"] = true, ["end"] = true, ["until"] = true }
+
+-- Marks the first statement of each function and of each arm of an `if`, and the one after an `if`.
+local function instrument(source, file)
+  local pieces, marks, blocks, repeats = { "local _reach, _ENV = reach, globals; " }, {}, {}, {}
+  local at, copied, line, is_branch, in_header = source:find "%S", 1, 1, false, false
+  while at do
+    local last = token_end(source, at)
+    local token = source:sub(at, last)
+    if not token:find "^%-%-" then
+      if is_branch and not CLOSES[token] then
+        local before, rest = source:sub(copied, at - 1), source:match("[^\n]*", at)
+        copied, line, repeats[rest] = at, line + select(2, before:gsub("\n", "")), (repeats[rest] or 0) + 1
+        marks[#marks + 1] = M.new(repeats[rest] .. rest, ("runs %s:%d"):format(file, line))
+        pieces[#pieces + 1] = before .. (" _reach(%d); "):format(#marks)
+      end
+      blocks[#blocks + 1] = OPENS[token] and token or nil
+      is_branch = token == "then" or token == "else" or token == ")" and in_header
+        or token == "end" and table.remove(blocks) == "if"
+      in_header = token == "function" or in_header and token ~= ")"
+    end
+    at = source:find("%S", last + 1)
+  end
+  return { source = table.concat(pieces) .. source:sub(copied), marks = marks }
+end
+
+local scripts = {} -- by chunk name and source; false if it does not compile
+
+---Compiles a script with marks. Returns nothing if the world records none, or if the caller has to compile it as it is.
+---@param world lunode.sim.world
+---@param source string
+---@param name string  "@" and a path
+---@param globals table
+---@return function?
+function M.load(world, source, name, globals)
+  local marks = world.marks
+  -- A service's handlers are suspended after a number of instructions, so marks would change its runs.
+  if not marks or source:find("lunode.service", 1, true) then
+    return nil
+  end
+  local key = name .. source
+  if scripts[key] == nil then
+    scripts[key] = load(source, name, "t") ~= nil and instrument(source, name:sub(2))
+  end
+  local script = scripts[key]
+  local function reach(index)
+    return marks.listener and world.current and marks.listener(script.marks[index])
+  end
+  return script and load(script.source, name, "t", { reach = reach, globals = globals }) or nil
+end
+
+return M
