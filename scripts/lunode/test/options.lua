@@ -7,6 +7,7 @@ local M = {
   first_seed = nil, ---@type integer?
   share = nil, ---@type lunode.test.share?  set in a search
   keep = nil, ---@type integer[]?
+  coverage = false,
   repl = false,
   trace = false,
   trace_html = nil, ---@type string?
@@ -17,6 +18,14 @@ function M.set(options)
   for key, value in pairs(options) do
     M[key] = value
   end
+end
+
+---Which of the processes that run at the same time this one is.
+---@return integer slot  from 1
+---@return integer slots
+function M.slot()
+  local slot, slots = (os.getenv "LUNODE_TEST_SLOT" or ""):match "^(%d+)/(%d+)$"
+  return math.tointeger(slot) or 1, math.tointeger(slots) or 1
 end
 
 return M

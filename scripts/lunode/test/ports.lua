@@ -7,6 +7,7 @@
 -- runs at the same time draw from parts of their own: a port is free between one start of a node and the next, too.
 
 local loop = require "lunode.loop"
+local options = require "lunode.test.options"
 local tcp_server = require "lunode.tcp_server"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -26,10 +27,10 @@ end
 -- This process's part of them.
 local function range()
   local low, high = LOW, highest()
-  local slot, slots = (os.getenv "LUNODE_TEST_SLOT" or ""):match "^(%d+)/(%d+)$"
-  local size = slot and (high - low + 1) // tonumber(slots) or 0
+  local slot, slots = options.slot()
+  local size = (high - low + 1) // slots
   if size >= ENOUGH // 10 then
-    low = low + (tonumber(slot) - 1) * size
+    low = low + (slot - 1) * size
     high = low + size - 1
   end
   return low, high

@@ -112,6 +112,10 @@ function methods:fault(options)
 end
 
 local PARTITION = 'a partition needs groups, as { {"a"}, {"b", "c"} }, or isolate, or one_way = {from, to}'
+-- Errors list the named options, and not the groups or a schedule's own fields.
+local PARTITION_OPTIONS = setmetatable(fields.set "bridge duration flapping isolate one_way", {
+  __index = function(_, key) return math.tointeger(key) or key == "id" or key == "text" end,
+})
 
 ---A partition: `{ {"a", "b"}, {"c"} }` splits; with `bridge = "d"`, which reaches all; with `flapping = seconds`, it
 ---comes and goes; `{ isolate = "a" }`; `{ one_way = {"a", "b"} }`: nothing gets from a to b. `duration`: seconds, after
@@ -122,10 +126,7 @@ function methods:partition(options)
   if type(options) ~= "table" then
     error(PARTITION, 2)
   end
-  local known = fields.set "bridge duration flapping id isolate one_way text"
-  fields.check("net:partition", options, setmetatable(known, { __index = function(_, key)
-    return math.tointeger(key) -- a group
-  end }), 2)
+  fields.check("net:partition", options, PARTITION_OPTIONS, 2)
   local given = { duration = options.duration, text = options.text, id = options.id }
   if options.isolate then
     given.kind, given.nodes = "isolate", options.isolate
