@@ -1,6 +1,7 @@
 -- Brings code into a node: compiles script files and modules for an environment, and clones functions into it.
 -- Refuses what would lead back to the real world. Runs nothing.
 
+local marks = require "lunode.sim.marks"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 local store_core = require "lunode.sim.store_core"
 local text_file = require "lunode.text_file"
@@ -9,7 +10,7 @@ local M = {}
 
 -- ---------------------------------------------------------------- files
 
-local compiled = {} -- by path: { text, bytes }: nodes boot often, and mostly from the same files
+local compiled = {} -- by path: { text, source, bytes }: nodes boot often, and mostly from the same files
 
 -- lunode's own modules do not change while it runs, and are most of what a node loads.
 local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)sim/code%.lua$" or "\0"
@@ -34,9 +35,10 @@ end
 
 ---@param path string
 ---@param environment table  its globals
+---@param world? lunode.sim.world  that may record the marks of this script
 ---@return function? chunk
 ---@return string? err
-function M.load(path, environment)
+function M.load(path, environment, world)
   if path:sub(1, #LIBRARY) == LIBRARY then
     return load_library(path, environment)
   end
@@ -51,10 +53,11 @@ function M.load(path, environment)
     if not chunk then
       return nil, err
     end
-    known = { text = text, bytes = string.dump(chunk) }
+    known = { text = text, source = source, bytes = string.dump(chunk) }
     compiled[path] = known
   end
-  return load(known.bytes, "@" .. path, "b", environment)
+  return world and marks.load(world, known.source, "@" .. path, environment)
+    or load(known.bytes, "@" .. path, "b", environment)
 end
 
 ---Where `require` finds a script.

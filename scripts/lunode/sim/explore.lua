@@ -9,6 +9,7 @@ local chase = require "lunode.sim.explore.chase"
 local collections = require "lunode.collections"
 local conditions = require "lunode.sim.explore.conditions"
 local fields = require "lunode.sim.fields"
+local futures = require "lunode.sim.explore.futures"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 local traffic = require "lunode.sim.explore.traffic"
@@ -24,6 +25,7 @@ local M = {}
 ---@field allowed table<string, true>  the kinds of fault
 ---@field from number
 ---@field to number  when the last fault ends
+---@field has_members boolean?  the kinds of OF_MEMBERS apply by default
 ---@field keep table<integer, true>?
 
 -- Kinds and their weights.
@@ -151,9 +153,7 @@ end
 
 -- Returns whether the world's option `keep` allows the entry.
 local function enlist(plan, entry)
-  local schedule = plan.world.schedule
-  entry.id = #schedule + 1
-  schedule[entry.id] = entry
+  swarm.add(plan.world, entry)
   return not plan.keep or plan.keep[entry.id] or false
 end
 
@@ -315,6 +315,7 @@ local function draw_member_kind(plan, options)
   for _, node in ipairs(plan.nodes) do
     are_members = are_members and collections.index_of(plan.world.member_ids or {}, node.name) ~= nil
   end
+  plan.has_members = are_members
   local draw = are_members and rng:float() or math.huge
   for i, share in ipairs(MEMBER_SHARES) do
     draw = draw - share
@@ -384,6 +385,9 @@ function M.plan(world, options)
         add_fault(plan, { kind = "udp" }, rng:between(plan.from, plan.to), rng:between(0, duration / 2))
       end
     end)
+  end
+  if member_kind ~= "idle_reload" then -- see ALONE
+    futures.add(plan, begin)
   end
   supervise(plan)
 end

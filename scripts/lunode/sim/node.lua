@@ -111,7 +111,7 @@ local function compile(self)
   elseif type(source) == "function" then
     return code.clone(source, environment)
   end
-  return code.load(source, environment)
+  return code.load(source, environment, self.world)
 end
 
 ---Prepares a life: a loop, globals, the main chunk compiled. It begins with the next event.

@@ -3,6 +3,7 @@
 
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
+local marks = require "lunode.sim.marks"
 local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"
 local values = require "lunode.sim.history.values"
@@ -110,6 +111,15 @@ function methods:eventually(name, fn, seconds)
     reason(why)), 2)
 end
 
+local function reach(world, name, is_true)
+  local listener = is_true and world.marks and world.marks.listener
+  if listener then
+    listener(marks.new(name, ("reaches %q"):format(name)))
+  end
+  world.reached[name] = world.reached[name] or not not is_true
+  return world.reached[name]
+end
+
 ---Declares a situation that some seed should reach, such as a change of leader. `lunode test` lists those that no seed
 ---of a test reached; they do not fail it. Nodes may call this too.
 ---@param name string
@@ -119,16 +129,11 @@ function methods:sometimes(name, condition)
   if type(name) ~= "string" then
     error(("world:sometimes: expected a name, got a %s"):format(type(name)), 2)
   end
-  local reached = self.reached
-  if type(condition) ~= "function" then
-    reached[name] = reached[name] or not not condition
-    return
+  local is_function = type(condition) == "function"
+  reach(self, name, not is_function and condition)
+  if is_function then
+    add_check(self, function() return self.reached[name] or reach(self, name, condition()) end)
   end
-  reached[name] = reached[name] or false
-  add_check(self, function()
-    reached[name] = reached[name] or not not condition()
-    return reached[name]
-  end)
 end
 
 local function matches(match, record)

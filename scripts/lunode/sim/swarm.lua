@@ -262,13 +262,22 @@ local function draw_all(rng, count, list, nodes, from, to)
   return drawn
 end
 
+---Gives an entry its id, and adds it to the world's schedule. The faults of a future have ids of their own.
+---@param world lunode.sim.world
+---@param entry lunode.sim.planned
+function M.add(world, entry)
+  world.last_id = world.last_id + 1
+  entry.id = world.last_id
+  table.insert(world.schedule, entry)
+end
+
 -- Adds the faults that are not yet past to the world's schedule, and starts those that `keep` allows.
 local function enlist(world, drawn)
-  local schedule, keep = world.schedule, M.kept(world)
+  local keep = M.kept(world)
   for _, entry in ipairs(drawn) do
     if entry.at >= world.now then
-      entry.id, entry.drawn = #schedule + 1, nil
-      schedule[entry.id] = entry
+      entry.drawn = nil
+      M.add(world, entry)
       if not keep or keep[entry.id] then
         world:at(entry.at, start, world, entry)
       end

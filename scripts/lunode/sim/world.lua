@@ -12,6 +12,7 @@ local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
+local futures = require "lunode.sim.explore.futures"
 local nodes = require "lunode.sim.node"
 local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
@@ -48,6 +49,8 @@ local M = {}
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field member_ids string[]?  of `world:cluster`
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
+---@field marks lunode.sim.marks?  in a search and in a future
+---@field last_id integer
 ---@field event table?  the agenda's latest entry
 ---@field on_thread? fun(thread: thread)  for a debugger: called with each coroutine that a node creates
 ---@field is_unchecked? boolean  whether a workload still waits for its `check`
@@ -115,6 +118,7 @@ function M.new(options)
     failure = nil, -- what `run` has to raise
     failures = {}, -- all of them: {node, t, text}
     schedule = {}, -- of the swarm
+    last_id = 0, -- in the schedule
     checks = {}, -- run after each event: see lunode.sim.properties
     final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
     processes = {}, -- of histories, as a set of names
@@ -132,6 +136,9 @@ function M.new(options)
     running = false,
   }, metatable)
   faults.prepare(self)
+  if futures.base_of(options.keep) then
+    futures.record(self)
+  end
   self.net = require("lunode.sim.net").new(self)
   return self
 end

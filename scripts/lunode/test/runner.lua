@@ -10,6 +10,7 @@ local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local patience = require "lunode.test.patience"
+local options_of_run = require "lunode.test.options"
 local process = require "lunode.test.process"
 local search = require "lunode.test.search"
 local tallies = require "lunode.test.tally"
@@ -112,11 +113,11 @@ function methods:start()
   -- give up its rights, and must still get there.
   os.execute("chmod 711 " .. tmp.quote(dir))
   -- A runner that a spec has started divides that spec's ports, so that it takes none of the other specs.
-  local outer, outers = (os.getenv "LUNODE_TEST_SLOT" or ""):match "^(%d+)/(%d+)$"
-  local first = ((tonumber(outer) or 1) - 1) * options.jobs
+  local outer, outers = options_of_run.slot()
+  local first = (outer - 1) * options.jobs
   local env = {
     TMPDIR = dir, LUNODE_REWRITE = options.rewrite and "1" or nil,
-    LUNODE_TEST_SLOT = ("%d/%d"):format(first + self.slot, (tonumber(outers) or 1) * options.jobs),
+    LUNODE_TEST_SLOT = ("%d/%d"):format(first + self.slot, outers * options.jobs),
   }
   self.process = process.start { self.runner.bin, "test", "--child", dir, env = env }
 end
@@ -181,6 +182,10 @@ function take.seed(self, event)
   if self.share then
     self.share.done[event.name] = (self.share.done[event.name] or 0) + 1
   end
+end
+
+function take.future(self, event)
+  self.runner.tally:add(self.file, event)
 end
 
 take.found = methods.may_report

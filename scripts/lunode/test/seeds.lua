@@ -16,6 +16,7 @@ local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local explain = require "lunode.test.explain"
 local fields = require "lunode.sim.fields"
+local futures = require "lunode.sim.explore.futures"
 local harness = require "lunode.test.harness"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -191,7 +192,7 @@ local function judge(self, failure, name)
       0
     )
   end
-  local best = failure.keep and failure or with_fewer_faults(self, failure)
+  local best = options_of_run.keep and failure or with_fewer_faults(self, failure)
   local log = best.world.log
   if explain.violated_at(best) and log.count > log.limit then -- its records may have been overwritten
     again = attempt(self, best.seed, best.keep, math.min(log.count, MAX_RECORDS))
@@ -232,15 +233,18 @@ local function seeds_of(self)
   return run.first_seed or 1, run.seeds or run.share and math.maxinteger or seeds
 end
 
-local function run_seed(self, name, seed)
+-- Runs a seed or one of its futures, and returns its world if it passes.
+local function run_once(self, name, seed, future)
   local counts, cpu = decide.counts, os.clock()
   counts.histories, counts.undecided, counts.violated, counts.empty = 0, 0, 0, 0
-  local result = attempt(self, seed, options_of_run.keep)
+  local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
+  -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
+  result.failed = result.failed and not (future and result.text:find "^[^\n]*: the check gave up after")
   local world, done = result.world, result.world.counts
   local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
   channel.emit {
-    kind = "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),
-    exercised = msgpack.map(result.failed and {} or world.exercised),
+    kind = future and "future" or "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),
+    exercised = msgpack.map(world.exercised), failed = result.failed,
     counts = {
       histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
       violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,
@@ -248,7 +252,8 @@ local function run_seed(self, name, seed)
     },
   }
   if not result.failed then
-    return show(result, name)
+    show(result, name)
+    return world
   end
   channel.emit { kind = "found" }
   local best, text = result, result.late and explain.failure(result, #result.world.schedule, name) or nil
@@ -257,6 +262,22 @@ local function run_seed(self, name, seed)
   end
   local shown, why = pcall(show, best, name)
   require("busted").fail(shown and text or ("%s\n%s"):format(text, why), 0)
+end
+
+local function run_seed(self, name, seed)
+  local world, deadline = run_once(self, name, seed), (options_of_run.share or {}).deadline
+  for _, future in ipairs(self.choose_futures and self.choose_futures(world) or {}) do
+    if deadline and loop.time() > deadline then
+      break
+    end
+    run_once(self, name, seed, future)
+  end
+end
+
+-- Only a search has futures, and none whose output describes the runs or the lines of its seeds.
+local function has_futures()
+  local run = options_of_run
+  return (run.share or run.seeds) and not (run.seed or run.keep or run.trace or run.trace_html or run.coverage)
 end
 
 local function run_all(self, name)
@@ -319,7 +340,9 @@ function M.it(name, options, fn)
     options, fn = {}, options
   end
   check(name, options or {}, fn)
-  local self = { options = options or {}, fn = fn, is_used = false }
+  local self = {
+    options = options or {}, fn = fn, is_used = false, choose_futures = has_futures() and futures.chooser(),
+  }
   local file = options_of_run.repl and defining_file() or ""
   local function test()
     if options_of_run.repl then

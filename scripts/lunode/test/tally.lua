@@ -9,6 +9,8 @@ local MAX_LISTED = 40 -- tests; a longer list would bury the result of the run
 ---@class lunode.test.coverage_of_seeds
 ---@field title string  file and test
 ---@field seeds integer
+---@field failed boolean?
+---@field futures integer
 ---@field cpu number  seconds
 ---@field reached table<string, boolean>  the conditions of world:sometimes
 ---@field exercised table<string, boolean>  as in a world
@@ -28,16 +30,18 @@ function M.new()
 end
 
 ---@param file string
----@param event table  a "seed" event of lunode.test.channel
+---@param event table  a "seed" or "future" event of lunode.test.channel
 function methods:add(file, event)
   local title = ("%s: %s"):format(file, event.name)
   local test = self.tests[title]
   if not test then
-    test = { title = title, seeds = 0, cpu = 0, reached = {}, exercised = {}, counts = {} }
+    test = { title = title, seeds = 0, futures = 0, cpu = 0, reached = {}, exercised = {}, counts = {} }
     self.tests[title], self.count = test, self.count + 1
   end
-  self.seeds, self.cpu = self.seeds + 1, self.cpu + event.cpu
-  test.seeds, test.cpu = test.seeds + 1, test.cpu + event.cpu
+  local seeds = event.kind == "seed" and 1 or 0
+  self.seeds, self.cpu = self.seeds + seeds, self.cpu + event.cpu
+  test.seeds, test.futures, test.cpu = test.seeds + seeds, test.futures + 1 - seeds, test.cpu + event.cpu
+  test.failed = test.failed or event.failed
   for name, count in pairs(event.counts) do
     test.counts[name] = (test.counts[name] or 0) + count
   end
@@ -69,6 +73,7 @@ function methods:lines(is_search)
   for _, title in ipairs(sorted.keys(self.tests)) do
     local test = self.tests[title]
     lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
+      .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
     for _, name in ipairs(sorted.keys(test.reached)) do
       lines[#lines + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
     end
@@ -76,7 +81,7 @@ function methods:lines(is_search)
       local count = test.counts[kind[1]]
       lines[#lines + 1] = count > 0 and ("  %d of %d histories %s"):format(count, test.counts.histories, kind[2]) or nil
     end
-    for _, warning in ipairs(sorted.keys(test.exercised)) do
+    for _, warning in ipairs(test.failed and {} or sorted.keys(test.exercised)) do -- a failed seed has ended early
       lines[#lines + 1] = not test.exercised[warning] and "  in every seed, " .. warning or nil
     end
   end

@@ -8,6 +8,7 @@ local swarm = require "lunode.sim.swarm"
 local words_of = require("lunode.sim.explore.triggers").words_of
 
 local M = { SHARES = { latencies = 0.3 } } -- of the conditions: slow links leave time for few changes of coordinator
+M.SCATTER = "some connections to clients are reset"
 
 local BOTH = { "from", "to" }
 local NO_BROADCASTS = 1 -- seconds without one, after which any message to a peer counts
@@ -26,7 +27,14 @@ local function draw(plan, rng)
   }
 end
 
-local function companion_of(plan, series, entry, node, peers)
+---Returns the options of the quick restart or the clock jump that accompanies a fault at `node`, if any.
+---@param plan lunode.sim.plan
+---@param series {companion: string, stop: string}
+---@param entry lunode.sim.planned
+---@param node lunode.sim.node
+---@param peers lunode.sim.node[]
+---@return table|false|nil
+function M.companion_of(plan, series, entry, node, peers)
   local rng = random.new(plan.world.seed, "explore " .. entry.id)
   local fault = { kind = series.stop, id = entry.id, duration = math.min(rng:spread(0.001, 0.01), entry.duration) }
   if series.companion == "clock" then
@@ -56,7 +64,7 @@ local function move(plan, series, begin, entry, node)
       duration = entry.duration, [direction] = { node }, [direction == "to" and "from" or "to"] = peers,
     }
   end
-  local companion = companion_of(plan, series, entry, node, peers)
+  local companion = M.companion_of(plan, series, entry, node, peers)
   entry.text = ("messages %s %s are %s for up to %.1f ms, after it broadcasts%s"):format(
     table.concat(series.directions, " and "), node.name, verb, entry.duration * 1000,
     companion and "; " .. companion.text or "")
@@ -110,6 +118,20 @@ local function follower(plan, series, begin)
   end
 end
 
+---Clients leave a node that fails, and so they soon all use the same one. Resets of some replies spread them out again.
+---@param plan lunode.sim.plan
+---@param id integer  of the schedule's entry
+---@param share number  of the replies
+---@param node lunode.sim.node  that has sent a message
+---@param at number
+---@param to lunode.sim.node
+function M.scatter(plan, id, share, node, at, to)
+  local world = plan.world
+  if not plan.targets[to] and world:stream "scatter":chance(share) then
+    world:at(at, world.fault, world, { kind = "reset", id = id, nodes = { node, to } })
+  end
+end
+
 ---Adds the faults to the schedule. Returns the function that takes each message of the plan's nodes.
 ---@param plan lunode.sim.plan
 ---@param rng lunode.sim.random
@@ -122,15 +144,12 @@ function M.add(plan, rng, enlist, begin)
     series.entries[i] = { at = plan.to, kind = series.kind, text = "a fault that waited for a broadcast in vain" }
     series.kept[series.entries[i]] = enlist(plan, series.entries[i])
   end
-  -- Clients leave a node that fails, and so they soon all use the same one. Resets spread them out again.
   local follow, scatter = follower(plan, series, begin), plan.world:stream "scatter"
-  local resets = { at = plan.from, kind = "reset", text = "some connections to clients are reset" }
+  local resets = { at = plan.from, kind = "reset", text = M.SCATTER }
   local scatters = plan.allowed.reset and scatter:chance(0.8) and enlist(plan, resets)
   return function(node, at, data, to)
     follow(node, at, data, to)
-    if scatters and not plan.targets[to] and scatter:chance(0.08) then
-      plan.world:at(at, begin, plan.world, { kind = "reset", id = resets.id, nodes = { node, to } })
-    end
+    return scatters and M.scatter(plan, resets.id, 0.08, node, at, to)
   end
 end
 

@@ -1,0 +1,168 @@
+-- The faults of a future (explore/futures.lua): one right after its mark, and more whenever a node reaches it again.
+
+local chase = require "lunode.sim.explore.chase"
+local collections = require "lunode.collections"
+local random = require "lunode.sim.random"
+local swarm = require "lunode.sim.swarm"
+
+local M = { FAULTS = 24 }
+
+local PATIENCE = 0.3 -- seconds without a fault, after which any mark starts the next one
+local RECENT = 24 -- messages that decide which node is the busiest
+local KINDS = { "hold", "hold", "hold", "hold", "hold", "hold", "one_way", "kill", "crash", "pause" }
+local ALLOWED_BY = { hold = "latency", one_way = "split" }
+local VERBS = { hold = "held", one_way = "lost", kill = "killed", crash = "loses its power", pause = "paused" }
+
+---@param plan lunode.sim.plan
+---@return string[] kinds  that the plan allows, each as often as it weighs
+function M.kinds(plan)
+  local kinds = {}
+  for _, kind in ipairs(KINDS) do
+    kinds[#kinds + 1] = plan.allowed[ALLOWED_BY[kind] or kind] and kind or nil
+  end
+  return kinds
+end
+
+local function draw_style(plan, rng)
+  return {
+    kind = rng:pick(M.kinds(plan)), hits = rng:pick { "self", "self", "sender", "busiest", "busiest" },
+    duration = rng:chance(0.1) and rng:spread(0.005, 0.5) or rng:between(1, 2.5),
+    steps = rng:pick { 0, 0, 4 }, -- the most events that the node may still run after the mark
+    lead = rng:chance(0.5) and rng:spread(0.01, 0.15) or 0, -- see cut_off
+    companion = rng:pick { "none", "clock", "clock", "clock", "peers", "peers", "peer" },
+    stop = rng:pick { "kill", "kill", "crash" },
+    moves = rng:chance(0.3), -- the next fault does not wait for its end, but ends it
+  }
+end
+
+-- The subject may stop hearing before it stops being heard, and it hears one peer again before the others. So it gets
+-- old replies before the news that has made them obsolete.
+local function cut_off(world, style, entry, subject, peers)
+  local rng = random.new(world.seed, "links " .. entry.id)
+  local function cut(from, to, share)
+    local duration = entry.at + entry.duration * share - world.now
+    entry.faults[#entry.faults + 1] = duration > 0 and not entry.is_over and world:fault {
+      kind = style.kind, from = from, to = to, id = entry.id, duration = duration,
+      text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to), VERBS[style.kind]),
+    } or nil
+  end
+  local early = style.duration < math.huge and rng:pick(peers)
+  for _, peer in ipairs(peers) do
+    cut({ peer }, { subject }, peer == early and rng:between(0.4, 0.9) or 1)
+  end
+  world:at(world.now + style.lead, function() cut({ subject }, peers, 1) end)
+  return ("messages from and to %s are %s"):format(subject.name, VERBS[style.kind])
+end
+
+local function strike(self, style, entry, subject)
+  local plan, text = self.plan, ("%s %s"):format(subject.name, VERBS[style.kind])
+  local world, peers = plan.world, table.move(plan.nodes, 1, #plan.nodes, 1, {})
+  table.remove(peers, collections.index_of(peers, subject))
+  world.net.extra_latency = nil -- slow links leave time for few faults
+  if ALLOWED_BY[style.kind] then
+    text = cut_off(world, style, entry, subject, peers)
+  else
+    entry.faults[1] = world:fault { kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration }
+  end
+  local companion = peers[1] and chase.companion_of(plan, style, entry, subject, peers)
+  entry.text = ("%s for up to %.1f ms, after %s%s"):format(text, entry.duration * 1000, entry.text,
+    companion and "; " .. companion.text or "")
+  return companion and self.begin(world, companion)
+end
+
+local function subject_of(self, hits, node)
+  local counts, busiest = {}, node
+  for _, sender in ipairs(hits == "busiest" and self.recent or {}) do
+    counts[sender] = (counts[sender] or 0) + 1
+    busiest = counts[sender] > (counts[busiest] or 0) and sender or busiest
+  end
+  return hits == "sender" and self.senders[node] or busiest
+end
+
+-- Starts the next fault after the node's event. A fault that `keep` leaves out still takes its turn.
+local function hit(self, node, mark)
+  local plan, rng, style = self.plan, self.rng, self.style
+  local previous, entry = self.entries[self.count], self.entries[self.count + 1]
+  local at = math.min(node.loop:time(), plan.to)
+  -- In an outage, nodes fail one after the other and stay so, which outlasts long timers if it begins early.
+  self.is_outage = self.is_outage and (previous or at < plan.from + (plan.to - plan.from) / 4)
+  self.count, self.ends = self.count + 1, at + (self.is_outage and rng:between(0.5, 1.5) or style.duration)
+  self.resumes = style.moves and at + 0.1 or self.ends
+  if self.is_outage then
+    style = collections.merge(draw_style(plan, rng), { duration = math.huge, companion = "none" })
+    style.hits = not previous and rng:chance(0.7) and "sender" or "self"
+    self.resumes = self.count < #plan.nodes - 1 and at + 0.1 or math.huge
+    at = previous and math.min(at + rng:between(0, 0.2), plan.to) or at -- the step that it has begun may complete
+  end
+  local subject = subject_of(self, style.hits, node)
+  self.subject, self.style = subject, rng:chance(self.variety) and draw_style(plan, rng) or self.usual
+  entry.at, entry.duration = at, math.min(style.duration, plan.to - at)
+  entry.kind, entry.text = style.kind, ("%s %s"):format(node.name, mark.text)
+  plan.world:at(at, function()
+    for _, fault in ipairs(previous and not self.is_outage and previous.faults or {}) do
+      previous.is_over = true
+      fault:stop()
+    end
+    return plan.keep[entry.id] and strike(self, style, entry, subject)
+  end)
+end
+
+---@param self table
+---@param node lunode.sim.node  that has reached the mark
+---@param mark lunode.sim.mark
+function M.on_mark(self, node, mark)
+  local world, chosen, steps = self.plan.world, self.chosen, self.style.steps
+  local now = world.now
+  if self.count == M.FAULTS or now < self.resumes or node == self.subject and (self.is_outage or now < self.ends) then
+    return
+  elseif not chosen or now > chosen.ends then
+    chosen = (mark.number == self.base // 1000 or now > self.ends + PATIENCE)
+      and { node = node, steps = self.rng:integer(-steps // 2, steps), ends = now + PATIENCE }
+  end
+  if chosen and chosen.node == node and chosen.step ~= world.steps then
+    chosen.step, chosen.steps = world.steps, chosen.steps - 1
+  end
+  self.chosen = chosen and chosen.steps >= 0 and chosen
+  if chosen and chosen.steps < 0 then
+    hit(self, node, mark)
+  end
+end
+
+---@param self table
+---@param node lunode.sim.node  one of the plan's
+---@param at number
+---@param to lunode.sim.node
+function M.on_send(self, node, at, to)
+  self.sends = self.sends % RECENT + 1
+  self.recent[self.sends], self.senders[to] = node, to ~= node and node or self.senders[to]
+  if self.scatters and self.count > 0 and node ~= self.subject then
+    chase.scatter(self.plan, self.base, self.scatters, node, at, to)
+  end
+end
+
+---Adds a future's faults to the schedule, with the ids from `base` on.
+---@param plan lunode.sim.plan
+---@param base integer
+---@param begin fun(world: lunode.sim.world, options: table)
+---@return table
+function M.new(plan, base, begin)
+  local rng, schedule = random.new(plan.world.seed, "future " .. base), plan.world.schedule
+  local usual, share = draw_style(plan, rng), rng:pick { 0.08, 0.25, 0.25 }
+  local self = {
+    plan = plan, base = base, begin = begin, rng = rng, entries = {}, count = 0,
+    usual = usual, style = usual, variety = rng:pick { 0, 0.7 }, -- the share of faults with a style of their own
+    is_outage = rng:chance(0.4) and (plan.has_members or plan.allowed.outage),
+    scatters = plan.allowed.reset and plan.keep[base] and share,
+    subject = nil, ends = math.huge, -- of the latest fault
+    resumes = 0, chosen = nil, -- when the next one may begin, and the node whose events it counts
+    senders = {}, recent = {}, sends = 0, -- the latest sender by receiver, and a ring of all senders
+  }
+  schedule[#schedule + 1] = self.scatters and { id = base, at = plan.from, kind = "reset", text = chase.SCATTER } or nil
+  for i = 1, M.FAULTS do
+    self.entries[i] = { id = base + i, at = plan.to, kind = usual.kind, faults = {}, text = "a fault that never began" }
+    schedule[#schedule + 1] = self.entries[i]
+  end
+  return self
+end
+
+return M

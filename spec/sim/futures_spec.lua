@@ -1,0 +1,127 @@
+-- The futures of a search, and the marks in scripts that guide them.
+
+local futures = require "lunode.sim.explore.futures"
+local kit = require "spec.test.kit"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+-- Once in its life, the node is inconsistent for 20 microseconds, in which it neither sends nor writes anything.
+local WINDOW = [[
+local loop, ticks = require "lunode.loop", 0
+assert(not shared.is_open, "stopped in the window")
+loop.timer(0.1, function()
+  ticks = ticks + 1
+  if ticks == 7 then
+    shared.is_open = true
+    loop.timer(2e-5, function() shared.is_open = false end)
+  end
+end, 0.1)
+]]
+
+local function spec_of(source, extra)
+  return ([[
+    sim_it("survives", { seeds = 12 }, function(world)
+      local shared = {}
+      world:node("a", %s, {}, { globals = { shared = shared } })
+      world:explore { duration = 2, kinds = { "kill" } }
+      %s
+      world:run(3)
+    end)
+  ]]):format(source, extra or "")
+end
+
+local function run(path, options, is_recorded, kinds)
+  local world = sim.new(options)
+  if is_recorded then
+    futures.record(world)
+  end
+  world:cluster(path, 3):workload "register"
+  world:explore { duration = 2, kinds = kinds }
+  world:run(2)
+  return world
+end
+
+describe("a search", function()
+  kit.prepare()
+
+  it("strikes after a rare line, and prints a shrunk command that replays after an edit and at the prompt", function()
+    local spec = spec_of '"node.lua"'
+    tmp.write(kit.dir .. "/node.lua", WINDOW)
+    kit.passes(spec, "1 passed")
+    local _, out = kit.run(spec, { "--seeds", "12" })
+    assert.matches("a killed for up to [%d.]+ ms, after a runs node.lua:6", out)
+    local seed, keep = out:match "%-%-seed (%d+) %-%-keep (%d+) "
+    tmp.write(kit.dir .. "/node.lua", "-- another line\n" .. WINDOW)
+    kit.fails(spec, "after a runs node.lua:7", "0 passed, 1 failed", { "--seed", seed, "--keep", keep })
+    kit.has("stopped in the window", (select(2, kit.run(spec, { "--seed", seed, "--keep", keep, "--repl" }))))
+  end)
+
+  it("strikes after a `sometimes`", function()
+    local source = "function() " .. WINDOW .. " end"
+    kit.passes(spec_of(source), "1 passed", { "--seeds", "12" })
+    kit.fails(spec_of(source, 'world:sometimes("the window", function() return shared.is_open end)'),
+      'after a reaches "the window"', "0 passed, 1 failed", { "--seeds", "12" })
+  end)
+end)
+
+describe("a future", function()
+  local path
+
+  before_each(function()
+    local script = assert(tmp.read "docs/guide/tutorial-node.md"):match "```lua\n(.-)```"
+    path = tmp.write(tmp.dir() .. "/register.lua", script)
+  end)
+
+  it("has only the allowed kinds, ends healed, and replays", function()
+    local choose, count = futures.chooser(), 0
+    for seed = 1, 3 do
+      for _, keep in ipairs(choose(run(path, { seed = seed }, true, { "split" }))) do
+        local world = run(path, { seed = seed, keep = keep }, true, { "split" })
+        assert.equal(world:trace_hash(), run(path, { seed = seed, keep = keep }, false, { "split" }):trace_hash())
+        assert.same({ 0, 0 }, { #world.faults, #world.net.active })
+        for _, record in ipairs(world:records()) do
+          if record.fault and futures.base_of { record.fault } then
+            count = count + 1
+            assert.matches("are lost$", record.text)
+            assert.is_true(record.t < 1.5 + 1e-9)
+          end
+        end
+      end
+    end
+    assert.is_true(count > 0)
+  end)
+
+  it("starts from a run that its marks have not changed", function()
+    for seed = 1, 3 do
+      assert.equal(run(path, { seed = seed }):trace_hash(), run(path, { seed = seed }, true):trace_hash())
+    end
+  end)
+end)
+
+describe("marks", function()
+  it("leave strings, comments, labels and line numbers alone", function()
+    local world, lines = sim.new(), {}
+    futures.record(world)
+    function world.marks.listener(mark)
+      lines[#lines + 1] = mark.text:match "%d+$"
+    end
+    local node = world:node("a", tmp.write(tmp.dir() .. "/a.lua", [==[
+      local function f(x) -- if it's so then
+        if x then --[=[ end ]] ]=]
+          return "then \" else \\", 'end) x', [[then y]]
+        end
+        return missing.field
+      end
+      for _ = 1, 1 do
+        goto continue
+        local _ = 1
+        if f then end
+        ::continue::
+      end
+      print(f(true))
+      print((select(2, pcall(f)):match "%d+: .*"))]==]))
+    world:run(1)
+    assert.equal("then \" else \\\tend) x\tthen y\n5: attempt to index a nil value (global 'missing')\n", node:output())
+    assert.same({ "2", "3", "2", "5" }, lines)
+  end)
+end)
