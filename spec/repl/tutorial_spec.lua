@@ -1,5 +1,6 @@
 -- docs/guide/tutorial-node.md, and its short version in the README: each ```console block is typed into a shell on a
 -- terminal of its own. The lines that the page shows must appear in that order; `…` stands for anything.
+-- The seed and its faults must match too: if a change of timing moves them, copy the new ones into both pages.
 
 local body = require "lunode.test.body"
 local loop = require "lunode.loop"
@@ -42,14 +43,6 @@ local function type_block(dir, block)
   return t
 end
 
--- As the page tells its reader, replaces the seed, the key, the member and the faults by those of the report.
-local function follow(block, report)
-  local options, ids = report:match "lunode test (%-%-seed %d+ %-%-keep ([%d,]+))"
-  local member = report:match "^.*[s;] +(n%d)[n%d, ]* killed" or report:match "^.* power cut of (n%d)"
-  return (block:gsub("%-%-seed %d+ %-%-keep %d+", options):gsub("k1", report:match 'key "(%w+)"')
-    :gsub("\n%d+ +[%d.]+  [^\n]*n1[^\n]*", "\n…n1…"):gsub("n1", member):gsub("drop%(%d+%)", "drop(" .. ids .. ")"))
-end
-
 -- A Lua block without a file name replaces the definitions of its functions in register.lua.
 local function write_block(dir, block)
   local name = block:match "^%-%- ([%w_]+%.lua)\n"
@@ -69,14 +62,12 @@ describe("the second tutorial", function()
 
   it("does what it says", function()
     local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
-    local dir, cluster, report = tmp.dir(), nil, nil
+    local dir, cluster = tmp.dir(), nil
     for kind, block in page:gsub("127%.0%.0%.1", host):gmatch "```(%a+)\n(.-)```" do
       if kind == "lua" then
         write_block(dir, block)
-      elseif block:find "\nFAILED" then
-        report = type_block(dir, block:gsub("k1", "…"):gsub("%-%-seed %d+ %-%-keep %d+", "…")):screen()
       else
-        local t = type_block(dir, block:find "%-%-repl" and follow(block, report) or block)
+        local t = type_block(dir, block)
         cluster = block:find "^%$ lunode up" and t or cluster
       end
     end
