@@ -149,7 +149,9 @@ function M.add(plan, rng, enlist, begin)
   local scatters = plan.allowed.reset and scatter:chance(0.8) and enlist(plan, resets)
   return function(node, at, data, to)
     follow(node, at, data, to)
-    return scatters and M.scatter(plan, resets.id, 0.08, node, at, to)
+    if scatters then
+      M.scatter(plan, resets.id, 0.08, node, at, to)
+    end
   end
 end
 

@@ -35,7 +35,9 @@ function M.add(plan, begin)
     if future and to and node == latest and at < plan.to then
       strikes.on_send(future, node, at, to)
     end
-    return activity and activity(node, what, at, data, to)
+    if activity then
+      activity(node, what, at, data, to)
+    end
   end
   function marks.listener(mark)
     local node, now = world.current or latest, world.now -- `sometimes` may run outside of all nodes
