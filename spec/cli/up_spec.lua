@@ -123,6 +123,9 @@ describe("lunode up", function()
     here.refuses(1, "not of lunode kv")
     up = here.start "pages.lua"
     assert.same({ "2\n", "2\n" }, { visit "a", visit "b" })
+    body.extend()
+    assert.equal(0, (lunode.run { "cluster", "remove-group", "g2", "--yes", "--node", here.host .. ":7001" }))
+    assert.same({ "3\n", "3\n" }, { visit "a", visit "b" })
     pids = { here.pid "etcd", here.pid "n1", here.pid "n2" }
     up:kill "INT"
     assert.equal(0, up:wait(60))
