@@ -8,8 +8,10 @@ local swarm = require "lunode.sim.swarm"
 local M = { FAULTS = 24 }
 
 local PATIENCE = 0.3 -- seconds without a fault, after which any mark starts the next one
+local QUICK = 0.03 -- seconds
 local RECENT = 24 -- messages that decide which node is the busiest
 local KINDS = { "hold", "hold", "hold", "hold", "hold", "hold", "one_way", "kill", "crash", "pause" }
+local PACES = { "repeated", "repeated", "repeated", "relay", "relay", "relay" }
 local ALLOWED_BY = { hold = "latency", one_way = "split" }
 local VERBS = { hold = "held", one_way = "lost", kill = "killed", crash = "loses its power", pause = "paused" }
 
@@ -23,8 +25,8 @@ function M.kinds(plan)
   return kinds
 end
 
-local function draw_style(plan, rng)
-  return {
+local function draw_style(plan, rng, fixed)
+  return collections.merge({
     kind = rng:pick(M.kinds(plan)), hits = rng:pick { "self", "self", "sender", "busiest", "busiest" },
     duration = rng:chance(0.1) and rng:spread(0.005, 0.5) or rng:between(1, 2.5),
     steps = rng:pick { 0, 0, 4 }, -- the most events that the node may still run after the mark
@@ -32,7 +34,7 @@ local function draw_style(plan, rng)
     companion = rng:pick { "none", "clock", "clock", "clock", "peers", "peers", "peer" },
     stop = rng:pick { "kill", "kill", "crash" },
     moves = rng:chance(0.3), -- the next fault does not wait for its end, but ends it
-  }
+  }, fixed)
 end
 
 -- The subject may stop hearing before it stops being heard, and it hears one peer again before the others. So it gets
@@ -79,27 +81,47 @@ local function subject_of(self, hits, node)
   return hits == "sender" and self.senders[node] or busiest
 end
 
+-- A future has one of these paces. Each returns the style of a fault, and the seconds after which the future's mark,
+-- and then any mark, starts the next one.
+local paces = {}
+
+function paces.repeated(self)
+  local style = self.style
+  self.style = self.rng:chance(self.variety) and draw_style(self.plan, self.rng) or self.usual
+  return style, style.moves and 0.1 or style.duration, style.duration + PATIENCE
+end
+
+-- Nodes fail one after the other and stay so, which outlasts long timers.
+function paces.outage(self)
+  local rng, is_first = self.rng, self.count == 1
+  return draw_style(self.plan, rng, {
+    duration = math.huge, companion = "none", hits = is_first and rng:chance(0.7) and "sender" or "self",
+    delay = not is_first and rng:between(0, 0.2) or nil, -- the step that the node has begun may complete
+  }), self.count < #self.plan.nodes - 1 and 0.1 or math.huge, rng:between(0.8, 1.8)
+end
+
+-- The fault moves to each node that takes over: see `relay`.
+function paces.relay(self)
+  local companion = self.rng:pick { "none", "peers" }
+  return draw_style(self.plan, self.rng, { hits = "self", lead = 0, duration = 1, companion = companion }), 1, 1.3
+end
+
 -- Starts the next fault after the node's event. A fault that `keep` leaves out still takes its turn.
-local function hit(self, node, mark)
-  local plan, rng, style = self.plan, self.rng, self.style
+local function hit(self, node, cause)
+  local plan, at = self.plan, node.loop:time()
   local previous, entry = self.entries[self.count], self.entries[self.count + 1]
-  local at = math.min(node.loop:time(), plan.to)
-  -- In an outage, nodes fail one after the other and stay so, which outlasts long timers if it begins early.
-  self.is_outage = self.is_outage and (previous or at < plan.from + (plan.to - plan.from) / 4)
-  self.count, self.ends = self.count + 1, at + (self.is_outage and rng:between(0.5, 1.5) or style.duration)
-  self.resumes = style.moves and at + 0.1 or self.ends
-  if self.is_outage then
-    style = collections.merge(draw_style(plan, rng), { duration = math.huge, companion = "none" })
-    style.hits = not previous and rng:chance(0.7) and "sender" or "self"
-    self.resumes = self.count < #plan.nodes - 1 and at + 0.1 or math.huge
-    at = previous and math.min(at + rng:between(0, 0.2), plan.to) or at -- the step that it has begun may complete
+  if self.may_be_outage and not previous and at < plan.from + (plan.to - plan.from) / 4 then
+    self.pace = "outage"
   end
+  self.count = self.count + 1
+  local style, soonest, latest = paces[self.pace](self)
   local subject = subject_of(self, style.hits, node)
-  self.subject, self.style = subject, rng:chance(self.variety) and draw_style(plan, rng) or self.usual
+  at = math.min(at + (style.delay or 0), plan.to)
+  self.subject, self.ends, self.resumes, self.overdue = subject, at + style.duration, at + soonest, at + latest
   entry.at, entry.duration = at, math.min(style.duration, plan.to - at)
-  entry.kind, entry.text = style.kind, ("%s %s"):format(node.name, mark.text)
+  entry.kind, entry.text = style.kind, ("%s %s"):format(node.name, cause)
   plan.world:at(at, function()
-    for _, fault in ipairs(previous and not self.is_outage and previous.faults or {}) do
+    for _, fault in ipairs(previous and self.pace ~= "outage" and previous.faults or {}) do
       previous.is_over = true
       fault:stop()
     end
@@ -113,10 +135,10 @@ end
 function M.on_mark(self, node, mark)
   local world, chosen, steps = self.plan.world, self.chosen, self.style.steps
   local now = world.now
-  if self.count == M.FAULTS or now < self.resumes or node == self.subject and (self.is_outage or now < self.ends) then
+  if self.count == M.FAULTS or now < self.resumes or node == self.subject and now < self.ends then
     return
   elseif not chosen or now > chosen.ends then
-    chosen = (mark.number == self.base // 1000 or now > self.ends + PATIENCE)
+    chosen = (mark.number == self.base // 1000 or now > self.overdue)
       and { node = node, steps = self.rng:integer(-steps // 2, steps), ends = now + PATIENCE }
   end
   if chosen and chosen.node == node and chosen.step ~= world.steps then
@@ -124,7 +146,24 @@ function M.on_mark(self, node, mark)
   end
   self.chosen = chosen and chosen.steps >= 0 and chosen
   if chosen and chosen.steps < 0 then
-    hit(self, node, mark)
+    hit(self, node, mark.text)
+  end
+end
+
+-- In a relay, the fault moves to each node that takes over, at once or a few messages later. Such a node broadcasts
+-- twice in quick succession: to ask for permission, and to use it.
+local function relay(self, node, at, to)
+  local last = self.last_sends[node] or { broadcast = -math.huge }
+  local is_broadcast, is_new = last.at == at and last.to ~= to, last.at ~= at
+  if is_broadcast and not last.steps and at > last.broadcast and at < last.broadcast + QUICK then
+    last.steps = self.rng:pick { 0, 0, 0, 0, 1, 2, 2, 2, 3, 5 }
+  elseif last.steps and is_new then
+    last.steps = last.steps - 1
+  end
+  self.last_sends[node], last.at, last.to, last.broadcast = last, at, to, is_broadcast and at or last.broadcast
+  if last.steps == 0 then
+    self.last_sends = {}
+    hit(self, node, "has taken over")
   end
 end
 
@@ -135,7 +174,11 @@ end
 function M.on_send(self, node, at, to)
   self.sends = self.sends % RECENT + 1
   self.recent[self.sends], self.senders[to] = node, to ~= node and node or self.senders[to]
-  if self.scatters and self.count > 0 and node ~= self.subject then
+  if self.count == 0 or node == self.subject then
+    return
+  elseif self.pace == "relay" and self.count < M.FAULTS and self.plan.targets[to] then
+    relay(self, node, at, to)
+  elseif self.scatters then
     chase.scatter(self.plan, self.base, self.scatters, node, at, to)
   end
 end
@@ -151,10 +194,11 @@ function M.new(plan, base, begin)
   local self = {
     plan = plan, base = base, begin = begin, rng = rng, entries = {}, count = 0,
     usual = usual, style = usual, variety = rng:pick { 0, 0.7 }, -- the share of faults with a style of their own
-    is_outage = rng:chance(0.4) and (plan.has_members or plan.allowed.outage),
+    may_be_outage = rng:chance(0.4) and (plan.has_members or plan.allowed.outage),
+    pace = rng:pick(PACES), last_sends = {},
     scatters = plan.allowed.reset and plan.keep[base] and share,
     subject = nil, ends = math.huge, -- of the latest fault
-    resumes = 0, chosen = nil, -- when the next one may begin, and the node whose events it counts
+    resumes = 0, overdue = math.huge, chosen = nil, -- when the next one may begin, and the node whose events it counts
     senders = {}, recent = {}, sends = 0, -- the latest sender by receiver, and a ring of all senders
   }
   schedule[#schedule + 1] = self.scatters and { id = base, at = plan.from, kind = "reset", text = chase.SCATTER } or nil
