@@ -1,4 +1,4 @@
--- The faults of a future (explore/futures.lua): one right after its mark, and more whenever a node reaches it again.
+-- The faults of a future (explore/futures.lua): one right after its mark, and more at one of three paces.
 
 local chase = require "lunode.sim.explore.chase"
 local collections = require "lunode.collections"
@@ -11,7 +11,7 @@ local PATIENCE = 0.3 -- seconds without a fault, after which any mark starts the
 local QUICK = 0.03 -- seconds
 local RECENT = 24 -- messages that decide which node is the busiest
 local KINDS = { "hold", "hold", "hold", "hold", "hold", "hold", "one_way", "kill", "crash", "pause" }
-local PACES = { "repeated", "repeated", "repeated", "relay", "relay", "relay" }
+local PACES = { "repeated", "repeated", "repeated", "relay", "relay", "relay" } -- an outage overrides these
 local ALLOWED_BY = { hold = "latency", one_way = "split" }
 local VERBS = { hold = "held", one_way = "lost", kill = "killed", crash = "loses its power", pause = "paused" }
 
@@ -102,8 +102,11 @@ end
 
 -- The fault moves to each node that takes over: see `relay`.
 function paces.relay(self)
-  local companion = self.rng:pick { "none", "peers" }
-  return draw_style(self.plan, self.rng, { hits = "self", lead = 0, duration = 1, companion = companion }), 1, 1.3
+  local fixed = { hits = "self", lead = 0, duration = 1, companion = self.rng:pick { "none", "peers" } }
+  if self.variety > 0 and self.plan.allowed.kill and self.rng:chance(0.4) then -- all restart, and any may take over
+    fixed.kind, fixed.duration, fixed.companion = "kill", 0.01, "peers"
+  end
+  return draw_style(self.plan, self.rng, fixed), 1, 1.3
 end
 
 -- Starts the next fault after the node's event. A fault that `keep` leaves out still takes its turn.
@@ -174,7 +177,7 @@ end
 function M.on_send(self, node, at, to)
   self.sends = self.sends % RECENT + 1
   self.recent[self.sends], self.senders[to] = node, to ~= node and node or self.senders[to]
-  if self.count == 0 or node == self.subject then
+  if self.count == 0 or node == self.subject and at < self.ends then
     return
   elseif self.pace == "relay" and self.count < M.FAULTS and self.plan.targets[to] then
     relay(self, node, at, to)
