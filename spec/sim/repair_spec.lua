@@ -223,7 +223,7 @@ describe("a service", function()
     assert.equal(cluster.encode "v", kept_row(cluster, right, "k"))
   end)
 
-  sim_it("replicates no large result for a follower, and runs the call once if that is lost", ONCE, function(world)
+  sim_it("returns a large result through a follower whose link is reset, and runs the call once", ONCE, function(world)
     local cluster = service_kit.start(world, service_kit.script [[
       write = {
         export = function(ctx, bytes)
@@ -235,14 +235,12 @@ describe("a service", function()
     local leader, follower = cluster:roles()
     local state = cluster:member(leader).driver.state
     assert.equal(5 << 20, #assert(cluster:call(follower, "export", 5 << 20)))
-    assert.is_true(state.bytes < 1 << 20)
     local before, call = state.bytes, cluster:send(follower, "export", 5 << 20)
     assert(world:run_until(function()
       return state.bytes > before
     end, 5))
     world:fault { kind = "reset", nodes = { leader, follower } }
-    local _, err = cluster:wait(call, 20)
-    assert.same({ "ERESULT", false }, { err.code, err.definite })
+    assert.equal(5 << 20, #assert(cluster:wait(call, 20)))
     assert.equal(3, cluster:call(follower, "export"))
   end)
 

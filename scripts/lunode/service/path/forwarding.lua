@@ -1,13 +1,12 @@
 -- Write calls between a follower and the leader: both ends of the exchange, in batches. Retries nothing itself.
 --
---   {"calls", term, {number, name, arguments, id, since, key, user, checked, wait, hash, has_own_id}, …}
+--   {"calls", term, {number, name, arguments, id, since, key, user, checked, wait, hash}, …}
 --   {"calls", index, {number, mark, result, code, message, definite, is_refusal}, …}
 --
 -- Arguments and results are MessagePack strings, and what is missing is false. `key` and `user` are an idempotency key
 -- and its owner; `checked` is the user whose password the follower has checked. The follower answers its client once it
 -- has applied `index`, so that the client finds its write there. `wait` is the time that the call may be parked
--- (wait.lua); it is false in a first attempt. It comes with the password's `hash`, which may be removed meanwhile.
--- `has_own_id`: the follower has made the id, and its client does not know it.
+-- (wait.lua); it is absent in a first attempt. It comes with the password's `hash`, which may be removed meanwhile.
 
 local access = require "lunode.service.auth.access"
 local buggify = require "lunode.buggify"
@@ -16,7 +15,6 @@ local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"
-local requests = require "lunode.service.state.requests"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -72,8 +70,8 @@ function methods:send(list, leader)
     self.asked[self.number] = { call = call, to = leader, term = term }
     items[i] = {
       self.number, call.name, call.packed, request.id, request.since, request.key or false, request.user or false,
-      request.caller ~= access.CONSOLE and access.name_of(request.caller), wait and wait:left() or false,
-      wait and access.hash_of(request.caller) or false, request.has_own_id,
+      request.caller ~= access.CONSOLE and access.name_of(request.caller), wait and wait:left(),
+      wait and access.hash_of(request.caller),
     }
     if wait then
       local message = { "unwait", self.number }
@@ -97,7 +95,6 @@ function methods:was_answered(_, what)
   local list = {}
   for i = 3, #what do
     local number, mark, bytes, code, message, is_definite, is_refusal, data = table.unpack(what[i])
-    is_definite = is_definite and message ~= requests.RESULT_LOST -- an older leader takes the record for a failure
     local err = code and (is_definite and errors.definite or errors.indefinite)(code, message, data) or nil
     if self.asked[number] and is_refusal then
       settle(self, number, err)
@@ -142,14 +139,12 @@ end
 function methods:was_told(from, what, answer)
   local member, asker = self.member, { forwarding = self, answer = answer, items = {} }
   for i = 3, #what do
-    local number, name, packed, id, since, key, user, checked, wait, hash, has_own_id = table.unpack(what[i])
+    local number, name, packed, id, since, key, user, checked, wait, hash = table.unpack(what[i])
     local caller = checked and access.as_checked(checked, hash) or access.CONSOLE
     local ok, args = pcall(machines.arguments, packed)
     local call = {
       name = name, args = args, packed = packed, number = number, asker = asker, done = add_answer, order = 0,
-      request = {
-        id = id, since = since, key = key or nil, user = user or nil, caller = caller, has_own_id = has_own_id,
-      },
+      request = { id = id, since = since, key = key or nil, user = user or nil, caller = caller },
     }
     if wait then
       member.waiting:adopt(from, call, wait)

@@ -31,12 +31,7 @@ M.LATE = "ELATE"
 M.FAILED = "\xC1" -- starts no MessagePack
 ---The `user` of a request from a node of format 1, which passes on an idempotency key as a plain id.
 M.UNKNOWN_OWNER = ""
-M.RESULT_LOST = "the operation succeeded, but its large result was lost between the members; "
-  .. "an idempotency key would have kept it"
 
--- Bytes of a result that every member stores only in case a follower has to repeat a call that its client cannot.
-local MAX_UNASKED = 4 << 20
-local LOST = M.FAILED .. msgpack.encode { "ERESULT", M.RESULT_LOST }
 local FLOOR_ROW, TIME, RECORD, OWNER = "g", ">i8", ">I2c1", ">i8"
 local NEVER = math.maxinteger
 local records = dedup.new("", "o")
@@ -83,8 +78,6 @@ end
 local function recall(call, result)
   if not result then
     call.err = errors.definite("EREUSED", "this idempotency key or request id was used with other arguments")
-  elseif result == LOST then
-    call.err = errors.indefinite("ERESULT", M.RESULT_LOST)
   elseif result:sub(1, 1) == M.FAILED then
     local failure = msgpack.decode(result, 2)
     call.err = errors.definite(failure[1], failure[2], failure[3])
@@ -142,10 +135,9 @@ end
 ---@param key_window number  seconds
 function M.remember(rows, record, call, now, key_window)
   local err, is_keyed = call.err, call.request.key ~= nil
-  local is_omitted = call.bytes and #call.bytes > MAX_UNASKED and call.request.has_own_id
   records:remember(rows.put, rows, record.id, now + (is_keyed and math.ceil(key_window * 1000) or M.RETRY_WINDOW),
     record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message, err.data }
-    or is_omitted and LOST or call.bytes or msgpack.encode(call.value))
+    or call.bytes or msgpack.encode(call.value))
   call.mark = not is_keyed and now or nil
 end
 
