@@ -8,8 +8,8 @@
  * never comes to a hook: after GRACE times the budget the process ends, with one line that says
  * where. */
 #include "common.h"
-#include "loop.h"
 #include "probe.h"
+#include "system.h"
 
 #include <errno.h>
 #include <signal.h>

@@ -225,8 +225,6 @@ void ln_signal_stop(struct ln_loop *loop, struct ln_signal *signal);
 /* For code that the loop waits for: whether signum has come and no watcher was told. None will be.
  */
 bool ln_signal_take(int signum);
-/* The same test, but the watchers will still be told. Async-signal-safe. */
-bool ln_signal_pending(int signum);
 
 #ifdef __cplusplus
 }
