@@ -9,7 +9,7 @@ local service = require "lunode.service"
 local sim = require "lunode.sim"
 local task = require "lunode.task"
 
-local DIR, PART = assert(arg[1], "usage: workload.lua DIR [service|kv|http|sim]"), arg[2]
+local DIR, PART = assert(arg[1], "usage: workload.lua DIR [service|rpc|kv|http|sim]"), arg[2]
 local SERVICE = arg[0]:gsub("workload%.lua$", "service.lua")
 local TIMEOUT = 120 -- seconds; the machine is busy with the rest of the build
 
@@ -56,7 +56,22 @@ function parts.service()
   member:close()
 end
 
+function parts.rpc()
+  local server = assert(rpc.serve("127.0.0.1:0", { echo = function(_, value) return value end }))
+  local peer = rpc.peer(server:address(), { timeout = TIMEOUT })
+  concurrently(64, 100, function(key, round)
+    assert(peer:call("echo", { key:rep(round % 8) }))
+    assert(peer:call("echo", { { version = round, value = key } }))
+  end)
+  peer:close()
+  server:close()
+end
+
 function parts.kv()
+  kv.command("VISIT", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key)
+    ctx:call("SETBIT", key, ctx:random(0, 63), 1)
+    return ctx:call("EXPIRE", key, 100)
+  end })
   local node = assert(kv.start { host = "127.0.0.1", port = 0, dir = DIR .. "/kv" })
   local client = redis.connect("127.0.0.1:" .. node.port, { timeout = TIMEOUT })
   local value = ("v"):rep(100)
@@ -69,7 +84,7 @@ function parts.kv()
       { "RPUSH", l, value, item }, { "LRANGE", l, 0, 9 }, { "LPOP", l }, { "SADD", s, item }, { "SISMEMBER", s, item },
       { "ZADD", z, round, item }, { "ZSCORE", z, item }, { "ZRANGEBYSCORE", z, 0, "+inf", "LIMIT", 0, 10 },
       { "ZADD", "board", round, key }, { "XADD", "events", "MAXLEN", "~", 1000, "*", "key", key },
-      { "MULTI" }, { "INCR", "m" .. key }, { "EXPIRE", "m" .. key, 100 }, { "EXEC" },
+      { "MULTI" }, { "INCR", "m" .. key }, { "EXPIRE", "m" .. key, 100 }, { "EXEC" }, { "VISIT", "v" .. key },
       round % 20 == 0 and { "SCAN", 0, "MATCH", "h*1", "COUNT", 100 } or { "EXISTS", key },
     })
   end)
@@ -109,7 +124,7 @@ function parts.sim()
 end
 
 -- The simulation is last because it changes the allocator's policy.
-for _, name in ipairs(PART and { PART } or { "service", "kv", "http", "sim" }) do
+for _, name in ipairs(PART and { PART } or { "service", "rpc", "kv", "http", "sim" }) do
   local start = os.clock()
   if name == "sim" then
     parts.sim()
