@@ -57,7 +57,7 @@ function actions.restart(run)
     return
   end
   local boot, state = node.boot, member.state
-  state.farewell = ("farewell%s%d"):format(id, boot)
+  state.farewell = state.farewell or ("farewell%s%d"):format(id, boot) -- a drawn SIGTERM may have run `stop` already
   run.cluster:stop(id)
   if node.boot == boot and node.state == "ended" and node.exit_code == 0 then
     run.marks[#run.marks + 1] = { name = state.farewell, id = id }

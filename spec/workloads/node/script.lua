@@ -329,7 +329,8 @@ local function start(self)
 end
 
 local function stop(self)
-  self.store:put("mark/" .. (self.state.farewell or ""), true)
+  self.state.farewell = self.state.farewell or "farewell" .. loop.now()
+  self.store:put("mark/" .. self.state.farewell, true)
 end
 
 return node.define {
