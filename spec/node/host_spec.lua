@@ -304,6 +304,36 @@ describe("a custom node", function()
     end)
   end
 
+  local ADD = [[ machine.forward = true
+    local raft = self:replicate(machine)
+    self:serve { add = function() return raft:propose "" end }]]
+
+  it("attaches the old Raft machine again after a failed start has reset its state", function()
+    local world = sim.new()
+    local body = [[local state, machine, rows = self.state, {}, nil
+      state.sum = 0
+      function machine.attach(store) rows, state.sum = store, tonumber(store:get "n" or 0) return true end
+      function machine.apply() state.sum = state.sum + 1 rows:put("n", tostring(state.sum)) return state.sum end]]
+    local cluster = world:cluster(node_script(body .. ADD), 1)
+    world:run(5)
+    assert.equal(1, call(world, "n1:7000", "add")())
+    assert.is_nil((cluster:reload(node_script(body .. " error 'broken'" .. ADD))))
+    assert.equal(2, call(world, "n1:7000", "add")())
+  end)
+
+  for place, is_kept in pairs { ["{}"] = false, ["self.state"] = true } do
+    it("keeps a Raft machine's state in " .. place .. " if its snapshot fails at a reload", function()
+      local world = sim.new()
+      local cluster = world:cluster(node_script("local state = " .. place .. [[
+        local machine = { snapshot = function() error "broken" end, restore = function() end }
+        function machine.apply() state.sum = (state.sum or 0) + 1 return state.sum end]] .. ADD), 1)
+      world:run(5)
+      assert.equal(1, call(world, "n1:7000", "add")())
+      local ok = cluster:reload()
+      assert.same({ is_kept, 2 }, { ok ~= nil, call(world, "n1:7000", "add")() })
+    end)
+  end
+
   it("answers a request on a port of task.listen through a reload, and closes the idle connections", function()
     local world = sim.new()
     local reload = KINDS["a custom node"](world, [[assert(task.listen("0.0.0.0", 80, nil, function(stream)

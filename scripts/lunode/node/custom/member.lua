@@ -267,9 +267,9 @@ end
 
 -- The failed `start` may have changed state that both machines share.
 local function restore_machine(self)
-  if self.saved then
+  if self.code and self.replicated then
     local ok, err = pcall(self.replicated.load, self.replicated, self.replicated.callbacks, self.saved)
-    return ok or self.options.on_failure("the state machine cannot restore its own snapshot: " .. tostring(err))
+    return ok or self.options.on_failure("the state machine cannot restore its own state: " .. tostring(err))
   end
 end
 
@@ -283,6 +283,9 @@ local function run(self, code)
   end
   local staged, old_values, old_ports = {}, self.values, self.ports
   self.saved = self.replicated and self.replicated:save()
+  if self.replicated and not (self.saved or self.replicated.callbacks.attach) and next(self.self.state) == nil then
+    return "the state machine would lose its state, because its snapshot fails (see the log); restart instead"
+  end
   self.staged, self.values, self.starting = staged, values, code
   local limit = self.code and self.options.reload_limit
   local ok, failure, was_aborted = codes.call(limit, code.start, tostring, self.self)
