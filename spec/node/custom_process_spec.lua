@@ -167,6 +167,33 @@ describe("lunode run, of a custom node,", function()
     assert.not_matches("warn", member:stderr())
   end)
 
+  it("refuses a reload with a config file that would stop a restart", function()
+    local dir = tmp.dir()
+    run(dir, "--config", tmp.write(dir .. "/conf", ""))
+    tmp.write(dir .. "/conf", "tls_clients = 'yes'")
+    local code, _, err = lunode.run { "reload", "data", cwd = dir, seconds = 60 }
+    assert.matches("^1 .*the old code stays: .*needs a certificate", code .. " " .. err)
+    tmp.write(dir .. "/conf", "size = 2")
+    assert.equal(0, (lunode.run { "reload", "data", cwd = dir, seconds = 60 }))
+  end)
+
+  it("opens a new named port with the certificate of the last SIGHUP", function()
+    local dir, old = tmp.dir(), certificate.make "old"
+    local function configure(path)
+      return tmp.write(dir .. "/conf", ("tls_clients = 'yes' tls_cert_file = %q tls_ca_cert_file = %q"):format(path,
+        path))
+    end
+    local member = run(dir, "--config", configure(old))
+    configure(certificate.make "new")
+    member:kill "HUP"
+    wait.till(function() return member:stderr():find "was read again" end, 60)
+    os.remove(old)
+    local text = SCRIPT:gsub("size = 1", "admin = { type = 'port', default = " .. ports.free() .. " }")
+    tmp.write(dir .. "/test.lua", (text:gsub("\n", " self:serve('admin', {})", 1)))
+    local code, _, err = lunode.run { "reload", "data", cwd = dir, seconds = 60 }
+    assert.equal(0, code, err)
+  end)
+
   it("connects members by TLS, only if they know the secret, and takes a new secret at SIGHUP", function()
     local ca, issue = certificate.authority()
     local links, members = {}, {}

@@ -9,6 +9,7 @@ local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
 local peer_status = require "lunode.node.custom.peer_status"
 local process = require "lunode.node.process"
+local reconfigure = require "lunode.node.process.reconfigure"
 local settings = require "lunode.node.settings"
 local shell = require "lunode.node.process.shell"
 local stores = require "lunode.node.custom.store"
@@ -158,6 +159,7 @@ function M.main(file, words)
         on_failure = on_failure, reload_limit = given.operation_seconds or true,
       }, code)
       source:keep(running and given.data)
+      source.verify = reconfigure.verifier(words, given)
       return running, fault, exit_code
     end,
     greeting = function(member, given)
@@ -169,6 +171,7 @@ function M.main(file, words)
       return fault and "the old code stays: " .. fault
     end,
     set_tls = function(member, tls)
+      member.options.tls = tls -- for the ports that a reload adds
       for _, port in ipairs(member:clients()) do
         port.object:set_tls(tls)
       end
