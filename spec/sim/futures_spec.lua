@@ -5,6 +5,8 @@ local kit = require "spec.test.kit"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
+local SEARCH = { "--for", "10m", "--seeds", "12", "--jobs", "1" }
+
 -- Once in its life, the node is inconsistent for 20 microseconds, in which it neither sends nor writes anything.
 local WINDOW = [[
 local loop, ticks = require "lunode.loop", 0
@@ -48,7 +50,7 @@ describe("a search", function()
     local spec = spec_of '"node.lua"'
     tmp.write(kit.dir .. "/node.lua", WINDOW)
     kit.passes(spec, "1 passed")
-    local _, out = kit.run(spec, { "--seeds", "12" })
+    local _, out = kit.run(spec, SEARCH)
     assert.matches("a killed for up to [%d.]+ ms, after a runs node.lua:6", out)
     local seed, keep = out:match "%-%-seed (%d+) %-%-keep (%d+) "
     tmp.write(kit.dir .. "/node.lua", "-- another line\n" .. WINDOW)
@@ -58,9 +60,41 @@ describe("a search", function()
 
   it("strikes after a `sometimes`", function()
     local source = "function() " .. WINDOW .. " end"
-    kit.passes(spec_of(source), "1 passed", { "--seeds", "12" })
+    kit.passes(spec_of(source), "1 passed", SEARCH)
     kit.fails(spec_of(source, 'world:sometimes("the window", function() return shared.is_open end)'),
-      'after a reaches "the window"', "0 passed, 1 failed", { "--seeds", "12" })
+      'after a reaches "the window"', "0 passed, 1 failed", SEARCH)
+  end)
+
+  local TICKS = 'require("lunode.loop").timer(0.1, function() print "tick" end, 0.1)'
+
+  it("runs each seed once with --seeds alone", function()
+    tmp.write(kit.dir .. "/node.lua", TICKS)
+    kit.passes("local runs = 0" .. spec_of('"node.lua"', "runs = runs + 1")
+      .. 'it("counts", function() assert.equal(12, runs) end)', "2 passed", { "--seeds", "12" })
+  end)
+
+  it("gives up the futures of a test that relies on its seed's schedule, and says so", function()
+    tmp.write(kit.dir .. "/node.lua", TICKS)
+    for _, check in ipairs {
+      'world:run(2); local boot = world:get("a").boot; world:swarm { duration = 2, kinds = { "kill" } }; '
+        .. 'world:run(2); assert(world:get("a").boot > boot)',
+      "for i, fault in ipairs(world.schedule) do assert.equal(i, fault.id) end",
+      "assert(not seen[world.seed]); seen[world.seed] = true",
+    } do
+      local out = kit.passes("local seen = {}" .. spec_of('"node.lua"', check), "1 passed", SEARCH)
+      kit.has("futures were turned off", out)
+    end
+  end)
+
+  it("reports a violation in a future, also if it needs no fault", function()
+    tmp.write(kit.dir .. "/node.lua", TICKS)
+    kit.fails(spec_of('"node.lua"', 'world:always("whole", function() return not world.options.keep end)'),
+      'always "whole" is violated', "0 passed, 1 failed", SEARCH)
+  end)
+
+  it("runs a script that dumps its functions", function()
+    tmp.write(kit.dir .. "/node.lua", "load(string.dump(function() print(1) end))()")
+    kit.passes(spec_of '"node.lua"', "1 passed", SEARCH)
   end)
 end)
 

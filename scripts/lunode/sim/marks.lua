@@ -75,7 +75,8 @@ local scripts = {} -- by chunk name and source; false if it does not compile
 function M.load(world, source, name, globals)
   local marks = world.marks
   -- A service's handlers are suspended after a number of instructions, so marks would change its runs.
-  if not marks or source:find("lunode.service", 1, true) then
+  -- Marks also add an upvalue, which a dumped function loses.
+  if not marks or source:find "lunode%.service" or source:find "string%.dump" then
     return nil
   end
   local key = name .. source

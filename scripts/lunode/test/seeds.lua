@@ -233,6 +233,17 @@ local function seeds_of(self)
   return run.first_seed or 1, run.seeds or run.share and math.maxinteger or seeds
 end
 
+-- A test may rely on its seed's schedule, as by asserting that a fault has happened. Then it fails in the same way in a
+-- future without any fault. Errors of nodes, and violated histories and invariants, count in any case.
+local function needs_schedule(self, failure)
+  local is_violation = decide.counts.violated > 0 or failure.text:find '" is violated at '
+  if is_violation or failure.late or failure.world.failures[1] then
+    return false
+  end
+  local control = attempt(self, failure.seed, futures.WITHOUT_FAULTS)
+  return control.failed and signature(control) == signature(failure)
+end
+
 -- Runs a seed or one of its futures, and returns its world if it passes.
 local function run_once(self, name, seed, future)
   local counts, cpu = decide.counts, os.clock()
@@ -240,6 +251,14 @@ local function run_once(self, name, seed, future)
   local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
   -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
   result.failed = result.failed and not (future and result.text:find "^[^\n]*: the check gave up after")
+  if future and result.failed and needs_schedule(self, result) then
+    self.choose_futures = nil
+    return channel.emit {
+      kind = "future", name = name, cpu = os.clock() - cpu, reached = {}, exercised = {}, counts = {},
+      warning = ("futures were turned off, because seed %d passes only with its own schedule: %s"):format(seed,
+        result.text:match "^[^\n]*"),
+    }
+  end
   local world, done = result.world, result.world.counts
   local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
   channel.emit {
@@ -267,17 +286,17 @@ end
 local function run_seed(self, name, seed)
   local world, deadline = run_once(self, name, seed), (options_of_run.share or {}).deadline
   for _, future in ipairs(self.choose_futures and self.choose_futures(world) or {}) do
-    if deadline and loop.time() > deadline then
+    if not self.choose_futures or deadline and loop.time() > deadline then
       break
     end
     run_once(self, name, seed, future)
   end
 end
 
--- Only a search has futures, and none whose output describes the runs or the lines of its seeds.
+-- Only --for has futures, because a spec may count the runs of --seeds. Traces and coverage describe the seeds alone.
 local function has_futures()
   local run = options_of_run
-  return (run.share or run.seeds) and not (run.seed or run.keep or run.trace or run.trace_html or run.coverage)
+  return run.share and not (run.seed or run.keep or run.trace or run.trace_html or run.coverage)
 end
 
 local function run_all(self, name)

@@ -11,6 +11,7 @@ local MAX_LISTED = 40 -- tests; a longer list would bury the result of the run
 ---@field seeds integer
 ---@field failed boolean?
 ---@field futures integer
+---@field warning string?
 ---@field cpu number  seconds
 ---@field reached table<string, boolean>  the conditions of world:sometimes
 ---@field exercised table<string, boolean>  as in a world
@@ -41,7 +42,7 @@ function methods:add(file, event)
   local seeds = event.kind == "seed" and 1 or 0
   self.seeds, self.cpu = self.seeds + seeds, self.cpu + event.cpu
   test.seeds, test.futures, test.cpu = test.seeds + seeds, test.futures + 1 - seeds, test.cpu + event.cpu
-  test.failed = test.failed or event.failed
+  test.failed, test.warning = test.failed or event.failed, test.warning or event.warning
   for name, count in pairs(event.counts) do
     test.counts[name] = (test.counts[name] or 0) + count
   end
@@ -74,6 +75,7 @@ function methods:lines(is_search)
     local test = self.tests[title]
     lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
       .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
+    lines[#lines + 1] = test.warning and "  " .. test.warning or nil
     for _, name in ipairs(sorted.keys(test.reached)) do
       lines[#lines + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
     end

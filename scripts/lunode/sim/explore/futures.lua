@@ -9,6 +9,7 @@ local strikes = require "lunode.sim.explore.strikes"
 local M = {}
 
 local FIRST_ID = 1000000
+M.WITHOUT_FAULTS = { FIRST_ID + 99 } -- no fault has this position
 
 ---@param keep integer[]?
 ---@return integer? base  the ids of the future's faults follow it
