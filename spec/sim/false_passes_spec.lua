@@ -63,6 +63,15 @@ describe("workload:check", function()
     assert.error_matches(function() check(nil, 'if self.id == "n2" then task.sleep(1e6) end') end, "through n2")
   end)
 
+  it("reports a dead member before an undecided history, which a future tolerates", function()
+    local world, exits = sim.new(), 'if self.id == "n3" then task.spawn(function() task.sleep(0.3) os.exit(3) end) end'
+    local workload = cluster_of(world, exits):workload "register"
+    local decide = workload.history.check
+    function workload.history:check(model) return decide(self, model, { steps = 1 }) end
+    assert.error_matches(function() workload:check() end, "n3 is down after the faults")
+    assert.equal("EUNDECIDED", (select(3, workload.history:check "register")))
+  end)
+
   it("accepts members that refuse calls, or that the test has stopped", function()
     check(nil, 'if self.id ~= "n1" then return nil, "not the leader" end')
     check(nil, nil, function(world) world:crash "n2" world:get("n3"):signal "TERM" end)

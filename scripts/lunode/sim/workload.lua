@@ -168,9 +168,9 @@ function methods:check()
     progress = plan.reads
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or progress == plan.reads
-  local ok, why = self.history:check(self.model)
+  local ok, why, verdict = self.history:check(self.model)
   local broken = find_broken_member(world, plan)
-  if not ok then
+  if verdict == "EVIOLATED" then
     error(why, 2)
   elseif broken then
     error(broken, 2)
@@ -178,6 +178,8 @@ function methods:check()
     local name = writes and "read" or plan.model.write
     error(("%s does not succeed within %d s after the faults; its last error: %s"):format(name, RECOVERY,
       tostring(plan.errors[name] or "none, it does not return")), 2)
+  elseif not ok then -- last, because a future tolerates an undecided history
+    error(why, 2)
   end
 end
 
