@@ -21,7 +21,7 @@ draw_ports() { # NAME: two for each member
 
 start_cluster() {
   case $1 in
-    lunode) start_lunode_cluster ;;
+    lunode) start_lunode_cluster lunode ;;
     etcd) start_etcd_cluster ;;
     single)
       free_port
@@ -33,15 +33,15 @@ start_cluster() {
   name=$1 # members have names, too, and start_all goes on with this one
 }
 
-start_lunode_cluster() {
-  draw_ports lunode
-  founders=n1=$(cat "$work/lunode1/peer"),n2=$(cat "$work/lunode2/peer"),n3=$(cat "$work/lunode3/peer")
+start_lunode_cluster() { # NAME
+  draw_ports "$1"
+  founders=n1=$(cat "$work/${1}1/peer"),n2=$(cat "$work/${1}2/peer"),n3=$(cat "$work/${1}3/peer")
   for i in 1 2 3; do
-    launch "lunode$i" "$lunode" kv --id "n$i" --data "$work/lunode$i/data" --log-level warn \
-      --listen "$(address_of "lunode$i")" --cluster-listen "$(cat "$work/lunode$i/peer")" \
-      --cluster-init "$founders"
+    launch "$1$i" "$lunode" kv --id "n$i" --data "$work/$1$i/data" --log-level warn \
+      --listen "$(address_of "$1$i")" --cluster-listen "$(cat "$work/$1$i/peer")" \
+      --cluster-init "$founders" ${commands_file:+--load "$commands_file"}
   done
-  await lunode1 has_leader lunode
+  await "${1}1" has_leader "$1"
 }
 
 start_etcd_cluster() {
@@ -73,7 +73,7 @@ has_leader() { # NAME: notes it
   for i in 1 2 3; do
     address=$(address_of "$1$i")
     case $1 in
-      lunode) timeout 5 redis-cli -h 127.0.0.1 -p "${address##*:}" info replication 2>/dev/null ;;
+      lunode | three) timeout 5 redis-cli -h 127.0.0.1 -p "${address##*:}" info replication 2>/dev/null ;;
       etcd)
         ETCDCTL_API=3 timeout 5 etcdctl --endpoints "$address" endpoint status 2>/dev/null |
           awk -F', ' '$5 == "true" { print "role:master" }'
@@ -89,8 +89,8 @@ has_leader() { # NAME: notes it
 # ---- load, and what it costs
 
 cpu_of() { # NAME: of all its processes, and of the one that takes the commands
-  if [ "$1" = single ]; then
-    all=$("$build/bench/cpu_time" "$(pid_of single)") leading=$all
+  if [ -e "$work/$1/pid" ]; then
+    all=$("$build/bench/cpu_time" "$(pid_of "$1")") leading=$all
     return
   fi
   all=0

@@ -14,11 +14,12 @@ local command, random = resp.command, math.random
 local CLIENTS, USERS, QUEUES = 10, 10000, 5
 local latencies = {} -- seconds
 
--- Returns a function that sends commands and returns the last of `count` replies, and the stream.
+-- Returns a function that sends commands and returns the last of `count` replies, and the stream. With `refusal`,
+-- each reply must be that error.
 local function connect()
   local stream = assert(task.connect(host, assert(math.tointeger(port))))
   ---@return any
-  return function(request, count)
+  return function(request, count, refusal)
     local before, bytes, position, reply = loop.time(), "", 1, nil
     assert(stream:write(request))
     while count > 0 do
@@ -26,7 +27,8 @@ local function connect()
       if value == nil then
         bytes, position = bytes:sub(position) .. assert(stream:read()), 1
       else
-        assert(type(value) ~= "table" or not value.err, type(value) == "table" and value.err)
+        local err = type(value) == "table" and value.err or nil
+        assert(err == refusal, err or "a call was not refused")
         reply, position, count = value, after --[[@as integer]], count - 1
       end
     end
@@ -91,6 +93,52 @@ workloads.sets = transactions(10, function(user)
     parts[i] = command("SET", "profile:" .. user .. ":" .. i, "value:" .. user)
   end
   return table.concat(parts)
+end)
+
+local SCRIPTS = {
+  LIMIT = [[
+    local left = tonumber(ARGV[1]) - redis.call("INCR", KEYS[1])
+    if left < 0 then
+      return redis.error_reply("LIMITED rate limit exceeded")
+    elseif redis.call("PTTL", KEYS[1]) < 0 then
+      redis.call("PEXPIRE", KEYS[1], ARGV[2])
+    end
+    return left]],
+  BLOOM = [[
+    local hash, step, known = tonumber(ARGV[1]), tonumber(ARGV[2]), 1
+    for i = 1, 7 do
+      known = known * redis.call("SETBIT", KEYS[1], (hash + i * step) % 8388608, 1)
+    end
+    return 1 - known]],
+}
+
+-- Calls of a command of bench/commands_lunode.lua in pipelines of 50; of its script, if the argument is "script".
+local function calls(name, arguments, refusal)
+  return function()
+    clients(CLIENTS, function(call)
+      local sha = argument == "script" and call(command("SCRIPT", "LOAD", SCRIPTS[name]), 1)
+      call(command("DEL", "filter"), 1) -- a full filter would not be written
+      for _ = 1, operations // (CLIENTS * 50) do
+        local parts = {}
+        for i = 1, 50 do
+          parts[i] = sha and command("EVALSHA", sha, 1, arguments()) or command(name, arguments())
+        end
+        call(table.concat(parts), 50, refusal)
+      end
+    end)()
+  end
+end
+
+workloads.allow = calls("LIMIT", function()
+  return "calls:" .. random(USERS), 1000000, 600000
+end)
+
+workloads.refuse = calls("LIMIT", function()
+  return "calls:" .. random(USERS), 0, 600000
+end, "LIMITED rate limit exceeded")
+
+workloads.bloom = calls("BLOOM", function()
+  return "filter", random(1 << 30), random(1 << 30)
 end)
 
 -- Ten workers wait on five queues, which are in all three thirds of the slots. The argument is the number of jobs in

@@ -41,6 +41,14 @@ local benchmarks = {
     title = "MULTI ... EXEC, 10 clients, 10,000 users; an operation is a transaction",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
   },
+  commands = {
+    title = "10 clients, pipeline 50; 10,000 users, and a filter of 1 MiB with 7 bits for each element",
+    names = {
+      lunode = "standalone, custom", ["lunode-script"] = "standalone, EVALSHA", ["redis-aof"] = "Redis, AOF",
+      ["redis-aof-script"] = "Redis, AOF, EVALSHA", leader = "leader, custom", ["leader-script"] = "leader, EVALSHA",
+      three = "all three, custom", ["three-script"] = "all three, EVALSHA",
+    },
+  },
   brpop = {
     title = "a producer, and 10 workers in BRPOP on five queues; every write synced; CPU is the sum of all nodes",
     names = { lunode = "three shards", one = "one shard", alone = "unsharded", ["redis-always"] = "Redis, AOF" },

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
-# The kv benchmarks whose client is bench/kv_load.lua: multi, brpop, keys and cold. Sourced.
+# The kv benchmarks whose client is bench/kv_load.lua: multi, commands, brpop, keys and cold. Sourced.
 
 server_cpu() { # NAME -> CPU nanoseconds of the server, or of all its shards
   if [ -e "$work/$1/pid" ]; then "$build/bench/cpu_time" "$(pid_of "$1")"; else cpu_of_groups "$1"; fi
@@ -35,6 +35,44 @@ bench_multi() {
       compare_workload "INCR + EXPIRE, pipeline $depth" counter "$count" "$depth"
       compare_workload "ten SETs, pipeline $depth" sets "$count" "$depth"
     done
+  done
+}
+
+# ---- commands: the same logic as a custom command and as a script
+
+start_commands() { # NAME
+  if [ "$1" = three ]; then
+    start_lunode_cluster three
+    cp "$work/three/leader_address" "$work/three/address"
+  else
+    start_empty "$1"
+  fi
+  name=$1
+}
+
+compare_commands() { # TITLE WORKLOAD
+  for name in $running; do
+    for form in '' script; do
+      [ "$name$form" != redis-aof ] || continue
+      cpu_of "$name"
+      all_before=$all leading_before=$leading
+      fields=$(load_workload "$name" "$2" "$count" "$form") || lost "$name"
+      sleep 0.1 # the followers' last entries
+      cpu_of "$name"
+      [ "$name" != three ] || record "$1" "leader${form:+-}$form" "$count" "$((leading - leading_before))	$fields"
+      record "$1" "$name${form:+-}$form" "$count" "$((all - all_before))	$fields"
+    done
+  done
+}
+
+bench_commands() {
+  contenders="lunode redis-aof three" commands_file=bench/commands_lunode.lua
+  start_all start_commands
+  count=$(((requests + 4999) / 5000 * 500))
+  for rep in $(seq "$reps"); do
+    compare_commands "rate limiter" allow
+    compare_commands "the same, refusing" refuse
+    compare_commands "Bloom filter's add" bloom
   done
 }
 
