@@ -395,6 +395,7 @@ set(BINDING_SOURCES
     bindings/kv/nearby.c
     bindings/kv/ranks.c
     bindings/kv/rdb_bytes.c
+    bindings/kv/recorder.c
     bindings/kv/score.c
     bindings/kv/slot.c
     bindings/kv/store_chunks.c

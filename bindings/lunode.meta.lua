@@ -1129,6 +1129,13 @@ function handle:begin() end
 ---Undoes the writes since the last `begin`, `advance`, `commit`, `flush` or `snapshot`.
 function handle:rollback() end
 
+---Sets a second savepoint, after that of `begin`.
+function handle:save() end
+
+---Undoes the writes since `save`.
+---@return boolean restored  false, without a change, if a range was deleted since
+function handle:restore() end
+
 ---Iterates over the rows in key order: `for key, value in s:scan(from, to) do`. Each step returns the next row of the
 ---store's current state, so writing, flushing and committing during a scan are allowed. Raises an error if a row cannot
 ---be read or the store was closed.
@@ -1578,6 +1585,16 @@ function rows:reply(list, head, protocol, now) end
 ---  exceeds 64 bits
 ---@return boolean? created
 function rows:add(key, head, by, now) end
+
+---Reads a stored bit of a string, or sets it in place. Returns nothing, without a change, in any other case.
+---@param key any  like the offset and the bit, a string or a view
+---@param now integer  milliseconds since the epoch
+---@param offset any
+---@param bit any  nil: it is only read
+---@return integer? old
+---@return integer size  of the value of the key's row
+---@return integer written  the bytes that the write counts as; 0 if nothing has changed
+function rows:bit(key, now, offset, bit) end
 
 ---Adds elements to the HyperLogLog (lunode.hll) that follows the header of a key's value. Creates the row if needed.
 ---@param list any  the key and then the elements: a list of strings, or a view of one
@@ -2247,11 +2264,12 @@ function script_state:run(words, id, name, first, keys, protocol, seed, steps, p
 ---@param seed integer
 ---@param steps integer
 ---@param functions? boolean  true if the names are library functions
+---@param takes_tables? any  if true, `words` may also be a table
 ---@return any reply  as for `run`; nothing if the script is unknown or the arguments are invalid, in which case nothing
 ---  has run
 ---@return boolean|string ended
 ---@return integer? left
-function script_state:run_known(words, known, protocol, seed, steps, functions) end
+function script_state:run_known(words, known, protocol, seed, steps, functions, takes_tables) end
 
 ---Returns the number of commands that the running script has called.
 ---@return integer
@@ -2711,6 +2729,24 @@ function dispatching.list(...) end
 ---@param syntax_error any  raised for an unexpected argument
 ---@return lunode.resp.parser
 function dispatching.grammar(items, syntax_error) end
+
+---Records and replays the calls of a custom command's handler. Built-in code runs outside the handler's limits.
+---@class lunode.recorder
+---@field start fun(facade: table, max_bytes: integer, records: boolean)  only this ctx may call from now on
+---@field call fun(facade: table, name: string, ...: string|number): any  the handler's ctx:call
+---@field perform fun(facade: table, is_recorded: boolean, method: string, ...: any): ...  any call with scalars
+---@field stop fun(): integer  the bytes that are left; negative past the limit
+---@field encode fun(kind: string, value: any, cost: integer, with_calls: boolean): string  a step
+---@field replay fun(step: string): string, any, integer  repeats the calls; returns the kind, the value and the cost
+
+---@param names lunode.resp.names  the short commands
+---@param on_short fun(entry: any, a: any, b: any, c: any): any  runs one; it gets strings and lists in place of views
+---@param on_method fun(method: string, ...: any): ...  runs any other call
+---@param on_call fun(facade: table, ...: any): any  continues a `call` that is not short, within the limits
+---@param on_error fun(err: any): any  the message handler for on_short
+---@param decode fun(reply: any): any  converts its reply, unless that is an integer, a string or nil
+---@return lunode.recorder
+function dispatching.recorder(names, on_short, on_method, on_call, on_error, decode) end
 
 ---Returns the first word of an error reply, or nil for any other value.
 ---@param value any

@@ -473,6 +473,7 @@ int luaopen_lunode_resp(lua_State *L) {
 int luaopen_lunode_dispatching(lua_State *L) {
     static const luaL_Reg functions[] = {{"list", resp_list},
                                          {"grammar", ln_resp_grammar},
+                                         {"recorder", ln_recorder_new},
                                          {"error_code", resp_error_code},
                                          {NULL, NULL}};
     luaL_newlibtable(L, functions);

@@ -72,7 +72,7 @@ static uint8_t first_listed(lua_State *L, int index) {
     const char *views = lua_type(L, index) == LUA_TSTRING ? lua_tostring(L, index) : "";
     if (!lua_isnoneornil(L, index + 2))
         return check_count(L, index + 2, false) + 1;
-    if (strcmp(views, "list") == 0)
+    if (strcmp(views, "list") == 0 || strcmp(views, "table") == 0)
         return 0;
     return strcmp(views, "long") == 0 ? LN_RESP_SHORT + 1 : UINT8_MAX;
 }
@@ -110,6 +110,7 @@ static int names_bind(lua_State *L) {
     n->views = views;
     n->member = (uint8_t)member;
     n->listed = listed;
+    n->copies = listed == 0 && strcmp(lua_tostring(L, 6), "table") == 0;
     for (size_t i = 0; i < len; i++)
         n->name[i] = fold(name[i]);
     return 0;

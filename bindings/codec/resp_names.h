@@ -23,6 +23,7 @@ struct ln_resp_name {
     uint8_t min, max;            /* arguments */
     uint8_t views;               /* the first argument that comes as a view, as all after it */
     uint8_t member;              /* the argument that names a member of its key's, or 0 */
+    bool copies;                 /* a list comes as a table */
     uint8_t listed;              /* so many, or more, come as one view of a list */
 };
 
@@ -40,6 +41,10 @@ static inline int ln_resp_names_push_arguments(lua_State *L, const struct ln_res
                                                const struct ln_view_list *args) {
     if (args->count >= name->listed) {
         ln_view_push_list(L, 1, args);
+        if (name->copies) {
+            ln_push_words(L, lua_gettop(L), lua_gettop(L));
+            lua_replace(L, -2);
+        }
         return 1;
     }
     for (size_t i = 0; i < args->count; i++) {

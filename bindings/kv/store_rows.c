@@ -386,6 +386,59 @@ static int rows_remove(lua_State *L) {
     return push_timed(L, &t);
 }
 
+/* -1 unless the word is an integer. */
+static int64_t parse_word(lua_State *L, int index) {
+    size_t len;
+    int64_t n;
+    const char *text = ln_check_bytes(L, index, &len);
+    return ln_resp_parse_integer(text, text + len, &n) ? n : -1;
+}
+
+/* The payload of a chunked string is home:u16 version:i64 count:i64 length:i64, and the row of a
+ * chunk is home "e" version index:u32. No chunk has bytes past the string's end. */
+static int rows_bit(lua_State *L) {
+    struct ln_rows *box = check_rows(L);
+    const struct ln_value *value = &box->base.value;
+    struct room room;
+    size_t len;
+    const char *key = ln_check_bytes(L, 2, &len);
+    bool sets = !lua_isnoneornil(L, 5);
+    int64_t offset = parse_word(L, 4), bit = sets ? parse_word(L, 5) : 0;
+    char *row = make_room(L, &room, LN_SLOT_ROW_BYTES + len);
+    len = ln_row_of_key(box->kind, key, len, row);
+    if (offset < 0 || offset > UINT32_MAX || (bit & ~1) || !look(L, box, row, len))
+        return 0;
+    struct ln_row_head head = ln_row_read_head(value->data, value->len);
+    size_t size = value->len, written = size, at = head.len + (size_t)offset / 8;
+    if ((head.bits & LN_ROW_TYPE) || size > LN_ROW_MAX_INLINE ||
+        !ln_row_is_live(head, luaL_checkinteger(L, 3)))
+        return 0;
+    if (head.bits & LN_ROW_IS_LARGE) {
+        uint32_t index = htobe32((uint32_t)(offset / 8 / LN_ROW_CHUNK));
+        if (size < head.len + 10)
+            return 0;
+        memcpy(row, value->data + head.len, 2);
+        row[2] = 'e';
+        memcpy(row + 3, value->data + head.len + 2, 8);
+        memcpy(row + 11, &index, sizeof index);
+        len = 11 + sizeof index;
+        at = (size_t)offset / 8 % LN_ROW_CHUNK;
+        written = LN_ROW_CHUNK + 1;
+        if (!look(L, box, row, len))
+            return 0;
+    }
+    if (at >= value->len)
+        return 0;
+    uint8_t mask = (uint8_t)(0x80 >> offset % 8), flipped = (uint8_t)value->data[at] ^ mask;
+    bool old = !(flipped & mask), changes = sets && old != bit;
+    if (changes && !ln_store_patch(*box->base.store, row, len, at, &flipped, 1))
+        return 0;
+    lua_pushinteger(L, old);
+    lua_pushinteger(L, (lua_Integer)size);
+    lua_pushinteger(L, changes ? (lua_Integer)written : 0);
+    return 3;
+}
+
 static int rows_free(lua_State *L) {
     struct ln_rows *box = luaL_checkudata(L, 1, box_type.name);
     ln_value_release(&box->base.value);
@@ -406,6 +459,7 @@ static const luaL_Reg rows_methods[] = {
     {"put_list", rows_put_list},
     {"reply", rows_reply},
     {"add", rows_add},
+    {"bit", rows_bit},
     {"expiry", rows_expiry},
     {"head", rows_head},
     {"expire", rows_expire},

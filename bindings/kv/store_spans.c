@@ -133,6 +133,11 @@ static bool patch_row(lua_State *L, struct ln_store *store, const struct cursor 
     char row[MAX_ROW_SIZE];
     struct ln_value value = {0};
     bool found = ln_read_row(L, store, c->key, c->key_len, &value);
+    if (found && value.len <= c->row_size &&
+        ln_store_patch(store, c->key, c->key_len, c->start, bytes, c->len)) {
+        ln_value_release(&value);
+        return false;
+    }
     size_t kept = value.len < c->row_size ? value.len : c->row_size;
     size_t len = kept > c->start + c->len ? kept : c->start + c->len;
     copy_padded(row, len, &value, 0);
@@ -169,13 +174,14 @@ int ln_store_put_part(lua_State *L) {
     struct ln_value value = {0};
     (void)ln_read_row(L, store, key, key_len, &value);
     size_t size = value.len > offset + len ? value.len : offset + len;
-    if (size <= sizeof row)
+    bool is_patched = size <= sizeof row && ln_store_patch(store, key, key_len, offset, bytes, len);
+    if (size <= sizeof row && !is_patched)
         copy_padded(row, size, &value, 0);
     ln_value_release(&value);
     if (size > sizeof row)
         return luaL_error(L, "put_part: the value would be longer than 32 KiB; use put");
     memcpy(row + offset, bytes, len);
-    ln_check_written(L, ln_store_put(store, key, key_len, row, size));
+    ln_check_written(L, is_patched ? LN_OK : ln_store_put(store, key, key_len, row, size));
     lua_pushinteger(L, (lua_Integer)size);
     return 1;
 }

@@ -439,32 +439,35 @@ static int script_run(lua_State *L) {
 }
 
 /* Arguments of run_known, where `run` has others. */
-enum { KNOWN = 3, KNOWN_PROTOCOL, KNOWN_SEED, KNOWN_STEPS, KNOWN_FUNCTIONS };
+enum { KNOWN = 3, KNOWN_PROTOCOL, KNOWN_SEED, KNOWN_STEPS, KNOWN_FUNCTIONS, KNOWN_TABLES };
 
 /* The script that the first word names, with its keys and arguments. False: it is none of those
  * that are known, or something is wrong with the words. Leaves its name on the stack. */
 static bool find_known(lua_State *L, struct box *b, struct ln_script_run *run) {
     int64_t keys;
-    if (!ln_view_test_list(L, WORDS, &b->list) || b->list.count < 2)
+    b->listed = ln_view_test_list(L, WORDS, &b->list);
+    size_t len = 0, count = b->listed ? b->list.count : lua_rawlen(L, WORDS);
+    if (count < 2 || !(b->listed || lua_toboolean(L, KNOWN_TABLES)))
         return false;
-    const char *base = b->list.base;
-    const struct ln_resp_span *spans = b->list.spans;
-    run->name = lua_pushlstring(L, base + spans[0].off, spans[0].len);
+    if (!b->listed)
+        check_words(L, WORDS);
+    const char *word = ln_word_at(L, WORDS, 0, &len);
+    run->name = lua_pushlstring(L, word, len);
     lua_pushvalue(L, -1);
     bool known = lua_rawget(L, KNOWN) == LUA_TNUMBER;
     run->script = (int)lua_tointeger(L, -1);
     lua_pop(L, 1);
     run->first = 2;
-    run->count = b->list.count - 2;
-    if (!known ||
-        !ln_resp_parse_integer(base + spans[1].off, base + spans[1].off + spans[1].len, &keys) ||
-        keys < 0 || (uint64_t)keys > run->count)
+    run->count = count - 2;
+    word = ln_word_at(L, WORDS, 1, &len);
+    if (!known || !ln_resp_parse_integer(word, word + len, &keys) || keys < 0 ||
+        (uint64_t)keys > run->count)
         return false;
     run->keys = (size_t)keys;
     return true;
 }
 
-/* run_known(self, words, known, protocol, seed, steps, functions) */
+/* run_known(self, words, known, protocol, seed, steps, functions, takes_tables) */
 static int script_run_known(lua_State *L) {
     struct box *b = check_idle(L);
     struct ln_script_run run = {.context = b, .out = &b->out};
@@ -473,12 +476,12 @@ static int script_run_known(lua_State *L) {
     run.seed = (uint64_t)luaL_checkinteger(L, KNOWN_SEED);
     run.steps = luaL_checkinteger(L, KNOWN_STEPS);
     bool functions = lua_toboolean(L, KNOWN_FUNCTIONS);
-    lua_settop(L, KNOWN_FUNCTIONS);
+    lua_settop(L, KNOWN_TABLES);
     if (!find_known(L, b, &run))
         return 0;
     run.function = functions ? run.name : NULL;
     lua_replace(L, NAME);
-    b->plain = b->listed = true;
+    b->plain = true;
     begin(L, b);
     ln_buffer_truncate(&b->out, 0);
     enum ln_script_end end = ln_script_run(b->state, &run);

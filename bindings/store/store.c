@@ -175,6 +175,16 @@ static int store_rollback(lua_State *L) {
     return 0;
 }
 
+static int store_save(lua_State *L) {
+    ln_store_save(check_store(L)->store);
+    return 0;
+}
+
+static int store_restore(lua_State *L) {
+    lua_pushboolean(L, ln_store_restore(check_store(L)->store));
+    return 1;
+}
+
 static int store_commit(lua_State *L) {
     struct store_box *box = check_store(L);
     struct ln_detail detail;
@@ -896,6 +906,8 @@ static const luaL_Reg store_methods[] = {
     {"write_span", ln_store_write_span},
     {"begin", store_begin},
     {"rollback", store_rollback},
+    {"save", store_save},
+    {"restore", store_restore},
     {"scan", store_scan},
     {"scan_keys", store_scan_keys},
     {"snapshot", store_snapshot},

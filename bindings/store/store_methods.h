@@ -5,6 +5,7 @@
 #include "common.h"
 #include "kv_row.h"
 #include "store.h"
+#include "store_partial.h"
 
 #include <errno.h>
 

@@ -1,9 +1,12 @@
+#undef _FORTIFY_SOURCE /* its longjmp refuses to change stacks */
+
 #include "fiber.h"
 
 #include "status.h"
 
 #include <assert.h>
 #include <errno.h>
+#include <setjmp.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <ucontext.h>
@@ -27,7 +30,8 @@ enum {
 };
 
 struct side {
-    ucontext_t context;
+    jmp_buf registers;
+    bool has_run;
     const void *bottom; /* the stack, for AddressSanitizer */
     size_t size;
 };
@@ -43,22 +47,6 @@ struct ln_fiber {
 /* makecontext passes only integers to the function that it starts. */
 static _Thread_local struct ln_fiber *starting;
 
-/* Not swapcontext: it would restore the signal mask of the time when `to` was left, and so deliver
- * a signal that the loop has blocked since. */
-static void switch_to(struct side *from, struct side *to) {
-    volatile bool returned = false;
-    void *saved = NULL;
-    (void)getcontext(&from->context);
-    if (!returned) {
-        returned = true;
-        to->context.uc_sigmask = from->context.uc_sigmask;
-        __sanitizer_start_switch_fiber(&saved, to->bottom, to->size);
-        (void)setcontext(&to->context);
-        abort();
-    }
-    __sanitizer_finish_switch_fiber(saved, &to->bottom, &to->size);
-}
-
 static void start(void) {
     struct ln_fiber *fiber = starting;
     __sanitizer_finish_switch_fiber(NULL, &fiber->outside.bottom, &fiber->outside.size);
@@ -69,11 +57,28 @@ static void start(void) {
     }
 }
 
-static void make_context(struct side *side, char *stack) {
-    (void)getcontext(&side->context);
-    side->bottom = side->context.uc_stack.ss_sp = stack;
-    side->size = side->context.uc_stack.ss_size = STACK;
-    makecontext(&side->context, start, 0);
+static void enter(const struct side *side) {
+    ucontext_t context;
+    (void)getcontext(&context);
+    context.uc_stack = (stack_t){.ss_sp = (void *)side->bottom, .ss_size = side->size};
+    context.uc_link = NULL;
+    makecontext(&context, start, 0);
+    (void)setcontext(&context);
+    abort();
+}
+
+/* Not swapcontext: it makes a system call to restore the signal mask of the time when `to` was
+ * left, and so would also deliver a signal that the loop has blocked since. */
+static void switch_to(struct side *from, struct side *to) {
+    void *saved = NULL;
+    from->has_run = true;
+    if (_setjmp(from->registers) == 0) {
+        __sanitizer_start_switch_fiber(&saved, to->bottom, to->size);
+        if (to->has_run)
+            _longjmp(to->registers, 1);
+        enter(to);
+    }
+    __sanitizer_finish_switch_fiber(saved, &to->bottom, &to->size);
 }
 
 int ln_fiber_open(struct ln_fiber **out, void (*run)(void *), void *arg) {
@@ -92,7 +97,8 @@ int ln_fiber_open(struct ln_fiber **out, void (*run)(void *), void *arg) {
     }
     fiber->run = run;
     fiber->arg = arg;
-    make_context(&fiber->inside, fiber->memory + GUARD);
+    fiber->inside.bottom = fiber->memory + GUARD;
+    fiber->inside.size = STACK;
     *out = fiber;
     return LN_OK;
 }

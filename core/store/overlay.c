@@ -38,7 +38,8 @@ struct ln_overlay_undo {
     char *value;
     uint32_t vlen, vcap;
     bool deleted, out;
-    bool fresh; /* there was no such row */
+    bool fresh;   /* there was no such row */
+    bool patched; /* only the `vlen` bytes at `value` have changed, and `seq` holds the old ones */
 };
 
 static char nothing[1];
@@ -171,16 +172,34 @@ static void value_free(struct ln_overlay *o, char *value, uint32_t cap) {
 
 /* ---- undo */
 
+/* Stored after the undo entries, because the layout of struct ln_overlay is part of the ABI. */
+struct savepoint {
+    uint64_t seq; /* as `mark`, and never before it */
+    size_t undo_len;
+};
+
+/* Without undo entries, no row has changed since the mark. */
+static struct savepoint savepoint_of(const struct ln_overlay *o) {
+    return o->undo ? *(struct savepoint *)(o->undo + o->undo_cap) : (struct savepoint){o->mark, 0};
+}
+
 static int undo_reserve(struct ln_overlay *o) {
     if (o->undo_len < o->undo_cap)
         return LN_OK;
     size_t cap = o->undo_cap ? o->undo_cap * 2 : UNDO_FIRST;
-    struct ln_overlay_undo *undo = reallocarray(o->undo, cap, sizeof *undo);
+    struct savepoint savepoint = savepoint_of(o);
+    struct ln_overlay_undo *undo = reallocarray(o->undo, cap + 1, sizeof *undo);
     if (!undo)
         return -ENOMEM;
+    *(struct savepoint *)(undo + cap) = savepoint;
     o->undo = undo;
     o->undo_cap = cap;
     return LN_OK;
+}
+
+void ln_overlay_save(struct ln_overlay *o) {
+    if (o->undo)
+        *(struct savepoint *)(o->undo + o->undo_cap) = (struct savepoint){o->seq, o->undo_len};
 }
 
 /* Opens a new span: from here on, the first change of a row saves what it was. */
@@ -188,6 +207,7 @@ static void mark_here(struct ln_overlay *o) {
     o->undo_len = 0;
     o->leaving = 0;
     o->mark = o->seq;
+    ln_overlay_save(o);
     o->ranges_saved = false;
     o->mark_block = o->block;
     o->mark_used = o->block ? o->block->used : 0;
@@ -207,7 +227,7 @@ static void let_go(struct ln_overlay *o) {
 
 /* No rollback needs what rows were before. */
 static void free_undone(struct ln_overlay *o) {
-    for (size_t i = 0; i < o->undo_len; i++) /* written before the mark, all of them */
+    for (size_t i = 0; i < o->undo_len; i++)
         value_free(o, o->undo[i].value, o->undo[i].vcap);
 }
 
@@ -276,11 +296,11 @@ static void touch(struct ln_overlay *o, struct ln_overlay_node *n) {
     n->packed = false;
 }
 
-/* Gives the node a value. Memory written before the mark stays as it is, for rollback; memory
+/* Gives the node a value. Memory written before the savepoint stays as it is, for rollback; memory
  * written since is used again where it suffices. REQUIRES: room for one undo entry. */
 static int assign(struct ln_overlay *o, struct ln_overlay_node *n, const void *value, uint32_t vlen,
                   bool deleted) {
-    bool saves = n->seq <= o->mark;
+    bool saves = n->seq <= savepoint_of(o).seq;
     char *to = n->value;
     uint32_t cap = n->vcap;
     if (saves || vlen > cap) {
@@ -292,8 +312,8 @@ static int assign(struct ln_overlay *o, struct ln_overlay_node *n, const void *v
     if (vlen)
         memmove(to, value, vlen); /* the value may lie in the very memory that is overwritten */
     if (saves)
-        o->undo[o->undo_len++] = (struct ln_overlay_undo){n,       n->seq,     n->value, n->vlen,
-                                                          n->vcap, n->deleted, n->out,   false};
+        o->undo[o->undo_len++] = (struct ln_overlay_undo){
+            n, n->seq, n->value, n->vlen, n->vcap, n->deleted, n->out, false, false};
     else if (to != n->value)
         value_free(o, n->value, n->vcap);
     touch(o, n);
@@ -392,10 +412,34 @@ int ln_overlay_delete_hashed(struct ln_overlay *o, uint64_t hash, const void *ke
     return set(o, hash, key, klen, &(struct change){.deleted = true});
 }
 
-void ln_overlay_rollback(struct ln_overlay *o) {
-    while (o->undo_len > 0) {
+bool ln_overlay_patch(struct ln_overlay *o, uint64_t hash, struct ln_overlay_row *row,
+                      size_t offset, const void *bytes, size_t len) {
+    struct ln_overlay_node *n = ln_overlay_table_find(&o->table, hash, row->key, row->klen);
+    if (!n || len > sizeof o->undo->seq || offset + len > n->vlen || ln_overlay_row(o, n).deleted ||
+        undo_reserve(o) != LN_OK)
+        return false;
+    if (n->seq <= savepoint_of(o).seq) {
+        struct ln_overlay_undo *u = &o->undo[o->undo_len++];
+        *u = (struct ln_overlay_undo){n, .value = n->value + offset, .vlen = (uint32_t)len,
+                                      .patched = true};
+        memcpy(&u->seq, u->value, len);
+    }
+    touch(o, n);
+    memmove(n->value + offset, bytes, len);
+    o->version++;
+    *row = ln_overlay_row(o, n);
+    return true;
+}
+
+static void undo_down_to(struct ln_overlay *o, size_t len) {
+    while (o->undo_len > len) {
         struct ln_overlay_undo *u = &o->undo[--o->undo_len];
         struct ln_overlay_node *n = u->node;
+        if (u->patched) {
+            touch(o, n);
+            memcpy(u->value, &u->seq, u->vlen);
+            continue;
+        }
         value_free(o, n->value, n->vcap);
         o->bytes -= n->vlen;
         if (u->fresh) {
@@ -414,10 +458,23 @@ void ln_overlay_rollback(struct ln_overlay *o) {
             n->out = true;
         }
     }
+    o->version++;
+}
+
+bool ln_overlay_restore(struct ln_overlay *o, const struct ln_overlay_changes *to) {
+    if (o->range_seq > savepoint_of(o).seq)
+        return false;
+    for (size_t i = savepoint_of(o).undo_len; i < o->undo_len; i++)
+        to->row(to->arg, o->undo[i].node->key, o->undo[i].node->klen);
+    undo_down_to(o, savepoint_of(o).undo_len);
+    return true;
+}
+
+void ln_overlay_rollback(struct ln_overlay *o) {
+    undo_down_to(o, 0);
     ln_overlay_ranges_restore(o);
     arena_cut(o, o->mark_block, o->mark_used);
     mark_here(o);
-    o->version++;
 }
 
 void ln_overlay_clear(struct ln_overlay *o) {

@@ -26,6 +26,20 @@ static inline bool ln_overlay_node_is(const struct ln_overlay_node *n, const voi
 /* Memory that lives until a rollback to a mark before it, or until clear. NULL: none. */
 void *ln_overlay_alloc(struct ln_overlay *o, size_t n);
 
+/* ---- for the store */
+
+/* Sets the savepoint to here. Moving the mark and a rollback set it too. */
+void ln_overlay_save(struct ln_overlay *o);
+
+/* Makes the content what it was at the savepoint, and reports the rows that this changes. False,
+ * and nothing is undone: a range was deleted since. */
+bool ln_overlay_restore(struct ln_overlay *o, const struct ln_overlay_changes *to);
+
+/* Overwrites up to 8 bytes within the value of a row that is here, without copying the value. `row`
+ * has its key, and receives the value. False, and nothing has changed: that needs a put. */
+bool ln_overlay_patch(struct ln_overlay *o, uint64_t hash, struct ln_overlay_row *row,
+                      size_t offset, const void *bytes, size_t len);
+
 /* ---- order */
 
 enum {

@@ -1,4 +1,4 @@
-#include "overlay.h"
+#include "overlay_impl.h"
 #include "status.h"
 #include "test.h"
 
@@ -283,7 +283,7 @@ struct model_row {
     char fill;
 };
 
-static struct model_row model[MODEL_KEYS], marked[MODEL_KEYS];
+static struct model_row model[MODEL_KEYS], marked[MODEL_KEYS], saved[MODEL_KEYS];
 
 static int by_key(const void *a, const void *b) {
     const struct model_row *x = a, *y = b;
@@ -373,6 +373,41 @@ static void model_delete_range(struct ln_overlay *o) {
         model[i].covered = model[i].deleted = true;
 }
 
+/* Gives a whole value another fill, piece by piece. */
+static void model_patch(struct ln_overlay *o) {
+    struct model_row *m = &model[below(MODEL_KEYS)];
+    struct ln_overlay_row row = {.key = m->key, .klen = m->klen};
+    uint64_t hash = ln_overlay_hash_seeded(o->fixed_seed, m->key, m->klen);
+    char bytes[8];
+    m->fill = (char)below(256);
+    memset(bytes, m->fill, sizeof bytes);
+    for (size_t at = 0; at < m->vlen; at += sizeof bytes) {
+        size_t len = m->vlen - at < sizeof bytes ? m->vlen - at : sizeof bytes;
+        assert_int_equal(ln_overlay_patch(o, hash, &row, at, bytes, len), m->there && !m->deleted);
+    }
+    assert_false(ln_overlay_patch(o, hash, &row, m->vlen, bytes, 1));
+}
+
+static void ignore_row(void *arg, const char *key, size_t klen) {
+    (void)arg, (void)key, (void)klen;
+}
+
+static void model_save_and_restore(struct ln_overlay *o, char *scratch) {
+    bool deletes_range = below(10) == 0;
+    ln_overlay_save(o);
+    memcpy(saved, model, sizeof model);
+    for (size_t left = below(40); left > 0; left--) {
+        model_put(o, scratch);
+        model_patch(o);
+    }
+    if (deletes_range)
+        model_delete_range(o);
+    if (ln_overlay_restore(o, &(struct ln_overlay_changes){.row = ignore_row}))
+        memcpy(model, saved, sizeof model);
+    else
+        assert_true(deletes_range);
+}
+
 static void any_mix_of_calls_agrees_with_a_sorted_array(void **state) {
     (void)state;
     char *scratch = malloc(40000);
@@ -383,7 +418,11 @@ static void any_mix_of_calls_agrees_with_a_sorted_array(void **state) {
         model_fill();
         for (int i = 0; i < 30000; i++) {
             size_t dice = below(100);
-            if (dice < 87) {
+            if (dice < 3) {
+                model_save_and_restore(&o, scratch);
+            } else if (dice < 20) {
+                model_patch(&o);
+            } else if (dice < 87) {
                 model_put(&o, scratch);
             } else if (dice < 90) {
                 model_delete_range(&o);

@@ -1,10 +1,12 @@
 /* Opening and closing, rows, advance and commit. */
 #include "store.h"
 
+#include "overlay_impl.h"
 #include "store_dir.h"
 #include "store_files.h"
 #include "store_heads.h"
 #include "store_impl.h"
+#include "store_partial.h"
 
 #define XXH_INLINE_ALL
 #include <assert.h>
@@ -632,6 +634,18 @@ int ln_store_put_new(struct ln_store *s, const void *key, size_t klen, const voi
     return put(s, ln_overlay_put_new_hashed, key, klen, value, vlen);
 }
 
+bool ln_store_patch(struct ln_store *s, const void *key, size_t klen, size_t offset,
+                    const void *bytes, size_t len) {
+    struct ln_overlay_row row = {.key = key, .klen = klen};
+    uint64_t hash = ln_store_hash(s, key, klen);
+    if (s->failed || s->lent.len > 0 ||
+        !ln_overlay_patch(&s->active->rows, hash, &row, offset, bytes, len))
+        return false;
+    use(s, hash);
+    write_through(s, row);
+    return written(s, LN_OK, next_digest(s, PUT, row.key, klen, row.value, row.vlen)) == LN_OK;
+}
+
 bool ln_store_wrote(const struct ln_store *s, const void *key, size_t klen) {
     struct ln_overlay_row row;
     return ln_overlay_get(&s->active->rows, key, klen, &row) && !row.deleted;
@@ -705,7 +719,21 @@ void ln_store_rollback(struct ln_store *s) {
     ln_store_take_back(s);
     undo_writes(s);
     s->dirty = s->was_dirty;
-    s->digest = s->digest_at_mark;
+    s->digest = s->digest_at_savepoint = s->digest_at_mark;
+}
+
+void ln_store_save(struct ln_store *s) {
+    ln_store_take_back(s);
+    ln_overlay_save(&s->active->rows);
+    s->digest_at_savepoint = s->digest;
+}
+
+bool ln_store_restore(struct ln_store *s) {
+    ln_store_take_back(s);
+    if (!ln_overlay_restore(&s->active->rows, &(struct ln_overlay_changes){NULL, undo_key, s}))
+        return false;
+    s->digest = s->digest_at_savepoint;
+    return true;
 }
 
 /* ---- rows that are lent: they lie behind the mark until somebody writes */

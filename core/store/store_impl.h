@@ -164,7 +164,7 @@ struct ln_store {
     size_t use_mask; /* its places, less one */
     uint32_t use_mark;
     bool digesting;
-    uint64_t digest, digest_at_mark;
+    uint64_t digest, digest_at_mark, digest_at_savepoint;
     uint64_t batches, flushed_bytes, purged, skipped, visited, deletions;
     int64_t flush_time;
     int lock_fd;
@@ -228,7 +228,7 @@ void ln_tracker_detach(struct ln_tracker *tracker);
 
 /* To be called before the mark moves: what was written up to here stays. */
 static inline void ln_store_note(struct ln_store *s) {
-    s->digest_at_mark = s->digest;
+    s->digest_at_mark = s->digest_at_savepoint = s->digest;
     if (s->trackers)
         ln_trackers_note(s);
 }

@@ -34,6 +34,7 @@ enum ln_row_bits {
 enum {
     LN_ROW_MAX_HEAD = 1 + sizeof(int64_t), /* bytes before the payload */
     LN_ROW_MAX_INLINE = 32 << 10,          /* bytes of a string that is stored in its key's row */
+    LN_ROW_CHUNK = 8 << 10,                /* bytes in each row of a longer one */
     LN_HASH_BYTES = 4,
     LN_PIECE_HEAD = 4,
 };

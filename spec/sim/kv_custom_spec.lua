@@ -15,7 +15,7 @@ local function prepare(state)
   local count = 0
   local function add(name, run, flag)
     if not state.lacks_file then
-      kv.command(name, { arity = 2, flags = { flag or "write" }, keys = { 1, 1, 1 }, run = run })
+      kv.command(name, { arity = -2, flags = { flag or "write" }, keys = { 1, 1, 1 }, run = run })
     end
   end
   add("STAMP", function(ctx, key)
@@ -36,6 +36,13 @@ local function prepare(state)
   add("REFUSE", function(ctx, key)
     ctx:call("RPUSH", key, "undone")
     error(resp.error("NO " .. state.id), 0)
+  end)
+  add("RUN", function(ctx, ...)
+    return ctx:call(...)
+  end)
+  add("UNDO", function(ctx, ...)
+    ctx:call(...)
+    error(resp.error "UNDONE", 0)
   end)
   add("ENDLESS", function(ctx, key)
     ctx:call("RPUSH", key, "undone")
@@ -172,11 +179,12 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
-  sim_it("takes one round trip for a pipeline", { seeds = 1 }, function(world)
+  sim_it("takes one round trip for a pipeline, also if calls write and then raise", { seeds = 1 }, function(world)
     local cluster, leader = start(world)
     local commands, before = {}, cluster:is_up(leader).cluster.applied
     for i = 1, 40 do
-      commands[i] = i % 4 == 0 and { "SADD", "k:set", i } or { "STAMP", "k" }
+      commands[#commands + 1] = i % 4 == 0 and { "SADD", "k:set", i } or { "STAMP", "k" }
+      commands[#commands + 1] = { "REFUSE", i % 2 == 0 and "k" or "new" }
     end
     local replies = { ask(world, leader, table.unpack(commands)) }
     assert.is_true(cluster:is_up(leader).cluster.applied - before <= 8)
@@ -187,6 +195,32 @@ describe("a custom command in a cluster", function()
     end
     cluster:agree()
   end)
+
+  sim_it("replies in a pipeline as the built-in commands that it calls, between calls that are undone",
+    { seeds = 3, full = 50 }, function(world)
+      local cluster, leader = start(world, { overlay = 8 << 20 })
+      local rng, wrapped, direct = world:stream "commands", {}, {}
+      local function draw()
+        local n = rng:integer(1, 6)
+        return rng:pick {
+          { "INCR", "n" }, { "SETBIT", "b", rng:pick { 0, 300000 } + n, rng:integer(0, 1) }, { "BITCOUNT", "b" },
+          { "RPUSH", "l", n }, { "LINSERT", "l", "BEFORE", n, 0 }, { "LRANGE", "l", 0, -1 },
+          { "ZADD", "z", n, ("m"):rep(n * n * 300) }, { "ZREMRANGEBYSCORE", "z", n, n }, { "ZCOUNT", "z", n, 9 },
+          { "DEL", rng:pick { "n", "b", "l", "x", "z" } }, { "DBSIZE" }, { "XADD", "x", "0-*", n, n },
+          n == 1 and { "FLUSHDB" } or n == 2 and { "MOVE", "n", 1 } or { "HINCRBY", "h", n, 1 },
+        }
+      end
+      for i = 1, 100 do
+        direct[i] = draw()
+        wrapped[2 * i - 1], wrapped[2 * i] = { "UNDO", table.unpack(draw()) }, { "RUN", table.unpack(direct[i]) }
+      end
+      local replies = { ask(world, leader, table.unpack(wrapped)) }
+      ask(world, leader, { "FLUSHALL" })
+      for i, expected in ipairs { ask(world, leader, table.unpack(direct)) } do
+        assert.same({ i, { err = "UNDONE" }, expected }, { i, replies[2 * i - 1], replies[2 * i] })
+      end
+      cluster:agree()
+    end)
 
   sim_it("keeps what was acknowledged through crashes and snapshots", { seeds = FULL and 100 or 1 }, function(world)
     local cluster = start(world, { log_keep = 1, segment = 4096 })

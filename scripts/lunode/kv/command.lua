@@ -300,6 +300,7 @@ function M.built_in(entry)
 end
 
 local pinned = nil
+local hides = setmetatable({}, { __mode = "k" }) -- is_built_in_hidden, by pinned table
 
 ---Sets the custom commands that `find_logged` and `subcommand` find in place of those of this process.
 ---@param commands table<string, lunode.kv.entry>?  by name in upper case, and also in lower; nil: those of this process
@@ -313,22 +314,23 @@ end
 ---Whether a pinned command has the name of a built-in command.
 ---@return boolean
 function M.is_built_in_hidden()
-  if not pinned then
-    return false
-  end
-  for name in pairs(pinned) do
-    if M.built_in(M.find_registered(name)) then
-      return true
+  if pinned and hides[pinned] == nil then
+    hides[pinned] = false
+    for name in pairs(pinned) do
+      hides[pinned] = hides[pinned] or M.built_in(M.find_registered(name)) ~= nil
     end
   end
-  return false
+  return hides[pinned] or false
 end
 
 ---The entry of a command as the log calls it: by its own name, whatever it is called now.
 ---@param name string
 ---@return table? entry
 function M.find_logged(name)
-  if pinned then
+  local entry = by_name[name]
+  if entry and entry.name == name and not entry.custom and (not pinned or hides[pinned] == false) then
+    return entry
+  elseif pinned then
     return pinned[name] or pinned[name:upper()] or M.built_in(M.find_registered(name))
   end
   return M.find_registered(name)

@@ -35,6 +35,7 @@ local M = {}
 ---  it
 ---@field allows_busy boolean  the command is allowed during a long-running script (kv.path.lasting)
 ---@field lasts "SCRIPT"|"FUNCTION"|nil  set if the command runs a script; names the command whose KILL stops it
+---@field catches boolean?  it runs a user's code, which can catch an I/O error
 ---@field may_write? fun(session: lunode.kv.session, args: string[]): boolean  replaces `write` for CLIENT PAUSE
 ---@field becomes_another boolean?  `arrive` is always called, and returns the command to run
 ---@field replicated? fun(args: string[]): lunode.kv.entry?, any  returns the command and arguments to write to a
@@ -49,8 +50,8 @@ local M = {}
 ---@field subcommands table<string, lunode.kv.entry>
 ---@field scripted boolean?  scripts may call it without further checks (kv.commands.script_runner)
 ---@field cost? function  returns the extra steps that it costs a script (kv.commands.script_costs)
----@field custom? {run: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  for a custom command: its
----  handler, the built-in command that it replaces, and whether the definition came from the log (kv.custom)
+---@field custom? {run: function?, start: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  for a custom
+---  command: its handler, the built-in command that it replaces, and whether the log has declared it (kv.custom)
 ---@field options table  the options that defined the command
 
 -- Arguments that a handler without `variadic` can be given: Lua's stack ends at a million.
@@ -68,7 +69,7 @@ end
 
 ---@class lunode.kv.short_form  the arguments of names:bind
 ---@field max integer
----@field views integer|false
+---@field views integer|false|"table"
 ---@field single integer?  more arguments than this come as one view of a list
 
 local SHORT = 3
@@ -213,7 +214,7 @@ function M.new(name, options, container)
     no_auth = flags.no_auth or false,
     blocks = flags.blocking or false,
     allows_busy = flags.allow_busy or false,
-    lasts = nil,
+    catches = false,
     no_multi = flags.no_multi or false,
     admin = flags.admin or false,
     skip_slowlog = flags.skip_slowlog or not counted_as,

@@ -119,7 +119,7 @@ M.HAS_DEADLINES = HAS_DEADLINES
 
 M.MOST_PACKED, M.MOST_PACKED_BYTES = 128, 8 << 10 -- of a small collection: elements, and bytes of its payload
 
-M.MAX_INLINE_STRING, M.STRING_CHUNK = slot.MAX_INLINE, 8 << 10 -- bytes
+M.MAX_INLINE_STRING, M.STRING_CHUNK = slot.MAX_INLINE, 8 << 10 -- bytes, as in core/types/kv_row.h
 
 M.slot = slot.of
 

@@ -4,6 +4,7 @@ local batch = require "lunode.batch"
 local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
+local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -59,10 +60,43 @@ function M.frees(entry, args)
   return FREEING[entry.name] or frees or args.frees or false
 end
 
+-- Built-in commands that run other commands, in addition to scripts and those with the option `verify`.
+local NESTING = { as = true, exec = true, once = true, part_commit = true }
+
+---Whether a logged command may run a custom command or a script, and so may need a recording.
+---@param entry lunode.kv.entry
+---@return boolean
+function M.may_record(entry)
+  return (entry.custom or entry.lasts or entry.options.verify or NESTING[entry.name]) ~= nil
+end
+
+---@alias lunode.kv.command_kind "read"|"write"|"free"  "free" is a write that only frees space
+
+local kinds, names, registered = {}, nil, -1
+
+---Returns the data commands that need nothing but their short handler.
+---@return table<lunode.kv.entry|integer, any> kinds  their list, and each one's lunode.kv.command_kind
+---@return lunode.resp.names names  the same commands, by their names in the log
+function M.short_commands()
+  if registered ~= command.registered then
+    kinds, names, registered = {}, resp.names(), command.registered
+    for _, name in ipairs(command.logged_names()) do
+      local entry = command.find_registered(name)
+      if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
+        and not (entry.blocks or entry.replicated or M.may_record(entry)) then
+        kinds[entry] = entry.reads and "read" or M.frees(entry, {}) and "free" or "write"
+        kinds[#kinds + 1] = entry
+        command.bind(names, name, entry)
+      end
+    end
+  end
+  return kinds, names
+end
+
 -- ---- databases
 
 -- A command of another database than 0 has that in its name: "\0" number " " name.
-local names = {}
+local numbered = {}
 
 ---@param database integer
 ---@param name string  as in database 0
@@ -71,8 +105,8 @@ function M.name_in(database, name)
   if database == 0 then
     return name
   end
-  local known = names[database] or {}
-  names[database] = known
+  local known = numbered[database] or {}
+  numbered[database] = known
   known[name] = known[name] or ("\0%d %s"):format(database, name)
   return known[name]
 end

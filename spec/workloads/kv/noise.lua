@@ -13,7 +13,7 @@ local TEMPLATES = {
   string = {
     "SET $k $v", "SET $k $v PX $t", "APPEND $k $v", "SETRANGE $k 40000 $v", "GETRANGE $k $n 9000", "SETBIT $k $t 1",
     "BITCOUNT $k", "BITOP XOR $k $k $k", "GETEX $k PX $t", "INCR $k", "MSET $k $v $k $v", "PFADD $k [ $m ]",
-    "PFCOUNT $k", "PFMERGE $k $k",
+    "PFCOUNT $k", "PFMERGE $k $k", "SETBIT $k $n 0", "SETBIT $k 320001 1", "GETBIT $k $n",
   },
   list = {
     "RPUSH $k [ $v ]", "LPUSH $k $v", "LPOP $k", "RPOP $k $n", "LSET $k $n $v", "LINSERT $k BEFORE $v $v",
@@ -106,7 +106,7 @@ end
 -- Runs a command in one of the ways that have their own rollback.
 local function wrap(self, words)
   local rng, key = self.rng, words[2]
-  local way = key and key:find "^{" and words[1] ~= "FAIL" and rng:integer(1, 16)
+  local way = key and key:find "^{" and words[1] ~= "FAIL" and rng:integer(1, self.ways)
   if way == 1 or way == 2 then
     return { "FAIL", table.unpack(words) }
   elseif way == 3 and not words[1]:find "^B" and words[1] ~= "XREADGROUP" then -- ctx:call refuses to block
@@ -123,6 +123,7 @@ end
 
 local function from_templates(self)
   local list = {}
+  self.ways = self.rng:pick { 16, 16, 16, 4 } -- with 4, the leader tries long series of custom commands at once
   for i = 1, self.rng:integer(1, 25) do
     list[i] = wrap(self, draw_command(self))
   end

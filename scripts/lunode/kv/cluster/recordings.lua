@@ -14,7 +14,6 @@
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
 local custom = require "lunode.kv.custom"
-local errors = require "lunode.kv.errors"
 local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
@@ -89,61 +88,45 @@ end
 
 -- ---- trials
 
--- Runs one unit without ending it. Returns whether the next command would see the same data after the real run.
+-- Runs one unit without ending it. Returns whether it has succeeded.
 ---@param executor lunode.kv.executor
 ---@param recording lunode.kv.recording
 ---@param entry lunode.kv.entry
 ---@param args string[]
 ---@return boolean
 local function try(executor, recording, entry, args)
-  local db = executor.db
-  local version = db.version
-  executor.recording, db.changed = recording, false
-  local ok = xpcall(function()
-    if executor.groups then
-      executor.groups:check(entry, args)
-    end
-    entry.run(executor.ctx, args)
-  end, errors.with_traceback)
-  if db.changed then
-    return ok
-  end
-  -- The real run takes back a version that was not used, and a partial write of a call that raised.
-  return db.version == version and (ok or entry.custom ~= nil and not recording.call_failed)
+  executor.recording = recording
+  return (not executor.groups or pcall(executor.groups.check, executor.groups, entry, args))
+    and pcall(entry.run, executor.ctx, args)
 end
 
----@param position integer?
----@return integer? position, string? name, string[]? args
-local function with_list(position, name, first, ...)
-  return position, name, type(first) == "table" and first or { first, ... }
-end
-
--- Tries one of the commands that follow. Only commands that a handler could call itself can share its rollback mark.
+-- Tries one of the commands that follow, as batch.next gives it. Only commands that a handler could call itself can
+-- share its rollback mark.
 ---@param executor lunode.kv.executor
----@param name string
----@param args string[]
----@return boolean continues, lunode.kv.recording? recording
-local function try_next(executor, name, args)
-  local database
-  database, name = log_commands.database_of(name)
-  if database ~= executor.db.number then
-    return false, nil
+---@param position integer?
+---@return integer? position  nil if the trial has to end
+---@return lunode.kv.recording? recording
+local function try_next(executor, position, logged_name, first, ...)
+  local database, name = log_commands.database_of(logged_name)
+  if not position or database ~= executor.db.number then
+    return nil
   end
-  local is_wrapped = name == recordings.NAME
-  local _ <close> = custom.pin(is_wrapped and args[1] or "")
+  local is_wrapped, declarations, _, args = name == recordings.NAME, "", nil, nil
   if is_wrapped then
-    name, args = args[3], table.move(args, 4, #args, 1, {})
+    declarations, _, name, args = recordings.unwrap(first, ...)
   end
+  args = args or type(first) == "table" and first or { first, ... }
+  local _ <close> = custom.pin(declarations)
   local found, entry = pcall(log_commands.find, name, args[1])
   if not found or not (entry.custom and is_wrapped or entry.called and entry.touches == "keys" and not entry.blocks
-    and not recordings.may_be_needed(entry)) then
-    return false, nil
+    and not log_commands.may_record(entry)) then
+    return nil
   end
   local recording = recordings.new("trial", true)
   recording.is_chained = true
   executor.ordinal, executor.ctx.seed, executor.ctx.session = executor.ordinal + 1, nil, nil
-  local continues = try(executor, recording, entry, args) and not recording.is_void
-  return continues, entry.custom and not recording.is_void and recording or nil
+  local continues = executor.db:try_next(not try(executor, recording, entry, args)) and not recording.is_void
+  return continues and position or nil, entry.custom and not recording.is_void and recording or nil
 end
 
 ---@param executor lunode.kv.executor
@@ -154,15 +137,11 @@ end
 local function try_rest(executor, rest, position, units, bytes)
   local deadline = loop.time() + CHAIN_SECONDS
   while bytes < CHAIN_BYTES and loop.time() < deadline and rest:find(recordings.NAME, position, true) do
-    local next_position, name, args = with_list(batch.next(rest, position))
-    if not (next_position and name and args) then
-      return
-    end
-    local continues, recording = try_next(executor, name, args)
+    local next_position, recording = try_next(executor, batch.next(rest, position))
     if recording then
       units[#units + 1], bytes = { executor.ordinal, recording:unit(0, false) }, bytes + recording.bytes
     end
-    if not continues then
+    if not next_position then
       return
     end
     position = next_position
@@ -182,9 +161,9 @@ local function trial(executor, entry, args, rest, position)
   executor.db:try(function()
     local recording = recordings.new("trial", real.is_declared)
     recording.has_waited = true
-    local continues = try(executor, recording, entry, args)
+    local ok = try(executor, recording, entry, args)
     units[1] = { ordinal, recording:unit(executor.part, true) }
-    if continues and entry.custom and not ctx.in_transaction then
+    if entry.custom and not ctx.in_transaction and executor.db:try_next(not ok) then
       try_rest(executor, rest, position, units, recording.bytes)
     end
   end)

@@ -199,11 +199,12 @@ function methods:log_refusal(entry)
 end
 
 local function encode(self, request, entry, args)
-  local name = entry.log_name
-  if declarations.any() and recording.may_be_needed(entry) then
-    name, args = recording.NAME, recording.wrap(entry, args, "")
+  local name, database = entry.log_name, request.database or 0
+  if declarations.any() and log_commands.may_record(entry) then
+    self.batch:add(log_commands.name_in(database, recording.NAME), declarations.of(entry), "", name, args)
+  else
+    self.batch:add_list(log_commands.name_in(database, name), args)
   end
-  self.batch:add_list(log_commands.name_in(request.database or 0, name), args)
   return self.batch:take()
 end
 

@@ -7,9 +7,10 @@
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
+local declarations = require "lunode.kv.custom.declarations"
 local errors = require "lunode.kv.errors"
+local log_commands = require "lunode.kv.log_commands"
 local resp = require "lunode.resp"
-local transactions = require "lunode.kv.path.transactions"
 
 local M = {}
 
@@ -28,6 +29,7 @@ local NOBODY = {} -- the request of another member's command
 ---@field private log lunode.kv.replicated
 ---@field private session lunode.kv.session?  whose sequence is open
 ---@field private entry lunode.kv.entry?  its first command
+---@field private kind string?  of all its commands
 ---@field private kinds table<lunode.kv.entry|integer, any>  the commands that sequences can have: see `short_commands`
 ---@field private reads lunode.resp.names  the same by their names in the log
 ---@field private writes lunode.resp.names
@@ -72,7 +74,7 @@ end
 ---@private
 function methods:index()
   self.registered, self.reads, self.writes = command.registered, resp.names(), resp.names()
-  self.kinds = transactions.short_commands()
+  self.kinds = log_commands.short_commands()
   for _, entry in ipairs(self.kinds) do
     command.bind(entry.reads and self.reads or self.writes, entry.log_name, entry)
   end
@@ -84,14 +86,17 @@ end
 ---REQUIRES: the session is plain, and any open sequence is its own.
 ---@param session lunode.kv.session
 ---@param entry lunode.kv.entry
----@return lunode.kv.entry?
+---@return lunode.kv.entry?, string|false|nil declarations  with which it has to be logged
 function methods:accepts(session, entry)
   if self.registered ~= command.registered then
     self:seal()
     self:index()
   end
   local kind, log = self.kinds[entry], self.log
-  if self.entry and kind ~= self.kinds[self.entry] then
+  if not kind and entry.catches and entry.write and not self.node.groups then
+    kind = entry.lasts or "custom" -- they are collected like the others, and run on the general path
+  end
+  if self.entry and kind ~= self.kind then
     self:seal()
   end
   if not kind or session.order.state ~= "ready" or entry.reads and session.read_mode
@@ -107,7 +112,8 @@ function methods:accepts(session, entry)
     self.changes = groups.ownership.changes
   end
   self.session, self.entry, self.is_mixed = session, self.entry or entry, self.entry ~= nil
-  return entry
+  self.kind = kind
+  return entry, entry.catches and declarations.any() and declarations.of(entry)
 end
 
 ---Makes the open sequence a request.

@@ -39,8 +39,15 @@ end
 
 command.command("SETBIT", {
   arity = 4, flags = WRITE, keys = KEY, access = "RW access update", group = "bitmap", since = "2.2.0",
+  views = true,
   run = function(ctx, key, at, bit)
-    local db, offset = ctx.db, M.offset(at)
+    local db = ctx.db
+    local before = db.writing and not ctx.notifies and strings.bit(db, key, at, bit)
+    if before then
+      return before
+    end
+    local offset = M.offset(at)
+    key, bit = resp.words(key, bit)
     if bit ~= "0" and bit ~= "1" then
       return BAD_BIT
     end
@@ -60,6 +67,10 @@ command.command("GETBIT", {
   arity = 3, flags = { "readonly", "fast" }, keys = KEY, access = "RO access", group = "bitmap", since = "2.2.0",
   views = true,
   run = function(ctx, key, at)
+    local bit = strings.bit(ctx.db, key, at)
+    if bit then
+      return bit
+    end
     local offset = M.offset(at)
     local byte = strings.read(ctx.db, strings.find(ctx.db, key, true), offset >> 3, 1):byte() or 0
     return byte >> (7 - (offset & 7)) & 1

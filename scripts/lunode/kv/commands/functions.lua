@@ -67,7 +67,7 @@ local function add(name, read_only)
     views = true, run = handler,
   })
   local entry = command.find(name)
-  entry.touches, entry.sampled, entry.lasts = "nothing", true, "FUNCTION" -- as EVAL
+  entry.touches, entry.sampled, entry.lasts, entry.catches = "nothing", true, "FUNCTION", true -- as EVAL
   entry.may_write = not read_only and may_write or nil
 end
 

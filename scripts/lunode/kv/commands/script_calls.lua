@@ -25,6 +25,7 @@ local CHECK_UNKNOWN = resp.error("ERR Invalid command passed to redis.acl_check_
 local CHECK_ARITY = resp.error("ERR Wrong number of args for redis.acl_check_cmd()")
 
 local CHECK = 0 -- in place of a protocol
+local BITS = { getbit = true, setbit = true }
 
 -- Commands that neither read nor write keys, and are the same on each member.
 local OTHERS = { ping = true, echo = true, select = true, publish = true, spublish = true }
@@ -194,6 +195,16 @@ function M.new(node)
   function self.short(entry, a, b, c)
     local left = entry.left
     if asks or left <= 0 or not entry.scripted then
+      if entry.custom then -- the log may declare it otherwise
+        return self.long(entry.name, list(a, b, c), 2)
+      elseif BITS[entry.name] and left > 0 and not asks and db.format_4 and db.writing then
+        local reply, steps = script_costs.bit(db, a, b, c)
+        if reply then
+          entry.left = left - 1
+          self.state:spend(steps)
+          return reply
+        end
+      end
       return counted(run(entry, entry.short, a, b, c))
     end
     entry.left = left - 1
@@ -231,7 +242,7 @@ function M.new(node)
 
   function self.failed(err)
     local failing, entry = caller, caller and (caller.write or caller.custom) and caller or nil
-    caller = nil
+    caller, ctx.script_call = nil, 0
     if err == errors.NEEDS_RECORDING then
       self.needs_recording = true
       return nil

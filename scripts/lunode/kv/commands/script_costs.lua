@@ -5,6 +5,7 @@
 -- the whole size of its keys; from then on, for the part that it goes through.
 local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
+local strings = require "lunode.kv.data.strings"
 
 local M = {}
 
@@ -125,6 +126,15 @@ function M.after(db, entry, touched, reply)
   end
   local stored = entry.name == "zrangestore" and math.type(reply) and reply or 0
   return math.min((db.touched - touched) // COPIED_A_STEP + stored * AN_ELEMENT, MOST)
+end
+
+---Runs GETBIT or SETBIT if strings.bit can. Finding the cost beforehand would take longer than the command.
+---@param db lunode.kv.db
+---@return integer? reply, integer steps  those of its cost and of `after`
+function M.bit(db, key, offset, bit)
+  local touched = db.touched
+  local old, size = strings.bit(db, key, offset, bit)
+  return old, size and size // COPIED_A_STEP + (db.touched - touched) // COPIED_A_STEP or 0
 end
 
 ---What it costs that a command has gone from key to key.

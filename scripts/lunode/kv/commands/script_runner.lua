@@ -59,9 +59,8 @@ function M.new(node)
     lasted = nil,
     database = 0, -- in which it began
   }, metatable)
-  if not self.renamed and self.cache.is_7_4 then -- otherwise each script has to pass `of`, which notices the switch
-    self.ctx.run_known = quick_form(self)
-  end
+  -- Before keys format 4 each script has to pass `of`, which notices the switch.
+  self.ctx.run_known = not self.renamed and self.cache.is_7_4 and quick_form(self)
   return self
 end
 
@@ -187,23 +186,33 @@ local function conclude(self, session, steps, ok, reply, failed, left)
   return reply
 end
 
--- Runs what nearly all scripts are: one that the rows have, that may write, and that comes as a short message, so by
--- itself. Returns nil where it is none, or more is asked for. A look at a table costs as much as a part of a small
--- command, so there are few.
+-- Whether a script is a command of a committed entry, runs for the first time, and needs no check of its calls.
+local function is_applied_plainly(self)
+  local ctx, executor = self.ctx, self.executor
+  return executor.applying.lasts and self.db.number == 0 and not (executor:needs_every_call() or ctx.as
+    or ctx.seed or ctx.notifies or self.node.lasting or executor.recording and executor.recording.has_waited
+    or command.is_built_in_hidden())
+end
+
+-- Runs what nearly all scripts are: one that the rows have, that may write, and that is a command by itself, as a
+-- short message or in a committed entry. Returns nil for others, or if more is asked for. A table access costs as much
+-- as a part of a small command, so there are few.
 function quick_form(self)
   local ctx, db, executor, cache, count = self.ctx, self.db, self.executor, self.cache, self.executor.batch.commands
-  local batch, monitors = executor.batch, self.node.monitors
+  local batch, monitors, calls = executor.batch, self.node.monitors, self.calls
   return function(words, functions)
     local session, steps = ctx.session, M.FIRST_STEPS
-    if executor.does_more or not session or monitors.count > 0 then
+    local ordinal, protocol = executor.ordinal, session and session.protocol or 2
+    if monitors.count > 0 or not ordinal and (executor.does_more or not session)
+      or ordinal and not is_applied_plainly(self) then
       return nil
     end
     ctx.session = nil
-    local seed, state = executor.seed + count(batch), cache.state
+    local seed, state = executor.seed + (ordinal or count(batch)), cache.state
     local known = functions and cache.function_ids or cache.ids
-    local reply, failed, left = state:run_known(words, known, session.protocol, seed, steps, functions)
+    local reply, failed, left = state:run_known(words, known, protocol, seed, steps, functions, ordinal)
     ctx.session = session
-    if reply and not failed and db.number == 0 and steps - left <= LASTING then
+    if reply and not failed and not calls.replies and db.number == 0 and steps - left <= LASTING then
       return reply
     elseif failed == nil then
       return nil
@@ -214,8 +223,8 @@ function quick_form(self)
       local name, keys = script.head(words, false)
       local one = (functions and cache.functions or cache.known)[name]
       ctx.session = nil
-      ok, reply, failed, left = pcall(run_again, self, one, words, keys, session.protocol, seed, nil, session, false,
-        failed, left)
+      ok, reply, failed, left = pcall(run_again, self, one, words, keys, protocol, seed, nil, session, false, failed,
+        left)
     end
     return conclude(self, session, steps, ok, reply, failed, left)
   end
@@ -277,7 +286,7 @@ end
 
 ---Abandons the interpreter in the middle of a script: the next script gets a new runner.
 function methods:discard()
-  self.node.scripts = nil
+  self.node.scripts, self.ctx.run_known = nil, false
 end
 
 ---Raises where a command for a script cannot have so many keys.

@@ -94,7 +94,7 @@ local function add(name, make, options)
   })
   local entry = command.find(name)
   entry.touches = "nothing" -- what its commands change, they tell
-  entry.lasts = "SCRIPT"
+  entry.lasts, entry.catches = "SCRIPT", true
   entry.may_write = not read_only and function(session, args)
     return may_write(make == eval and args[1] or script_rows.find(session.node.db, args[1]:lower()) or "")
   end or nil

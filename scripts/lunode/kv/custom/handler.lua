@@ -3,20 +3,26 @@
 local collections = require "lunode.kv.custom.collections"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.node.context"
+local dispatching = require "lunode.dispatching"
+local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
+local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local parameters = require "lunode.kv.node.parameters"
 local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
 local runners = require "lunode.runner"
 local strings = require "lunode.kv.data.strings"
 
+local decode_reply, time, math_type, pcall, type = context.decode, loop.time, math.type, pcall, type
+
 local M = {}
 
 M.INSTRUCTIONS = math.maxinteger -- specs lower it, to end a handler at the same point in each run
 local MEMORY = 1 << 30 -- bytes by which a handler may grow Lua's memory
-local CALL_BYTES = 32 -- counted for each recorded call, in addition to its arguments
+local MIN_SECONDS, THRESHOLD = 5, "busy-reply-threshold" -- a handler may take the longer of these
 local MESSAGE_BYTES = 8192 -- of an error with its traceback
 
 local NESTED_SCRIPT = resp.error("ERR a custom command that a script has called cannot run or change scripts")
@@ -33,23 +39,18 @@ end
 
 local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
 local SMALL = 1 << 16 -- bytes that are within the decoder's default limits; passing others takes longer than decoding
+local BUILT_IN_ONLY = {} -- for command.pin: handlers never nest through the scripts that they run
 local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 
----One call of a handler. The caller sets the fields up to `bytes`.
----@class lunode.kv.custom.run
----@field ctx lunode.kv.ctx
----@field calls string[]?  receives the handler's calls; nil if the command is not logged
----@field max_bytes integer  limit for the calls and the reply together
----@field seconds number  limit for the handler's time
----@field in_script boolean  a script has called the command
----@field pause? fun(ctx: lunode.kv.ctx)  called between the time slices of a long handler; may yield
----@field on_script? fun(ctx: lunode.kv.ctx)  called before the handler runs a script; may raise
----@field bytes integer  of the calls so far
----@field opened? lunode.kv.collection[]
----@field facades? table  see kv.custom.collections
----@field exceeded? string
----@field call_failed? boolean  a built-in call raised, possibly after a partial write
----@field ended? boolean
+-- Handlers do not nest, so these describe the one that runs or is replayed.
+local ctx ---@type lunode.kv.ctx
+local facade ---@type table?  its view of `ctx`
+local recording ---@type lunode.kv.recording?  nil if the command is not logged
+local in_script = false -- a script has called the command
+local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see kv.custom.collections
+local outer_session ---@type lunode.kv.session?
+local outer_pinned = false ---@type table|false|nil  false until a call needs BUILT_IN_ONLY
+local recorder, registered ---@type lunode.recorder, integer  command.registered when it was made
 
 ---Decodes MessagePack of any size.
 ---@param bytes string
@@ -86,159 +87,81 @@ function inline.move(db, row, value, target, old)
   return db:move(row, stored(db, row, value), target, stored(db, target, old))
 end
 
----@param ctx lunode.kv.ctx
----@param opened lunode.kv.collection[]?  for "collections"
 ---@param name string  a method of ctx or of ctx.db, or "collections"
-local function dispatch(ctx, opened, name, ...)
+local function run_method(name, ...)
   if inline[name] then
     return inline[name](ctx.db, ...)
   elseif name == "collections" then
-    return collections.execute(ctx.db, assert(opened), ...)
+    opened = opened or {}
+    return collections.execute(ctx.db, opened, ...)
+  end
+  if outer_pinned == false then
+    outer_pinned = command.pin(BUILT_IN_ONLY)
   end
   local target = RECORDED[name] and ctx.db or ctx
   return target[name](target, ...)
 end
 
----@param run lunode.kv.custom.run
----@param bytes string?  the call, encoded
-local function record_and_dispatch(run, bytes, ...)
-  if run.calls then
-    run.calls[#run.calls + 1] = bytes
+-- ctx:call for a short command. Most calls are neither timed nor checked, and need no step of the executor.
+local function run_short(entry, a, b, c)
+  local db, left, handler = ctx.db, entry.left, b and entry.unparsed or entry.short
+  if not db.format_4 and entry.options.gated then
+    ctx:require_7_4(errors.quoting("ERR unknown command '%s'", entry.name))
   end
-  return dispatch(run.ctx, run.opened, ...)
-end
-
-local function serve(...)
-  return serve(coroutine.yield(pcall(record_and_dispatch, ...)))
-end
-
--- Built-in code runs in this coroutine. It has no instruction hook, which could interrupt that code at any point.
-local worker = coroutine.create(serve)
-
----@param run lunode.kv.custom.run
----@param resumed boolean
----@param ok boolean|string
-local function conclude(run, resumed, ok, ...)
-  if not resumed then
-    run.exceeded = tostring(ok) -- no stack or no memory
-    error(ok, 0)
-  elseif not ok then
-    run.call_failed = true
-    error((...), 0)
+  if entry.write and not db.writing then
+    return handler(ctx, a, b, c) -- a command that reads may call it, as long as it changes nothing
+  elseif left <= 0 or ctx.node.executor:needs_every_call() then
+    return ctx.node.executor:run(entry, handler, a, b, c)
   end
-  return ...
-end
-
----@param run lunode.kv.custom.run
----@param bytes integer
-local function exceed_size(run, bytes)
-  run.exceeded = ("its calls and its reply take more than %d MiB"):format(math.ceil(bytes / (1 << 20)))
-end
-
----@param run lunode.kv.custom.run
-local function check_usable(run)
-  if run.ended then
-    error("ctx is valid only until its command returns", 4)
-  elseif run.exceeded then
-    error(run.exceeded, 0)
-  end
-end
-
----@param run lunode.kv.custom.run
----@param name string
-local function perform(run, name, ...)
-  local bytes
-  if run.calls then
-    local call, count = { name, ... }, select("#", ...) + 1 ---@type any[], integer
-    for i = 2, count do
-      if call[i] == nil then
-        call[i] = msgpack.null
-      elseif not SCALAR[type(call[i])] then
-        error(("%s: argument %d is a %s; give strings and numbers"):format(name, i - 1, type(call[i])), 2)
-      end
-    end
-    bytes = msgpack.encode(call)
-    run.bytes = run.bytes + #bytes + CALL_BYTES
-    if run.bytes > run.max_bytes then
-      exceed_size(run, run.max_bytes)
-    end
-  end
-  check_usable(run)
-  return conclude(run, coroutine.resume(worker, run, bytes, name, ...))
-end
-
----Repeats the calls of a handler. A call that raised then raises again, and the handler has dealt with it.
----@param ctx lunode.kv.ctx
----@param calls string[]
-function M.replay(ctx, calls)
-  local opened
-  for n = 1, #calls do
-    local call = M.decode(calls[n])
-    local count = #call
-    opened = opened or call[1] == "collections" and {} or nil
-    for i = 2, count do
-      if call[i] == msgpack.null then
-        call[i] = nil
-      end
-    end
-    pcall(dispatch, ctx, opened, table.unpack(call, 1, count))
-  end
+  entry.left = left - 1
+  return handler(ctx, a, b, c)
 end
 
 -- ---- what the handler sees
 
-local RUN = {} -- the key under which the facades keep their run
+local OWNER = {} -- the key under which the facade of ctx keeps ctx, and that of ctx.db keeps that facade
 
-local ctx_methods = {}
-
-function ctx_methods:call(...)
-  local run = self[RUN]
+local function call_long(self, ...)
   local name, args = command.words(...)
   local entry = context.callable(name, args, command.find_registered)
-  if entry.custom then
-    check_usable(run)
-    run.ctx.node.executor:check_keys(entry, args)
-    return context.decode(entry.custom.run(self, args))
-  elseif run.in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
+  if self ~= facade then
+    error("ctx is valid only until its command returns", 3)
+  elseif entry.custom then
+    ctx.node.executor:check_keys(entry, args)
+    return decode_reply(entry.custom.run(self, args))
+  elseif in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
-  elseif entry.lasts and run.on_script then
-    run.on_script(run.ctx)
+  elseif entry.lasts and recording and recording.is_chained then -- a script needs a rollback mark of its own
+    recording.is_void = true
+    error("the command is run again on its own", 0)
   elseif entry.blocks then -- XREAD, which 0.3.0 cannot replay; its only effect is to delete expired keys
     for _, key in ipairs(getkeys.find(entry, args) or {}) do
-      perform(run, "expiry", args[key.at])
+      recorder.perform(self, true, "expiry", args[key.at])
     end
-    check_usable(run)
-    return conclude(run, coroutine.resume(worker, run, nil, "call", name, table.unpack(args)))
   end
-  return perform(run, "call", name, table.unpack(args))
+  return recorder.perform(self, not entry.blocks, "call", name, table.unpack(args))
 end
+
+local ctx_methods = {}
 
 function ctx_methods:random(low, high)
   if not (math.type(low) and math.type(high) and math.tointeger(low) and math.tointeger(high) and low <= high) then
     error("random: give two integers, the lower one first", 2)
   end
-  return perform(self[RUN], "random", low, high)
+  return recorder.perform(self, true, "random", low, high)
 end
 
 function ctx_methods:notify(class, event, key)
   if type(class) ~= "string" or type(event) ~= "string" or type(key) ~= "string" then
     error("notify: the class, the event and the key must be strings", 2)
   end
-  return perform(self[RUN], "notify", class, event, key)
+  return recorder.perform(self, true, "notify", class, event, key)
 end
-
-function ctx_methods:protocol()
-  return self[RUN].ctx:protocol()
-end
-
-local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
-  return ctx_methods[name] or self[RUN].ctx[name]
-end }
 
 local db_methods = {}
 for name in pairs(RECORDED) do
   db_methods[name] = function(self, ...)
-    return perform(self[RUN], name, ...)
+    return recorder.perform(self[OWNER], true, name, ...)
   end
 end
 
@@ -246,21 +169,23 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
   if db_methods[name] then
     return db_methods[name]
   end
-  local run = self[RUN]
-  local db = run.ctx.db
+  local owner = self[OWNER]
+  local db = owner[OWNER].db
   local value = db[name]
   if SCALAR[type(value)] then
     return value
-  elseif run.calls and (name == "collections" or name == "store") then
+  elseif owner ~= facade then
+    error("ctx is valid only until its command returns", 2)
+  elseif recording and (name == "collections" or name == "store") then
     if not db.format_5 then
       error(NOT_UPGRADED, 0)
     end
-    run.opened = run.opened or {}
-    run.facades = run.facades or collections.facades(db, run.opened, function(...)
-      return perform(run, "collections", ...)
+    opened = opened or {}
+    collection_facades = collection_facades or collections.facades(db, opened, function(...)
+      return recorder.perform(owner, true, "collections", ...)
     end)
-    return run.facades[name]
-  elseif run.calls or run.ended then
+    return collection_facades[name]
+  elseif recording then
     error(("ctx.db.%s cannot be used in a command that is logged; use ctx:call"):format(name), 2)
   end
   return type(value) == "function" and function(_, ...)
@@ -268,94 +193,149 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
   end or value
 end }
 
--- ---- running
+local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
+  if name == "db" then
+    self.db = setmetatable({ [OWNER] = self }, db_metatable)
+    return self.db
+  end
+  return ctx_methods[name] or self[OWNER][name]
+end }
 
----@param run lunode.kv.custom.run
----@param handler function
----@param args string[]
----@return any[]?
-local function run_and_flatten(run, handler, args)
-  local facade = setmetatable({ [RUN] = run, db = setmetatable({ [RUN] = run }, db_metatable) }, ctx_metatable)
-  -- The handler gets a copy, because the original arguments go into the log after it has run.
-  return reply.flatten(handler(facade, table.move(args, 2, #args, 2, { args[1] })), run.max_bytes - run.bytes)
-end
+-- ---- running
 
 local runner = nil ---@type lunode.runner_object?
 local v1, v2, v3, v4 ---@type any, any, any, any  the function to call and its arguments, then its results
+local threshold, seconds = false, 0.0 -- the value of THRESHOLD, and the time limit that follows from it
 
 local function call_pending()
-  v1, v2, v3, v4 = assert(runner):call(v1, v2, v3, v4)
+  ---@cast runner -nil
+  v1, v2, v3, v4 = runner:call(v1, v2, v3)
 end
 
 -- Calls a function under the limits. Returns as `runner:call` does.
----@param run lunode.kv.custom.run
 ---@return boolean ok, any value, string? traceback, string? over
-local function call_limited(run, ...)
-  local own, left = runner or runners.new(call_pending, loop.clock), run.seconds
-  local began = loop.time()
-  runner, v1, v2, v3, v4 = own, ...
-  own:limit(M.INSTRUCTIONS, MEMORY, run.seconds)
+local function call_limited(fn, first, second)
+  local own, left, began = runner or runners.new(call_pending, loop.clock), seconds, time()
+  runner, v1, v2, v3 = own, fn, first, second
+  own:limit(M.INSTRUCTIONS, MEMORY, seconds)
   local called, returned = pcall(own.resume, own)
   while called and not returned do
-    runner, left = nil, left - (loop.time() - began) -- the runner counts processor time, but a handler can also block
+    runner, left = nil, left - (time() - began) -- the runner counts processor time, but a handler can also block
     if left < 0 then
       own:close()
       return false, nil, nil, "seconds"
-    elseif run.pause then
-      run.pause(run.ctx) -- may never return, and the next call then needs another runner
+    elseif recording and recording.mode == "trial" and coroutine.isyieldable() then
+      ctx.node.writes.applier:pause_in_command() -- may never return, and the next call then needs another runner
     end
-    runner, began = own, loop.time()
+    runner, began = own, time()
     called, returned = pcall(own.resume, own)
   end
-  local ok, value, traceback, over = v1, v2, v3, v4
-  runner, v1, v2, v3, v4 = called and own or nil, nil, nil, nil, nil
   if not called then
+    runner = nil
     return false, returned
   end
-  return ok, value, traceback, over
+  local value = v2
+  v2 = nil
+  return v1, value, v3, v4
 end
 
 -- An error value can have a __tostring that raises or never returns.
----@param run lunode.kv.custom.run
 ---@param err any
 ---@param traceback string?
 ---@return string
-local function describe(run, err, traceback)
-  local ok, text = call_limited(run, tostring, err)
+local function describe(err, traceback)
+  local ok, text = call_limited(tostring, err)
   text = ok and text or ("an error value of type %s that cannot be shown"):format(type(err))
   return ("%s\n%s"):format(text:sub(1, MESSAGE_BYTES // 2), (traceback or ""):sub(1, MESSAGE_BYTES // 2))
 end
 
+local GUARD = setmetatable({}, { __close = function()
+  M.active, ctx.session = false, outer_session
+  ctx, outer_session, facade, recording, opened, collection_facades = nil --[[@as any]], nil, nil, nil, nil, nil
+  if outer_pinned ~= false then
+    command.pin(outer_pinned)
+    outer_pinned = false
+  end
+end })
+
+M.active = false ---@type "publishing"|"muted"|false  while a handler runs or its calls are replayed
+
+---@return table guard  for a to-be-closed variable
+local function enter(own_ctx, publishes)
+  if M.active then
+    error "a handler runs inside another"
+  elseif registered ~= command.registered then
+    local _, names = log_commands.short_commands()
+    recorder = dispatching.recorder(names, run_short, run_method, call_long, errors.with_traceback, decode_reply)
+    registered = command.registered
+  end
+  ctx, outer_session = own_ctx, own_ctx.session
+  M.active, own_ctx.session = publishes and "publishing" or "muted", nil -- no reply may depend on the client
+  return GUARD
+end
+
+---Repeats the calls of a handler, and returns what `run` has returned.
+---@param own_ctx lunode.kv.ctx
+---@param publishes boolean
+---@param step string  from `encode`
+---@return string kind, any value, integer cost
+function M.replay(own_ctx, publishes, step)
+  local _ <close> = enter(own_ctx, publishes)
+  return recorder.replay(step)
+end
+
+---Encodes the result of `run` as a step, with the handler's calls unless it has "exceeded" a limit.
+---@param kind string
+---@param value any
+---@param cost integer
+---@return string
+function M.encode(kind, value, cost)
+  return recorder.encode(kind, value, cost, kind ~= "exceeded")
+end
+
 ---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
----@param run lunode.kv.custom.run
+---@param own_ctx lunode.kv.ctx
+---@param publishes boolean
 ---@param handler fun(ctx: lunode.kv.ctx, args: string[]): any
 ---@param args string[]
+---@param own_recording lunode.kv.recording?  nil if the command is not logged
+---@param max_bytes integer  limit for the calls and the reply together
+---@param is_in_script boolean
 ---@return "returned"|"raised"|"failed"|"exceeded" kind
 ---@return any value  the flattened reply; the message if the handler failed or exceeded a limit
-function M.run(run, handler, args)
-  if coroutine.status(worker) ~= "suspended" then
-    worker = coroutine.create(serve)
+function M.run(own_ctx, publishes, handler, args, own_recording, max_bytes, is_in_script)
+  local _ <close> = enter(own_ctx, publishes)
+  if threshold ~= ctx.node.settings[THRESHOLD] then
+    threshold = ctx.node.settings[THRESHOLD]
+    seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, THRESHOLD) / 1000), 1e8)
   end
-  local ok, value, traceback, over = call_limited(run, run_and_flatten, run, handler, args)
-  run.ended = true
-  local raised = not ok and reply.is_raw(value) and resp.encode(value)
-  if ok and not value or raised and #raised > run.max_bytes - run.bytes then
-    exceed_size(run, run.max_bytes)
+  recording, in_script = own_recording, is_in_script
+  facade = setmetatable({ [OWNER] = ctx, call = recorder.call, session = outer_session }, ctx_metatable)
+  recorder.start(facade, max_bytes, recording ~= nil)
+  local ok, value, traceback, over = call_limited(handler, facade, args)
+  local room = recorder.stop()
+  facade = nil
+  if ok and room >= 0 and math_type(value) then
+    return "returned", { "", value }
   end
-  if run.exceeded then
-    return "exceeded", run.exceeded
+  local raised = not ok and reply.is_raw(value)
+  if raised or ok and (SCALAR[type(value)] or reply.is_raw(value)) then
+    value = reply.flatten(value, room)
+  elseif ok then
+    ok, value, traceback, over = call_limited(reply.flatten, value, room)
+  end
+  if room < 0 or (ok or raised) and not value then
+    return "exceeded", ("its calls and its reply take more than %d MiB"):format(math.ceil(max_bytes / (1 << 20)))
   elseif over == "instructions" then
     return "exceeded", ("it takes more than %d million instructions"):format(math.ceil(M.INSTRUCTIONS / 1000000))
   elseif over == "seconds" then
-    return "exceeded", ("it takes more than %g seconds; raise busy-reply-threshold to allow more"):format(run.seconds)
+    return "exceeded", ("it takes more than %g seconds; raise busy-reply-threshold to allow more"):format(seconds)
   elseif over then
     return "exceeded", ("it allocates more than %d MiB"):format(MEMORY >> 20)
-  elseif ok then
-    return "returned", value
-  elseif raised then
-    return "raised", { "raw", raised }
+  elseif ok or raised then
+    return ok and "returned" or "raised", value
   end
-  return "failed", describe(run, value, traceback)
+  return "failed", describe(value, traceback)
 end
 
 return M

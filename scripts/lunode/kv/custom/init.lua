@@ -13,8 +13,6 @@ local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
-local parameters = require "lunode.kv.node.parameters"
-local recordings = require "lunode.kv.custom.recording"
 local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
 
@@ -22,99 +20,27 @@ local M = {}
 
 local MAX_BYTES = 512 << 20 -- of a reply, or of a recording
 local MAX_UNSPLIT = 12 << 20 -- of a recording while a member needs it in one entry
-local MIN_SECONDS = 5 -- that a handler may take
 local SLACK = 32 << 10 -- bytes of the log, for the declarations and for steps that record a refusal
 local SCRIPT_STEPS = 30000000 -- charged to a calling script for each second that a handler takes
+local SHORT_FORM = { max = 63, views = "table" } -- a view would end if the handler used a decoder
 
 local NOT_RECORDED = resp.error("ERR the command was not executed: the leader has no handler for it, two leaders were "
   .. "lost while running it, or its script has exceeded the size limit of a recording")
 local TOO_LATE = resp.error("ERR in a cluster, a script must make its first call of a custom command within its first "
   .. "10 million steps")
 
-local BUILT_IN_ONLY = {} -- for command.pin
-
 local registered = {} ---@type table<string, lunode.kv.entry>  the custom commands of this process, by name
 
--- While a handler runs or its calls are replayed: "publishing" or "muted".
-local active = nil ---@type string?
-
----@param ctx lunode.kv.ctx
----@return integer  the number of the script's call that runs this command; 0 outside scripts
-local function take_call(ctx)
-  local call = ctx.script_call
-  ctx.script_call = 0
-  return call
-end
-
-local pinned_outside = nil ---@type table?
-local HANDLER_GUARD = setmetatable({}, { __close = function()
-  active = nil
-  command.pin(pinned_outside)
-end })
-
--- Scripts that a handler runs can call built-in commands only, so handlers never nest through them.
----@param publishes boolean
----@param fn function
----@return any, any
-local function as_handler(publishes, fn, ...)
-  assert(not active, "a handler runs inside another")
-  pinned_outside = command.pin(BUILT_IN_ONLY)
-  local _ <close> = HANDLER_GUARD
-  active = publishes and "publishing" or "muted"
-  local first, second = fn(...)
-  return first, second
-end
-
----@param ctx lunode.kv.ctx
----@param recording lunode.kv.recording?
----@return integer bytes  that the next step may take
-local function room_for_step(ctx, recording)
-  return recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
-end
-
----@param ctx lunode.kv.ctx
-local function pause_trial(ctx)
-  ctx.node.writes.applier:pause_in_command()
-end
-
--- A script needs a rollback mark of its own.
----@param ctx lunode.kv.ctx
-local function leave_chain(ctx)
-  assert(ctx.node.executor.recording).is_void = true
-  error("the command is run again on its own", 0)
-end
-
--- A step is {kind, value, cost, calls}; see `run` in kv.custom.handler.
----@param ctx lunode.kv.ctx
----@param name string
+-- Why this process cannot run a handler, as handler.run would return it.
+---@param entry lunode.kv.entry?
 ---@param args string[]
----@param recording lunode.kv.recording?
----@param publishes boolean
----@param call integer  see take_call
----@return any[] step
-local function run_handler(ctx, name, args, recording, publishes, call)
-  local entry = registered[name]
+---@return string? kind, any value
+local function obstacle(entry, args)
   if not (entry and entry.custom.run) then
-    return { "raised", { "raw", resp.encode(NOT_RECORDED) }, 0, {} }
-  elseif not entry.options.variadic and #args > entries.MAX_PARAMETERS then
-    return { "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS), 0, {} }
+    return "raised", { "raw", resp.encode(NOT_RECORDED) }
+  elseif #args > entries.MAX_PARAMETERS and not entry.options.variadic then
+    return "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS)
   end
-  local began = loop.time()
-  local run = {
-    ctx = ctx, calls = recording and {}, max_bytes = room_for_step(ctx, recording), in_script = call > 0,
-    seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, "busy-reply-threshold") / 1000), 1e8),
-    pause = recording and recording.mode == "trial" and coroutine.isyieldable() and pause_trial or nil,
-    on_script = recording and recording.is_chained and leave_chain or nil, bytes = 0, ended = false,
-  }
-  local kind, value = as_handler(publishes, handler.run, run, entry.options.getkeys and function(facade, own_args)
-    ctx.node.executor:check_keys(entry, own_args) -- the logged declaration lacks that function
-    return entry.custom.run(facade, own_args)
-  end or entry.custom.run, args)
-  if recording and run.call_failed then
-    recording.call_failed = true
-  end
-  local cost = math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS))
-  return { kind, value, cost, kind ~= "exceeded" and run.calls or {} }
 end
 
 -- A transaction cannot be undone as a whole, so the log must have room before each of its commands is kept.
@@ -124,29 +50,38 @@ end
 local function reserve(executor, bytes)
   local refusal
   bytes = bytes + executor.batch:bytes() + executor.transaction_bytes + SLACK
-  if executor.ctx.in_transaction and bytes > executor.room then
+  if bytes > executor.room then
     executor.room, refusal = executor.reserve(bytes)
   end
   return refusal
 end
 
+-- Runs the handler, and adds its step to the recording if there is one.
 ---@param ctx lunode.kv.ctx
----@param name string
+---@param entry lunode.kv.entry
 ---@param args string[]
----@param recording lunode.kv.recording
----@param call integer
----@return any[] step
-local function record(ctx, name, args, recording, call)
-  local executor = ctx.node.executor
-  local step = run_handler(ctx, name, args, recording, recording:may_publish(executor.part, call), call)
-  local bytes = msgpack.encode(step)
-  local refusal = recording.mode == "live" and reserve(executor, recording.bytes + #bytes)
-  if refusal then
-    step = { "refused", { "raw", resp.encode(refusal) }, 0, {} }
-    bytes = msgpack.encode(step)
+---@param recording lunode.kv.recording?
+---@param call integer  the number of the script's call that runs this command; 0 outside scripts
+---@param room integer  bytes that the step may take
+---@return string kind, any value, integer cost
+local function run_handler(ctx, entry, args, recording, call, room)
+  local executor, cost, step = ctx.node.executor, 0, nil
+  local kind, value = obstacle(entry, args)
+  if not kind then
+    local began, publishes = call > 0 and loop.time(), not recording or recording:may_publish(executor.part, call)
+    kind, value = handler.run(ctx, publishes, entry.custom.start, args, recording, room, call > 0)
+    cost = began and math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS)) or 0
+    step = recording and handler.encode(kind, value, cost)
   end
-  recording:add(executor.part, call, bytes)
-  return step
+  if recording then
+    local refusal = step and ctx.in_transaction and recording.mode == "live"
+      and reserve(executor, recording.bytes + #step)
+    if refusal then
+      kind, value, cost, step = "refused", { "raw", resp.encode(refusal) }, 0, nil
+    end
+    recording:add(executor.part, call, step or msgpack.encode { kind, value, cost, {} })
+  end
+  return kind, value, cost
 end
 
 ---@param ctx lunode.kv.ctx
@@ -154,17 +89,15 @@ end
 ---@param args string[]
 ---@param recording lunode.kv.recording
 ---@param call integer
----@return any[] step
+---@return string kind, any value, integer cost
 local function replay_or_record(ctx, name, args, recording, call)
   local part = ctx.node.executor.part
-  local bytes = recording:find(part, call)
-  if bytes then
-    local step = handler.decode(bytes)
-    as_handler(recording:may_publish(part, call), handler.replay, ctx, step[4])
-    return step
-  elseif recording.mode ~= "replay" and room_for_step(ctx, recording) > 0 then
-    return record(ctx, name, args, recording, call)
-  elseif recording.mode ~= "replay" or recording.units[part] then
+  local step, room = recording:find(part, call), (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes
+  if step then
+    return handler.replay(ctx, recording:may_publish(part, call), step)
+  elseif recording.mode ~= "replay" and room > 0 then
+    return run_handler(ctx, registered[name], args, recording, call, room)
+  elseif recording.mode ~= "replay" or recording:has(part) then
     error(NOT_RECORDED, 0)
   end
   -- In slices a script can be killed, and each member would learn that at another point.
@@ -174,13 +107,14 @@ end
 
 -- Returns or raises what the handler did.
 ---@param ctx lunode.kv.ctx
----@param step any[]
 ---@param call integer
+---@param kind string
+---@param value any
+---@param cost integer
 ---@return any reply
-local function conclude(ctx, step, call)
-  local kind, value = step[1], step[2]
+local function conclude(ctx, call, kind, value, cost)
   if call > 0 then
-    ctx.node.scripts.calls.state:spend(step[3])
+    ctx.node.scripts.calls.state:spend(cost)
   end
   if kind == "returned" then
     return reply.restore(value)
@@ -197,16 +131,49 @@ end
 ---@return fun(ctx: lunode.kv.ctx, args: string[]): any
 local function runner(name, legacy)
   return function(ctx, args)
-    local call = take_call(ctx)
+    local call = ctx.script_call
+    ctx.script_call = 0
     if not ctx.db.writing then
-      return conclude(ctx, run_handler(ctx, name, args, nil, true, call), call)
+      return conclude(ctx, call, run_handler(ctx, registered[name], args, nil, call, MAX_BYTES))
     end
     local recording = ctx.node.executor:require_recording()
     if not recording then
       return assert(legacy)(ctx, args)
     end
-    return conclude(ctx, replay_or_record(ctx, name, args, recording, call), call)
+    return conclude(ctx, call, replay_or_record(ctx, name, args, recording, call))
   end
+end
+
+-- A client's write on a standalone node is a recording of one step, and is not logged if it fails.
+---@param start function
+---@return fun(ctx: lunode.kv.ctx, args: string[]): any
+local function short_writer(start)
+  return function(ctx, args)
+    local executor = ctx.node.executor
+    local recording = executor:require_recording() --[[@as lunode.kv.recording]]
+    local kind, value = handler.run(ctx, true, start, args, recording, MAX_BYTES, false)
+    if kind == "returned" then
+      recording.step = handler.encode(kind, value, 0)
+    elseif kind == "raised" then
+      executor:undo() -- raising it again would cost more than a success
+    else
+      return conclude(ctx, 0, kind, value, 0)
+    end
+    return reply.restore(value)
+  end
+end
+
+-- The handler as a client's or a script's command.
+---@param entry lunode.kv.entry
+---@return function
+local function starter(entry)
+  local run, options = entry.run, entry.options
+  return (options.variadic or options.grammar or options.getkeys) and function(ctx, args)
+    if options.getkeys then -- the logged declaration lacks that function
+      ctx.node.executor:check_keys(entry, args)
+    end
+    return run(ctx, table.move(args, 2, #args, 2, { args[1] })) -- the original goes into the log afterwards
+  end or run
 end
 
 ---Adds a custom command. Invalid arguments raise an error.
@@ -215,10 +182,13 @@ end
 function M.command(name, options)
   return command.add(name, options, function(container, replaced)
     local own = collections.merge({}, options)
-    own.views = nil -- a short form would bypass the recording
+    own.views = nil -- a handler gets strings
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
-    entry.custom = { run = entry.run, replaced = command.built_in(replaced) }
-    entry.run, entry.short = entry.run and runner(entry.name, entry.run), nil
+    entry.custom = { run = entry.run, start = starter(entry), replaced = command.built_in(replaced) }
+    local is_short = entry.short and entry.write ~= entry.reads and not (entry.arrive or entry.blocks)
+    entry.run, entry.catches = entry.run and runner(entry.name, entry.run), true
+    entry.short = is_short and (entry.write and short_writer(entry.custom.start) or entry.run) or nil
+    entry.form, entry.simple, entry.unparsed = SHORT_FORM, false, nil
     registered[entry.name] = entry
     declarations.add(name, declaration)
     return entry
@@ -264,12 +234,13 @@ end })
 ---@param send fun(): integer
 ---@return integer subscribers
 function M.publish(ctx, send)
-  local executor, call = ctx.node.executor, take_call(ctx)
+  local executor, call = ctx.node.executor, ctx.script_call
   local recording, part = executor.recording, executor.part
+  ctx.script_call = 0
   if executor.is_legacy then
     return send()
-  elseif active then
-    local count = active == "publishing" and send() or 0
+  elseif handler.active then
+    local count = handler.active == "publishing" and send() or 0
     return call == 0 and not executor.ordinal and count or 0
   elseif not executor.ordinal then
     local count = send()
@@ -289,7 +260,7 @@ end
 ---@param args table  the arguments; those of EXEC have the flag `nests`
 ---@return boolean
 function M.must_run_first(node, entry, args)
-  if not recordings.may_be_needed(entry) or entry.name == "exec" and not args.nests then
+  if not log_commands.may_record(entry) or entry.name == "exec" and not args.nests then
     return false
   end
   local channels = node.channels

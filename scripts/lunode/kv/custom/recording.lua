@@ -10,7 +10,6 @@
 --   units          = MessagePack array of {part, is_first, call, step, call, step, ...}; "": none
 --
 -- is_first: the members of a cluster waited at this unit, see kv.cluster.recordings.
-local declarations = require "lunode.kv.custom.declarations"
 local handler = require "lunode.kv.custom.handler"
 local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"
@@ -20,23 +19,23 @@ local M = {}
 M.NAME = "\0recorded"
 local STEP_BYTES = 16 -- for the number and the length of a step
 
--- Built-in commands that run other commands, in addition to scripts and those with the option `verify`.
-local NESTING = { as = true, exec = true, once = true, part_commit = true }
+local NONE = {}
+local ONE_STEP = "\x91\x94\0\xC2\0\xDB" -- MessagePack: {{0, false, 0, step}}, up to the length of the step
 
 ---@class lunode.kv.recording
 ---@field mode "live"|"trial"|"replay"  "live": a standalone node runs the handlers; "trial": a leader runs them, and
 ---  undoes their writes; "replay": no handler runs
 ---@field is_declared boolean  the declarations of custom commands are logged with the command
----@field units table<integer, table<integer, string>>  steps by part and call
----@field pending table<integer, table<integer, string>>  units that are used only after `obtain`
----@field seen table<integer, boolean>?  steps whose messages were published
+---@field step string|false  of part 0 and call 0, which is the only one of most recordings
+---@field units table<integer, table<integer, string>>  the other steps, by part and call
+---@field pending table<integer, table<integer, string>>  units that are used only after `accept`
+---@field [integer] boolean  whether the messages of a step were published
 ---@field bytes integer  size of the steps that were added
 ---@field has_waited boolean  a unit was obtained
 ---@field is_chained boolean  in a trial: earlier commands share the store's rollback mark
 ---@field is_void boolean  in a trial: the result may differ from that of the command on its own
----@field call_failed boolean  in a trial: a built-in call raised
 local methods = { -- with the initial values: every logged custom command has a recording, and few change these
-  pending = {}, bytes = 0, has_waited = false, is_chained = false, is_void = false, call_failed = false,
+  units = NONE, pending = NONE, has_waited = false, is_chained = false, is_void = false,
 }
 local metatable = { __index = methods, __name = "lunode.kv.recording" }
 
@@ -44,23 +43,16 @@ local metatable = { __index = methods, __name = "lunode.kv.recording" }
 ---@param is_declared boolean
 ---@return lunode.kv.recording
 function M.new(mode, is_declared)
-  return setmetatable({ mode = mode, is_declared = is_declared, units = {}, seen = nil }, metatable)
+  return setmetatable({ mode = mode, is_declared = is_declared, step = false, bytes = 0, [0] = false }, metatable)
 end
 
----Whether a logged command may run a custom command or a script.
----@param entry lunode.kv.entry
----@return boolean
-function M.may_be_needed(entry)
-  return (entry.custom or entry.lasts or entry.options.verify or NESTING[entry.name]) ~= nil
-end
-
----The arguments of NAME.
----@param entry lunode.kv.entry
----@param args string[]
----@param units string
----@return string[]
-function M.wrap(entry, args, units)
-  return table.move(args, 2, #args, 5, { declarations.of(entry), units, entry.log_name, args[1] })
+---Splits the arguments of NAME, as batch.next returns them.
+---@return string declarations, string units, string name, string[] args
+function M.unwrap(first, units, name, ...)
+  if units then
+    return first, units, name, { ... }
+  end
+  return first[1], first[2], first[3], table.move(first, 4, #first, 1, {})
 end
 
 ---@param part integer
@@ -68,15 +60,40 @@ end
 ---@return string? step
 function methods:find(part, call)
   local unit = self.units[part]
-  return unit and unit[call]
+  return unit and unit[call] or part | call == 0 and self.step or nil
+end
+
+---Whether a unit was recorded.
+---@param part integer
+---@return boolean
+function methods:has(part)
+  return self.units[part] ~= nil or part == 0 and self.step ~= false
+end
+
+---@private
+---@param field "units"|"pending"
+function methods:set_unit(field, part, steps)
+  self[field] = rawget(self, field) or {}
+  self[field][part] = steps
+end
+
+---Starts to use a pending unit.
+---@param part integer
+function methods:accept(part)
+  self:set_unit("units", part, assert(self.pending[part]))
 end
 
 ---@param part integer
 ---@param call integer
 ---@param step string
 function methods:add(part, call, step)
-  self.units[part] = self.units[part] or {}
-  self.units[part][call], self.bytes = step, self.bytes + #step + STEP_BYTES
+  self.bytes = self.bytes + #step + STEP_BYTES
+  if part | call == 0 then
+    self.step = step
+  else
+    self:set_unit("units", part, self.units[part] or {})
+    self.units[part][call] = step
+  end
 end
 
 ---Whether a step may publish: only the first time that it runs, and never in a trial.
@@ -84,12 +101,11 @@ end
 ---@param call integer
 ---@return boolean
 function methods:may_publish(part, call)
-  local key, seen = part << 32 | call, self.seen
-  if self.mode == "trial" or seen and seen[key] then
+  local key = part << 32 | call
+  if self.mode == "trial" or self[key] then
     return false
   end
-  self.seen = seen or {}
-  self.seen[key] = true
+  self[key] = true
   return true
 end
 
@@ -97,12 +113,9 @@ end
 ---@param is_first boolean
 ---@return any[] unit
 function methods:unit(part, is_first)
-  local steps = self.units[part] or {}
-  if steps[0] and next(steps) == 0 and not next(steps, 0) then -- no script
-    return { part, is_first, 0, steps[0] }
-  end
-  local list = { part, is_first } ---@type any[]
-  for _, call in ipairs(sorted.keys(steps)) do
+  local steps = self.units[part]
+  local list = part == 0 and self.step and { 0, is_first, 0, self.step } or { part, is_first } ---@type any[]
+  for _, call in ipairs(steps and sorted.keys(steps) or NONE) do
     list[#list + 1], list[#list + 2] = call, steps[call]
   end
   return list
@@ -110,21 +123,25 @@ end
 
 ---@param unit any[]  from `unit`
 function methods:load(unit)
+  if unit[1] == 0 and not unit[2] and unit[3] == 0 and not unit[5] then
+    self.step = unit[4]
+    return
+  end
   local steps = {}
   for i = 3, #unit, 2 do
     steps[unit[i]] = unit[i + 1]
   end
-  if unit[2] then
-    self.pending = rawget(self, "pending") or {}
-  end
-  (unit[2] and self.pending or self.units)[unit[1]] = steps
+  self:set_unit(unit[2] and "pending" or "units", unit[1], steps)
 end
 
 ---@return string units
 function methods:encode()
-  local list = {}
-  for i, part in ipairs(sorted.keys(self.units)) do
-    list[i] = self:unit(part, false)
+  if self.step and self.units == NONE then
+    return string.pack(">c6s4", ONE_STEP, self.step)
+  end
+  local list = { self.step and not self.units[0] and self:unit(0, false) or nil }
+  for _, part in ipairs(sorted.keys(self.units)) do
+    list[#list + 1] = self:unit(part, false)
   end
   return list[1] and msgpack.encode(list) or ""
 end

@@ -53,8 +53,9 @@ end
 ---@param max_bytes integer
 ---@return any[]? list  nil if the reply is larger than max_bytes
 function M.flatten(value, max_bytes)
-  if type(value) == "number" or type(value) == "string" then
-    return VALUE_BYTES + (type(value) == "string" and #value or 0) <= max_bytes and { "", value } or nil
+  if type(value) ~= "table" then
+    local tag, payload = classify(value)
+    return VALUE_BYTES + (type(payload) == "string" and #payload or 0) <= max_bytes and { tag, payload } or nil
   end
   local list, count, bytes = {}, 0, 0
   local function add(one, depth)
@@ -97,7 +98,7 @@ end
 ---@param list any[]  from `flatten`
 ---@return any value
 function M.restore(list)
-  return (restore(list, 1))
+  return list[1] == "" and list[2] or (restore(list, 1))
 end
 
 return M

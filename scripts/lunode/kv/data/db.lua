@@ -989,7 +989,9 @@ end
 ---It failed: undoes what it wrote.
 function methods:rollback()
   self.store:rollback()
-  databases.rollback(self, restore)
+  if self.savepoint then
+    databases.rollback(self, restore)
+  end
   restore(self)
   self.writing = false
   self.on_rollback()
@@ -1000,11 +1002,12 @@ end
 ---@param fn fun()
 function methods:try(fn)
   local hits, misses, expired, changes, number = self.hits, self.misses, self.expired, self.changes, self.number
-  local expired_fields = self.expired_fields
+  local expired_fields, count, expires, version = self.expired_fields, self.keys, self.expires, self.version
   self:begin()
   fn()
   self:select(number)
   self:rollback()
+  self.keys, self.expires, self.version = count, expires, version -- as they were before the first `try_next`
   for _, own in ipairs(self.list) do
     own.collections:reset()
     for _, box in pairs(own.packed) do -- in any order
@@ -1013,6 +1016,27 @@ function methods:try(fn)
   end
   self.due, self.changed, self.expired_fields = {}, false, expired_fields
   self.hits, self.misses, self.expired, self.changes = hits, misses, expired, changes
+end
+
+---Within `try`: ends a command as the executor would, and begins another one.
+---@param has_failed boolean
+---@return boolean begun  false: only the end of `try` can undo the command
+function methods:try_next(has_failed)
+  local collections = self.collections
+  if self.savepoint then
+    return false
+  elseif has_failed or not self.changed and collections.grown == collections.command then
+    if not self.store:restore() then
+      return false
+    end
+    restore(self)
+  elseif not self.changed and self.saved then
+    self.version = self.saved_version
+  end
+  self.store:save()
+  collections:begin()
+  self.changed, self.saved = false, false
+  return true
 end
 
 local function save_own(self)

@@ -87,6 +87,26 @@ function M.read(db, value, offset, count)
   return value:sub(start, start + count - 1)
 end
 
+---Reads a bit, or sets it, if that needs no new or longer row. It is counted as `read` and `write` would count it.
+---@param db lunode.kv.db
+---@param key any  like the offset and the bit, a string or a view
+---@param offset any
+---@param bit any  nil: it is only read; otherwise REQUIRES: db.writing
+---@return integer? old, integer? size  of the meta row's value; nil if nothing was done
+function M.bit(db, key, offset, bit)
+  local old, size, written = db.rows:bit(key, db.now, offset, bit)
+  if old then
+    db.touched = db.touched + 1 + written
+    if written > 0 then
+      db.changed = true
+      db.changes = db.changes + 1
+    elseif not bit then
+      db.hits = db.hits + 1
+    end
+  end
+  return old, size
+end
+
 ---Counts the set bits from `first` to `last`.
 ---@param db lunode.kv.db
 ---@param value lunode.kv.string_value

@@ -75,6 +75,9 @@ end
 ---@param value any
 ---@return any
 function M.decode(value)
+  if value == resp.OK then
+    return value
+  end
   local bytes = resp.encode(value)
   local kind = bytes:byte()
   if kind == ERROR then

@@ -118,7 +118,8 @@ local function next_write(node, requests)
 end
 
 -- Runs a command that may reach custom commands. Their handlers do not run here: the recording says what they did.
-local function run_recorded(node, request, name, args, database, declarations, units, bytes, position)
+local function run_recorded(node, request, database, bytes, position, own, declarations, units, name, args)
+  args = own or args
   local _ <close> = custom.pin(declarations)
   local entry, recording = log_commands.find(name, args[1]), recordings.new("replay", declarations ~= "")
   log_commands.verify(entry, args)
@@ -134,23 +135,23 @@ local function run_recorded(node, request, name, args, database, declarations, u
 end
 
 -- Runs the next command of the entry, as batch.next gives it. Returns the position after it.
-local function step(node, request, bytes, position, name, first, ...)
+local function step(node, request, bytes, position, logged_name, first, ...)
   if not position then
-    error("a log entry contains no valid commands: " .. name, 0)
+    error("a log entry contains no valid commands: " .. logged_name, 0)
   end
   local own = request and request.args and not request.args.user and request.args -- a user may have changed since
-  local database
-  database, name = log_commands.database_of(name)
-  local args = name ~= recordings.NAME and own or type(first) == "table" and first or { first, ... }
-  local entry = name ~= recordings.NAME and log_commands.find(name, args[1])
-  if not entry then
-    run_recorded(node, request, args[3], own or table.move(args, 4, #args, 1, {}), database, args[1], args[2],
-      bytes, position)
-  elseif node.writes.recordings and recordings.may_be_needed(entry) and not node.executor.is_legacy then
-    run_recorded(node, request, name, args, database, "", "", bytes, position)
+  local database, name = log_commands.database_of(logged_name)
+  if name == recordings.NAME then
+    run_recorded(node, request, database, bytes, position, own, recordings.unwrap(first, ...))
   else
-    log_commands.verify(entry, args)
-    run(node, request, entry, args, database)
+    local args = own or type(first) == "table" and first or { first, ... }
+    local entry = log_commands.find(name, args[1])
+    if node.writes.recordings and log_commands.may_record(entry) and not node.executor.is_legacy then
+      run_recorded(node, request, database, bytes, position, args, "", "", name)
+    else
+      log_commands.verify(entry, args)
+      run(node, request, entry, args, database)
+    end
   end
   node.executor.ordinal = node.executor.ordinal + 1
   return position
@@ -161,16 +162,19 @@ end
 local function run_writes(node, request, bytes, position, unpaused)
   local left, executor, writes = request and (request.count or 1) or math.maxinteger, node.executor, node.writes
   local sequences = not (request and request.args or executor.is_legacy) and writes.sequences
+  local follows_step = false
   while left > 0 and position <= #bytes do
     local count = 0
     if unpaused >= MAX_UNPAUSED and writes.applier and executor.ordinal > 0 then
       writes.applier:pause_if_late()
       unpaused = 0
     end
-    if sequences and not node.ctx.notifies then -- short forms send no keyspace events
+    -- Short forms send no keyspace events. Scripts and custom commands have none here, and tend to come in series.
+    if sequences and not node.ctx.notifies and not (follows_step and executor.applying.catches) then
       position, count = sequences:run(request, bytes, position, left < MAX_UNPAUSED and left or MAX_UNPAUSED)
     end
-    if count == 0 then
+    follows_step = count == 0
+    if follows_step then
       position, count, unpaused = step(node, request, bytes, batch.next(bytes, position)), 1, MAX_UNPAUSED
     end
     left, unpaused = left - count, unpaused + count

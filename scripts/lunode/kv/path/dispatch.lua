@@ -12,6 +12,7 @@ local lasting = require "lunode.kv.path.lasting"
 local resp = require "lunode.resp"
 local transactions = require "lunode.kv.path.transactions"
 
+local RECORDED = require("lunode.kv.custom.recording").NAME
 local UNBLOCK = require("lunode.kv.path.session").UNBLOCK
 local list, queue_short = executors.list, transactions.queue_short
 
@@ -187,12 +188,16 @@ function M.new(node)
 
   local buffer = sequences and sequences.buffer
   local add, served, slot_of = buffer and buffer.add, nil, nil -- these two on a shard, for the command `collecting`
+  local declarations = nil -- with which that command is logged
 
   local function accepts(conn, entry)
     if conn ~= current then
       switch_to(conn)
     end
-    collecting = session.is_plain and sequences:accepts(session, entry)
+    collecting = nil
+    if session.is_plain then
+      collecting, declarations = sequences:accepts(session, entry)
+    end
     if collecting and node.groups then
       served, slot_of = node.groups:slots_for(entry)
     end
@@ -203,7 +208,8 @@ function M.new(node)
   local function collect(conn, entry, a, b, c)
     if (entry == collecting and conn == current or accepts(conn, entry))
       and (not served or served[slot_of(a, b, c)]) then
-      if add(buffer, entry.log_name, a, b, c) <= MAX_SEQUENCE then
+      if (declarations and add(buffer, RECORDED, declarations, "", entry.log_name, a, b, c)
+        or add(buffer, entry.log_name, a, b, c)) <= MAX_SEQUENCE then
         return
       end
       buffer:undo()

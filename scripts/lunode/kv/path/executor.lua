@@ -14,6 +14,7 @@
 -- other error is a bug: its traceback is logged, its writes are undone, the client gets "-ERR internal error" and is
 -- closed, unless the command is a custom one; the node lives.
 local acl = require "lunode.kv.acl"
+local declarations = require "lunode.kv.custom.declarations"
 local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
@@ -67,9 +68,9 @@ local function settle(self, entry, value, a, b, c)
     logged, first = acl.encode(entry, a)
   end
   if self.db.records and self.recording then
-    bytes = self.batch:add_list(log_commands.name_in(self.db.number, recordings.NAME),
-      recordings.wrap(logged, list(first, b, c), self.recording:encode()))
-    self:set { recording = false }
+    bytes = self.batch:add(log_commands.name_in(self.db.number, recordings.NAME), declarations.of(logged),
+      self.recording:encode(), logged.log_name, first, b, c)
+    self:end_recording()
   elseif self.db.records then
     bytes = self.batch:add(log_commands.name_in(self.db.number, logged.log_name), first, b, c)
   end
@@ -97,15 +98,15 @@ local function changer(self)
     db.writing = true
     db.changed = false
     db.saved = false
-    local failures = entry.lasts and db.store:failures()
+    local failures = entry.catches and db.store:failures()
     local value = handler(ctx, a, b, c)
-    if failures and db.store:failures() ~= failures then -- redis.pcall has swallowed an I/O error
+    if failures and db.store:failures() ~= failures then -- a pcall has swallowed an I/O error
       error(select(2, db.store:failures()), 0)
     elseif not db.changed then
       db:finish()
       ctx.seed, self.recorded = false, false
       if self.recording and db.records then
-        self:set { recording = false }
+        self:end_recording()
       end
       if error_code(value) then
         self:look_for_error(entry, value)
@@ -167,7 +168,9 @@ function M.new(node, batch, reserve)
   }, executor_mt)
   self:set_records(true)
   self.change = changer(self)
-  self.run, self.run_short = methods.run, methods.run_short -- without a lookup in the metatable
+  for name, method in pairs(methods) do -- a lookup in the metatable would cost every command
+    self[name] = method
+  end
   self.run_short = short_runner(self)
   function self.on_batch_error(err)
     if self.started then -- `fail` may put the arguments into the slow log, after their views have ended
@@ -178,7 +181,7 @@ function M.new(node, batch, reserve)
   return self
 end
 
----@param options {watched: boolean?, recording: lunode.kv.recording|false|nil}
+---@param options {watched: boolean?}
 function methods:set(options)
   for name, value in pairs(options) do
     self[name] = value
@@ -196,9 +199,14 @@ end
 ---@return lunode.kv.recording|false  false: the command is in the log already, without one
 function methods:require_recording()
   if not (self.recording or self.ordinal) then
-    self:set { recording = recordings.new("live", true) }
+    self.recording, self.does_more = recordings.new("live", true), true
   end
   return self.recording
+end
+
+function methods:end_recording()
+  self.recording = false
+  self:set_records(self.db.records)
 end
 
 ---The commands that follow are about another database.
@@ -239,6 +247,16 @@ function methods:needs_every_call()
   return self.watched or self.groups ~= false
 end
 
+local function stop_clock(self, entry, started, a, b, c)
+  local seconds, spent = clock() - started, entry.spent
+  self.started = false
+  if spent and seconds < BRIEF and seconds >= 0 and entry.left > -ONE_OF then
+    entry.spent = spent + seconds * 1e6
+  else
+    self.node.timing:took(entry, seconds, list, a, b, c)
+  end
+end
+
 ---Calls a handler, for whoever it is. Raises what it raises: then `fail`.
 ---@param entry lunode.kv.entry
 ---@param handler function  the entry's `run`, with a list of arguments, or its `short`, with those of a short message
@@ -266,13 +284,7 @@ function methods:run(entry, handler, a, b, c)
     ctx:tell_events()
   end
   if started then
-    local seconds, spent = clock() - started, entry.spent
-    self.started = false
-    if spent and seconds < BRIEF and seconds >= 0 and left > -ONE_OF then
-      entry.spent = spent + seconds * 1e6
-    else
-      self.node.timing:took(entry, seconds, list, a, b, c)
-    end
+    stop_clock(self, entry, started, a, b, c)
   end
   return value
 end
@@ -358,7 +370,7 @@ local function obtain_recording(self, entry, args, seed)
   if not recording.pending[part] then
     self.node.writes.recordings:await(recording, entry, args)
   end
-  recording.units[part] = assert(recording.pending[part])
+  recording:accept(part)
 end
 
 ---As `perform`, and answers for what it raises.
@@ -423,10 +435,10 @@ function methods:fail(entry, err)
     self:undo()
   end
   if self.recording and self.db.records and (not self.node.lasting or entry and entry.lasts) then
-    self:set { recording = false }
+    self:end_recording()
   end
   if entry and self.started then
-    self.node.timing:took(entry, clock() - self.started, list, self.a, self.b, self.c)
+    stop_clock(self, entry, self.started, self.a, self.b, self.c)
   end
   self.started = nil
   local value, faulty = errors.answer_for(entry, err, self.db.store)

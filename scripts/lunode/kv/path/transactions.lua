@@ -15,7 +15,6 @@ local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
-local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
 local NESTED = resp.error("ERR MULTI calls can not be nested")
@@ -35,28 +34,7 @@ for count = 0, 64 do
   HEADS[count] = ("*%d\r\n"):format(count)
 end
 
----@alias lunode.kv.command_kind "read"|"write"|"free"  "free" is a write that only frees space
-
-local kinds, names, registered = {}, nil, -1
-
----Returns the data commands that need nothing but their short handler.
----@return table<lunode.kv.entry|integer, any> kinds  their list, and each one's lunode.kv.command_kind
----@return lunode.resp.names names  the same commands, by their names in the log
-function M.short_commands()
-  if registered ~= command.registered then
-    kinds, names, registered = {}, resp.names(), command.registered
-    for _, name in ipairs(command.logged_names()) do
-      local entry = command.find_registered(name)
-      if entry and entry.short and entry.direct and entry.write ~= entry.reads and entry.log_name == name
-        and not (entry.blocks or entry.replicated or recordings.may_be_needed(entry)) then
-        kinds[entry] = entry.reads and "read" or log_commands.frees(entry, {}) and "free" or "write"
-        kinds[#kinds + 1] = entry
-        command.bind(names, name, entry)
-      end
-    end
-  end
-  return kinds, names
-end
+local kinds, names = {}, nil -- of log_commands.short_commands
 
 -- ---- running
 
@@ -170,7 +148,7 @@ local function new_runner(node)
   return function(args)
     local session, on_expired, records, writing, database = ctx.session, db.on_expired, db.records, db.writing,
       db.number
-    M.short_commands()
+    kinds, names = log_commands.short_commands()
     db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
     executor:set_records(false)
     ctx.in_transaction, executor.transaction_bytes, db.changed, db.is_reordered = true, args.bytes or 0, false, false
@@ -196,7 +174,7 @@ end
 
 -- Raises where the log holds a transaction with a command that this node does not know.
 local function verify(args)
-  local _, short = M.short_commands()
+  local _, short = log_commands.short_commands()
   local at = 1
   while at <= #args do
     local count = math.tointeger(args[at])
@@ -275,7 +253,7 @@ function M.queue(session, entry, name, args)
     multi.words.is_barrier = true -- as SELECT or AUTH
   end
   multi.read = multi.read or entry.reads
-  multi.words.nests = multi.words.nests or recordings.may_be_needed(entry) or nil
+  multi.words.nests = multi.words.nests or log_commands.may_record(entry) or nil
   name = command.is_renamed(entry) and entry.log_name or name -- MONITOR shows the name
   multi.count, multi.bytes = multi.count + 1, multi.bytes + nest(multi.words, name, args)
   return multi.bytes <= MOST_BYTES and QUEUED or overflow(session, multi.bytes)
