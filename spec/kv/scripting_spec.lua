@@ -389,6 +389,15 @@ describe("a script", function()
     assert.same({ "message", "c", "hello" }, listener:reply())
   end)
 
+  it("publishes in each call of EVALSHA", function()
+    local listener, sha = node:client(), client("SCRIPT", "LOAD", "return redis.call('publish', 'c', ARGV[1])")
+    listener("SUBSCRIBE", "c")
+    for _, text in ipairs { "a", "b", "c", "d" } do
+      assert.equal(1, client("EVALSHA", sha, "0", text))
+      assert.same({ "message", "c", text }, listener:reply())
+    end
+  end)
+
   it("publishes once, also where it has to begin again behind a command that failed", function()
     local listener = node:client()
     listener("SUBSCRIBE", "c")
