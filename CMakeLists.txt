@@ -341,6 +341,8 @@ set_source_files_properties(core/net/tls.c PROPERTIES
                             INCLUDE_DIRECTORIES "${OPENSSL_INCLUDE_DIRS}")
 # Members of a cluster, on whatever machines, have to come to the same numbers.
 set_source_files_properties(core/types/exact_sine.c core/types/geo.c core/types/hll.c PROPERTIES COMPILE_OPTIONS -ffp-contract=off)
+# A longjmp to another stack does not work with a shadow stack, so the program must not be marked as supporting one.
+set_source_files_properties(core/loop/fiber.c PROPERTIES COMPILE_OPTIONS "-fno-lto;-fcf-protection=none")
 set(CORE_LIBRARIES ${LEVELDB_LIBRARY} PkgConfig::MPACK PkgConfig::XXHASH Threads::Threads m)
 target_link_libraries(lunode_core PRIVATE lunode_options ${CORE_LIBRARIES})
 
