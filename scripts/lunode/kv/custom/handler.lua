@@ -46,6 +46,7 @@ local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 local ctx ---@type lunode.kv.ctx
 local facade ---@type table?  its view of `ctx`
 local recording ---@type lunode.kv.recording?  nil if the command is not logged
+local is_checked = false -- each call has to go through the executor
 local in_script = false -- a script has called the command
 local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see kv.custom.collections
 local outer_session ---@type lunode.kv.session?
@@ -110,7 +111,7 @@ local function run_short(entry, a, b, c)
   end
   if entry.write and not db.writing then
     return handler(ctx, a, b, c) -- a command that reads may call it, as long as it changes nothing
-  elseif left <= 0 or ctx.node.executor:needs_every_call() then
+  elseif left <= 0 or is_checked then
     return ctx.node.executor:run(entry, handler, a, b, c)
   end
   entry.left = left - 1
@@ -269,7 +270,7 @@ local function enter(own_ctx, publishes)
     recorder = dispatching.recorder(names, run_short, run_method, call_long, errors.with_traceback, decode_reply)
     registered = command.registered
   end
-  ctx, outer_session = own_ctx, own_ctx.session
+  ctx, outer_session, is_checked = own_ctx, own_ctx.session, own_ctx.node.executor:needs_every_call()
   M.active, own_ctx.session = publishes and "publishing" or "muted", nil -- no reply may depend on the client
   return GUARD
 end
