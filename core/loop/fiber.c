@@ -58,7 +58,8 @@ static void start(void) {
 }
 
 static void enter(const struct side *side) {
-    ucontext_t context;
+    /* Not on the stack: this function does not return, so AddressSanitizer's guards would stay. */
+    static _Thread_local ucontext_t context;
     (void)getcontext(&context);
     context.uc_stack = (stack_t){.ss_sp = (void *)side->bottom, .ss_size = side->size};
     context.uc_link = NULL;
