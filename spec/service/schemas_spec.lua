@@ -107,6 +107,20 @@ describe("a change of the schema", function()
     assert.matches("the setting old is missing", member.machine.code_failure)
   end)
 
+  sim_it("refuses a retyped index also if the old code does not load", { seeds = 1 }, function(world)
+    local app = start(world, "string", '"a"', "")
+    app:call("n1", "fill", 1)
+    local machine = app:member("n1").machine
+    local without_code = setmetatable({ code = false, unconfigured = false }, { __index = machine })
+    local function refusal(type_)
+      return require("lunode.service.state.migration").refusal(without_code, machine.store, service.define {
+        name = "s", read = { get = print }, tables = { t = { fields = { a = type_ }, index = { "a" } } },
+      })
+    end
+    assert.is_nil(refusal "string")
+    assert.matches("t.a is indexed, and its type has changed", refusal "integer")
+  end)
+
   it("passes a row that is false through steps that keep it", function()
     local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
       [2] = function() end, [3] = function(_, value) return { is_on = value } end,

@@ -67,6 +67,51 @@ describe("lunode run, with settings,", function()
     assert.matches("^2 .*the setting api_key is missing", run("up", script, "--data", dir .. "/up"))
   end)
 
+  it("refuses a reload with files that would stop a restart, also if a password file is gone", function()
+    tmp.write(dir .. "/conf", "vat = 7")
+    tmp.write(dir .. "/junk", "junk")
+    tmp.write(dir .. "/password", "password")
+    lunode.start {
+      "run", release(dir, 100), "--data", dir .. "/data", "--listen", "127.0.0.1:0", "--config", dir .. "/conf",
+      "--api-key", SECRET, "--requirepass-file", dir .. "/password",
+    }
+    wait.till(function() return run("reload", dir .. "/data"):find "^0 " end)
+    for _ = 1, 2 do
+      for _, text in ipairs { "aclfile = %q", "tls_clients = 'yes' tls_cert_file = %q" } do
+        tmp.write(dir .. "/conf", text:format(dir .. "/junk"))
+        assert.matches("^1 .*junk", run("reload", dir .. "/data"))
+      end
+      os.remove(dir .. "/password")
+    end
+    tmp.write(dir .. "/conf", "vat = 8")
+    assert.matches("^0 ", run("reload", dir .. "/data"))
+  end)
+
+  it("is advised by `lunode check` to rebuild an index that lacks a record", function()
+    tmp.write(dir .. "/s.lua", [[return require("lunode.service").define { name = "s",
+      tables = { t = { fields = { a = "string" }, index = { "a" } } }, read = { price = function() return 1 end } }]])
+    local node = start(dir .. "/s.lua")
+    node:kill "TERM"
+    node:wait()
+    local store = assert(require("lunode.store").open(dir .. "/data/data-0"))
+    store:put("dt/1", require("lunode.msgpack").encode { a = "x" })
+    store:advance(store:applied() + 1)
+    assert(store:commit(true))
+    store:close()
+    assert(os.rename(dir .. "/data/log", dir .. "/log")) -- the store is now ahead of it
+    assert.matches("^1 .*lacks the record.*to rebuild it", run("check", dir .. "/data"))
+  end)
+
+  it("redacts a secret in `warn`", function()
+    local script = release(dir, 100)
+    tmp.write(dir .. "/lib/prices.lua", [[
+      local service, warn = require "lunode.service", warn
+      return { gross = function() warn "@on" warn("key ", service.settings.api_key, "!") return 1 end }]])
+    local node = start(script, "--api-key", SECRET)
+    wait.till(function() return node:stderr():find "Lua warning: .*!" end)
+    assert.matches("Lua warning: key (redacted)!", node:stderr(), 1, true)
+  end)
+
   it("deploys by a symbolic link, reads the settings again, and changes nothing if one is missing", function()
     local function deploy(name)
       assert.equal(0, (process.run { "ln", "-sfn", name, dir .. "/current" }))

@@ -205,7 +205,13 @@ local function print_text(report)
       print(("%s: %s"):format(kind:gsub("_", " "):gsub("s$", ""), text))
     end
   end
+  local only_indexes = true
+  for _, text in ipairs(report.damages) do
+    only_indexes = only_indexes and text:find "^store: the index %S+ of .* the record " ~= nil
+  end
   print(report.ok and ("%s: no damage%s"):format(report.dir, #report.not_checked > 0 and " in what was checked" or "")
+    or only_indexes and report.dir .. ": an index differs from its records; to rebuild it, remove it in one reload "
+      .. "and add it in the next. If records are missing, restore a backup"
     or ("%s: damaged; restore a backup (lunode restore BACKUP NEW_DATA)"):format(report.dir)
       .. ((report.member or not report.store) and AS_MEMBER or ""))
 end

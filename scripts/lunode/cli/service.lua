@@ -391,7 +391,10 @@ function M.main(read_code, definition, file, words)
         },
       })
       if member then
-        member.usage, source.verify = usages.new(member), reconfigure.verifier(words, settings)
+        member.usage, source.verify = usages.new(member), reconfigure.verifier(words, settings, function(acl, pass)
+          return (select(2, require("lunode.acl.file").configured(acl,
+            require("lunode.service.state.users").VOCABULARY, pass)))
+        end)
         member:watch(settings.watch)
       end
       return member, not member and err .. (code == "EFOREIGN" and settings.cluster

@@ -5,7 +5,8 @@ local M = {}
 
 local ASSIGNMENT = "()%f[%w_]([%a_][%w_]*)%s*=()%f[^=]"
 
--- The text with each string as "" and without comments. Lines keep their numbers.
+-- The text with each string as "" and without comments. Lines keep their numbers. A comment that looks like the rest
+-- of a number, as in 1234--5678, leaves a "!".
 local function skeleton(text)
   local parts, at = {}, 1
   while true do
@@ -25,7 +26,8 @@ local function skeleton(text)
       until last == #text or text:sub(last, last) == mark
     end
     local newlines = text:sub(first, last):gsub("[^\n]", "")
-    parts[#parts + 1] = text:sub(at, first - 1) .. (last == first and mark or is_comment and " " or '""') .. newlines
+    local gap = is_comment and (text:sub(first - 1, last):find "^%d%-%-%d[%d-]*[%s,;]*$" and "!" or " ")
+    parts[#parts + 1] = text:sub(at, first - 1) .. (last == first and mark or gap or '""') .. newlines
     at = last + 1
   end
 end
@@ -61,18 +63,51 @@ local function last_up_to(list, line)
   return list[low]
 end
 
+-- The source of each value in assignments such as `a, b = 1, 2`, by "LINE key".
+local function listed_values(text)
+  local sources, number = {}, 0
+  for line in text:gmatch "([^\n]*)\n?" do
+    number = number + 1
+    for statement in line:sub(1, 4096):gsub("%b()", "()"):gsub("%b{}", "()"):gmatch "[^;]+" do
+      local names, values = statement:match "^([%w_%s]+,[%w_%s,]+)=(.*)"
+      local next_value = (values or ""):gmatch "[^,]+"
+      for name in (names and names .. "," or ""):gmatch "%f[%w_]([%w_]+)%s*," do
+        sources[number .. " " .. name] = next_value()
+      end
+    end
+  end
+  return sources
+end
+
+local function set_typed(entry, source, where)
+  local typed = (source .. " ,"):match "^%s*(%-?[%d.][%w./-]*)%f[%s,]%s*[,%a_]"
+  local chunk = typed and load("return " .. typed, "=typed", "t", {})
+  if chunk and (typed ~= tostring(entry.value) or math.type(entry.value) == "float")
+    and select(2, pcall(chunk)) == entry.value then
+    entry.typed, entry.where = typed, where
+  end
+end
+
 ---Sets `typed` and the line in the entries whose number is a float, or was not typed as Lua prints it.
 ---@param entries lunode.options.config_entry[]
 ---@param text string
 ---@param path string
----@return string? err  a value has a comma, after which Lua has ignored the rest
+---@return string? err  a value has a comma or --, after which Lua has ignored the rest
 function M.annotate(entries, text, path)
   text = skeleton(text)
-  local by_key = assignments(text)
+  local cut = text:find("!", 1, true)
+  if cut then
+    return ("%s:%d: Lua ignores the digits after --; put text in quotes, or a space before a comment"):format(path,
+      select(2, text:sub(1, cut):gsub("\n", "")) + 1)
+  end
+  local by_key, listed = assignments(text), listed_values(text)
   for _, entry in ipairs(entries) do
     local is_returned = entry.where == path
     local found = last_up_to(by_key[entry.key] or {}, is_returned and math.huge or tonumber(entry.where:match "%d+$"))
-    if found and (is_returned or not found.is_listed) then
+    local source = not is_returned and listed[("%s %s"):format(entry.where:match "%d+$", entry.key)]
+    if source then
+      set_typed(entry, source, entry.where)
+    elseif found and (is_returned or not found.is_listed) then
       local where = path .. ":" .. found.line
       found.rest = found.rest or text:sub(found.first, math.min(found.last, found.first + 4096)):gsub("%b()", "()")
         :gsub("%b{}", "()"):match "^[^;}]*"
@@ -80,12 +115,7 @@ function M.annotate(entries, text, path)
         return ("%s: %s has a comma, after which Lua ignores the rest; write a number as 10000 or 0.75, and put text "
           .. "in quotes"):format(where, entry.key)
       end
-      local typed = (found.rest .. " ,"):match "^%s*(%-?[%d.][%w./-]*)%f[%s,]%s*[,%a_]"
-      local chunk = typed and load("return " .. typed, "=typed", "t", {})
-      if chunk and (typed ~= tostring(entry.value) or math.type(entry.value) == "float")
-        and select(2, pcall(chunk)) == entry.value then
-        entry.typed, entry.where = typed, where
-      end
+      set_typed(entry, found.rest, where)
     end
   end
 end

@@ -37,6 +37,14 @@ local function inspect(settings)
   return certificate
 end
 
+---Why a node would not start with the TLS options and files of these settings.
+---@param settings table
+---@return string?
+function M.load_error(settings)
+  local clients, http, err = tls_options.read(settings)
+  return err or (clients or http or tls_options.of_members(settings)) and (select(2, inspect(settings))) or nil
+end
+
 local function validity_error(path, certificate)
   if loop.time() > certificate.not_after then
     return ("the certificate in %s expired at %s"):format(path, date(certificate.not_after))

@@ -57,9 +57,6 @@ local function run(code, text, bundled, find)
       return module
     end)
   end)
-  if getmetatable(result) == M.DEFINITION and result.settings[1] then
-    globals.redact_print(own)
-  end
   globals.close(own)
   find = find or M.find
   return result

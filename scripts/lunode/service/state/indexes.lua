@@ -23,6 +23,7 @@ M.PREFIX, M.PAST, M.CATALOG = "\xFFindex1", "\xFFindex2", "i"
 M.TAG_END = #M.PREFIX + 8
 M.MAX_KEY = 1024 -- bytes after the tag, without the id
 local FORMAT, NONE = 1, {}
+local MAX_SAMPLED = 10000 -- rows
 
 ---@class lunode.service.index
 ---@field table lunode.service.table
@@ -106,13 +107,29 @@ local function is_unused(view, index)
   return not view:scan(name .. "/", name .. "0")() and not view:scan(tag, tag .. "\xFF")()
 end
 
--- The field of an index whose type differs from that in the running code.
-local function retyped_part(machine, index)
+-- The record of an index's first entry. A sharded service has its entries under each key, so the search is bounded.
+local function first_record(machine, view, index)
+  local tag, count = "d" .. index.tag, 0
+  for row, bytes in view:scan(machine.is_spread and "" or tag, machine.is_spread and "\x40" or tag .. "\xFF") do
+    local at = row:find(index.tag, 1, true)
+    local record = at and view:get(row:sub(1, at - 1) .. index.table.prefix .. tostring(msgpack.decode(bytes)))
+    count = count + 1
+    if record or count == MAX_SAMPLED then
+      return record and msgpack.decode(record)
+    end
+  end
+end
+
+-- The field of an index whose type differs from that in the running code or, if that does not load, in a stored record.
+local function retyped_part(machine, view, index, is_kept)
   local code = machine.code or machine.unconfigured
+  local record = not code and is_kept and not M.filling(machine)[index.tag] and first_record(machine, view, index)
   local schema = code and code.definition.tables
   local before = schema and rawget(schema.tables, index.table.name)
-  for _, part in ipairs(before and index.parts or NONE) do
-    if before.fields[part] and M.key_type(before.fields[part].type) ~= M.key_type(index.table.fields[part].type) then
+  for _, part in ipairs(index.parts) do
+    local old = before and before.fields[part] and M.key_type(before.fields[part].type)
+      or type(record) == "table" and record[part] ~= nil and type(record[part])
+    if old and old ~= M.key_type(index.table.fields[part].type) then
       return ("%s.%s"):format(index.table.name, part)
     end
   end
@@ -136,7 +153,7 @@ function M.changes(machine, view, definition)
   end
   for _, tag in ipairs(machine.version and schema.tags or NONE) do
     local index = schema.indexes[tag]
-    local part = retyped_part(machine, index)
+    local part = retyped_part(machine, view, index, old[tag])
     if (part or not old[tag]) and (migrates or machine.is_spread or not is_unused(view, index)) then
       added[tag], first, retyped = true, first or index, retyped or part
     end
