@@ -93,11 +93,58 @@ describe("the data of a custom node", function()
     says(0, 'Z: "short"\n.*Z: "longlong.*\nrow "\\x00\\x01\\x00key" "v"\nrow "\\x00\\x01\\x01key" "v"', "dump", "data")
   end)
 
-  it("is checked and dumped, but not backed up, with self:replicate", function()
+  for kind, machine in pairs {
+    store = [[attach = function(given) s = given return true end,
+      apply = function(e) local v = (s:get "k" or "") .. e.payload s:put("k", v) return v end]],
+    snapshot = [[apply = function(e) s = s .. e.payload return s end, snapshot = function() return s end,
+      restore = function(pieces) s = "" for piece in pieces do s = s .. piece end end]],
+  } do
+    it("restores a " .. kind .. " machine of self:replicate", function()
+      local address = "127.0.0.1:" .. ports.free()
+      local function run(payload, expected)
+        local member = start("local s = '' function self.state.get() return s.get and s:get 'k' or s end "
+          .. "self.state.raft = self:replicate { forward = true, " .. machine .. " }",
+          "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+        says(0, expected, "attach", "data", "-e", ("self.state.raft:propose %q"):format(payload))
+        return member
+      end
+      local member = run("a", '"a"')
+      says(0, "", "attach", "data", "-e", "self.store:put('own', 'mine')")
+      says(0, "backed up", "backup", "data", "out")
+      stop(member)
+      says(0, "no damage", "check", "out")
+      assert(os.rename(dir .. "/data", dir .. "/old"))
+      says(0, "restored", "restore", "out", "data")
+      says(1, "only this member", "run", "test.lua", "--listen", "127.0.0.1:0", "--id", "n1", "--cluster-listen",
+        address, "--cluster-init", "n2=127.0.0.1:" .. ports.free() .. ",n1=" .. address)
+      stop(run("b", '"ab"'))
+      member = run("c", '"abc"')
+      says(0, "mine", "attach", "data", "-e", "self.store:get 'own'")
+      local second = lunode.start { "run", "test.lua", "--listen", "127.0.0.1:0", "--data", "second", "--id", "n2",
+        "--cluster-listen", "127.0.0.1:" .. ports.free(), "--join", address, cwd = dir }
+      lunode.port_of(second)
+      says(0, '"abc"', "attach", "second", "-e",
+        "while self.state.get() ~= 'abc' do require('lunode.task').sleep(0.01) end return self.state.get()")
+      stop(second)
+      stop(member)
+    end)
+  end
+
+  it("opens a backup of a state machine in format 1", function()
+    assert(os.execute(("tar -xzf spec/formats/custom/machine/format-1/backup.tar.gz -C %q"):format(dir)))
+    says(0, "restored", "restore", "out", "data")
+    local address = "127.0.0.1:" .. ports.free()
+    local member = start("self:replicate { apply = print, snapshot = function() return self.state.s end, "
+      .. "restore = function(pieces) self.state.s = pieces() end }",
+      "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+    says(0, '"a"', "attach", "data", "-e", "self.state.s")
+    stop(member)
+  end)
+
+  it("is checked and dumped, but not backed up offline, with self:replicate", function()
     local address = "127.0.0.1:" .. ports.free()
     local member = start("self:replicate { apply = print, snapshot = function() return '' end, restore = print }",
       "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
-    says(1, "self:replicate", "backup", "unix:data/console.sock", "out")
     says(0, "not checked: the store", "check", "data")
     stop(member)
     says(1, "self:replicate", "backup", "data", "out")

@@ -65,10 +65,7 @@ local function console(member)
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
   local function backup(ctx, request)
-    if member.cluster then
-      error({ code = "ENOTSUP", message = require("lunode.cli.custom_data").REPLICATED }, 0)
-    end
-    return stores.copies(member.store):serve(ctx, request)
+    return stores.copies(member.store, member.replicated):serve(ctx, request)
   end
   local function rows(prefix)
     return require("lunode.repl.rows").list({ member.store, member.cluster and member.cluster.store }, prefix)

@@ -14,8 +14,7 @@ local M = {}
 
 local WHOLE = { width = 1 << 30, depth = 40, items = 1 << 30, bytes = 1 << 30, size = 1 << 30 }
 
-M.REPLICATED = "this custom node calls self:replicate, and a backup would lack its state machine; replace a lost "
-  .. "member with `lunode cluster`, or stop a member and copy its directory"
+M.REPLICATED = "this custom node calls self:replicate, so only a running member can be backed up"
 
 M.is_due = stores.is_custom
 
@@ -41,7 +40,7 @@ end
 ---@return string? err
 function M.source(dir)
   local path, raft = M.parts(dir)
-  if raft then
+  if raft and not (store.inspect(path) or {}).locked then
     return nil, M.REPLICATED
   end
   return path or dir
@@ -115,7 +114,7 @@ end
 local function check_row(report, _, row, bytes)
   local ok, kind = pcall(stores.parse, row, bytes)
   report.keys = report.keys + (kind == "key" and 1 or 0)
-  report.unknown = report.unknown + (not kind and row:byte() ~= 0xFF and 1 or 0)
+  report.unknown = report.unknown + (not kind and row:byte() ~= 0xFF and not row:find "^machine" and 1 or 0)
   return not ok and ("the row %s is malformed"):format(readable.quote(row)) or nil
 end
 

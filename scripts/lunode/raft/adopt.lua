@@ -23,11 +23,13 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 ---@field id string
 ---@field address string
 ---@field is_left? fun(row: string): boolean  rows that stay behind, as those about members of another cluster
+---@field state? fun(): string?, string?  iterates over the state, if that is not in `rows`
+---@field pieces? fun(): string?, string?  the same for a snapshot, by piece number (u32be, from 1)
 ---@field more? string[]  rows that it gets besides: row, value, row, …
 
 local function copy_rows(from, to, is_left)
   local bytes = 0
-  for row, value in from:scan "" do
+  for row, value in from do
     if not (is_left and is_left(row)) then
       to:put(row, value)
       bytes = bytes + #row + #value
@@ -55,7 +57,7 @@ local function copy(options)
   if not to then
     return nil, err, code
   end
-  ok, err, code = copy_rows(options.rows, to, options.is_left)
+  ok, err, code = copy_rows(options.state or options.rows:scan "", to, options.is_left)
   if ok then
     for i = 1, #(options.more or {}), 2 do
       to:put(options.more[i], options.more[i + 1])
@@ -71,9 +73,15 @@ end
 local function found(options)
   local rows = options.rows
   rows:delete_range ""
+  local chunks = 0
+  for number, piece in options.pieces or function() end do
+    rows:put("chunk/restored/" .. number, piece)
+    chunks = chunks + 1
+  end
   founding.found_alone(rows, {
     cluster = options.cluster, id = options.id, address = options.address, index = options.index,
-    time = math.floor(loop.time() * 1000), data = DATA,
+    time = math.floor(loop.time() * 1000), data = not options.pieces and DATA or nil,
+    name = options.pieces and "restored", chunks = chunks,
   })
   rows:advance(options.index + 1)
   return rows:commit(true)
@@ -93,7 +101,10 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function M.run(options)
-  local ok, err, code = copy(options)
+  local ok, err, code = true, nil, nil
+  if not options.pieces then
+    ok, err, code = copy(options)
+  end
   if ok then -- a member's entries are others than what may be there
     ok, err, code = options.log:truncate_prefix(options.index, 0)
   end

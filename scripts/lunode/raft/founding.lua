@@ -94,8 +94,8 @@ end
 ---Puts the rows of a member into its store that has founded its cluster alone, with a state that is there already. The
 ---cluster's number is drawn: a state that is brought back must not meet members of the cluster that it had before.
 ---@param rows lunode.store_handle
----@param o { cluster: string, id: string, address: string, index: integer, time: integer, data: string }  index: the
----  last entry in the state; data: its directory
+---@param o table  `cluster`, `id`, `address` and `time`; `index`: the last entry in the state; `data`: its directory,
+---  or else `name` and `chunks` of its snapshot
 function M.found_alone(rows, o)
   local function number()
     return ("%016x"):format(loop.random(math.mininteger, math.maxinteger))
@@ -109,7 +109,8 @@ function M.found_alone(rows, o)
   })
   rows:put("founded", msgpack.encode(msgpack.map { [o.id] = disk }))
   rows:put("snapshot", msgpack.encode {
-    name = "", index = o.index, term = 0, config = config(disk), time = o.time, chunks = 0, data = o.data,
+    name = o.name or "", index = o.index, term = 0, config = config(disk), time = o.time,
+    chunks = o.chunks or 0, data = o.data,
   })
 end
 

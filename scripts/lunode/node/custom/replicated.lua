@@ -6,6 +6,7 @@ local collections = require "lunode.collections"
 local forwarding = require "lunode.raft.forwarding"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local machine_backup = require "lunode.node.custom.machine_backup"
 local membership = require "lunode.node.custom.membership"
 local places = require "lunode.node.member"
 local ports = require "lunode.node.custom.ports"
@@ -53,6 +54,13 @@ function M.open(member, machine)
   end
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
   given.self_repair = false
+  local fault = machine_backup.adopt(member.store, {
+    dir = options.dir .. "/raft", cluster = member.name, id = options.id, init = given.init,
+    is_store = machine.attach ~= nil,
+  })
+  if fault then
+    return nil, fault
+  end
   local driver, err = places.open(given, talk, {
     id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen,
     machine = ports.forward(self), on_failure = options.on_failure,
@@ -109,6 +117,29 @@ function methods:load(machine, pieces)
       return pieces[at]
     end)
   end
+end
+
+---A snapshot of the state machine together with the member's own store, for a backup.
+---@param own lunode.store_handle
+function methods:capture(own)
+  local driver = self.driver
+  local state, pieces, err, code
+  if driver.applies_on then
+    return nil, "the state machine is in the middle of an entry; try again", "EINVAL"
+  elseif self.callbacks.attach then
+    state, err, code = driver.store:snapshot()
+  else
+    local ok, result = pcall(snapshot_of, self.callbacks)
+    pieces, err = result, not ok and "snapshot failed: " .. tostring(result)
+  end
+  local rows
+  if not err then
+    rows, err, code = own:sealed_snapshot()
+  end
+  if state and not rows then
+    state:close()
+  end
+  return rows and machine_backup.combine(rows, state, pieces, driver:status().applied), err, code
 end
 
 function methods:close()

@@ -12,6 +12,7 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 local FORMAT = 1
+local WITH_MACHINE = 2 -- the format while the store has the rows of machine_backup.lua
 local IDENTITY, MEMBERS, ROW, ROWS_END = "identity", "members", "r", "s"
 local MAX_BATCH = 32 << 20 -- bytes; with a larger batch, the loop waits for the disk instead of accepting more writes
 local ROW_OVERHEAD = 64 -- bytes of memory
@@ -213,15 +214,37 @@ end
 
 ---Makes backups. They contain whole batches, and so every write that was acknowledged.
 ---@param self lunode.node.store
+---@param replicated? lunode.node.custom.replicated  whose state machine they include
 ---@return lunode.node.copies
-function M.copies(self)
+function M.copies(self, replicated)
   local handle = self.handle
   local batches = {
-    snapshot = function() return handle:sealed_snapshot() end,
+    snapshot = function()
+      if replicated then
+        return replicated:capture(handle)
+      end
+      return handle:sealed_snapshot()
+    end,
     stats = function() return handle:stats() end,
   }
-  self.copies = self.copies or require("lunode.node.copies").new(function() return batches end, function() return 0 end)
+  self.copies = self.copies or require("lunode.node.copies").new(function() return batches end, function() return 0 end,
+    replicated and replicated.driver.health)
   return self.copies
+end
+
+---The identity row with another format. Older releases refuse a store with a machine, whose rows they would ignore.
+---@param rows lunode.store_handle|lunode.snapshot
+---@param has_machine boolean
+---@return string row, string value
+function M.identity(rows, has_machine)
+  local owner = msgpack.decode((assert(rows:get(IDENTITY))))
+  return IDENTITY, msgpack.encode { has_machine and WITH_MACHINE or FORMAT, owner[2], owner[3] }
+end
+
+---@param self lunode.node.store
+---@return lunode.store_handle
+function M.handle(self)
+  return self.handle
 end
 
 ---Whether a store is that of a custom node, or a backup of one.
@@ -275,7 +298,7 @@ local function claim(handle, dir, name, id)
   elseif not (bytes or err) then
     handle:put(IDENTITY, msgpack.encode { FORMAT, name, id })
     return select(2, handle:commit(true))
-  elseif owner and owner[1] ~= FORMAT then
+  elseif owner and owner[1] ~= FORMAT and owner[1] ~= WITH_MACHINE then
     return ("%s was written by a newer release of lunode; upgrade this one"):format(dir)
   elseif owner and (owner[2] ~= name or owner[3] ~= id) then
     return ("%s belongs to member %s of %s, not to %s of %s; choose another --data"):format(dir, owner[3], owner[2], id,

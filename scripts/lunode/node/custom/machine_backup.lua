@@ -1,0 +1,99 @@
+-- The state machine of `self:replicate` in a backup: extra rows in the copy of the member's own store, which the first
+-- start after a restore moves to a new cluster. Format: docs/data-format.md.
+
+local adopt = require "lunode.raft.adopt"
+local logs = require "lunode.log"
+local msgpack = require "lunode.msgpack"
+local own_stores = require "lunode.node.custom.store"
+local stores = require "lunode.store"
+
+local M = {}
+
+local FORMAT = 1
+local HEADER, ROW, ROWS_END = "machine", "machine/", "machine0"
+
+---@param own lunode.snapshot  of the member's store
+---@param state lunode.snapshot?  of a store-backed machine
+---@param pieces string[]?  of any other machine
+---@param index integer  of the last applied entry
+---@return table snapshot  as much of one as lunode.node.backup uses
+function M.combine(own, state, pieces, index)
+  local function scan()
+    for row, value in own:scan "" do
+      if row == "identity" then
+        coroutine.yield(own_stores.identity(own, true))
+      elseif row ~= "members" then
+        coroutine.yield(row, value)
+      end
+    end
+    coroutine.yield(HEADER, msgpack.encode { FORMAT, index, state and "store" or "snapshot" })
+    for n, piece in ipairs(pieces or {}) do
+      coroutine.yield(ROW .. (">I4"):pack(n), piece)
+    end
+    if state then
+      for row, value in state:scan "" do
+        coroutine.yield(ROW .. row, value)
+      end
+    end
+  end
+  return {
+    scan = function() return coroutine.wrap(scan) end,
+    get = function(_, row) return own:get(row) end,
+    applied = function() return own:applied() end,
+    close = function()
+      own:close()
+      return state and state:close()
+    end,
+  }
+end
+
+local function bootstrap(own, rows, header, options)
+  if header[1] ~= FORMAT then
+    return nil, "the backup was written by a newer release of lunode; upgrade this one"
+  elseif (header[3] == "store") ~= options.is_store then
+    return nil, "the backup has another kind of state machine; run the script that it was made with"
+  elseif not adopt.founds_alone(options.id, options.init) then
+    return nil, "a restored backup starts a new cluster: list only this member in --cluster-init; the others use --join"
+  end
+  local scan, log, err = own:scan(ROW, ROWS_END), logs.open(options.dir .. "/log")
+  if not log then
+    return nil, err
+  end
+  local ok, failure = adopt.run {
+    rows = rows, log = log, dir = options.dir, index = math.max(header[2], 1), cluster = options.cluster,
+    id = options.id, address = options.init[options.id],
+    [options.is_store and "state" or "pieces"] = function()
+      local row, value = scan()
+      return row and row:sub(#ROW + 1), value
+    end,
+  }
+  log:close()
+  return ok, failure
+end
+
+---Bootstraps a cluster if the store is a restored backup. The rows are deleted last, so a crash loses nothing.
+---@param store lunode.node.store
+---@param options { dir: string, cluster: string, id: string, init: table<string, string>?, is_store: boolean }
+---@return string? err
+function M.adopt(store, options)
+  local own = own_stores.handle(store)
+  local header, err = own:get(HEADER)
+  local rows
+  if header then
+    rows, err = stores.open(options.dir)
+  end
+  if not rows then
+    return err
+  elseif not rows:get "identity" then
+    err = select(2, bootstrap(own, rows, msgpack.decode(header), options))
+  end
+  rows:close()
+  if err then
+    return err
+  end
+  own:delete_range(HEADER, ROWS_END)
+  own:put(own_stores.identity(own, false))
+  return (select(2, own:commit(true)))
+end
+
+return M
