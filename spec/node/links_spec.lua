@@ -92,19 +92,6 @@ describe("links under load", function()
       assert.same({ 64, 0 }, { cluster:get(id).state.most, cluster:get "n1".state.lost })
     end)
 
-    it("refuse values for " .. id .. " while 64 MiB are queued", function()
-      local _, _, run = start(METHODS, 2)
-      assert.same({ "ENOBUFS", true }, { run("n1", function(self, task)
-        for _ = 1, 70 do
-          local room, _, code = self.peers:write(id, MIB)
-          if room ~= false then
-            task.sleep(5)
-            return code, self.peers:write(id, "")
-          end
-        end
-      end) })
-    end)
-
     it("refuse an oversized message to " .. id .. ", and nothing else", function()
       local _, cluster, run = start(METHODS, 2)
       local big, numbers = MIB:rep(16), {}

@@ -2,14 +2,11 @@
 -- the methods of lunode.conn that rpc/wire uses, so a call to oneself takes the same path as any other.
 
 local decoders = require "lunode.decoder"
-local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
 local M = {}
 
 local HIGH = 1 << 20 -- bytes queued, above which `write` returns false
-local CAP = 64 << 20 -- bytes of values queued above HIGH; link.lua limits the calls, and with them the replies
-local VALUE = "^\x92\xa4data" -- the start of a frame of peers:write
 local DECODER = { decoder = "lunode.calls", max_message = 1 << 29, max_values = 1 << 29 } -- the sender has limits
 
 ---@param on_message fun(conn: lunode.conn, message: any, count: integer?)
@@ -19,7 +16,6 @@ function M.new(on_message, on_writable)
   local conn = {} ---@type any
   local decoder = decoders.new(DECODER)
   local queue, queued, total, is_open, is_scheduled = {}, 0, 0, true, false
-  local value_bytes, has_warned = 0, false
 
   local function deliver()
     local was_full = queued > HIGH
@@ -27,7 +23,7 @@ function M.new(on_message, on_writable)
       decoder:feed(queue[i])
       queue[i] = nil
     end
-    queued, value_bytes, total = 0, 0, total + queued
+    queued, total = 0, total + queued
     if was_full and is_open then
       on_writable(conn)
     end
@@ -50,18 +46,7 @@ function M.new(on_message, on_writable)
   function conn.write(_, bytes)
     if not is_open then
       return nil, "the connection is closed", "ENOTCONN"
-    elseif queued + #bytes > HIGH and bytes:find(VALUE) then
-      if value_bytes >= CAP then
-        local err = "64 MiB of values are queued for this member itself; wait for on_writable when write returns false"
-        if not has_warned then -- a script that gets here probably ignores the result
-          has_warned = true
-          logger.warn("peers: a value was refused: %s", err)
-        end
-        return nil, err, "ENOBUFS"
-      end
-      value_bytes = value_bytes + #bytes
-    end
-    if not is_scheduled then
+    elseif not is_scheduled then
       is_scheduled = true
       loop.defer(flush)
     end

@@ -274,7 +274,7 @@ end
 ---@param value any  a string, number, boolean or a table of such values
 ---@return boolean? room  false if more than 1 MiB is queued; wait for `on_writable`
 ---@return string? err, string? code  "ENOTCONN", or "EMSGSIZE" above 16 MiB: nothing was sent; "ENOBUFS": 64 MiB are
----  queued, and the connection closes unless it is to this member
+---  queued, and the connection closes
 function methods:write(id, value)
   local member = member_of(self, "peers:write")
   check_id(member, id, "peers:write")
