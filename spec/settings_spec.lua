@@ -56,13 +56,13 @@ describe("a script's settings", function()
       { "", "if b then a = 007 end", "007" }, { 0, "a = 0x0100-1", 255 }, { 0, "a = 010\n  + 1", 11 },
       { 0, "local t = { a = 1, 2 } a = t.a", 1 }, { 0, "a = 1\nb, b = 2, 3", 1 },
       { "", "a,b=007,3", "007" }, { "", "b, a = (1 + 2), 1.10", "1.10" }, { 0, "a = 60--1 minute", 60 },
-      { "", "a = 0x10000000000000001", "0x10000000000000001" }, { 0, "a = 0x7fffffffffffffff", math.maxinteger },
+      { "", "a = 0x10000000000000001", "0x10000000000000001" }, { 0, "a = 0xffffffffffffffff", -1 },
     } do
       assert.equal(case[3], value_of(case[1], case[2]))
     end
     for _, text in ipairs {
       "a = 10,000", "a = 0,75", "a = 2024-11-20", "a = 555-0100", 'a = "x", "y"', "a = 60 * 1,000", "a = (b + 1)/0,5",
-      "a =\n  10,000", "a = 10,\n  000", "a = 1234--5678", "a = 0x10000000000000001", "a = 0xffffffffffffffff",
+      "a =\n  10,000", "a = 10,\n  000", "a = 1234--5678", "a = 0x10000000000000001",
     } do
       assert.matches("file:2: ", value_of(0.5, text))
     end

@@ -213,7 +213,7 @@ local function text_of(option, entry)
     or typed:gsub("0[xX]%x+", "1"):gsub("[eE]%-?%d+", ""):find "%f[%d.]0%d")
   if typed and (option.type == "string" or option.type == "secret" or is_data and option.parse(typed) == typed) then
     return typed
-  elseif typed and typed:find "^%-?0[xX]%x+$" and math.abs(tonumber(typed .. "p0") - value) >= 2 ^ 63 then
+  elseif typed and #(typed:match "^%-?0[xX]0*(%x+)$" or "") > 16 then -- 16 digits are a mask, even if it is negative
     refuse(M.EXIT_USAGE, "%s: the value of %s is too large for an integer; give %s", entry.where, entry.key,
       option.accepts)
   elseif is_data and not tonumber(typed) then
