@@ -121,6 +121,17 @@ describe("a change of the schema", function()
     assert.matches("t.a is indexed, and its type has changed", refusal "integer")
   end)
 
+  it("does not let a step change a table that an earlier one returns for several rows", function()
+    local plans = { free = { price = 5 } }
+    local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
+      [2] = function(_, name) return { plan = plans[name] } end,
+      [3] = function(_, user) user.plan.price = user.plan.price * 100 end,
+    } }
+    for _, key in ipairs { "ann", "bo" } do
+      assert.same({ plan = { price = 500 } }, definition.migrate_row(key, "free", 1))
+    end
+  end)
+
   it("passes a row that is false through steps that keep it", function()
     local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
       [2] = function() end, [3] = function(_, value) return { is_on = value } end,

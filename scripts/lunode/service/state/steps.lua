@@ -1,6 +1,8 @@
 -- `migrate` and `migrate_row` as tables of steps, keyed by the version that each step produces.
 
+local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
+local write_set = require "lunode.service.state.write_set"
 
 local M = {}
 
@@ -29,7 +31,9 @@ local function chain_migrate_row(steps, version)
         if new == nil and message ~= nil or new == false and value ~= false then
           return new, message, code
         elseif new ~= nil then
-          value = new
+          -- A step may return the same table for many rows, and the next one may change what it gets.
+          value = to < version and type(new) == "table"
+            and msgpack.decode(msgpack.encode(new), 1, write_set.LARGE) or new
         end
       end
     end
