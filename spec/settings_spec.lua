@@ -82,6 +82,18 @@ describe("a script's settings", function()
     assert.matches("unknown option %-%-typo", error_of(read({ new = 1 }, words)))
   end)
 
+  it("accept the file of one that is no longer secret after a restart", function()
+    local dir = tmp.dir()
+    local words = { "--data", dir, "--key-file", write "was a secret" }
+    local source = source_of(words)
+    source:keep(dir)
+    for _, case in ipairs { { settings.secret, "was a secret" }, { "x", "x" }, { settings.secret, "was a secret" } } do
+      assert(source:read(assert(settings.declare { key = case[1] })))
+      require("lunode.loop").run()
+      assert.same({ key = case[2] }, read({ key = case[1] }, words))
+    end
+  end)
+
   -- The sample is from a script with { rate = 0.5, is_on = true, name = "", key = secret }, and is never made again.
   it("are read from the sample of their format", function()
     local source = source_of { "--is-on=no", "--key", "k" }

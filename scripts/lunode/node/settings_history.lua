@@ -75,6 +75,11 @@ end
 function methods:record(declared, values)
   for _, setting in ipairs(declared) do
     local value = values[setting.name]
+    if setting.type == "secret" then
+      self.types[setting.name .. "_file"] = nil
+    elseif self.types[setting.name] == "secret" then -- its file may still be given, like a removed setting
+      self.types[setting.name .. "_file"] = "string"
+    end
     self.types[setting.name] = setting.type
     -- A list, so that an empty one can replace a stored value.
     self.values[setting.name .. " " .. setting.type] = {
