@@ -92,6 +92,31 @@ describe("a search", function()
       'always "whole" is violated', "0 passed, 1 failed", SEARCH)
   end)
 
+  it("checks the rest of a test, and its after_each, in a future whose history is undecided", function()
+    tmp.write(kit.dir .. "/node.lua", TICKS)
+    local undecided = [[
+      world:run(2)
+      local h = require("lunode.sim.history").new()
+      for i = 1, 12 do h:unknown(h:invoke("p" .. i, "add", "x", 2 * i)) end
+      h:ok(h:invoke("q", "read", "x"), 40)
+      is_struck = false
+      for _, record in ipairs(world:records()) do is_struck = is_struck or (record.fault or 0) >= 1e6 end
+      assert(h:check("counter", { steps = is_struck and 1 or nil }))
+    ]]
+    local function spec(rest, hook)
+      return ("local is_struck, done; after_each(function() %s end)"):format(hook)
+        .. spec_of('"node.lua"', undecided .. rest)
+    end
+    kit.has("were undecided", kit.passes(spec("done = true", "assert(done); done = false"), "1 passed", SEARCH))
+    local check = 'assert(not is_struck, "data is lost")'
+    for _, failing in ipairs { spec(check, ""), spec("", check) } do
+      local _, out = kit.run(failing, SEARCH)
+      kit.has("data is lost", out)
+      local seed, keep = out:match "%-%-seed (%d+) %-%-keep (%d+) "
+      kit.fails(failing, "data is lost", "0 passed, 1 failed", { "--seed", seed, "--keep", keep })
+    end
+  end)
+
   it("runs a script that dumps its functions", function()
     tmp.write(kit.dir .. "/node.lua", "load(string.dump(function() print(1) end))()")
     kit.passes(spec_of '"node.lua"', "1 passed", SEARCH)

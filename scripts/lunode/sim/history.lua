@@ -312,6 +312,9 @@ local function check(self, model, options)
     worst = worst .. ("\nKeys that are not linearizable: %s\n"):format(table.concat(texts, ", "))
   end
   count_check(self, model, code)
+  if code == "EUNDECIDED" and decide.undecided_passes then
+    return true, verdicts
+  end
   return not code or nil, worst and worst:gsub("\n$", "") or verdicts, code
 end
 

@@ -178,7 +178,7 @@ function methods:check()
     local name = writes and "read" or plan.model.write
     error(("%s does not succeed within %d s after the faults; its last error: %s"):format(name, RECOVERY,
       tostring(plan.errors[name] or "none, it does not return")), 2)
-  elseif not ok then -- last, because a future tolerates an undecided history
+  elseif not ok then -- last, because an undecided history says the least
     error(why, 2)
   end
 end

@@ -111,13 +111,17 @@ local function attempt(self, seed, keep, records, attach)
       end
     end, ...)
   end
+  -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
+  decide.undecided_passes = futures.base_of(keep) ~= nil
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
   self.is_used = true
   ok = ok and try(self.fn, result.world)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
-  if try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world) then
+  ok = try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world)
+  decide.undecided_passes = false
+  if ok then
     return result
   elseif is_pending(result.err) then
     error(result.err, 0)
@@ -249,8 +253,6 @@ local function run_once(self, name, seed, future)
   local counts, cpu = decide.counts, os.clock()
   counts.histories, counts.undecided, counts.violated, counts.empty = 0, 0, 0, 0
   local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
-  -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
-  result.failed = result.failed and not (future and result.text:find "^[^\n]*: the check gave up after")
   if future and result.failed and needs_schedule(self, result) then
     self.choose_futures = nil
     return channel.emit {
