@@ -290,6 +290,45 @@ describe("a history", function()
     assert_linearizable("register", { { "a", "write", { 1 }, unknown = true }, { "a", "write", { 2 }, failed = true } })
   end)
 
+  it("of a register with unique values is accepted, however many writes overlap", function()
+    local h, writes = history.new(), {}
+    for i = 1, 40 do writes[i] = h:invoke(i, "write", "x", i) end
+    for i = 1, 40 do h:ok(writes[i]) end
+    h:ok(h:invoke("r", "read", "x"), 1)
+    assert(h:check "register")
+  end)
+
+  it("of a register with unique values gets the verdict of the search", function()
+    local state, accepted = 1, 0
+    local function random(n)
+      state = state * 48271 % 2147483647
+      return state % n + 1
+    end
+    for _ = 1, 1000 do
+      local h, open, written = history.new(), {}, 0
+      for _ = 1, 16 do
+        local process = random(3)
+        local op = open[process]
+        if op then
+          local outcome = ({ "unknown", "fail" })[random(10)] or "ok"
+          local seen = math.max(0, written + (({ 1, -2, -1, -1 })[random(10)] or 0))
+          h[outcome](h, op, outcome == "ok" and op.name == "read" and seen or nil)
+          open[process] = nil
+        elseif random(2) == 1 then
+          written = written + 1
+          open[process] = h:invoke(process, "write", "x", written)
+        else
+          open[process] = h:invoke(process, "read", "x")
+        end
+      end
+      local ok, verdicts = h:check("register", { initial = 0 })
+      assert.equal(h:check("register", { initial = 0, steps = 1000000 }), ok)
+      assert.is_true(not ok or verdicts[1].steps == 0)
+      accepted = accepted + (ok and 1 or 0)
+    end
+    assert.is_true(accepted > 200 and accepted < 800)
+  end)
+
   it("that takes too long to decide is no success, and the text says what helps", function()
     local h = history.new()
     local writes = {}

@@ -97,6 +97,9 @@ end
 -- Decides about operations that cannot be split.
 local function decide(entries, make, budget)
   local instance = prepared(make, entries)
+  if instance.prove and instance.prove(entries) then
+    return { verdict = "linearizable", steps = 0, failure = nil }
+  end
   local problem = search.problem(entries)
   local found = search.run(problem, instance, budget)
   local result = { verdict = found.verdict, steps = found.steps, failure = nil }

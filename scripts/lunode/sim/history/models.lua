@@ -11,6 +11,7 @@
 --   show(state)        for people
 --   prepare(op)        optional, once an operation: checks it, and keeps in its fields what `step` needs. Sets op.pure
 --                      where it never changes the state, given its result: that makes the search fast
+--   prove(ops)         optional: true if the operations certainly have an order, so that there is nothing to search
 --   refute()           optional, asked where the search has given up: an operation that is wrong for certain, and why
 --   conflict           optional: operations that contradict each other, so that there is nothing to search
 --   essential          optional: operations on which `step` relies, because it refuses what they exclude later on
@@ -62,6 +63,41 @@ function register_steps.cas(state, op)
   return true, swaps and op.new or state
 end
 
+-- If no value is written twice, each write and its reads are adjacent in every order. An order exists unless two such
+-- groups must each precede the other (Gibbons and Korach, "Testing Shared Memories", 1997).
+local function has_order_by_value(ops, initial)
+  local groups = { { written = -math.huge, last_call = -math.huge, first_ret = -math.huge } }
+  local by_value = { [initial] = groups[1] }
+  for _, op in ipairs(ops) do
+    if op.name == "cas" or by_value[op.value] then
+      return false
+    elseif op.name == "write" then
+      groups[#groups + 1] = { written = op.call, last_call = op.call, first_ret = op.ret }
+      by_value[op.value] = groups[#groups]
+    end
+  end
+  for _, op in ipairs(ops) do
+    if op.name == "read" and op.known then
+      local group = by_value[op.seen]
+      if not group or op.ret < group.written then
+        return false
+      end
+      group.last_call, group.first_ret = math.max(group.last_call, op.call), math.min(group.first_ret, op.ret)
+    end
+  end
+  table.sort(groups, function(a, b) return a.first_ret < b.first_ret end)
+  for i, group in ipairs(groups) do
+    for j = i + 1, #groups do
+      if groups[j].first_ret > group.last_call then
+        break
+      elseif groups[j].last_call > group.first_ret then
+        return false
+      end
+    end
+  end
+  return true
+end
+
 ---read → value, write(value), cas(expected, new) → whether it did. A register that was never written is nil.
 function M.register(options)
   local intern = values.interner()
@@ -83,6 +119,11 @@ function M.register(options)
 
   function instance.step(state, op)
     return op.run(state, op)
+  end
+
+  -- A caller that sets a limit of the search gets the search's verdict.
+  function instance.prove(ops)
+    return not (options.steps or options.configurations) and has_order_by_value(ops, instance.init)
   end
 
   function instance.show(state)
