@@ -98,6 +98,9 @@ describe("the data of a custom node", function()
       apply = function(e) local v = (s:get "k" or "") .. e.payload s:put("k", v) return v end]],
     snapshot = [[apply = function(e) s = s .. e.payload return s end, snapshot = function() return s end,
       restore = function(pieces) s = "" for piece in pieces do s = s .. piece end end]],
+    ["large snapshot"] = [[apply = function(e) s = s .. e.payload return s end,
+      snapshot = function() return ("\0"):rep(300000) .. s end,
+      restore = function(pieces) s = "" for piece in pieces do s = s .. piece end s = s:sub(300001) end]],
   } do
     it("restores a " .. kind .. " machine of self:replicate", function()
       local address = "127.0.0.1:" .. ports.free()
@@ -129,6 +132,14 @@ describe("the data of a custom node", function()
       stop(member)
     end)
   end
+
+  it("is backed up with a warning if the member cannot confirm that its state machine is up to date", function()
+    local address = "127.0.0.1:" .. ports.free()
+    local member = start("self:replicate { apply = print, snapshot = function() return '' end, restore = print }",
+      "--id", "n1", "--cluster-listen", address, "--cluster-init", "n2=127.0.0.1:" .. ports.free() .. ",n1=" .. address)
+    says(0, "could not confirm that it is up to date", "backup", "data", "out")
+    stop(member)
+  end)
 
   it("opens a backup of a state machine in format 1", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/format-1/backup.tar.gz -C %q"):format(dir)))

@@ -2,6 +2,7 @@
 
 local cluster_options = require "lunode.node.process.cluster_options"
 local codes = require "lunode.node.custom.code"
+local following = require "lunode.node.following"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local members = require "lunode.node.custom.member"
@@ -65,7 +66,11 @@ local function console(member)
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
   local function backup(ctx, request)
-    return stores.copies(member.store, member.replicated):serve(ctx, request)
+    local copies = stores.copies(member.store, member.replicated) -- before the wait, so that a shutdown closes it
+    local complete_to, is_stale = following.catch_up { driver = member.cluster }
+    local result = copies:serve(ctx, request)
+    result.complete_to, result.is_stale = complete_to, is_stale
+    return result
   end
   local function rows(prefix)
     return require("lunode.repl.rows").list({ member.store, member.cluster and member.cluster.store }, prefix)

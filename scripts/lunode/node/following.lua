@@ -97,7 +97,7 @@ function M.retain(source, index)
 end
 
 ---Waits until the node has every acknowledged write, before a copy is made. Runs in a task.
----@param source lunode.node.followed
+---@param source { driver: lunode.raft.driver? }
 ---@return integer time  milliseconds since the epoch: the node has every write that was acknowledged before
 ---@return boolean is_stale  the member is partitioned or behind, and the time is that of its last entry
 function M.catch_up(source)

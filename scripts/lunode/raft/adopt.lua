@@ -12,6 +12,7 @@ local stores = require "lunode.store"
 local M = {}
 
 local DATA = "data-0" -- as a member names it
+local CHUNK = 128 << 10 -- bytes; members of every release refuse a larger snapshot chunk (pieces.lua)
 local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that gather before they are written
 
 ---@class lunode.raft.adopt_options
@@ -24,7 +25,7 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 ---@field address string
 ---@field is_left? fun(row: string): boolean  rows that stay behind, as those about members of another cluster
 ---@field state? fun(): string?, string?  iterates over the state, if that is not in `rows`
----@field pieces? fun(): string?, string?  the same for a snapshot, by piece number (u32be, from 1)
+---@field pieces? fun(): string?, string?  the same for a snapshot: its pieces in order, of any size
 ---@field more? string[]  rows that it gets besides: row, value, row, …
 
 local function copy_rows(from, to, is_left)
@@ -74,9 +75,11 @@ local function found(options)
   local rows = options.rows
   rows:delete_range ""
   local chunks = 0
-  for number, piece in options.pieces or function() end do
-    rows:put("chunk/restored/" .. number, piece)
-    chunks = chunks + 1
+  for _, piece in options.pieces or function() end do
+    for at = 1, #piece, CHUNK do
+      chunks = chunks + 1
+      rows:put("chunk/restored/" .. (">I4"):pack(chunks), piece:sub(at, at + CHUNK - 1))
+    end
   end
   founding.found_alone(rows, {
     cluster = options.cluster, id = options.id, address = options.address, index = options.index,
