@@ -86,6 +86,36 @@ describe("a change of the schema", function()
       "version = 3, migrate = function() end, migrate_row = { [2] = function() end }")))
   end)
 
+  sim_it("refuses code that drops a step of the migration in progress", { seeds = 1 }, function(world)
+    local app, code = start(world, "integer", "", ""), "version = 3, migrate_row = { %s %s }"
+    local second, third = "[2] = function(_, row) row.a = row.a * 100 end,", "[3] = function(_, row) row.b = 'b' end"
+    app.on("put", { id = "1", a = 5 })
+    assert.is_nil(app.deploy("integer", "", code:format(second, "[3] = function() error 'typo' end")))
+    assert.matches("keep `migrate_row[2]`", app.deploy("integer", "", code:format("", third)) or "", 1, true)
+    assert.matches("keep `migrate_row[3]`", app.deploy("integer", "", code:format(second, "")) or "", 1, true)
+    assert.is_nil(app.deploy("integer", "", code:format(second, third)))
+    assert.same({ id = "1", a = 500, b = "b" }, app.on("get", "1"))
+    assert.is_nil(app.deploy("integer", "", code:format("", third)))
+  end)
+
+  sim_it("rebuilds a unique index over its old entries, and stops only at a duplicate", { seeds = 1 }, function(world)
+    local unique = 'tables = { t = { fields = { a = "integer" }, unique = { "a" } } }, '
+    local app = start(world, "integer", "", unique)
+    for a = 1, 4 do
+      app.on("put", { id = tostring(a), a = a })
+    end
+    assert.is_nil(app.deploy("integer", "", ""))
+    assert.is_nil(app.deploy("integer", "",
+      unique .. "version = 2, migrate_row = { [2] = function(_, row) row.a = math.min(row.a + 1, 4) end }"))
+    assert.matches('row "t/4": "t/3" has the same a', app:member("n1").migrator.failure)
+    app.on("update", "4", { a = 5 })
+    world:run(10)
+    for a = 2, 5 do
+      assert.same({ id = tostring(a - 1), a = a }, app.on("find", "a", a))
+    end
+    assert.same({}, check_service.check(app:member("n1").machine.store, tostring, function() end).damages)
+  end)
+
   sim_it("warns of a new step for a version that the rows already have", { seeds = 1 }, function(world)
     local app, step = start(world, "string", "", "version = 2"), "version = 2, migrate = { [2] = function() end }"
     assert.matches("migrate[2] is new, but does not run", select(2, app.deploy("string", "", step)), 1, true)
@@ -169,6 +199,16 @@ describe("a table", function()
     for _, other in ipairs { "b", "id" } do
       assert.matches("cursor of another index", select(2, app.on("page", other, { after = first.cursor })).message)
     end
+  end)
+
+  sim_it("redacts the name of an unknown field or index before it shortens it", { seeds = 1 }, function(world)
+    local secret = ("s3cret"):rep(20)
+    local app = kit.start(world, kit.script(SCRIPT:format("string", "", "settings = { key = service.secret }")),
+      { members = 1, settings = { key = secret } })
+    app:settle()
+    local _, err = app:call("n1", "on", "insert", { ["x" .. secret] = 1 })
+    assert.same({ "t.x(redacted) is not a field", "x(redacted)" }, { err.message, err.data.field })
+    assert.matches("no index (redacted);", select(2, app:call("n1", "on", "find", secret, 1)).message, 1, true)
   end)
 
   it("has cursors that release 0.3.0 takes for a position right behind the last row", function()

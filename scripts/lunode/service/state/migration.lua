@@ -200,6 +200,14 @@ function M.refusal(machine, view, definition, outdated)
   elseif is_converting and not steps.next(definition, "migrate_row", from) then
     return ("the rows are still being migrated to version %d; keep `migrate_row` until then"):format(machine.version)
   end
+  local running = is_converting and (machine.code or machine.unconfigured)
+  local old, new = running and running.definition.steps.migrate_row, definition.steps.migrate_row
+  for to = from + 1, machine.version do
+    if old and new and old[to] and not new[to] then
+      return ("the rows are still being migrated to version %d; keep `migrate_row[%d]` until then"):format(
+        machine.version, to)
+    end
+  end
 end
 
 return M

@@ -10,6 +10,7 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local schemas = require "lunode.service.tables.schema"
+local secrets = require "lunode.secrets"
 local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
@@ -235,7 +236,10 @@ end
 local function index_of(self, op, name)
   local index = self.indexes[name]
   if not index or type(name) ~= "string" then
-    local shown, names = tostring(name):sub(1, 64), {}
+    local shown, names = tostring(name), {}
+    if shown:byte(65) then -- a truncated secret would no longer be recognized
+      shown = secrets.redact(shown):sub(1, 64)
+    end
     for at, other in ipairs(self.indexes) do
       names[at] = other.name
     end

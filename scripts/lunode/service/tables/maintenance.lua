@@ -2,6 +2,7 @@
 -- `lunode check` reports those in complete ones.
 
 local indexes = require "lunode.service.state.indexes"
+local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 
@@ -36,6 +37,12 @@ local function mistyped_part(index, record)
   end
 end
 
+-- Whether `migrate_row` may still change a row after the cursor. Its entry is then no proof of a duplicate; a real one
+-- is found when the migration reaches that row.
+local function is_unconverted(machine, view, row)
+  return not assert(indexes.catalog(machine)).is_fill_only and not view:get(migration.ROW .. row)
+end
+
 ---Adds a record to the new indexes, or deletes an entry that a removed index has left behind.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.pending  in which the row is already converted
@@ -58,7 +65,8 @@ function M.migrate(machine, view, row, key)
     local owner, mistyped = entry and M.owner_of(view, prefix, index, entry), entry and mistyped_part(index, record)
     if mistyped then
       error(("%s, so the index %s would not find it"):format(mistyped, index.name), 0)
-    elseif owner and owner ~= id then
+    elseif owner and owner ~= id
+      and (owner < id or not is_unconverted(machine, view, prefix .. index.table.prefix .. owner)) then
       error(("%q has the same %s; change or delete one of the records, or remove the unique index %s"):format(
         index.table.prefix .. owner, table.concat(index.parts, " and "), index.name), 0)
     elseif entry and #entry - #prefix - #index.tag - (index.is_unique and 0 or #id) > indexes.MAX_KEY then

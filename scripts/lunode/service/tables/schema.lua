@@ -3,6 +3,7 @@
 local hash = require "lunode.hash"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 
 local math_type, next, null, type = math.type, next, msgpack.null, type
@@ -165,12 +166,13 @@ function M.validate(self, record, base, replaced_by)
   local fields, names, unknown = self.fields, self.names, nil
   for name in next, record do
     if not names[name] and not is_leftover(base or replaced_by and replaced_by(self, record), name, record[name]) then
-      -- The least one: the order must not show.
-      unknown = unknown and unknown < tostring(name) and unknown or tostring(name):sub(1, 64)
+      if not unknown or tostring(name) < unknown then -- the least one: the order must not show
+        unknown = tostring(name)
+      end
     end
   end
   if unknown then
-    M.refuse(self, unknown, "EINVAL", "is not a field")
+    M.refuse(self, unknown:byte(65) and secrets.redact(unknown):sub(1, 64) or unknown, "EINVAL", "is not a field")
   end
   for i = 1, #fields do
     local field = fields[i]
