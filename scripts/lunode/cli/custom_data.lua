@@ -40,7 +40,7 @@ end
 ---@return string? err
 function M.source(dir)
   local path, raft = M.parts(dir)
-  if raft and not (store.inspect(path) or {}).locked then
+  if path and raft and not (store.inspect(path) or {}).locked then
     return nil, M.REPLICATED
   end
   return path or dir

@@ -252,7 +252,8 @@ end
 
 local GUARD = setmetatable({}, { __close = function()
   M.active, ctx.session = false, outer_session
-  ctx, outer_session, facade, recording, opened, collection_facades = nil --[[@as any]], nil, nil, nil, nil, nil
+  ---@diagnostic disable-next-line: cast-local-type
+  ctx, outer_session, facade, recording, opened, collection_facades = nil, nil, nil, nil, nil, nil
   if outer_pinned ~= false then
     command.pin(outer_pinned)
     outer_pinned = false

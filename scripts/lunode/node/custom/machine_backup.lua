@@ -82,7 +82,7 @@ function M.adopt(store, options)
   if header then
     rows, err = stores.open(options.dir)
   end
-  if not rows then
+  if not (header and rows) then
     return err
   elseif not rows:get "identity" then
     err = select(2, bootstrap(own, rows, msgpack.decode(header), options))
