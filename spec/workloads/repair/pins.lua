@@ -1,7 +1,7 @@
 -- A seed that finds each bug. LUNODE_REPIN=1 rewrites this file: see ../common.lua.
 return {
   ["a leader whose slow clock sets the time"] = 4,
-  ["a log that is cut short and passes as a torn write"] = 419,
+  ["a log that is cut short and passes as a torn write"] = 23,
   ["a member that follows a leader which contradicts its committed entries"] = 87,
   ["a member with a stalled disk that reports no problem"] = 6,
   ["a repair from a leader that nobody has compared"] = 38,

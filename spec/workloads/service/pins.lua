@@ -4,7 +4,7 @@ return {
   ["a call that runs again after a snapshot has replaced the log"] = 406,
   ["a diverged member that leads and serves"] = 214,
   ["a member with an older copy of its disk that never catches up"] = 803,
-  ["a member without the code that leads"] = 575,
+  ["a member without the code that leads"] = 1050,
   ["a new index that lacks the last record of each step of the migration"] = 9,
   ["an aborted read that runs again with the arguments that it has changed"] = 106,
   ["an expiry that a watch misses while its slot moves"] = 651,
