@@ -632,5 +632,40 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         assert.equal(1 << 20, #restored:get "k1")
       end)
     end
+
+    for _, zeros in ipairs { 0, 4096 } do
+      it(("is not confused with one that has %d zeros for the first of two unsynced logs"):format(zeros), function()
+        local dir = tmp.dir() .. "/data"
+        local s, err, code = store.open(dir, { engine = engine })
+        if code == "ENOSYS" then
+          return pending(err)
+        end
+        s:put("synced", "yes")
+        assert.is_true(s:commit(true))
+        s:close()
+        s = assert(store.open(dir))
+        local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
+        local before = tmp.read(manifest)
+        for i = 1, 20 do -- more than a memtable
+          s:put("k" .. i, ("v"):rep(1 << 20))
+          assert.is_true(s:commit(false))
+        end
+        require("lunode.test.wait").till(function()
+          local file <close> = io.open(log)
+          return not file
+        end, 60, "a new table")
+        local second = find(dir .. "/db/*.log")
+        local unsynced = tmp.read(second)
+        s:close()
+        tmp.write(manifest, before)
+        tmp.write(log, ("\0"):rep(zeros))
+        tmp.write(second, unsynced)
+        for _ = 1, 2 do
+          local reopened <close> = assert(store.open(dir))
+          assert.equal("yes", reopened:get "synced")
+          assert.is_true(reopened:get "k20" == nil, "a write has survived without those before it")
+        end
+      end)
+    end
   end)
 end
