@@ -39,7 +39,7 @@ enum {
     WRITE_BUFFER = 16 << 20,
     OPEN_TABLES = 1000,
     LOG_FILES = 2,      /* of RocksDB's own talk */
-    LOG_LEVEL_WARN = 2, /* that much of it */
+    LOG_LEVEL_NONE = 5, /* RocksDB 7.8 can abort when it writes a warning to a full disk */
     POINT_IN_TIME = 2,  /* the write-ahead log counts up to the first hole */
 };
 
@@ -171,7 +171,7 @@ static struct engine *engine_new(const struct ln_engine_options *options) {
     api.options_set_paranoid_checks(e->options, 1);
     api.options_set_compression(e->options, rocksdb_snappy_compression);
     api.options_set_keep_log_file_num(e->options, LOG_FILES);
-    api.options_set_info_log_level(e->options, LOG_LEVEL_WARN);
+    api.options_set_info_log_level(e->options, LOG_LEVEL_NONE);
     api.options_set_wal_recovery_mode(e->options, POINT_IN_TIME);
     e->read = api.readoptions_create();
     e->writing = api.writeoptions_create();
