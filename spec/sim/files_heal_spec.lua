@@ -201,3 +201,36 @@ for _, kind in ipairs { "kv", "service" } do
     end)
   end)
 end
+
+describe("a member whose log is lost while another voter is replaced", function()
+  for _, leads in ipairs { "an old member", "the new member" } do
+    sim_it(("heals once all members answer, if %s leads"):format(leads), SEEDS, function(world)
+      local cluster = kit.start(world, "kv")
+      local leader, odd, replaced = cluster:roles()
+      assert(cluster:append(leader, "k", "precious"))
+      world:run(0.2)
+      world:kill(odd)
+      LOSSES.deleted(cluster, odd)
+      cluster.kit:add("new", nil)
+      for _, change in ipairs {
+        { kind = "add", id = "new", address = "new:7001" },
+        { kind = "promote", id = "new" },
+        { kind = "remove", id = replaced },
+      } do
+        assert.is_nil(cluster:change(leader, change))
+        world:run(2)
+      end
+      world:kill(replaced)
+      if leads == "the new member" then
+        assert.is_nil(cluster:change(leader, { kind = "transfer", id = "new" }))
+      end
+      world:partition { { odd }, { "new" }, bridge = leader }
+      world:restart(odd)
+      world:run(5)
+      assert.is_nil(cluster:node(odd).health.floor)
+      world:heal()
+      cluster.names = { leader, odd, "new" }
+      assert_all_have(cluster, "vprecious")
+    end)
+  end
+end)

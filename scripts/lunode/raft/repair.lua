@@ -39,6 +39,7 @@ local REPORT, KEPT_REPORTS = "/repair-report.txt", 10
 ---@field private verify_at number  when the leader may be asked for the next verification
 ---@field private is_unconfirmed boolean  the last one has not confirmed the leader's rows
 ---@field private survey_at number
+---@field private newcomers string[]  members that the survey asks although the configuration here lacks them as voters
 ---@field private hand_over_at number
 ---@field private stuck_since number?
 ---@field private lost_at number  when a heartbeat last showed that the leader counts on entries that are not here
@@ -54,7 +55,7 @@ function M.new(admin, driver, rebuild)
   return setmetatable({
     admin = admin, driver = driver, rebuild = rebuild, is_running = false, attempts = {}, since = nil, scrubs = nil,
     survey_at = 0, hand_over_at = 0, stuck_since = nil, lost_at = -math.huge, reports = {},
-    verify_at = 0, is_unconfirmed = false, is_doubtful = false,
+    verify_at = 0, is_unconfirmed = false, is_doubtful = false, newcomers = {},
   }, metatable)
 end
 
@@ -98,16 +99,50 @@ function methods:has_lost(index)
   end
 end
 
+-- An outdated member learns of no change of the membership, and would wait forever for a voter that was removed.
+---@return string[]? ids  the other members according to the leader, if a voter is no longer among them
+local function current_members(driver, answers)
+  for _, own in ipairs(answers) do
+    if own.role == "leader" and own.term >= driver.core.term then
+      local ids = { own.id }
+      for _, peer in ipairs(own.peers) do
+        ids[#ids + 1] = peer.id ~= driver.id and peer.id or nil
+      end
+      for _, id in ipairs(driver.core.config.voters) do
+        if id ~= driver.id and not collections.index_of(ids, id) then
+          return ids
+        end
+      end
+    end
+  end
+end
+
+local function find_newcomers(driver, answers)
+  local ids, newcomers = current_members(driver, answers) or {}, {}
+  for _, own in ipairs(answers) do
+    ids[#ids + 1] = own.leader ~= "" and own.leader or nil
+  end
+  for _, id in ipairs(ids) do
+    if not driver.core.config:is_voter(id) and not collections.index_of(newcomers, id) then
+      newcomers[#newcomers + 1] = id
+    end
+  end
+  return newcomers
+end
+
 local function recall(self, answers)
   local driver = self.driver
   local config, count, term, floor = driver.core.config, 0, 0, { term = 0, index = 0 }
   local leading, is_known, outdated = -1, true, 0
+  local members, present = current_members(driver, answers), 0
   for _, own in ipairs(answers) do
     local last_term = own.last_term or own.role == "leader" and own.term -- older releases do not report it
+    local votes = config:is_voter(own.id) and 1 or 0
     if own.state == "outdated" then
-      outdated = outdated + 1
+      outdated = outdated + votes
     elseif own.role ~= "starting" then
-      count, term, is_known = count + 1, math.max(term, own.term), is_known and last_term
+      count, term, is_known = count + votes, math.max(term, own.term), is_known and last_term
+      present = present + (members and collections.index_of(members, own.id) and 1 or 0)
       leading = own.role == "leader" and math.max(leading, own.term) or leading
       if last_term and (last_term > floor.term or last_term == floor.term and own.last > floor.index) then
         floor = { term = last_term, index = own.last }
@@ -117,7 +152,8 @@ local function recall(self, answers)
   local others = #config.voters - (config:is_voter(driver.id) and 1 or 0)
   local needed = math.min(#config.voters - config.quorum + 1, others)
   driver.health.lacks_voters = others - outdated < needed and leading < 0
-  if count >= needed and (is_known or leading == term) then
+  -- The leader does not say which of its members vote, so all of them must answer.
+  if count >= needed and (is_known or leading == term) or members and present == #members and leading == term then
     driver.health.floor = floor
     driver:step { type = "recall", term = term }
   end
@@ -199,6 +235,8 @@ local function conclude(self, answers)
     recall(self, answers)
   end
   local reason = obstacle(self, answers)
+  local is_stuck = reason == healths.NO_MAJORITY or not health.floor or self.newcomers[1]
+  self.newcomers = health.causes.outdated and is_stuck and find_newcomers(driver, answers) or {}
   local shown = reason or self.is_unconfirmed and healths.UNCONFIRMED or nil
   if shown and shown ~= health.obstacle and health.needs_repair then
     logger.warn("raft: %s", shown)
@@ -231,7 +269,11 @@ local function survey(self)
     end
   end
   self.survey_at = math.huge
-  for _, id in ipairs(driver.core.config.voters) do
+  local ids = { table.unpack(driver.core.config.voters) }
+  for _, id in ipairs(self.newcomers) do
+    ids[#ids + 1] = not driver.core.config:is_voter(id) and id or nil
+  end
+  for _, id in ipairs(ids) do
     if id ~= driver.id then
       waits = waits + 1
       self.admin:ask(id, SURVEY_TIMEOUT, add, "status", driver.health.handicap)
