@@ -17,7 +17,7 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 
 ---@class lunode.raft.adopt_options
 ---@field rows lunode.store_handle  of the directory itself, which holds the state
----@field log lunode.log_handle            of the directory, with nothing behind `index` that counts
+---@field log lunode.log_handle     of the directory, with nothing behind `index` that counts
 ---@field dir string
 ---@field index integer             of the last entry in it, from 1
 ---@field cluster string

@@ -2,7 +2,7 @@
 return {
   ["a leader whose slow clock sets the time"] = 4,
   ["a log that is cut short and passes as a torn write"] = 23,
-  ["a member that follows a leader which contradicts its committed entries"] = 87,
+  ["a member that follows a leader which contradicts its committed entries"] = 33,
   ["a member with a stalled disk that reports no problem"] = 6,
   ["a repair from a leader that nobody has compared"] = 38,
 }
