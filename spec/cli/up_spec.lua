@@ -72,6 +72,19 @@ describe("lunode up", function()
     here.start("site.lua", "--", "--is-fixed")
   end)
 
+  it("restarts with the same options after a reload has removed a setting", function()
+    local here = workspace()
+    local script = 'return require("lunode.service").define { name = "shop", settings = { vat = 19, %s } }'
+    tmp.write(here.dir .. "/shop.lua", script:format 'region = "us"')
+    local up = here.start("shop.lua", "--members", "1", "--", "--region", "eu")
+    tmp.write(here.dir .. "/shop.lua", script:format "")
+    assert.equal(0, (lunode.run { "reload", "cluster/n1", cwd = here.dir }))
+    up:kill "TERM"
+    assert.equal(0, up:wait(30))
+    here.refuses(2, "%-%-colour", "shop.lua", "--", "--colour", "red")
+    here.start("shop.lua", "--", "--region", "eu")
+  end)
+
   it("has a directory on which `lunode attach` evaluates on every member", function()
     local here = workspace()
     here.start()

@@ -364,7 +364,9 @@ function M.main(words)
         request.script, err))
     end
     local kind = require(request.is_custom and "lunode.cli.custom" or "lunode.cli.service")
-    local values, fault, code = kind.source(request.extra):read(definition.settings)
+    local source = kind.source(request.extra)
+    source:load(request.data .. "/n1") -- the members accept settings that the script no longer has
+    local values, fault, code = source:read(definition.settings)
     if not values then
       return files.complain(fault or "the options after -- cannot include --help", code)
     end
