@@ -91,6 +91,7 @@ M.settings = settings.view(function() end)
 ---@field check? function
 ---@field frees table<string, boolean>
 ---@field keys table<string, integer[]>
+---@field argument_rules table<string, table[]>?  by operation
 ---@field panels string[]
 ---@field watch string[]?  never empty
 ---@field spread boolean
@@ -245,9 +246,11 @@ function M.define(definition)
     or fault_of_operations(definition.effects or {}, "effects")
     or fault_of_operations(private, "private") or fault_of_names(definition, "frees", "write")
     or fault_of_names(definition, "panels", "read") or fault_of_watch(definition.watch or {}, write, read)
+  local argument_rules
   if not fault and definition.arguments then
-    local ok, copy = pcall(require("lunode.service.tables.arguments").apply, definition)
+    local ok, copy, rules = pcall(require("lunode.service.tables.arguments").apply, definition)
     fault, write, read, private = not ok and copy or nil, copy.write, copy.read, copy.private
+    argument_rules = rules
   end
   local keys, deferrable, timers
   if not fault then
@@ -277,7 +280,7 @@ function M.define(definition)
   local service = setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     figures = definition.metrics or definition.figures, check = check,
-    tables = tables, tags = definition.tags ~= false,
+    tables = tables, tags = definition.tags ~= false, argument_rules = argument_rules,
     effects = definition.effects or {}, deferrable = deferrable,
     serve = definition.serve, stop = definition.stop, settings = declared,
     frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},

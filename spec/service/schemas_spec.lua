@@ -6,6 +6,7 @@ local crypto = require "lunode.crypto"
 local kit = require "spec.service.kit"
 local msgpack = require "lunode.msgpack"
 local service = require "lunode.service"
+local transaction = require "lunode.service.state.transaction"
 
 local SCRIPT = [[
   tables = { t = { fields = { a = "%s", b = "string?" }, index = { %s } } },
@@ -248,6 +249,28 @@ describe("declared arguments", function()
       local _, err = app:call("n1", "pay", table.unpack(args))
       assert.same({ "EINVAL", message }, { err.code, err.message })
     end
+  end)
+
+  sim_it("give a numeric key of a sharded service one set of rows", { seeds = 1 }, function(world)
+    local app = kit.start(world, kit.script [[
+      sharded = true, keys = { add = 1, half = 1, text = 1 },
+      arguments = { add = { "integer", "integer" }, half = { "number" }, text = { "string" } },
+      read = { half = function(_, key) return key / 2 end, text = function(_, key) return key end },
+      write = { add = function(ctx, _, amount)
+        ctx.store:put("n", (ctx.store:get "n" or 0) + amount)
+        return ctx.store:get "n"
+      end }]], { members = 1 })
+    app:settle()
+    assert.equal(1, app:call("n1", "add", 7, 1))
+    for _, call in ipairs { { "add", "007", 1 }, { "half", "7.0" }, { transaction.NAME, { "add", "07", 1 } } } do
+      local value, err = app:call("n1", table.unpack(call))
+      assert.is_nil(value)
+      assert.equal("EINVAL", err.code)
+      assert.matches("argument 1 is a key, and must be written as 7$", err.message)
+    end
+    assert.equal(2, app:call("n1", "add", "7", "01"))
+    assert.equal(0.25, app:call("n1", "half", "0.5"))
+    assert.equal("007", app:call("n1", "text", "007"))
   end)
 
   it("are refused with the path of a mistake", function()

@@ -187,7 +187,11 @@ local function route(member, call)
     return in_task(member, call, run_acl, member, args, request)
   end
   local queue, err = queue_of(member, name)
-  if not queue then
+  local definition = queue and member.machine.code.definition
+  if definition and definition.spread and definition.argument_rules then
+    err = require("lunode.service.tables.arguments").key_refusal(definition, name, args)
+  end
+  if err or not queue then
     return err
   elseif member.machine.is_spread and not keyed.served(member.machine, name, args) then
     return in_task(member, call, run_sharded, member, call)

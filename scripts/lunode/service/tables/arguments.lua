@@ -1,9 +1,11 @@
 -- The `arguments` of a service's definition: checks an operation's arguments with the rules of a table's fields.
 
 local collections = require "lunode.collections"
+local errors = require "lunode.rpc.errors"
 local msgpack = require "lunode.msgpack"
 local schemas = require "lunode.service.tables.schema"
 local suggest = require "lunode.options.suggest"
+local transaction = require "lunode.service.state.transaction"
 local values = require "lunode.options.values"
 
 local M = {}
@@ -71,18 +73,45 @@ end
 ---Returns a copy of the definition whose operations check their arguments. Raises a string if a rule is invalid.
 ---@param definition lunode.service.definition
 ---@return lunode.service.definition
+---@return table<string, table[]> rules  by operation
 function M.apply(definition)
-  local copy = collections.merge({}, definition)
+  local copy, rules = collections.merge({}, definition), {}
   for _, kind in ipairs { "write", "read", "private" } do
     copy[kind] = collections.merge({}, definition[kind])
   end
   for _, name in ipairs(suggest.names(definition.arguments)) do
     local path = "arguments." .. tostring(name)
     local set = copy.write[name] and copy.write or copy.read[name] and copy.read or copy.private
-    set[name] = checked(name, compile(path, definition.arguments[name]),
-      set[name] or error(path .. ": there is no such operation", 0))
+    rules[name] = compile(path, definition.arguments[name])
+    set[name] = checked(name, rules[name], set[name] or error(path .. ": there is no such operation", 0))
   end
-  return copy
+  return copy, rules
+end
+
+local function misspelt_key(service, name, args)
+  local fields = service.argument_rules[name]
+  for _, at in ipairs(fields and service.keys[name] or {}) do
+    local number = fields[at] and type(args[at]) == "string" and from_text(fields[at].type, args[at])
+    local text = type(number) == "number" and tostring(math.tointeger(number) or number)
+    if text and text ~= args[at] then
+      return errors.definite("EINVAL", ("%s: %s is a key, and must be written as %s"):format(
+        name, fields[at].name, text))
+    end
+  end
+end
+
+---A sharded service selects rows by a key's text, so a handler would get "007" as 7, but without the rows of 7.
+---@param service lunode.service  with declared arguments
+---@param name string
+---@param args any[]
+---@return lunode.rpc.error?
+function M.key_refusal(service, name, args)
+  if name ~= transaction.NAME then
+    return misspelt_key(service, name, args)
+  end
+  return transaction.each(args, function(operation, own)
+    return misspelt_key(service, operation, own)
+  end)
 end
 
 return M
