@@ -13,6 +13,7 @@ static const luaL_Reg modules[] = {
     {"lunode.decoder", luaopen_lunode_decoder},
     {"lunode.loop", luaopen_lunode_loop},
     {"lunode.msgpack", luaopen_lunode_msgpack},
+    {"lunode.rpc.result", luaopen_lunode_rpc_result},
     {"lunode.tcp_client", luaopen_lunode_tcp_client},
     {"lunode.tcp_server", luaopen_lunode_tcp_server},
     {NULL, NULL},
