@@ -598,11 +598,12 @@ describe("an I/O error is no outcome", function()
     end
 
     for i, way in ipairs(WAYS) do
-      sim_it(("of %s, which %s"):format(way[1], i <= 2 and "is undone" or "stops the node"), ONCE, function(world)
+      local is_undone = i <= 2 or way[1] == "a custom command"
+      sim_it(("of %s, which %s"):format(way[1], is_undone and "is undone" or "stops the node"), ONCE, function(world)
         local cluster, state, corrupt = start(world)
         corrupt[keys.row "k"] = true
         assert.is_nil((cluster:call("alone", table.unpack(way, 2))))
-        assert.equal(i > 2, state.node.failed ~= nil)
+        assert.equal(not is_undone, state.node.failed ~= nil)
         assert.matches("is damaged.*backup", state.node.failed or state.node.health:problem())
         corrupt[keys.row "k"] = nil
         world:restart "alone"

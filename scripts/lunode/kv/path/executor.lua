@@ -347,7 +347,7 @@ function methods:perform(entry, args)
   if not entry.write then
     self:look_for_error(entry, value)
   elseif failures and self.db.store:failures() ~= failures then
-    -- A transaction or a custom command has gone on after an I/O error, which a replay would not meet.
+    -- A transaction has continued after an I/O error, which a replay would not meet.
     self.node:fail((select(2, self.db.store:failures())))
   end
   return value
