@@ -68,7 +68,7 @@ compare_commands() { # TITLE WORKLOAD
 bench_commands() {
   contenders="lunode redis-aof three" commands_file=bench/commands_lunode.lua
   start_all start_commands
-  count=$(((requests + 4999) / 5000 * 500))
+  count=$((500 * ((requests + 4999) / 5000)))
   for rep in $(seq "$reps"); do
     compare_commands "rate limiter" allow
     compare_commands "the same, refusing" refuse
