@@ -118,6 +118,12 @@ function M:log()
   return self.storage.log
 end
 
+---Internal: whether the state machine has applied only a part of an entry.
+---@return boolean
+function M:is_within_entry()
+  return self.applies_on
+end
+
 ---@return lunode.raft.health
 function M:get_health()
   return self.health

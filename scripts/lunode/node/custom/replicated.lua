@@ -124,7 +124,7 @@ end
 function methods:capture(own)
   local driver = self.driver
   local state, pieces, err, code
-  if driver.applies_on then
+  if driver:is_within_entry() then
     return nil, "the state machine is in the middle of an entry; try again", "EINVAL"
   elseif self.callbacks.attach then
     state, err, code = driver.store:snapshot()

@@ -228,7 +228,7 @@ function M.copies(self, replicated)
     stats = function() return handle:stats() end,
   }
   self.copies = self.copies or require("lunode.node.copies").new(function() return batches end, function() return 0 end,
-    replicated and replicated.driver.health)
+    replicated and replicated.driver:get_health())
   return self.copies
 end
 
