@@ -34,8 +34,7 @@ local NOTES = {
   eval = "a script that exceeds a [limit](guide/kv.md#scripts) is aborted and rolled back",
   fcall = "a library's variables do not persist between calls ([why](guide/kv.md#scripts))",
   failover = "use `lunode cluster transfer` or `RAFT TRANSFER`",
-  flushall = "writes one range tombstone, regardless of the number of keys; ASYNC and SYNC are equivalent",
-  flushdb = "writes one or two range tombstones, regardless of the number of keys",
+  flushall = "writes range tombstones, regardless of the number of keys; ASYNC and SYNC are equivalent",
   georadius = "goes through the log in a cluster, because it may write; GEOSEARCH and GEORADIUS_RO do not",
   info = "the Redis fields that apply, and some lunode fields",
   ["latency|histogram"] = "fast commands are sampled (see SLOWLOG GET); calls under 32 µs are averaged",
@@ -90,8 +89,7 @@ local NOTES = {
   wait = "replies immediately: 0 on a standalone node, and the quorum size minus one in a cluster, because a quorum "
     .. "has every acknowledged write",
   waitaof = "a standalone node syncs its log immediately, regardless of `appendfsync`, and reports no replicas. A "
-    .. "cluster replies immediately with 1 and the quorum size minus one: a quorum has synced every acknowledged "
-    .. "write, but it need not include the contacted member",
+    .. "cluster replies with 1 and the result of WAIT, although the quorum need not include the contacted member",
   xadd = "with `~`, trims a multiple of 100 entries, or the whole stream",
   ["xinfo|consumers"] = "`idle` and `inactive` both count from the consumer's creation or its last successful read or "
     .. "claim",
@@ -106,14 +104,13 @@ local NOTES = {
 }
 for name, other in pairs {
   evalsha = "eval", georadiusbymember = "georadius", lrem = "linsert", ["function|kill"] = "script|kill",
-  sort_ro = "sort", spublish = "publish", xtrim = "xadd", zlexcount = "zrangebylex",
+  sort_ro = "sort", spublish = "publish", xtrim = "xadd", zlexcount = "zrangebylex", flushdb = "flushall",
 } do
   NOTES[name] = NOTES[other]
 end
 
 local FITTING = [[
-An application can use lunode if it sends only supported commands and does not need PSYNC replication. To list the
-commands that an existing Redis server (port 6379) has received and a node (port 6380) does not support, run:
+To list the commands that a Redis server (port 6379) has received and a node (port 6380) does not support, run:
 
 ```sh
 redis-cli -p 6379 info commandstats | sed -n 's/^cmdstat_\([^:]*\):.*/\1/p' | sort | while read -r name; do
@@ -137,20 +134,16 @@ local GENERAL = [[
 - **Databases.** There are 16, regardless of the `databases` setting. A sharded deployment has only database 0.
 - **Multi-key commands** may use keys of several slots, unlike in Redis Cluster, unless the deployment is
   [sharded](guide/clients.md#sharded-stores).
-- **Durability.** Acknowledged writes are in the write-ahead log, as with `appendonly yes`, and `appendfsync` sets
-  when the log is synced. `always` holds replies until the sync; the other two values behave as in Redis.
-- **Key expiry.** Expired keys are deleted through the log, based on the time of its entries. If a read in a
-  transaction finds an expired key, the key is deleted after the transaction, so `DBSIZE` still counts it briefly. In
-  a cluster, `DBSIZE` counts an expired key until the leader has deleted it.
+- **[Durability](guarantees.md#durability)** is always that of `appendonly yes`; `appendfsync` is `--sync`.
+- **Key expiry.** `DBSIZE` counts an expired key until it is deleted through the log: after the transaction that found
+  it, and in a cluster by the leader.
 - **Hash field expiry.** An expired field is invisible, also to `HLEN`, and a key whose fields have all expired does
   not exist. Fields are deleted in the background, like keys; `hexpired` events and invalidations are sent then. Such
-  a hash uses one row per field and two per deadline, and lists its fields in no particular order. `INFO keyspace` has
-  no `subexpiry`.
+  a hash lists its fields in no particular order. `INFO keyspace` has no `subexpiry`.
 - **Memory.** Values are stored on disk, so [`maxmemory`](guide/clients.md#client-and-memory-limits) limits their stored
   size, and has no effect with `noeviction`, the default. The `lfu` policies behave like `lru`. `maxmemory-clients`
   defaults to 1gb, whereas Redis has no limit.
-- **Transactions.** A transaction is one command in the log. The connection is closed at 512 MiB of queued commands;
-  in a cluster, a log entry is limited to 16 MiB.
+- **Transactions.** The connection is closed at 512 MiB of queued commands. In a cluster, the limit is 16 MiB.
 - **WATCH** uses the declared keys of commands: a command that changes anything counts as changing all keys that it
   may write (both keys of `LMPOP 2 a b`).
 - **Keyspace notifications.** Each node, including every member of a cluster, notifies its own subscribers when it
