@@ -103,6 +103,12 @@ describe("a script's settings", function()
       settings.declare { rate = 0.5, is_on = true, name = "", key = settings.secret }))
   end)
 
+  it("reach older code from a file once they have become secret", function()
+    local source = source_of { "--key-file", tmp.write(tmp.dir() .. "/key", "open sesame") }
+    assert(source:read(assert(settings.declare { key = settings.secret })))
+    assert.same({ key = "open sesame" }, source:for_logged_code():read(settings.declare { key = "" }))
+  end)
+
   it("leave no recorded value behind when they become secret", function()
     local dir = tmp.dir()
     local source = source_of { "--key", "open sesame" }

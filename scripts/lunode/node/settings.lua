@@ -336,7 +336,9 @@ local function read_for_logged_code(self, declared)
   local found = {}
   for _, setting in ipairs(declared) do
     local key, own = KEY .. setting.name, self.own[setting.name]
-    local value = convert(TYPES[setting.type].parse, texts[key])
+    local has_become_secret = own == "secret" and setting.type ~= own -- so its last value is no longer recorded
+    local value = convert(TYPES[setting.type].parse,
+      has_become_secret and read_secret(setting.name, texts) or texts[key])
     if value == nil and texts[key] ~= nil and not own then
       return nil, ("the setting %s must be %s"):format(setting.name, TYPES[setting.type].accepts)
     elseif own ~= setting.type and (value == nil or own) and self.history:last(setting) ~= nil then
