@@ -1,5 +1,7 @@
 -- Makes an error point at its cause in a user's script: the line, or the place inside a value that cannot be encoded.
+-- Also reads the error values that scripts raise.
 
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -26,6 +28,36 @@ function M.line(message, traceback, fallback)
     end
   end
   return fallback .. rest
+end
+
+---The message of an error value; nil for a table that has none. Calls its metamethods.
+---@param err any
+---@return string?
+function M.message(err)
+  for _ = 1, MAX_DEPTH do -- an error may wrap another one
+    err = type(err) == "table" and err.message or err
+  end
+  local metatable = type(err) == "table" and (getmetatable(err) or {})
+  return (type(metatable) ~= "table" or rawget(metatable, "__tostring")) and tostring(err) or nil
+end
+
+---An error's code as all protocols can carry it.
+---@param code any
+---@return string?
+function M.code(code)
+  code = type(code) == "number" and tostring(math.tointeger(code) or code) or code
+  return type(code) == "string" and secrets.shorten(code, 64) or nil
+end
+
+---As `tostring`, but a plain table gives its code and message.
+---@param err any
+---@return string
+function M.text(err)
+  if type(err) ~= "table" or getmetatable(err) then
+    return tostring(err)
+  end
+  local code = M.code(err.code)
+  return (code and code .. ": " or "") .. (M.message(err) or "it failed")
 end
 
 ---Where a function is defined, as in "shop.lua:12".
@@ -59,7 +91,7 @@ function M.path(err, value, encode)
     if key == nil then
       break
     end
-    local text = tostring(key):sub(1, 64)
+    local text = secrets.shorten(tostring(key), 64)
     steps[#steps + 1] = type(key) ~= "string" and ("[%s]"):format(text) or text:find "^[%a_][%w_]*$" and "." .. text
       or ("[%q]"):format(text)
     value = rawget(value, key)

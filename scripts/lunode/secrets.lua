@@ -23,6 +23,14 @@ function M.redact(text)
   return text
 end
 
+---The first bytes of a text. It is redacted first, because a truncated secret would no longer be recognized.
+---@param text string
+---@param length integer
+---@return string
+function M.shorten(text, length)
+  return M.redact(text):sub(1, length)
+end
+
 local function insert(secret)
   local at = 1
   while known[at] and #known[at] >= #secret do

@@ -13,6 +13,27 @@ local NOT_FOUND = "%1 beside the script, in the working directory, or in package
 ---@field resources lunode.node.resources  what it has opened
 ---@field modules table<string, any>  the values of its own modules, by name
 
+local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
+
+-- `chain` has the modules that are being loaded. Its length is taken from the stack, so an error needs no cleanup.
+local function check_cycle(chain, name, loader)
+  local depth, level, count, last = 0, 2, 0, nil
+  repeat
+    local frame = debug.getinfo(level, "f")
+    depth, level = depth + (frame and frame.func == loader and 1 or 0), level + 1
+  until not frame
+  chain[depth] = name
+  for at = 1, depth - 1 do
+    if chain[at] == name then
+      count, last = count + 1, at
+    end
+  end
+  if count >= MAX_REENTRIES then
+    error(("require cycle: %s; move one of these calls into the function that needs the module"):format(
+      table.concat(chain, " -> ", last, depth)), 0)
+  end
+end
+
 ---Runs the top level of a script, and raises its errors.
 ---@param script lunode.node.script
 ---@param text string
@@ -26,11 +47,12 @@ function M.run(script, text, find, new_globals)
     local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
   end
-  local others = {}
-  globals = new_globals(function(name)
+  local others, chain = {}, {}
+  local function require_one(name)
     if loaded[name] == nil and others[name] == nil then
       local source = find(name)
       if source then
+        check_cycle(chain, name, require_one)
         local value = compile(source, name:gsub("%.", "/") .. ".lua")(name)
         loaded[name] = value == nil or value
       else
@@ -38,7 +60,8 @@ function M.run(script, text, find, new_globals)
       end
     end
     return others[name] or loaded[name]
-  end)
+  end
+  globals = new_globals(require_one)
   return compile(text, script.file)(), globals
 end
 

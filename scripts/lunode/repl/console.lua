@@ -127,6 +127,7 @@ local function for_log(code)
   if require("lunode.repl.secrets").is_likely(code) then
     return "(not shown because it may contain a password)"
   end
+  code = require("lunode.secrets").redact(code)
   return #code > MAX_LOGGED and code:sub(1, MAX_LOGGED) .. (" … (%d bytes)"):format(#code) or code
 end
 

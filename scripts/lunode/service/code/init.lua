@@ -1,6 +1,7 @@
 -- The code of a service as one text: its script, and the scripts of its own that this requires. So it can be in the
 -- log, and all members switch to it at the same entry.
 
+local blame = require "lunode.blame"
 local collections = require "lunode.collections"
 local globals = require "lunode.service.code.globals"
 local hash = require "lunode.hash"
@@ -71,7 +72,7 @@ local function evaluate(file, text, bundled, find, opened)
     return nil, ("%s did not finish loading: it exceeded its limits before it returned a service; "
       .. "check it for an infinite loop"):format(file)
   elseif not ok then
-    local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, tostring, result)
+    local is_text, text_of_error = limit.call(INSTRUCTIONS, BYTES, blame.text, result)
     result = is_text and text_of_error or file .. " raises an error value that cannot be converted to a string"
     return nil, scripts.explain(code, result, traceback)
   elseif getmetatable(result) ~= M.DEFINITION then

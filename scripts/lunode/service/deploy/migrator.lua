@@ -9,6 +9,7 @@ local loop = require "lunode.loop"
 local maintenance = require "lunode.service.tables.maintenance"
 local migration = require "lunode.service.state.migration"
 local rows = require "lunode.service.state.rows"
+local secrets = require "lunode.secrets"
 local starts = require "lunode.service.jobs.starts"
 
 local M = {}
@@ -25,6 +26,7 @@ local ROW_BYTES = 1024 -- a step also ends after this much for each row that it 
 local MIN_PAUSE, MAX_PAUSE = 0.001, 1
 local BUSY = 1 -- seconds after a call for which more are expected
 local RETRY, REPORT = 5, 10 -- seconds until a failed row is tried again, and between two lines in the log
+local SHOWN = 200 -- bytes of a key in the log
 local NO_ARGUMENTS = { n = 0 }
 
 ---@class lunode.service.migrator
@@ -102,7 +104,8 @@ local function fail(self, job)
   end
   local key, shard_key = migration.key_of(job.row or rows.PREFIX)
   local failure = job.verdict == "fail" and "its next step: " .. job.err.message
-    or ("row %q%s: %s"):format(key:sub(1, 200), shard_key and (" of %q"):format(shard_key) or "", job.err.message)
+    or ("row %q%s: %s"):format(secrets.shorten(key, SHOWN),
+      shard_key and (" of %q"):format(secrets.shorten(shard_key, SHOWN)) or "", job.err.message)
   if failure ~= self.failure then
     logger.error("the migration is stuck; reload a corrected migrate_row, or replace or delete the row: %s", failure)
   end
@@ -117,7 +120,8 @@ local function report(self, job)
     local _, count, cursor = migration.state(machine.store)
     self.reports_at = loop.now() + REPORT
     logger.info("migrating to version %d: %d rows so far%s", machine.version, count, machine.is_spread
-      and (", at slot %d of 16384"):format((">I2"):unpack(cursor .. "\0\0")) or (", at %q"):format(cursor:sub(2, 201)))
+      and (", at slot %d of 16384"):format((">I2"):unpack(cursor .. "\0\0"))
+      or (", at %q"):format(secrets.shorten(cursor:sub(2), SHOWN)))
   end
 end
 

@@ -1,6 +1,7 @@
 -- The attempts of effects and sends on the leader: each is a task, followed by a job that records its outcome.
 -- A new leader repeats the attempts whose outcome is not committed, as often as starts.lua permits.
 
+local blame = require "lunode.blame"
 local buggify = require "lunode.buggify"
 local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"
@@ -8,7 +9,6 @@ local lanes = require "lunode.service.jobs.lanes"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
-local secrets = require "lunode.secrets"
 local sends = require "lunode.service.path.sends"
 local task = require "lunode.task"
 local sorted = require "lunode.sorted"
@@ -64,12 +64,12 @@ local function describe(job, err, code)
   if seconds and seconds >= 0 then
     job.retry_after = math.ceil(math.min(seconds, MAX_RETRY_AFTER) * 1000)
   end
-  if type(err) == "table" and (err.message or err.code or err.retry_after or err.permanent) then
+  if type(err) == "table" then
     job.is_permanent, code = err.permanent == true, err.code or code
-    err = err.message or err.retry_after and "it asked to be retried later" or "it failed"
   end
-  local message = executors.clip(tostring(err))
-  job.cause = { code = type(code) == "string" and secrets.redact(code):sub(1, 64) or nil, message = message }
+  local message = executors.clip(blame.message(err)
+    or err.retry_after and "it asked to be retried later" or "it failed")
+  job.cause = { code = blame.code(code), message = message }
   job.error = job.cause.code and executors.clip(job.cause.code .. ": " .. message) or message
 end
 

@@ -155,16 +155,10 @@ local function other_fields(err)
 end
 
 -- Runs under the limits, as it calls the handler's metamethods.
-local function describe(err, message, code)
-  if message == nil and type(err) == "table" then
-    code, message = err.code, err.message or "it failed"
-  elseif message == nil then
-    message = err
-  elseif type(message) == "table" and (message.message or message.code) then -- `return nil, err`, as `error` takes it
-    err, code, message = message, code or message.code, message.message or "it failed"
-  end
-  return type(code) == "string" and secrets.redact(code):sub(1, 64) or "EHANDLER",
-    M.clip(tostring(message)), type(err) == "table" and other_fields(err) or nil
+local function describe(err, code)
+  local is_table = type(err) == "table"
+  return blame.code(code or is_table and err.code) or "EHANDLER", M.clip(blame.message(err) or "it failed"),
+    is_table and other_fields(err) or nil
 end
 
 local function error_of(self, ...)
@@ -190,7 +184,7 @@ function M.warn_of_false(handler, message)
     warned[handler] = true
     logger.warn("the function at %s returned false and a message (%s). That is a success with the result false: it is "
       .. "neither rolled back nor retried. To fail, return nil and the message", blame.definition(handler),
-      type(message) == "string" and secrets.redact(message):sub(1, MAX_TEXT) or type(message))
+      type(message) == "string" and secrets.shorten(message, MAX_TEXT) or type(message))
   end
 end
 
@@ -254,14 +248,14 @@ function methods:conclude(handler, is_quiet, ok, result, message, code)
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
   elseif not ok and type(result) == "string" then
     if not is_quiet then
-      loop.report(secrets.redact(result):sub(1, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
+      loop.report(secrets.shorten(result, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
     end
     return nil, nil, crash(blame.line(result, message, blame.definition(handler)))
   elseif not ok then
     self.rejection = error_of(self, result)
     return nil, nil, self.rejection
   elseif message ~= nil and result == nil then
-    self.rejection = error_of(self, nil, message, code)
+    self.rejection = error_of(self, message, code)
     return nil, nil, self.rejection
   elseif message ~= nil and result == false then
     M.warn_of_false(handler, message)

@@ -76,11 +76,11 @@ local function settle(self)
 end
 
 local function summary(err, traceback, serve)
-  return secrets.redact(blame.line(tostring(err), traceback, blame.definition(serve))):match "[^\n]*":sub(1, 1000)
+  return secrets.shorten(blame.line(blame.text(err), traceback, blame.definition(serve)), 1000):match "[^\n]*"
 end
 
 local function describe(err)
-  return task.is_interrupt(err) and err or debug.traceback(tostring(err), 2)
+  return task.is_interrupt(err) and err or debug.traceback(blame.text(err), 2)
 end
 
 local function run(self, set, serve)
@@ -92,7 +92,7 @@ local function run(self, set, serve)
   elseif ok or task.is_interrupt(err) and self.set ~= set then
     return
   elseif self.set ~= set then
-    return logger.traceback("serve failed while it was being stopped: " .. tostring(err))
+    return logger.traceback("serve failed while it was being stopped: " .. blame.text(err))
   end
   self.backoff = loop.now() - started > MAX_BACKOFF and MIN_BACKOFF or self.backoff
   logger.traceback(("serve failed; %s, and it runs again in %d s: %s"):format(self.previous

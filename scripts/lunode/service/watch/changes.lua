@@ -15,6 +15,7 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local raft = require "lunode.raft.core"
 local rows = require "lunode.service.state.rows"
+local secrets = require "lunode.secrets"
 local write_set = require "lunode.service.state.write_set"
 
 local M = {}
@@ -169,7 +170,7 @@ function M.snapshot(member, prefix, first)
     local _, err = executors.observe(machine, member.limits, add_rows)
     if err then
       return nil, errors.definite("EHANDLER", ("migrate_row failed for the row %q: %s"):format(
-        current:sub(1, 200), err.message))
+        secrets.shorten(current, 200), err.message))
     end
   else
     add_rows()
