@@ -122,9 +122,13 @@ local function routes_of(member, allowed)
       })
     end
     -- A trailing slash must not replace the default of an optional parameter. It is an empty argument for a handler
-    -- that crashes without one; a read can be repeated.
+    -- that declares a required string there, or crashes without one; a read can be repeated.
     local handler = args[#args] == "" and member:definition().read[name]
-    if handler and not debug.getinfo(handler, "u").isvararg then
+    local rules = handler and (member:definition().argument_rules or {})[name]
+    local rule = rules and rules[#args]
+    if rules and not (rule and rule.type == "string" and not rule.is_optional) then
+      return read(#args - 1)
+    elseif handler and not debug.getinfo(handler, "u").isvararg then
       local body, status, headers = read(#args - 1)
       if status ~= 500 then
         return body, status, headers

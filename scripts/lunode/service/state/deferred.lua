@@ -283,7 +283,7 @@ local function key_in(op, name, args)
   elseif not op.machine.is_spread then
     return nil
   end
-  local key, err = keyed.key(definition.keys[name], name, args)
+  local key, err = keyed.converted(definition, name, args)
   return key, err and err.message
 end
 
@@ -431,7 +431,7 @@ function M.has_unsharded(view)
 end
 
 local function new_key(definition, record, name)
-  local key, err = keyed.key(definition.keys[name], name, M.arguments(record))
+  local key, err = keyed.converted(definition, name, M.arguments(record))
   return err and error(("the pending call %s has no key: %s"):format(record.id, err.message), 0) or key
 end
 

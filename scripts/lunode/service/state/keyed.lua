@@ -70,6 +70,20 @@ function M.key(positions, name, args)
   return found
 end
 
+---The key of deferred work: that of the values which its handler gets, once declared arguments are converted.
+---@param definition lunode.service
+---@param name string
+---@param args any[]
+---@return string? key
+---@return lunode.rpc.error? err
+function M.converted(definition, name, args)
+  local positions, rules, keys = definition.keys[name], (definition.argument_rules or {})[name], {}
+  for _, at in ipairs(positions or {}) do
+    keys[at] = rules and rules[at] and rules[at]:key_text(args[at]) or args[at]
+  end
+  return M.key(positions, name, keys)
+end
+
 ---The key that a watch, a repair or the prompt names.
 ---@param definition lunode.service?
 ---@param what string

@@ -36,6 +36,8 @@ local function check(operation, field, value)
     value = nil
   end
   local fault = value == nil and not field.is_optional and "is required"
+    or field.type == "integer" and type(value) == "string" and value:find "^%-?%d+$"
+      and "is out of the range of a 64-bit integer"
     or value ~= nil and schemas.fault_of(field, value)
   if fault then
     error { code = "EINVAL", field = field.name, message = ("%s: %s %s"):format(operation, field.name, fault) }
@@ -56,6 +58,15 @@ local function checked(operation, fields, handler)
   end
 end
 
+-- The one spelling of a shard key that the handler gets as a number or a boolean.
+local function key_text(field, value)
+  if type(value) == "string" then
+    value = from_text(field.type, value)
+  end
+  return type(value) == "number" and tostring(math.tointeger(value) or value)
+    or type(value) == "boolean" and field.type == "boolean" and tostring(value) or nil
+end
+
 local function compile(path, list)
   local fields, count = {}, type(list) == "table" and #suggest.names(list)
   for at = 1, count or 1 do
@@ -66,6 +77,7 @@ local function compile(path, list)
     local name = tostring(rule.name or ("argument " .. at))
     rule.name = nil
     fields[at] = schemas.compile_field(("%s[%d]"):format(path, at), name, rule)
+    fields[at].key_text = key_text
   end
   return fields
 end
@@ -91,8 +103,7 @@ end
 local function misspelt_key(service, name, args)
   local fields = service.argument_rules[name]
   for _, at in ipairs(fields and service.keys[name] or {}) do
-    local number = fields[at] and type(args[at]) == "string" and from_text(fields[at].type, args[at])
-    local text = type(number) == "number" and tostring(math.tointeger(number) or number)
+    local text = fields[at] and type(args[at]) == "string" and fields[at]:key_text(args[at])
     if text and text ~= args[at] then
       return errors.definite("EINVAL", ("%s: %s is a key, and must be written as %s"):format(
         name, fields[at].name, text))
