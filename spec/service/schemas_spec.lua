@@ -99,6 +99,63 @@ describe("a change of the schema", function()
     assert.is_nil(app.deploy("integer", "", code:format("", third)))
   end)
 
+  sim_it("does not let a step change a table that an earlier one has put into each row", { seeds = 1 }, function(world)
+    local app = start(world, "integer", "", "")
+    app.on("put", { id = "1", a = 1 })
+    app.on("put", { id = "2", a = 2 })
+    assert.is_nil(app.deploy("integer", "", [[version = 3, migrate_row = (function(default) return {
+      [2] = function(_, row) row.limit = default end,
+      [3] = function(_, row) row.limit.amount = row.limit.amount * 100 end,
+    } end) { amount = 5 }]]))
+    assert.same({ 500, 500 }, { app.on("get", "1").limit.amount, app.on("get", "2").limit.amount })
+  end)
+
+  describe("with the entries of a removed unique index", function()
+    local unique = 'tables = { t = { fields = { a = "integer" }, unique = { "a" } } }, '
+    local function prepare(world)
+      local app = start(world, "integer", "", unique)
+      for a = 1, 3 do
+        app.on("put", { id = tostring(a), a = a })
+      end
+      assert.is_nil(app.deploy("integer", "", ""))
+      return app
+    end
+
+    sim_it("accepts a value that only an unconverted record has", { seeds = 1 }, function(world)
+      local app = prepare(world)
+      assert.is_nil(app.deploy("integer", "", unique .. [[version = 2,
+        migrate_row = function(_, row) row.a = assert(row.a > 1) and row.a == 2 and 20 or row.a end]]))
+      assert.same({ id = "4", a = 2 }, (app.on("insert", { id = "4", a = 2 })))
+      assert.equal("EEXIST", select(2, app.on("insert", { a = 2 })).code)
+      assert.equal("EEXIST", select(2, app.on("insert", { a = 3 })).code)
+      app.on("delete", "1")
+      world:run(10)
+      assert.same({ { id = "4", a = 2 }, { id = "3", a = 3 }, { id = "2", a = 20 } }, app.on("page", "a").records)
+    end)
+
+    sim_it("lets migrate renumber the records", { seeds = 1 }, function(world)
+      local app = prepare(world)
+      local code = unique .. [[version = 2,
+        migrate = function(ctx) for a = 1, 3 do ctx.tables.t:update(tostring(a), { a = %s }) end end]]
+      assert.matches("already taken", (app.deploy("integer", "", code:format "2")))
+      assert.is_nil(app.deploy("integer", "", code:format "a + 1"))
+      assert.same({ { id = "1", a = 2 }, { id = "2", a = 3 }, { id = "3", a = 4 } }, app.on("page", "a").records)
+    end)
+  end)
+
+  sim_it("passes over index entries in bounded steps", { seeds = 1 }, function(world)
+    local app, last, largest = start(world, "string", '"a"', ""), 0, 0
+    app:call("n1", "fill", 2500)
+    app.files.n1 = kit.source(SCRIPT:format("string", '"a", "b"', ""))
+    app:reload "n1"
+    app:till("the index", function()
+      local count = app:member("n1").migrator:progress()
+      largest, last = math.max(largest, (count or 0) - last), count or last
+      return last > 0 and not count
+    end)
+    assert(largest <= 1000 and last >= 4000, ("%d of %d rows in one step"):format(largest, last))
+  end)
+
   sim_it("rebuilds a unique index over its old entries, and stops only at a duplicate", { seeds = 1 }, function(world)
     local unique = 'tables = { t = { fields = { a = "integer" }, unique = { "a" } } }, '
     local app = start(world, "integer", "", unique)
@@ -212,6 +269,20 @@ describe("a table", function()
     assert.matches("no index (redacted);", select(2, app:call("n1", "on", "find", secret, 1)).message, 1, true)
   end)
 
+  sim_it("redacts a key before it shortens it", { seeds = 1 }, function(world)
+    local secret, rest = ("s3cret"):rep(40), [[settings = { key = service.secret },
+      read = { odd = function() return { [service.settings.key] = print } end }, ]]
+    local app = kit.start(world, kit.script(SCRIPT:format("string", "", rest)),
+      { members = 1, settings = { key = secret } })
+    app:settle()
+    app:call("n1", "on", "put", { id = secret, a = "" })
+    app.files.n1 = kit.source(SCRIPT:format("string", "", rest .. "version = 2, migrate_row = function() error {} end"))
+    app:reload "n1"
+    assert.equal('row "t/(redacted)": it failed',
+      app:till("the failure", function() return app:member("n1").migrator.failure end))
+    assert.matches("(redacted)", select(2, app:call("n1", "odd")).message, 1, true)
+  end)
+
   it("has cursors that release 0.3.0 takes for a position right behind the last row", function()
     for _, position in ipairs { "b", "b\0", "b\xFF", "\5b\0\0" } do
       local forward, reverse = cursors.encode("t/", position), cursors.encode("t/", position, true)
@@ -244,6 +315,7 @@ describe("declared arguments", function()
     for message, args in pairs {
       ["pay: argument 1 is required"] = {}, ["pay: cents must be at least 1"] = { "a", "0" },
       ["pay: cents must be an integer, got a string"] = { "a", "0x10" },
+      ["pay: cents is out of the range of a 64-bit integer"] = { "a", "9223372036854775808" },
       ["pay takes at most 3 arguments, got 4"] = { "a", 1, true, 1 },
     } do
       local _, err = app:call("n1", "pay", table.unpack(args))
@@ -271,6 +343,38 @@ describe("declared arguments", function()
     assert.equal(2, app:call("n1", "add", "7", "01"))
     assert.equal(0.25, app:call("n1", "half", "0.5"))
     assert.equal("007", app:call("n1", "text", "007"))
+  end)
+
+  sim_it("give deferred work the rows of the converted key", { seeds = 1 }, function(world)
+    local app = kit.start(world, kit.script([[
+      sharded = true, keys = { count = 1, flag = 1, defer = 1 },
+      arguments = { count = { "integer" }, flag = { "boolean" } },
+      write = { count = count, flag = count, defer = function(ctx, _, name, key)
+        ctx:send(name, { key })
+        ctx:after(0, name, { key })
+      end }]], [[local function count(ctx)
+        ctx.store:put("n", (ctx.store:get "n" or 0) + 1)
+        return ctx.store:get "n"
+      end]]), { members = 1 })
+    app:settle()
+    world:run(2)
+    app:call("n1", "defer", 7, "count", "007")
+    app:call("n1", "defer", "false", "flag", "no")
+    app:call("n1", "defer", "false", "flag", false)
+    world:run(2)
+    assert.same({ 3, 5 }, { app:call("n1", "count", 7), (app:call("n1", "flag", "false")) })
+    assert.matches("must be written as false$", select(2, app:call("n1", "flag", "no")).message)
+  end)
+
+  sim_it("take a trailing slash for an argument only if a string is required", { seeds = 1 }, function(world)
+    local app = kit.start(world, kit.script([[
+      arguments = { none = {}, page = { "string", "integer?" }, list = { "string?" } },
+      read = { none = count, page = count, list = count }]], "local function count(_, ...) return #{ ... } end"),
+      { members = 1 })
+    app:settle()
+    for path, count in pairs { ["/none/"] = 0, ["/list/"] = 0, ["/page/"] = 1, ["/page/a/"] = 1, ["/page/a/1/"] = 2 } do
+      assert.same({ count, 200 }, { app:http("n1", path) })
+    end
   end)
 
   it("are refused with the path of a mistake", function()

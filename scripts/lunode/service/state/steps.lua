@@ -25,16 +25,19 @@ end
 
 local function chain_migrate_row(steps, version)
   return function(key, value, from, shard_key)
+    local is_shared = false -- a step may put the same table into many rows, and the next one may change what it gets
     for to = from + 1, version do
       if steps[to] then
+        if is_shared then
+          value = msgpack.decode(msgpack.encode(value), 1, write_set.LARGE)
+        end
         local new, message, code = steps[to](key, value, to - 1, shard_key)
         if new == nil and message ~= nil or new == false and value ~= false then
           return new, message, code
         elseif new ~= nil then
-          -- A step may return the same table for many rows, and the next one may change what it gets.
-          value = to < version and type(new) == "table"
-            and msgpack.decode(msgpack.encode(new), 1, write_set.LARGE) or new
+          value = new
         end
+        is_shared = type(value) == "table"
       end
     end
     return value

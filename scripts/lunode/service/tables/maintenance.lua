@@ -15,16 +15,32 @@ local function get(view, row)
   return bytes and rows.value_of(bytes) or err and rows.fail(err)
 end
 
----The id of the record that has this entry. An entry that a removed index has left behind may have none.
+-- The id of the stored record that has this entry. An entry that a removed index has left behind may have none.
+local function stored_owner(view, prefix, index, entry)
+  local id = get(view, entry)
+  return id and type(id) == "string"
+    and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
+end
+
+---The id of the record that keeps the running handler from taking this entry. An index that is being rebuilt still has
+---entries of values that the migration changes. They do not count: `migrate` below finds the duplicates that remain.
 ---@param view lunode.service.view
 ---@param prefix string  of the rows of `ctx.store`
 ---@param index lunode.service.index
 ---@param entry string
 ---@return string|false|nil
 function M.owner_of(view, prefix, index, entry)
-  local id = get(view, entry)
-  return id and type(id) == "string"
-    and entry == indexes.entry(index, prefix, get(view, prefix .. index.table.prefix .. id), id) and id
+  local id = stored_owner(view, prefix, index, entry)
+  if not id then
+    return nil
+  end
+  local op, row = rows.current(), prefix .. index.table.prefix .. id
+  local machine, bytes = op.machine, assert(view:get(row))
+  if op.definition then
+    return not (indexes.changes(machine, view, op.definition)[index.tag] and machine.store:get(row) == bytes) and id
+  end
+  return (not indexes.filling(machine)[index.tag]
+    or entry == indexes.entry(index, prefix, rows.value_of(migration.read(machine, view, row, bytes)), id)) and id
 end
 
 -- Lookups take values of the declared type only, so they miss an entry of another one, and so does uniqueness.
@@ -52,7 +68,7 @@ function M.migrate(machine, view, row, key)
   local schema, filling, prefix = machine.code.definition.tables, indexes.filling(machine), row:sub(1, #row - #key)
   if indexes.is_entry(key) then
     local index = schema and schema.indexes[key:sub(1, indexes.TAG_END)]
-    return (not index or filling[index.tag] and not M.owner_of(view, prefix, index, row)) and view:delete(row)
+    return (not index or filling[index.tag] and not stored_owner(view, prefix, index, row)) and view:delete(row)
   end
   local table_, id = indexes.table_of(schema, key)
   for _, index in ipairs(table_ and table_.indexes or {}) do
@@ -62,7 +78,7 @@ function M.migrate(machine, view, row, key)
     end
     local record = bytes and rows.value_of(bytes)
     local entry = indexes.entry(index, prefix, record, id)
-    local owner, mistyped = entry and M.owner_of(view, prefix, index, entry), entry and mistyped_part(index, record)
+    local owner, mistyped = entry and stored_owner(view, prefix, index, entry), entry and mistyped_part(index, record)
     if mistyped then
       error(("%s, so the index %s would not find it"):format(mistyped, index.name), 0)
     elseif owner and owner ~= id
@@ -90,7 +106,7 @@ local function check_index(store, prefix, index, report)
     end
   end
   for row, bytes in store:scan(prefix .. index.tag, prefix .. index.tag .. "\xFF") do
-    if not M.owner_of(store, prefix, index, row) then
+    if not stored_owner(store, prefix, index, row) then
       report(("has an entry that does not match the record %q"):format(tostring(rows.value_of(bytes))))
     end
   end
