@@ -22,12 +22,6 @@ static bool is_simulated(const struct ln_log_thread *t) {
     return ln_is_simulated(t->dir_fd);
 }
 
-/* The simulator posts at the end of a step. */
-static void post(struct ln_log_thread *t) {
-    if (!is_simulated(t))
-        ln_async_post(t->async);
-}
-
 static int64_t clock_now(const struct ln_log_thread *t) {
     return is_simulated(t) ? ln_simulated->step(t->dir_fd, LN_STEP_ELAPSED)
                            : ln_clock_nanoseconds(CLOCK_MONOTONIC);
@@ -37,7 +31,7 @@ static void fail(struct ln_log_thread *t, int status, const char *doing) {
     t->done.status = status;
     (void)ln_detail_set(&t->done.detail, status, "%s failed: %s", doing, ln_status_text(status));
     pthread_cond_broadcast(&t->made);
-    post(t);
+    t->has_news = true;
 }
 
 static int datasync(struct ln_log_thread *t, int fd) {
@@ -56,7 +50,7 @@ static void synced(struct ln_log_thread *t) {
     t->done.synced = t->sync_to;
     t->done.syncs++;
     t->sync_to = 0;
-    post(t);
+    t->has_news = true;
 }
 
 static void sync_full(struct ln_log_thread *t) {
@@ -119,11 +113,22 @@ static bool work(struct ln_log_thread *t) {
     return true;
 }
 
+/* Without the lock, for which the woken loop would have to sleep again. The simulator posts at the
+ * end of a step instead. */
+static void post(struct ln_log_thread *t) {
+    t->has_news = false;
+    pthread_mutex_unlock(&t->lock);
+    ln_async_post(t->async);
+    pthread_mutex_lock(&t->lock);
+}
+
 static void *thread_main(void *arg) {
     struct ln_log_thread *t = arg;
     pthread_mutex_lock(&t->lock);
     while (!t->stop)
-        if (!work(t))
+        if (t->has_news)
+            post(t);
+        else if (!work(t))
             pthread_cond_wait(&t->wake, &t->lock);
     pthread_mutex_unlock(&t->lock);
     return NULL;
@@ -180,8 +185,10 @@ void ln_log_thread_sync(struct ln_log_thread *t, int fd, uint64_t to) {
     assert(t->sync_to == 0);
     t->sync_fd = fd;
     t->sync_to = to;
-    wake(t);
+    if (is_simulated(t))
+        wake(t);
     pthread_mutex_unlock(&t->lock);
+    pthread_cond_signal(&t->wake); /* now the thread finds the lock free */
 }
 
 /* REQUIRES: the lock is held. */

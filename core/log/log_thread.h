@@ -27,6 +27,7 @@ struct ln_log_thread { /* all fields private */
     pthread_t id;
     struct ln_async *async; /* is posted when a sync has ended */
     bool started, stop;
+    bool has_news; /* async is yet to be posted */
 
     int dir_fd;
     int full[LN_LOG_MOST_FULL]; /* segments to be synced and closed */

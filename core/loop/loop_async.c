@@ -6,16 +6,16 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+/* Edge-triggered, so each write is an event, and the 64-bit counter never has to be read. */
 static void on_eventfd(struct ln_io *io, uint32_t events) {
-    uint64_t count;
     (void)events;
-    (void)!read(io->fd, &count, sizeof count);
     io->loop->woken = true;
 }
 
 static int eventfd_open(struct ln_loop *loop) {
     int fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-    int rc = fd < 0 ? -errno : ln_io_start(loop, &loop->async_io, fd, EPOLLIN, on_eventfd);
+    int rc =
+        fd < 0 ? -errno : ln_io_start(loop, &loop->async_io, fd, EPOLLIN | EPOLLET, on_eventfd);
     if (rc == LN_OK) {
         loop->active--; /* an async does not keep the loop alive, work under way does */
     } else {
@@ -58,7 +58,7 @@ void ln_async_post(struct ln_async *async) {
         ln_loop_changed(async->loop);
     } else {
         while (write(async->loop->async_io.fd, &one, sizeof one) < 0 && errno == EINTR)
-            ; /* else it fails only where it is full, and that wakes the loop as well */
+            ; /* it fails otherwise only after 2^64 posts */
     }
     errno = error;
 }

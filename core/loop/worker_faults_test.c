@@ -128,8 +128,7 @@ static void work_is_done_once_or_refused(void **state) {
     static const struct fault faults[] = {
         {FAULT_calloc, ENOMEM, false},   {FAULT_realloc, ENOMEM, false},
         {FAULT_eventfd, EMFILE, false},  {FAULT_pthread_create, EAGAIN, false},
-        {FAULT_write, EINTR, true},      {FAULT_read, EINTR, true},
-        {FAULT_read, EAGAIN, true},      {FAULT_epoll_ctl, ENOMEM, false},
+        {FAULT_write, EINTR, true},      {FAULT_epoll_ctl, ENOMEM, false},
         {FAULT_epoll_wait, EINTR, true},
     };
     fault_each(faults, sizeof faults / sizeof *faults, work_scenario);
@@ -208,11 +207,10 @@ static void name_scenario(const struct fault *f) {
 static void a_connection_to_a_name_is_told_once(void **state) {
     (void)state;
     static const struct fault faults[] = {
-        {FAULT_calloc, ENOMEM, false},       {FAULT_realloc, ENOMEM, false},
-        {FAULT_eventfd, EMFILE, false},      {FAULT_pthread_create, EAGAIN, false},
-        {FAULT_write, EINTR, true},          {FAULT_read, EINTR, true},
-        {FAULT_socket, EMFILE, false},       {FAULT_connect, EINTR, true},
-        {FAULT_connect, ENETUNREACH, false},
+        {FAULT_calloc, ENOMEM, false},  {FAULT_realloc, ENOMEM, false},
+        {FAULT_eventfd, EMFILE, false}, {FAULT_pthread_create, EAGAIN, false},
+        {FAULT_write, EINTR, true},     {FAULT_socket, EMFILE, false},
+        {FAULT_connect, EINTR, true},   {FAULT_connect, ENETUNREACH, false},
     };
     fault_each(faults, sizeof faults / sizeof *faults, name_scenario);
 }

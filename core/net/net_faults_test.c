@@ -394,7 +394,6 @@ static void calls_that_are_interrupted_or_cut_short(void **state) {
         {FAULT_send, EAGAIN, true},      {FAULT_send, FAULT_SHORT, true},
         {FAULT_connect, EINTR, true},    {FAULT_accept4, EINTR, true},
         {FAULT_accept4, EAGAIN, true},   {FAULT_epoll_wait, EINTR, true},
-        {FAULT_read, EINTR, true},       {FAULT_read, EAGAIN, true},
         {FAULT_write, EINTR, true},      {FAULT_close, EINTR, true},
     };
     fault_each(faults, sizeof faults / sizeof *faults, scenario);
