@@ -10,11 +10,10 @@
  * Nothing here waits for the disk but open, close, reads of what has left memory, and an append
  * that needs a new segment before the log's thread has it ready. Calls change memory; what they
  * have gathered leaves in one write at ln_log_flush, which comes by itself in the flush phase of
- * the iteration, or, while a sync is under way, when that has ended (or sooner, when 4 MiB have
- * gathered). Output of connections leaves in that phase,
- * too, in no certain order: who answers for what he has appended calls ln_log_flush in
- * before_sleep. Written is safe from the end of the process, not from a power cut: that is what
- * ln_log_sync is for.
+ * the iteration, or, while a sync is under way or awaited, just before the next one (or sooner,
+ * when 4 MiB have gathered). Output of connections leaves in that phase, too, in no certain order:
+ * call ln_log_flush in before_sleep if a reply depends on an append. Written is safe from the end
+ * of the process, not from a power cut: that is what ln_log_sync is for.
  *
  * Failures. A write or a sync that fails ends the log: nothing is tried again, because after a
  * failed sync the system may have dropped what it could not write. Every later call but close

@@ -44,11 +44,14 @@ struct ln_log {
     uint64_t sync_position, sync_index;   /* the sync under way; 0: there is none */
     uint64_t remove_position, remove_end; /* segments may go once that position is synced */
     struct ln_log_sync *waiters, **waiters_end;
+    int64_t gather_until; /* the next sync may be put off up to this time */
+    uint64_t gathered;    /* `end` when it was last put off */
+    bool gathering;       /* gather_job is queued */
 
     struct ln_async async;
     bool async_on, thread_on, held;
     struct ln_log_thread thread;
-    struct ln_job flush_job, complete_job, close_job;
+    struct ln_job flush_job, gather_job, complete_job, close_job;
 
     int status; /* not LN_OK: it has ended */
     struct ln_detail detail;

@@ -4,6 +4,8 @@
 #include <assert.h>
 #include <errno.h>
 
+enum { GATHER_BYTES = 8192, GATHER_NANOSECONDS = 1000000 };
+
 /* Before its header is written, a segment has no position of its own: a record that says all
  * before it was on disk must not seem to say that the header was. */
 static uint64_t written_position(const struct ln_log *log) {
@@ -100,12 +102,17 @@ static void remove_old(struct ln_log *log) {
     log->lowest = log->remove_end;
 }
 
-/* Of what is written; somebody must want it. */
-void ln_log_begin_sync(struct ln_log *log) {
-    uint64_t written = written_position(log);
+static const struct ln_log_sync *first_unsynced(const struct ln_log *log) {
     const struct ln_log_sync *first = log->waiters;
     while (first && first->position <= log->synced_position)
         first = first->next;
+    return first;
+}
+
+/* Of what is written; somebody must want it. */
+void ln_log_begin_sync(struct ln_log *log) {
+    uint64_t written = written_position(log);
+    const struct ln_log_sync *first = first_unsynced(log);
     bool waiting = first && first->position <= written;
     bool removing = log->remove_end > log->lowest && log->remove_position <= written;
     if (log->status != LN_OK || log->sync_position > 0 || !log->thread_on ||
@@ -114,6 +121,33 @@ void ln_log_begin_sync(struct ln_log *log) {
     log->sync_position = written;
     log->sync_index = log->facts.last;
     ln_log_thread_sync(&log->thread, log->fd, written);
+}
+
+/* Clients that a sync has released tend to write again at once. So the next sync, if it is small,
+ * is put off while each iteration adds to it, for about the time that a sync takes. */
+static void begin_gathering(struct ln_log *log, int64_t last_sync) {
+    log->gathered = log->written;
+    log->gather_until =
+        ln_loop_now(log->loop) + (last_sync < GATHER_NANOSECONDS ? last_sync : GATHER_NANOSECONDS);
+}
+
+static void on_gather(struct ln_job *job) {
+    struct ln_log *log = LN_OWNER(struct ln_log, gather_job, job);
+    log->gathering = false;
+    ln_log_will_flush(log);
+}
+
+/* Returns whether the flush is left to the next iteration. The loop does not sleep before that. */
+static bool keep_gathering(struct ln_log *log) {
+    if (ln_loop_now(log->loop) < log->gather_until && log->end > log->gathered &&
+        log->end - log->written < GATHER_BYTES && first_unsynced(log)) {
+        log->gathered = log->end;
+        log->gathering = true;
+        ln_loop_defer(log->loop, &log->gather_job, on_gather);
+    } else if (!log->gathering) {
+        log->gather_until = 0;
+    }
+    return log->gathering;
 }
 
 static void on_async(struct ln_async *async) {
@@ -137,7 +171,9 @@ static void on_async(struct ln_async *async) {
     }
     if (log->status == LN_OK) {
         remove_old(log);
-        (void)ln_log_flush(log);
+        begin_gathering(log, done.last_sync);
+        if (!keep_gathering(log))
+            (void)ln_log_flush(log);
     }
     ln_log_complete(log);
 }
@@ -160,7 +196,7 @@ int ln_log_start_thread(struct ln_log *log) {
  * all records that were appended meanwhile with one write. */
 static void on_flush(struct ln_job *job) {
     struct ln_log *log = LN_OWNER(struct ln_log, flush_job, job);
-    if (log->sync_position == 0 || log->status != LN_OK)
+    if (log->status != LN_OK || (log->sync_position == 0 && !keep_gathering(log)))
         (void)ln_log_flush(log);
 }
 

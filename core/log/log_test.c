@@ -325,6 +325,41 @@ static void syncs_complete_in_order_and_share_what_gathered(void **state) {
     close_log(log);
 }
 
+/* A client that writes again in the iteration after its reply. */
+struct returning {
+    struct ln_log *log;
+    struct ln_log_sync first;
+    struct ln_job job;
+    struct waiter second;
+};
+
+static void on_return(struct ln_job *job) {
+    struct returning *r = LN_OWNER(struct returning, job, job);
+    put_many(r->log, 1, 1, 50);
+    assert_int_equal(ln_log_sync(r->log, &r->second.sync, on_synced), LN_OK);
+}
+
+static void on_released(struct ln_log_sync *sync, int status, uint64_t index) {
+    assert_int_equal(status, LN_OK);
+    assert_int_equal(index, 1);
+    ln_loop_defer(loop, &LN_OWNER(struct returning, first, sync)->job, on_return);
+}
+
+static void a_released_client_joins_the_next_sync(void **state) {
+    (void)state;
+    struct returning r = {.log = open_log()};
+    struct waiter other = {.calls = 0};
+    put_many(r.log, 1, 1, 50);
+    assert_int_equal(ln_log_sync(r.log, &r.first, on_released), LN_OK);
+    assert_int_equal(ln_log_flush(r.log), LN_OK);
+    put_many(r.log, 1, 1, 50);
+    assert_int_equal(ln_log_sync(r.log, &other.sync, on_synced), LN_OK);
+    assert_int_equal(ln_loop_run(loop), LN_OK);
+    assert_int_equal(other.index, 3);
+    assert_int_equal(r.second.index, 3);
+    close_log(r.log);
+}
+
 static void a_sync_of_nothing_is_told_as_well(void **state) {
     (void)state;
     struct waiter w = {.calls = 0};
@@ -548,6 +583,7 @@ int main(void) {
         TEST(the_state_outlives_the_segment_that_it_was_written_to),
         TEST(a_sync_covers_all_that_was_appended),
         TEST_ON_DISK(syncs_complete_in_order_and_share_what_gathered),
+        TEST_ON_DISK(a_released_client_joins_the_next_sync),
         TEST(a_sync_of_nothing_is_told_as_well),
         TEST(what_is_dropped_while_it_syncs_is_not_synced),
         TEST(a_callback_may_sync_again_and_close),

@@ -196,3 +196,27 @@ describe("a transaction that reaches a member while it starts", function()
     assert.is_nil(cluster:call("n1", "get", "b"))
   end)
 end)
+
+describe("a write that waits for the batch in flight", function()
+  sim_it("shares its commit with the next write of that batch's client", { seeds = 1 }, function(world)
+    local cluster, leader = start(world, { members = 1 })
+    local defer, batches = world:get(leader):require("lunode.loop").defer, {}
+    cluster:inside(leader, function(member)
+      local function write(name, after_run, after_reply)
+        member.writer:add {
+          run = function(_, writer)
+            writer:execute(member.machine.code.definition.write.set, { name, 1 })
+            batches[name] = writer.number
+            defer(function() return after_run and write(after_run) end)
+          end,
+          done = function()
+            defer(function() return after_reply and write(after_reply) end)
+          end,
+        }
+      end
+      write("first", "waiting", "next")
+    end)
+    world:run(1)
+    assert.same({ batches.first + 1, batches.first + 1 }, { batches.waiting, batches.next })
+  end)
+end)

@@ -25,6 +25,7 @@ local MAX_PENDING = buggify.value("service pending rows", 20000, 1, 10) -- rows;
 local PARTS_PER_ITERATION = buggify.value("service parts per iteration", 2, 1)
 local MAX_RESULTS = 1 << 20 -- bytes of results that end a batch: copying them takes time that no hook sees
 local BACKOFF = 0.05 -- seconds until jobs run again after the log has refused their batch
+local GATHER = 0.001 -- seconds after which a small batch stops waiting for more jobs
 local function nothing() end
 local PARKED = { run = nothing, done = nothing, frees = true } -- takes the place of a call that waits
 local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
@@ -72,6 +73,9 @@ local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 ---@field number integer  of the last batch
 ---@field lost_at number?  when the leadership was lost with batches in flight
 ---@field resumes_at number
+---@field expected integer  the queue's length if all clients of the last batch call again
+---@field gathered integer  its length after the previous poll
+---@field gathers_until number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.writer" }
 
@@ -81,7 +85,8 @@ function M.new(member)
   return setmetatable({
     member = member, machine = member.machine, pending = nil, time = 0, cursors = {}, queue = {}, head = 1, open = nil,
     sending = nil, flight = {}, direct = 0, is_barrier = false, full = nil, term = nil, ids = 0, number = 0,
-    lost_at = nil, resumes_at = 0, slice = 0, execute = methods.execute,
+    lost_at = nil, resumes_at = 0, slice = 0, expected = 0, gathered = 0, gathers_until = 0,
+    execute = methods.execute,
   }, metatable)
 end
 
@@ -189,7 +194,9 @@ end
 
 local function end_complete(self)
   while self.flight[1] and self.flight[1].is_complete do
-    end_jobs(self, table.remove(self.flight, 1).jobs)
+    local jobs = table.remove(self.flight, 1).jobs
+    self.expected, self.gathered = math.min(#self.queue + #jobs, M.MIN_PIPELINED), 0
+    end_jobs(self, jobs)
   end
 end
 
@@ -277,6 +284,20 @@ local function start(self, term)
   self.ids = machine.has_write_sets and machine.ids or math.max(machine.ids, (driver.applied + 1) << 16)
 end
 
+-- A commit costs as much as ten jobs, and clients that have just been answered tend to call again. So a small batch
+-- waits for as long as each poll of the sockets adds to it. The loop does not sleep meanwhile.
+local function is_gathering(self)
+  local count = #self.queue
+  self.gathers_until = self.gathered == 0 and loop.now() + GATHER or self.gathers_until
+  if count <= self.gathered or count >= self.expected or loop.now() > self.gathers_until then
+    self.expected = 0
+    return false
+  end
+  self.gathered = count
+  self.member:wake()
+  return true
+end
+
 ---Does what needs no executor. REQUIRES: no handler is suspended.
 ---@return boolean may_run  jobs can run now
 function methods:prepare()
@@ -295,7 +316,8 @@ function methods:prepare()
   if not self.queue[self.head] then
     self.queue, self.head = {}, 1
     return false
-  elseif self.direct > 0 or #self.flight >= (#self.queue < M.MIN_PIPELINED and 1 or MAX_IN_FLIGHT) then
+  elseif self.direct > 0 or #self.flight >= (#self.queue < M.MIN_PIPELINED and 1 or MAX_IN_FLIGHT)
+    or is_gathering(self) then
     return false
   elseif not self.pending or not machine.has_write_sets then
     start(self, driver:term())
