@@ -14,11 +14,11 @@ local AT_LEAST = 20
 -- In the ordinary run: bugs of different kinds, each with its expected violation and a seed that detects it.
 local FEW = {
   ["a vote that a crash takes back"] = { "gives a vote in term %d+ that is not durable", 1 },
-  ["the leader counts what it has only stored"] = { "commits %d+, which %d+ of %d+ voters hold durably", 1 },
+  ["the leader counts what it has only stored"] = { "commits %d+, which %d+ of %d+ voters hold durably", 3 },
   ["an old append truncates newer entries"] = { "acknowledges %d+ in term %d+, and holds", 2 },
-  ["a removed leader counts itself"] = { "commits %d+, which %d+ of %d+ voters hold durably", 9 },
-  ["a late snapshot takes the state back"] = { "^a snapshot takes n%d+ back to", 146 },
-  ["reading before the term's first entry is committed"] = { "^linearizability: read %d+ at n%d+ may miss entry", 2 },
+  ["a removed leader counts itself"] = { "commits %d+, which %d+ of %d+ voters hold durably", 13 },
+  ["a late snapshot takes the state back"] = { "^a snapshot takes n%d+ back to", 346 },
+  ["reading before the term's first entry is committed"] = { "^linearizability: read %d+ at n%d+ may miss entry", 5 },
 }
 
 -- The first seed that violates an invariant, and the violation. A Lua error, which has a traceback, does not count.

@@ -98,9 +98,9 @@ function on:heartbeat(m)
   if not self.installing then -- what is committed meanwhile comes with the new log
     commit_to(self, m.commit)
   end
-  self:send("heartbeat_response", m.from, {
-    session = m.session, round = m.round, sent = m.sent, ahead = m.ahead,
-  })
+  if not m.notice then
+    self:send("heartbeat_response", m.from, { session = m.session, round = m.round, sent = m.sent, ahead = m.ahead })
+  end
 end
 
 -- Chapter 5. The driver has received all of it. A snapshot that only holds what is here already is answered at once,

@@ -113,11 +113,11 @@ function M:broadcast_append()
 end
 
 -- Never more than is known to agree: the follower takes it without looking at its log.
-local function send_heartbeat(self, p)
+local function send_heartbeat(self, p, is_notice)
   p.commit_sent = math.min(p.match, self.commit)
   self:send("heartbeat", p.id, {
     session = p.session, commit = p.commit_sent, round = self.round, sent = self.now,
-    busy = self.busy_until > self.now and self.busy_until - self.now or nil,
+    busy = self.busy_until > self.now and self.busy_until - self.now or nil, notice = is_notice,
     type = nil, from = nil, to = nil, term = nil,
   })
 end
@@ -129,10 +129,11 @@ function M:broadcast_heartbeat()
   self.heartbeat_due = self.now + self.options.heartbeat
 end
 
--- Who has all entries is told at once that they are committed; who has not gets it with the next ones.
+-- A peer that has all entries is told at once that they are committed; the others learn it with the next entries. It
+-- has just answered an append, so another answer would only wake the leader.
 local function tell_commit(self, p)
   if p.match == self.log.last and p.commit_sent < self.commit then
-    send_heartbeat(self, p)
+    send_heartbeat(self, p, true)
   end
 end
 

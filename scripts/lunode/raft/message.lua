@@ -10,7 +10,7 @@
 --                    session, index, reject, hint_index, hint_term: it does not hold the entry at `index`
 -- heartbeat          session, commit, round, sent: the leader's time       (no entries, checks nothing); ahead: it may
 --                    have passed entries that were sent before it; committed: all that is, also what the
---                    receiver has not; busy: for so many seconds the leader may be silent
+--                    receiver has not; busy: for so many seconds the leader may be silent; notice: it needs no response
 -- heartbeat_response session, round, sent, ahead: all as they came; full: its disk soon takes no more entries
 -- snapshot           session, index, log_term, config                      (InstallSnapshot: the driver moves the data)
 -- timeout_now        the leader asks for an election at once (3.10)
@@ -66,7 +66,7 @@ M.fields = {
   },
   heartbeat = {
     session = index, commit = index, round = index, sent = time, ahead = flag, committed = optional_index,
-    busy = optional_time, handicap = optional_index, match = optional_index, match_term = optional_index,
+    busy = optional_time, handicap = optional_index, match = optional_index, match_term = optional_index, notice = flag,
   },
   heartbeat_response = {
     session = index, round = index, sent = time, ahead = flag, full = flag, handicap = optional_index,

@@ -70,24 +70,20 @@ function M:send_all(messages)
   end
 end
 
+local function says_full(_, _, code)
+  return code ~= nil and storage.is_full(code)
+end
+
 ---Whether the disk soon takes no more entries: the store cannot flush, or the reserve of the log is all that is left.
 ---@return boolean
 function M:is_full()
   if self.closed then -- its owner's timers may still ask after a failure has closed the log and the store
     return false
   end
-  local code = self.backlog[1] and "ENOSPC" or nil
-  if not code and self.store then
-    code = select(3, self.store:room())
-  end
-  local receiving = self.store and self.state.copies.receiving
-  if receiving and not storage.is_full(code) then
-    code = select(3, receiving.store:room())
-  end
-  if not storage.is_full(code) then
-    code = select(3, self.storage.log:room(self.reserve, false))
-  end
-  return storage.is_full(code)
+  local store = self.store
+  local receiving = store and self.state.copies.receiving
+  return self.backlog[1] ~= nil or store and says_full(store:room()) or receiving and says_full(receiving.store:room())
+    or says_full(self.storage.log:room(self.reserve, false))
 end
 
 ---Whether this member does not learn for now what is committed: its disk has no room for it, or it is slow, or lags so
