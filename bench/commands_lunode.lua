@@ -3,7 +3,7 @@ local kv = require "lunode.kv"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
 
--- The rate limiter of docs/guide/kv.md.
+-- A rate limiter.
 kv.command("LIMIT", {
   arity = 4, flags = { "write" }, keys = { 1, 1, 1 },
   run = function(ctx, key, max, milliseconds)
