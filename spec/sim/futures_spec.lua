@@ -158,6 +158,19 @@ describe("a future", function()
 end)
 
 describe("marks", function()
+  it("are off for code that uses a service or string.dump, and not for text that mentions them", function()
+    for line, expected in pairs {
+      ['-- unlike require "lunode.service" or string.dump'] = 1, ['print "no lunode.service, no string.dump"'] = 1,
+      ["local _ = false and require('lunode.service')"] = 0, ["local _ = string . dump"] = 0,
+    } do
+      local world, count = sim.new(), 0
+      world.marks = { reached = {}, listener = function() count = count + 1 end }
+      world:node("a", tmp.write(tmp.dir() .. "/a.lua", line .. "\nif true then print() end"))
+      world:run(1)
+      assert.equal(expected, count, line)
+    end
+  end)
+
   it("leave strings, comments, labels and line numbers alone", function()
     local world, lines = sim.new(), {}
     futures.record(world)

@@ -1,6 +1,8 @@
 -- What was typed after `key =` in a config file. Lua reads 10,000 as two values, 2024-06-20 as a subtraction and 007 as
 -- 7, so the parser compares the value with its source.
 
+local tokens = require "lunode.options.tokens"
+
 local M = {}
 
 local ASSIGNMENT = "()%f[%w_]([%a_][%w_]*)%s*=()%f[^=]"
@@ -14,17 +16,8 @@ local function skeleton(text)
     if not first then
       return table.concat(parts) .. text:sub(at)
     end
-    local mark, is_comment, last = text:sub(first, first), text:sub(first, first + 1) == "--", first
-    local level = text:match("^%[(=*)%[", is_comment and first + 2 or first)
-    if level then
-      last = select(2, text:find("]" .. level .. "]", first, true)) or #text
-    elseif is_comment then
-      last = (text:find("\n", first, true) or #text + 1) - 1
-    elseif mark == '"' or mark == "'" then
-      repeat
-        last = text:find("[\\" .. mark .. "]", last + (text:sub(last, last) == "\\" and 2 or 1)) or #text
-      until last == #text or text:sub(last, last) == mark
-    end
+    local mark, is_comment = text:sub(first, first), text:sub(first, first + 1) == "--"
+    local last = tokens.last_byte(text, first)
     local newlines = text:sub(first, last):gsub("[^\n]", "")
     local gap = is_comment and (text:sub(first - 1, last):find "^%d%-%-%d[%d-]*[%s,;]*$" and "!" or " ")
     parts[#parts + 1] = text:sub(at, first - 1) .. (last == first and mark or gap or '""') .. newlines

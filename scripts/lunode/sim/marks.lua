@@ -4,6 +4,7 @@
 -- most of a run, and the debugger needs the hook.
 
 local hash = require "lunode.hash"
+local tokens = require "lunode.options.tokens"
 
 local M = {}
 
@@ -23,18 +24,11 @@ function M.new(identity, text)
   return { number = 1000 + hash.of(0, identity) % 9000, text = text }
 end
 
--- Returns the position of the last byte of the token or comment at `at`. REQUIRES: the source compiles.
-local function token_end(source, at)
-  local level, quote = source:match("^%[(=*)%[", at) or source:match("^%-%-%[(=*)%[", at), source:match("^['\"]", at)
-  if level then
-    return select(2, source:find("]" .. level .. "]", at, true))
-  elseif not quote then
-    return (source:match("^%-%-[^\r\n]*()", at) or source:match("^[%w_]+()", at) or at + 1) - 1
-  end
-  repeat
-    at = source:find("[\\" .. quote .. "]", source:sub(at, at) == "\\" and at + 2 or at + 1)
-  until source:sub(at, at) == quote
-  return at
+-- A service's handlers are suspended after a number of instructions, so marks would change its runs.
+-- Marks also add an upvalue, which a dumped function loses.
+local function forbids_marks(earlier, token)
+  return token:find "^[\"'[=]+lunode%.service[%w_.]*[]\"'=]+$"
+    or token == "dump" and earlier[#earlier] == "." and earlier[#earlier - 1] == "string"
 end
 
 local OPENS = { ["do"] = true, ["function"] = true, ["if"] = true }
@@ -42,12 +36,15 @@ local CLOSES = { ["else"] = true, ["elseif"] = true, ["end"] = true, ["until"] =
 
 -- Marks the first statement of each function and of each arm of an `if`, and the one after an `if`.
 local function instrument(source, file)
-  local pieces, marks, blocks, repeats = { "local _reach, _ENV = reach, globals; " }, {}, {}, {}
+  local pieces, marks, blocks, repeats, earlier = { "local _reach, _ENV = reach, globals; " }, {}, {}, {}, {}
   local at, copied, line, is_branch, in_header = source:find "%S", 1, 1, false, false
   while at do
-    local last = token_end(source, at)
+    local last = tokens.last_byte(source, at)
     local token = source:sub(at, last)
-    if not token:find "^%-%-" then
+    if forbids_marks(earlier, token) then
+      return false
+    elseif not token:find "^%-%-" then
+      earlier[#earlier + 1] = token
       if is_branch and not CLOSES[token] then
         local before, rest = source:sub(copied, at - 1), source:match("[^\n]*", at)
         copied, line, repeats[rest] = at, line + select(2, before:gsub("\n", "")), (repeats[rest] or 0) + 1
@@ -64,7 +61,7 @@ local function instrument(source, file)
   return { source = table.concat(pieces) .. source:sub(copied), marks = marks }
 end
 
-local scripts = {} -- by chunk name and source; false if it does not compile
+local scripts = {} -- by chunk name and source; false if it does not compile or cannot have marks
 
 ---Compiles a script with marks. Returns nothing if the world records none, or if the caller has to compile it as it is.
 ---@param world lunode.sim.world
@@ -74,9 +71,7 @@ local scripts = {} -- by chunk name and source; false if it does not compile
 ---@return function?
 function M.load(world, source, name, globals)
   local marks = world.marks
-  -- A service's handlers are suspended after a number of instructions, so marks would change its runs.
-  -- Marks also add an upvalue, which a dumped function loses.
-  if not marks or source:find "lunode%.service" or source:find "string%.dump" then
+  if not marks then
     return nil
   end
   local key = name .. source
