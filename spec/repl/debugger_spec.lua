@@ -214,6 +214,28 @@ describe("lunode test --repl", function()
     assert.matches("\n2 of 2 matching records\n", out)
   end)
 
+  it("follows recent causes without watching the whole run, and still finds an early one", function()
+    tmp.write(dir .. "/x_spec.lua", [[local hooked = debug.gethook
+      sim_it("long", function(world)
+        world:node("a", function()
+          local task = require "lunode.task"
+          task.spawn(function()
+            print "early"
+            task.sleep(5)
+            print "late"
+          end)
+          task.spawn(function() for _ = 1, 3000 do task.sleep(0.001) end end)
+        end)
+        world:run(1)
+        io.write(hooked() and "watched\n" or "")
+        world:run(9)
+      end)]])
+    local out = debug_test("long", "go(2.9) why()")
+    assert.matches("a timer fires\n +runs x_spec.lua:10", out)
+    assert.not_matches("watched", out)
+    assert.matches("watched.*early.*a timer fires.*late", (debug_test("long", "go(5) why()")))
+  end)
+
   it("saves a session as a spec that replays the test's seed", function()
     results("keeps", 'go(0.25)\nserver.count + #h.operations\nsave "saved_spec.lua"')
     assert.matches("assert.same%({ %d }, { server.count", tmp.read(dir .. "/saved_spec.lua"))

@@ -7,11 +7,15 @@ local traces = require "lunode.sim.trace"
 local M = {}
 
 local OUTCOMES = { invoke = true, ok = true, failed = true, unknown = true, print = true, error = true }
+-- The line hook makes a replay many times slower, and most causes are recent. So it covers only the last events, and
+-- more of them if that was not enough.
+local HOOKED_SHARES = { 1 / 32, 1 / 6, 1 }
+local MIN_HOOKED = 500 -- events
 
 -- Each life of a node has an entry in `loops`, with the state of its loop before the current event.
 local function step_of_turn(state, world, loop)
   local known = state.loops[loop]
-  local step = { t = world.now, node = loop.node.name, files = {}, records = {} }
+  local step = { t = world.now, node = loop.node.name, files = {}, records = {}, is_partial = not state.is_hooked }
   if not known.step then
     step.text = "starts"
   elseif known.arrivals[1] and not known.is_suspended then
@@ -19,6 +23,7 @@ local function step_of_turn(state, world, loop)
     step.text, step.cause, step.arrivals, known.arrivals = last.text, last.cause, known.arrivals, {}
   elseif known.due >= 0 and known.due <= world.now then
     step.text, step.cause = "a timer fires", state.last_of[state.threads[1] or false]
+    step.is_partial = step.is_partial or state.threads[1] ~= nil and not step.cause
   else
     return known.step
   end
@@ -94,24 +99,41 @@ local function describe(step)
   return table.concat(lines, "\n")
 end
 
----@param timeline lunode.repl.timeline
----@param limit integer  of steps
----@return string  the steps, oldest first
-function M.explain(timeline, limit)
-  local state = { loops = {}, senders = {}, last_of = {}, places = {}, threads = {}, latest = nil }
-  timeline:replay(timeline.at, function(records)
-    add_event(state, timeline.world, records)
-  end, function(file, line)
+-- Returns the latest step. Steps whose lines or cause may lie before the event `first` have `is_partial`.
+local function replay(timeline, first)
+  local state = { loops = {}, senders = {}, last_of = {}, places = {}, threads = {}, latest = nil, is_hooked = false }
+  local function on_line(file, line)
     local thread = coroutine.running()
     state.places[#state.places + 1] = { file = file, line = line }
     if thread ~= timeline.thread and thread ~= state.threads[#state.threads] then
       table.insert(state.threads, thread)
     end
-  end)
-  local texts, step = {}, state.latest
-  while step and #texts < limit do
-    table.insert(texts, 1, describe(step))
-    step = step.cause
+  end
+  timeline:replay(timeline.at, function(records)
+    add_event(state, timeline.world, records)
+    if timeline.at == first then
+      state.is_hooked = true
+      timeline:watch(on_line) -- until the replay ends
+    end
+  end, first <= 0 and on_line or nil)
+  return state.latest
+end
+
+---@param timeline lunode.repl.timeline
+---@param limit integer  of steps
+---@return string  the steps, oldest first
+function M.explain(timeline, limit)
+  local texts, step
+  for _, share in ipairs(HOOKED_SHARES) do
+    local first, is_partial = math.floor(timeline.at * (1 - share)) - MIN_HOOKED, false
+    texts, step = {}, replay(timeline, first)
+    while step and #texts < limit do
+      table.insert(texts, 1, describe(step))
+      step, is_partial = step.cause, is_partial or step.is_partial
+    end
+    if first <= 0 or not is_partial then
+      break
+    end
   end
   if step then
     table.insert(texts, 1, ("… why(%d) shows earlier steps"):format(3 * limit))
