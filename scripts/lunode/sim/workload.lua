@@ -9,9 +9,10 @@ local histories = require "lunode.sim.history"
 
 local M = {}
 
-local OPTIONS = fields.set "check clients protocol"
+local OPTIONS, LIMITS = fields.set "check clients protocol", fields.set "steps configurations"
 -- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
 local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
+local CLIENTS_PER_KEY = 6 -- it is also exponential in concurrent writes
 local RECOVERY, SETTLE = 60, 3 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
@@ -57,7 +58,7 @@ local function new_plan(world, addresses, model, protocol, clients)
     reads = 0, -- pipelines of final reads that have succeeded
     visits = {}, -- of those reads to each member: {address, client, is_done, error}
   }
-  local lanes, serial = {}, 0 -- each position in a pipeline has its own key, which keeps the checker's search small
+  local lanes, serial = {}, 0 -- each group of clients has its own key for each position in a pipeline
 
   function plan.now()
     return world.now
@@ -69,6 +70,9 @@ local function new_plan(world, addresses, model, protocol, clients)
     local node = world:get("client" .. number)
     return node.boot > 1 and ("%s.%d"):format(node.name, node.boot) or node.name,
       type(protocol) == "function" and code.adopt(protocol, node)
+  end
+  function plan.lane_of(number, position)
+    return (number - 1) // CLIENTS_PER_KEY .. "/" .. position
   end
   function plan.next_key(lane)
     if not lanes[lane] or lanes[lane].uses >= PER_KEY then
@@ -150,7 +154,9 @@ end
 ---every member, and stops them. Raises an error if the history is not linearizable, if writes or reads do not succeed
 ---within a minute, or if a member has exited or does not answer. A member may refuse calls, or be down because of the
 ---test.
-function methods:check()
+---@param limits? { steps: integer?, configurations: integer? }  of the search, as for `history:check`
+function methods:check(limits)
+  fields.check("workload:check", limits or {}, LIMITS, 2)
   local world, plan = self.world, self.plan
   if plan.unread then
     error("workload:check was called before", 2)
@@ -168,7 +174,7 @@ function methods:check()
     progress = plan.reads
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or progress == plan.reads
-  local ok, why, verdict = self.history:check(self.model)
+  local ok, why, verdict = self.history:check(self.model, limits --[[@as table]])
   local broken = find_broken_member(world, plan)
   if verdict == "EVIOLATED" then
     error(why, 2)

@@ -53,7 +53,8 @@ return function(plan, number)
   local connections, at = {}, loop.random(1, #plan.addresses)
 
   local function operate(lane, address, is_new)
-    local key, serial = plan.next_key(lane)
+    local shared_lane = plan.lane_of(number, lane)
+    local key, serial = plan.next_key(shared_lane)
     local is_write = loop.random(1, 2) == 1
     local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. serial) or nil ---@type any
     if value and model.write == "write" and traffic.value_size and plan.is_stormy() and loop.random(1, 2) == 1 then
@@ -66,7 +67,7 @@ return function(plan, number)
       own:close()
     end
     if is_write then
-      plan.count_write(lane, err)
+      plan.count_write(shared_lane, err)
     end
     return err
   end
