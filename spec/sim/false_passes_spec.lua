@@ -72,6 +72,30 @@ describe("workload:check", function()
     assert.equal("EUNDECIDED", (select(3, workload.history:check "register")))
   end)
 
+  for _, model in ipairs { "register", "counter", "set", "list" } do
+    it("decides a correct and a faulty " .. model .. " with 30 clients", function()
+      local function run(lost, limits)
+        local world, data, writes = sim.new(), {}, 0
+        local function protocol(_, name, key, value)
+          local loop, task = require "lunode.loop", require "lunode.task"
+          task.sleep(loop.random(1, 50) / 1000)
+          local old = data[key]
+          writes = writes + (value and 1 or 0)
+          if name ~= "read" and writes % 5 ~= lost then
+            data[key] = model == "register" and value or model == "counter" and (old or 0) + value
+              or table.move({ value }, 1, 1, #(old or {}) + 1, { table.unpack(old or {}) })
+          end
+          task.sleep(loop.random(1, 50) / 1000)
+          return old
+        end
+        cluster_of(world):workload(model, { clients = 30, protocol = protocol }):check(limits)
+      end
+      run(nil, { steps = 100000 })
+      assert.error_matches(function() run(0, { steps = 100000 }) end, "is not linearizable")
+      assert.error_matches(function() run(nil, { steps = 1 }) end, "is undecided")
+    end)
+  end
+
   it("accepts members that refuse calls, or that the test has stopped", function()
     check(nil, 'if self.id ~= "n1" then return nil, "not the leader" end')
     check(nil, nil, function(world) world:crash "n2" world:get("n3"):signal "TERM" end)
@@ -178,6 +202,29 @@ describe("the runner", function()
     } do
       kit.has(text, out)
     end
+  end)
+
+  it("warns of a swallowed assertion and of a refused reload, even in one seed", function()
+    tmp.write(kit.dir .. "/node.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
+    local out = kit.passes([[sim_it("a", { seeds = 3 }, function(world)
+      world:node("a", function()
+        coroutine.resume(coroutine.create(function() assert.not_equal(2, world.seed) end))
+        pcall(function() assert.equal(1, 2) end)
+      end)
+      coroutine.resume(coroutine.create(function() assert.equal(1, 2) end))
+      assert.has_error(function() assert.equal(1, 2) end)
+      local cluster = world:cluster("node.lua", 1)
+      world:run(1)
+      cluster:reload(world.seed == 3 and "missing.lua" or nil)
+      world:fault { kind = "pause", nodes = { "n1" }, duration = 1 }
+      cluster:reload()
+    end)]], "1 passed")
+    kit.has("in seed 2, the assertion at spec/x_spec.lua:3 failed", out)
+    kit.has("in seed 1, the assertion at spec/x_spec.lua:4 failed", out)
+    kit.has("in seed 1, the assertion at spec/x_spec.lua:6 failed", out)
+    kit.has("in seed 1, cluster:reload skipped n1", out)
+    assert.not_matches("x_spec.lua:7", out)
+    assert.matches("in seed 3, cluster:reload was refused: n1: [^\n]*missing.lua", out)
   end)
 
   it("reports the earliest violation, the missing element and the events that carried it", function()

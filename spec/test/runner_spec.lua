@@ -77,6 +77,14 @@ describe("a run of specs", function()
     fails('it("a", function() end)', 'no test has "zzz" in its name', "0 passed, 0 failed\n", { "--filter", "zzz" })
   end)
 
+  it("adds up repeated filters and tags, as busted does", function()
+    local spec = 'for _, name in ipairs { "a #x", "b #y", "c" } do it(name, function() end) end'
+    kit.passes(spec, "2 passed", { "--filter", "a", "--filter", "b" })
+    kit.passes(spec, "2 passed", { "--tags", "x", "--tags", "y" })
+    kit.passes(spec, "1 passed", { "--exclude-tags", "x", "--exclude-tags", "y" })
+    fails(spec, 'no test has "d" or "e" in its name', "0 passed, 0 failed\n", { "--filter", "d", "--filter", "e" })
+  end)
+
   it("fails where a spec ends its process, whatever the exit code, and runs the other files", function()
     local others = 'it("c", function() end)'
     for _, how in ipairs { "os.exit(0)", "os.exit(0, true)", "os.exit(7)", 'os.execute("kill -KILL $PPID")' } do

@@ -13,6 +13,7 @@ local M = {}
 ---@field flag? boolean  it takes no value
 ---@field optional? boolean  it takes a value only after `=`; without one it is true
 ---@field if_missing? string  stands in for a missing value
+---@field repeats? boolean  `parse` returns a list, and the lists of a repeated option are joined
 ---@field take? fun(text: string)  replaces `parse` for an option that can be repeated
 
 M.FLAG = { flag = true }
@@ -77,8 +78,9 @@ function M.scan(words, known, i, given, if_unknown)
     if option.take then
       return option.take(text)
     end
-    given[syntax.name] = option.parse(text)
-      or M.refuse(words, "%s: %q is not acceptable; give %s", word, text, option.accepts)
+    local value = option.parse(text) or M.refuse(words, "%s: %q is not acceptable; give %s", word, text, option.accepts)
+    local earlier = option.repeats and given[syntax.name]
+    given[syntax.name] = earlier and table.move(value, 1, #value, #earlier + 1, earlier) or value
   end))
 end
 

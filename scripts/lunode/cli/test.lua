@@ -15,7 +15,7 @@ current directory if it contains a spec file). Each file runs in its own process
 can wait, and it can run the event loop itself. See docs/testing.md.
 
 options:
-  --filter PATTERN   run only tests whose full name matches this Lua pattern
+  --filter PATTERN   run only tests whose full name matches this Lua pattern (repeatable)
   --tags TAG,…       run only tests with one of these #tags in their full name
   --exclude-tags TAG,…
                      skip tests with one of these #tags
@@ -77,7 +77,7 @@ local function seeds(text)
 end
 
 local function pattern(text)
-  return pcall(string.find, "", text) and text or nil
+  return pcall(string.find, "", text) and { text } or nil
 end
 
 local function ids(text)
@@ -107,9 +107,9 @@ end
 local SEED = "an integer from 0 to 9223372036854775807"
 
 local OPTIONS = {
-  filter = { parse = pattern, accepts = "a Lua pattern (escape a literal ( or % with %)" },
-  tags = { parse = tags, accepts = "names such as slow,net" },
-  ["exclude-tags"] = { parse = tags, accepts = "names such as slow,net" },
+  filter = { parse = pattern, repeats = true, accepts = "a Lua pattern (escape a literal ( or % with %)" },
+  tags = { parse = tags, repeats = true, accepts = "names such as slow,net" },
+  ["exclude-tags"] = { parse = tags, repeats = true, accepts = "names such as slow,net" },
   repl = { flag = true },
   jobs = { parse = integer(1, 256), accepts = "an integer from 1 to 256" },
   timeout = { parse = seconds, accepts = "seconds, at most 86400" },
@@ -197,7 +197,7 @@ local function finish(total, interrupted, settings, report)
     return 130
   elseif total.passed + total.failed + total.skipped == 0 then
     local kind = settings["for"] and "sim_it test" or "test"
-    complain(settings.filter and ("no %s has %q in its name"):format(kind, settings.filter)
+    complain(settings.filter and ('no %s has "%s" in its name'):format(kind, table.concat(settings.filter, '" or "'))
       or (settings.tags or settings["exclude-tags"]) and ("the tags select no %s"):format(kind)
       or ("these files contain no %ss"):format(kind))
     return 1

@@ -104,6 +104,8 @@ local function reload_member(world, id)
     node:signal "HUP"
     world:run_until(function() return member.reloaded or member_of(node) ~= member end)
     return type(member.reloaded) == "string" and ("%s: %s"):format(id, member.reloaded) or nil
+  elseif node.state == "paused" then
+    world.warnings.paused = ("cluster:reload skipped %s, which was paused and keeps its old code"):format(id)
   end
 end
 
@@ -146,6 +148,8 @@ function methods:reload(path, options)
       for i, other in ipairs(chosen) do
         self.configs[other].file = previous[i]
       end
+      local subject = "reload " .. (path or ""):match "[^/]*$" -- each seed may have its own directory
+      self.world.warnings[subject] = "cluster:reload was refused: " .. err:match "^[^\n]*"
       return nil, err
     end
   end

@@ -46,6 +46,7 @@ local M = {}
 ---@field steps integer  events so far
 ---@field counts {faults: integer, succeeded: integer, before_faults: integer?, until_calm: integer}  for the runner's
 ---  report: faults, and the successful operations of histories in all, before the first fault and until the last
+---@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field member_ids string[]?  of `world:cluster`
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
@@ -124,6 +125,7 @@ function M.new(options)
     processes = {}, -- of histories, as a set of names
     reached = {}, -- the conditions of `sometimes`, by name
     exercised = {},
+    warnings = {},
     unchecked_histories = {}, -- as a set
     planned_at = nil, -- when explore or swarm was last called
     counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },

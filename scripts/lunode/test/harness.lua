@@ -11,6 +11,9 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
+---@type fun()?
+M.on_assertion = nil -- called when an assertion fails, before anything can catch its error
+
 M.pass = 1 -- over the files: `--repl` makes two
 M.simulated = {} ---@type table<function, true>  the functions of sim_it tests
 
@@ -29,7 +32,7 @@ local HOSTED = {
 ---@class lunode.test.file_options
 ---@field file string      path of the spec file
 ---@field timeout number   seconds for each test
----@field filter? string   Lua pattern: only tests with it in their full names
+---@field filter? string[]  Lua patterns: only tests with one of them in their full names
 ---@field tags? string[]   only tests with one of these `#tags` in their full names
 ---@field exclude_tags? string[]
 ---@field files? string[]  with `repl`, in place of `file`
@@ -194,13 +197,20 @@ end
 local function new_busted(options)
   busted = require "busted.core"()
   wrap_safe()
+  local raise = busted.fail
+  function busted.fail(...)
+    if M.on_assertion then
+      M.on_assertion()
+    end
+    return raise(...)
+  end
   require "busted"(busted)
   busted.randomize = options.shuffle ~= nil
   busted.randomseed = options.shuffle
   require "busted.modules.filter_loader"()(busted, {
     tags = options.tags or {},
     excludeTags = options.exclude_tags or {},
-    filter = options.filter and { options.filter } or {},
+    filter = options.filter or {},
     filterOut = {},
   })
   for _, descriptor in ipairs((options.share or options.repl) and { "it", "pending" } or {}) do

@@ -45,7 +45,7 @@ local KILL_AFTER = 3
 ---@class lunode.test.run_options
 ---@field jobs integer
 ---@field timeout number    seconds for each test
----@field filter? string
+---@field filter? string[]
 ---@field tags? string[]
 ---@field exclude_tags? string[]
 ---@field shuffle? integer  seed

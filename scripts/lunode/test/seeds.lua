@@ -88,6 +88,17 @@ local function check_finished(world)
   properties.finish(world)
 end
 
+-- A spec may catch a failed assertion on purpose, so this only warns. In the test's own coroutine, that is the rule.
+local function watch_assertions(world)
+  local thread = coroutine.running()
+  function harness.on_assertion()
+    if world.current or coroutine.running() ~= thread then
+      local place = body.place()
+      world.warnings[place] = ("the assertion at %s failed, and its error was caught"):format(place)
+    end
+  end
+end
+
 ---@return lunode.test.attempt
 local function attempt(self, seed, keep, records, attach)
   body.extend()
@@ -96,6 +107,7 @@ local function attempt(self, seed, keep, records, attach)
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = require("lunode.sim").new(options), late = false }
   result.world:on_load(keep_tasks)
+  watch_assertions(result.world)
   if attach then
     attach(result.world)
   end
@@ -120,7 +132,7 @@ local function attempt(self, seed, keep, records, attach)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
   ok = try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world)
-  decide.undecided_passes = false
+  decide.undecided_passes, harness.on_assertion = false, nil
   if ok then
     return result
   elseif is_pending(result.err) then
@@ -266,6 +278,7 @@ local function run_once(self, name, seed, future)
   channel.emit {
     kind = future and "future" or "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),
     exercised = msgpack.map(world.exercised), failed = result.failed,
+    seed = seed, warnings = not result.failed and msgpack.map(world.warnings) or nil,
     counts = {
       histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
       violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,

@@ -11,7 +11,7 @@ local MAX_LISTED = 40 -- tests; a longer list would bury the result of the run
 ---@field seeds integer
 ---@field failed boolean?
 ---@field futures integer
----@field warning string?
+---@field warnings table<string, string>  by subject
 ---@field cpu number  seconds
 ---@field reached table<string, boolean>  the conditions of world:sometimes
 ---@field exercised table<string, boolean>  as in a world
@@ -36,13 +36,17 @@ function methods:add(file, event)
   local title = ("%s: %s"):format(file, event.name)
   local test = self.tests[title]
   if not test then
-    test = { title = title, seeds = 0, futures = 0, cpu = 0, reached = {}, exercised = {}, counts = {} }
+    test = { title = title, seeds = 0, futures = 0, cpu = 0, reached = {}, exercised = {}, counts = {}, warnings = {} }
     self.tests[title], self.count = test, self.count + 1
   end
   local seeds = event.kind == "seed" and 1 or 0
   self.seeds, self.cpu = self.seeds + seeds, self.cpu + event.cpu
   test.seeds, test.futures, test.cpu = test.seeds + seeds, test.futures + 1 - seeds, test.cpu + event.cpu
-  test.failed, test.warning = test.failed or event.failed, test.warning or event.warning
+  test.failed, test.warnings.futures = test.failed or event.failed, test.warnings.futures or event.warning
+  for subject, text in pairs(event.warnings or {}) do
+    test.warnings[subject] = test.warnings[subject]
+      or ("in %sseed %d, %s"):format(seeds == 0 and "a future of " or "", event.seed, text)
+  end
   for name, count in pairs(event.counts) do
     test.counts[name] = (test.counts[name] or 0) + count
   end
@@ -75,7 +79,9 @@ function methods:lines(is_search)
     local test = self.tests[title]
     lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
       .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
-    lines[#lines + 1] = test.warning and "  " .. test.warning or nil
+    for _, subject in ipairs(sorted.keys(test.warnings)) do
+      lines[#lines + 1] = "  " .. test.warnings[subject]
+    end
     for _, name in ipairs(sorted.keys(test.reached)) do
       lines[#lines + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
     end
