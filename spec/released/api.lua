@@ -23,7 +23,7 @@ local function arity(arguments)
       return required, MANY
     end
     accepted = accepted + 1
-    required = argument:find "%?$" and required or accepted
+    required = argument:find "%?$" and required or required + 1
   end
   return required, accepted
 end

@@ -78,7 +78,7 @@ local function member_of(self, what)
 end
 
 ---Accepts clients at `address`, with the callbacks and options of `tcp_server.listen`. Call it in `start`.
----@param name string  optional: a setting of the type "port", which has the number of another port on the same host
+---@param name? string  a setting of the type "port", which has the number of another port on the same host
 ---@param callbacks lunode.server_options
 ---@overload fun(self: lunode.node.self, callbacks: lunode.server_options)
 function api:listen(name, callbacks)
@@ -86,7 +86,7 @@ function api:listen(name, callbacks)
 end
 
 ---Answers RPC clients at `address`, as `rpc.serve` does. Call it in `start`; a port has either this or `listen`.
----@param name string  optional, as for `listen`
+---@param name? string  as for `listen`
 ---@param handlers table<string, fun(ctx: lunode.rpc.context, ...): ...>
 ---@overload fun(self: lunode.node.self, handlers: table<string, fun(ctx: lunode.rpc.context, ...): ...>)
 function api:serve(name, handlers)
@@ -94,7 +94,7 @@ function api:serve(name, handlers)
 end
 
 ---Receives UDP datagrams at `address`. Call it in `start`.
----@param name string  optional, as for `listen`
+---@param name? string  as for `listen`
 ---@param callbacks lunode.udp_options
 ---@return lunode.udp_socket
 ---@overload fun(self: lunode.node.self, callbacks: lunode.udp_options): lunode.udp_socket
