@@ -633,8 +633,25 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
       end)
     end
 
-    for _, zeros in ipairs { 0, 4096 } do
-      it(("is not confused with one that has %d zeros for the first of two unsynced logs"):format(zeros), function()
+    -- What LevelDB appends to the MANIFEST for a compaction includes the sequence number of the latest write.
+    local function last_sequence_record(sequence)
+      local body, crc = string.char(1, 4, sequence), 0xffffffff -- a whole record, the tag, a varint
+      for i = 1, #body do
+        crc = crc ~ body:byte(i)
+        for _ = 1, 8 do
+          crc = crc >> 1 ~ (crc & 1) * 0x82f63b78
+        end
+      end
+      crc = crc ~ 0xffffffff
+      return ("<I4I2"):pack((crc >> 15 | crc << 17) + 0xa282ead8 & 0xffffffff, #body - 1) .. body
+    end
+
+    for _, case in ipairs {
+      { "no bytes", 0, "" }, { "zeros", 4096, "" },
+      engine == "leveldb" and { "a compaction's record and no bytes", 0, last_sequence_record(127) } or nil,
+    } do
+      local what, zeros, record = table.unpack(case)
+      it(("is not confused with one that has %s for the first of two unsynced logs"):format(what), function()
         local dir = tmp.dir() .. "/data"
         local s, err, code = store.open(dir, { engine = engine })
         if code == "ENOSYS" then
@@ -657,7 +674,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         local second = find(dir .. "/db/*.log")
         local unsynced = tmp.read(second)
         s:close()
-        tmp.write(manifest, before)
+        tmp.write(manifest, before .. record)
         tmp.write(log, ("\0"):rep(zeros))
         tmp.write(second, unsynced)
         for _ = 1, 2 do

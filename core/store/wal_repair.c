@@ -167,8 +167,11 @@ static void on_batch(struct repair *r, struct file *f, const struct ln_buffer *r
         sequence = le64toh(sequence);
     }
     f->hole |= sequence == 0 || (r->next > 0 && sequence != r->next);
-    /* A power failure can leave a log without any of its batches, and the next log intact. */
-    f->hole |= r->next == 0 && f != r->logs && sequence > r->last + 1;
+    /* A power failure can leave a log without any of its batches, and the next log intact. With
+     * LevelDB, `last` cannot show that gap, because it also counts writes that were only in logs.
+     * But LevelDB leaves an empty log only when it opens or is told to compact, and in both cases
+     * the MANIFEST retires that log before the next write. So the earlier log has lost batches. */
+    f->hole |= r->next == 0 && f != r->logs && (!r->rocksdb || sequence > r->last + 1);
     if (f->hole) { /* an old block has lower numbers */
         f->damaged |= count == 0 && sequence > r->next;
         return;
