@@ -100,6 +100,18 @@ describe("a damaged log", function()
     assert.equal(2000, report.last)
   end)
 
+  it("opens if the damage is in the header of a segment that was never used", function()
+    local last = assert(log.check(dir)).segments
+    tmp.write(segment(dir, last + 1), ("\0"):rep(65536))
+    flip(segment(dir, last + 1), 20)
+    assert.is_true(assert(log.check(dir)).ok)
+    local h = open(dir)
+    assert.equal(2000, h:last())
+    h:close()
+    flip(segment(dir, last), 20)
+    assert.equal("ECORRUPT", select(3, log.open(dir)))
+  end)
+
   it("whose tail is torn opens without it", function()
     local h = open(dir)
     append(h, 3)

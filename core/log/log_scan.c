@@ -245,6 +245,17 @@ static int follows(struct ln_log_scan *s, uint64_t number, const struct ln_log_h
     return rc == LN_ECORRUPT && s->go_on ? LN_OK : rc;
 }
 
+/* A header only repeats what the segments before it say, so nothing is lost with one that only
+ * zeros follow. If records were zeroed there, the mark or a later segment shows it. */
+static int ignore_if_unused(struct ln_log_window *w, uint64_t number, enum head *head) {
+    struct ln_log_search q = {.window = *w, .number = number};
+    int rc = ln_log_search(&q, LN_LOG_HEADER);
+    *w = q.window;
+    if (q.nonzero_end == 0 && w->size > LN_LOG_HEADER)
+        *head = HEAD_ZERO;
+    return rc;
+}
+
 /* Into the next segment, where it follows this one. */
 static int join(struct ln_log_scan *s, bool *joined) {
     struct ln_log_window w;
@@ -257,6 +268,8 @@ static int join(struct ln_log_scan *s, bool *joined) {
     if (rc != LN_OK)
         return rc == -ENOENT && s->go_on ? LN_OK : rc;
     rc = read_head(&w, number, &header, &head);
+    if (rc == LN_OK && head == HEAD_BAD)
+        rc = ignore_if_unused(&w, number, &head);
     if (rc == LN_OK)
         rc = follows(s, number, &header, head, skipped, joined);
     if (rc != LN_OK || !*joined) {
