@@ -7,12 +7,12 @@
 local buggify = require "lunode.buggify"
 local founding = require "lunode.raft.founding"
 local loop = require "lunode.loop"
+local pieces = require "lunode.raft.pieces"
 local stores = require "lunode.store"
 
 local M = {}
 
 local DATA = "data-0" -- as a member names it
-local CHUNK = 128 << 10 -- bytes; members of every release refuse a larger snapshot chunk (pieces.lua)
 local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that gather before they are written
 
 ---@class lunode.raft.adopt_options
@@ -25,7 +25,7 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 ---@field address string
 ---@field is_left? fun(row: string): boolean  rows that stay behind, as those about members of another cluster
 ---@field state? fun(): string?, string?  iterates over the state, if that is not in `rows`
----@field pieces? fun(): string?, string?  the same for a snapshot: its pieces in order, of any size
+---@field pieces? fun(): string?  the same for a snapshot: its pieces in order, of any size
 ---@field more? string[]  rows that it gets besides: row, value, row, …
 
 local function copy_rows(from, to, is_left)
@@ -75,11 +75,9 @@ local function found(options)
   local rows = options.rows
   rows:delete_range ""
   local chunks = 0
-  for _, piece in options.pieces or function() end do
-    for at = 1, #piece, CHUNK do
-      chunks = chunks + 1
-      rows:put("chunk/restored/" .. (">I4"):pack(chunks), piece:sub(at, at + CHUNK - 1))
-    end
+  for chunk in pieces.split(options.pieces or "") do
+    chunks = chunks + 1
+    rows:put("chunk/restored/" .. (">I4"):pack(chunks), chunk)
   end
   founding.found_alone(rows, {
     cluster = options.cluster, id = options.id, address = options.address, index = options.index,

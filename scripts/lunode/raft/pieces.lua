@@ -77,27 +77,26 @@ end
 
 -- ---------------------------------------------------------------- made
 
--- Pieces of even size, of whatever the state machine gives.
-local function pieces(given)
+---Splits a snapshot into chunks of equal size, except for the last. Members of every release refuse larger ones.
+---@param given string|fun(): string?  the snapshot, or an iterator over its parts
+---@return fun(): string?
+function M.split(given)
   local next_bytes = type(given) == "function" and given or nil
-  local rest = next_bytes and "" or given
+  local bytes, at = next_bytes and "" or given, 1
   return function()
-    while next_bytes and #rest < PIECE do
-      local bytes = next_bytes()
-      if bytes == nil then
-        next_bytes = nil
-      elseif type(bytes) == "string" then
-        rest = rest .. bytes
+    local parts, room = {}, PIECE
+    while bytes and room > 0 do
+      if at <= #bytes then
+        local part = bytes:sub(at, at + room - 1)
+        parts[#parts + 1], at, room = part, at + #part, room - #part
       else
-        error("a snapshot must produce strings, not " .. type(bytes), 0)
+        bytes, at = next_bytes and next_bytes(), 1
+        if bytes ~= nil and type(bytes) ~= "string" then
+          error("a snapshot must produce strings, not " .. type(bytes), 0)
+        end
       end
     end
-    if rest == "" then
-      return nil
-    end
-    local piece = rest:sub(1, PIECE)
-    rest = rest:sub(PIECE + 1)
-    return piece
+    return parts[1] and table.concat(parts)
   end
 end
 
@@ -158,7 +157,7 @@ function methods:make()
     driver:fail("the state machine's snapshot is neither a string nor a function that returns strings")
     return false
   end
-  self.making = { next = pieces(given), meta = driver:describe(storage.new_name(driver)) }
+  self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)) }
   make_more(self, self.making)
   return true
 end

@@ -62,7 +62,8 @@ local function bootstrap(own, rows, header, options)
   local ok, failure = adopt.run {
     rows = rows, log = log, dir = options.dir, index = math.max(header[2], 1), cluster = options.cluster,
     id = options.id, address = options.init[options.id],
-    [options.is_store and "state" or "pieces"] = function()
+    pieces = not options.is_store and function() return (select(2, scan())) end or nil,
+    state = function()
       local row, value = scan()
       return row and row:sub(#ROW + 1), value
     end,
