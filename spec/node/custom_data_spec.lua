@@ -113,7 +113,7 @@ describe("the data of a custom node", function()
       end
       local member = run("a", '"a"')
       says(0, "", "attach", "data", "-e", "self.store:put('own', 'mine')")
-      says(0, "backed up", "backup", "data", "out")
+      says(0, "backed up .* rows, [^,]+, in ", "backup", "data", "out")
       stop(member)
       says(0, "no damage", "check", "out")
       assert(os.rename(dir .. "/data", dir .. "/old"))

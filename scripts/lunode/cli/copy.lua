@@ -34,8 +34,9 @@ end
 ---@return string
 function M.summary(what, result, seconds)
   local tail = (result.entries or 0) > 0 and (" and %s of the log"):format(files.count(result.entries, "entry")) or ""
-  return ("%s: %s%s, %s, up to entry %d, in %.1f s"):format(what, files.count(result.rows, "row"), tail,
-    files.size(result.bytes), result.index, seconds)
+  local entry = result.index > 0 and (", up to entry %d"):format(result.index) or "" -- a custom node's store has no log
+  return ("%s: %s%s, %s%s, in %.1f s"):format(what, files.count(result.rows, "row"), tail,
+    files.size(result.bytes), entry, seconds)
 end
 
 ---Writes a snapshot to a new data directory, and shows the progress. Runs in a task.
