@@ -234,3 +234,159 @@ describe("a member whose log is lost while another voter is replaced", function(
     end)
   end
 end)
+
+describe("a member that has lost changes of the membership with its log", function()
+  local function change(cluster, leader, kind, id)
+    assert.is_nil(cluster:change(leader, { kind = kind, id = id, address = kind == "add" and id .. ":7001" or nil }))
+    cluster.world:run(0.5)
+  end
+
+  local function add(cluster, leader, id)
+    cluster.kit:add(id, nil)
+    change(cluster, leader, "add", id)
+    cluster.world:run(1)
+    change(cluster, leader, "promote", id)
+  end
+
+  -- Only `holders` and `odd` get a write. Then `odd` loses its log, and meets only the members that lag.
+  local function assert_abstains(cluster, odd, holders, lagging)
+    local world = cluster.world
+    for _, name in ipairs(lagging) do
+      world:kill(name)
+    end
+    assert(cluster:append(holders[1], "k", "precious"))
+    for _, name in ipairs { odd, table.unpack(holders) } do
+      world:kill(name)
+    end
+    LOSSES.deleted(cluster, odd)
+    for _, name in ipairs { odd, table.unpack(lagging) } do
+      world:restart(name)
+    end
+    world:run(4)
+    assert.equal("outdated", cluster:state(odd))
+    assert.is_nil(cluster:node(odd).health.floor)
+    for _, name in ipairs(holders) do
+      world:restart(name)
+    end
+    cluster.names = table.move(holders, 1, #holders, #lagging + 2, { odd, table.unpack(lagging) })
+    assert_all_have(cluster, "vprecious")
+  end
+
+  sim_it("counts no majority of the voters that it remembers", SEEDS, function(world)
+    local cluster = kit.start(world, "kv")
+    local leader, odd, other = cluster:roles()
+    add(cluster, leader, "n4")
+    add(cluster, leader, "n5")
+    change(cluster, leader, "transfer", "n4")
+    assert_abstains(cluster, odd, { "n4", "n5" }, { leader, other })
+  end)
+
+  sim_it("abstains if it has joined, and remembers no voter", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 2 })
+    local leader, other = cluster:roles()
+    add(cluster, leader, "n3")
+    assert_abstains(cluster, "n3", { leader }, { other })
+  end)
+
+  sim_it("heals if it has joined, and its store is ahead of what it remembers", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 2 })
+    add(cluster, cluster:roles(), "n3")
+    cluster:node("n3").cluster.storage.put_checkpoint = function() end -- as if it crashed right after the flush
+    cluster:reopen("n3", function()
+      LOSSES.deleted(cluster, "n3")
+    end)
+    cluster.names = { "n1", "n2", "n3" }
+    assert_all_have(cluster, "v")
+  end)
+
+  sim_it("heals if it has founded the cluster alone", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 1 })
+    add(cluster, "n1", "n2")
+    add(cluster, "n1", "n3")
+    assert_abstains(cluster, "n1", { "n2" }, { "n3" })
+  end)
+
+  sim_it("names `recover` if it turns out to be the only voter", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 1 })
+    cluster.kit:add("n2", nil)
+    change(cluster, "n1", "add", "n2")
+    world:run(1)
+    world:kill "n1"
+    LOSSES.deleted(cluster, "n1")
+    world:restart "n1"
+    world:run(4)
+    assert.matches("run `lunode cluster recover DATA`", cluster:node("n1").health:problem(), 1, true)
+  end)
+
+  sim_it("does not rely on half of the voters, who may have missed a change", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 4 })
+    local leader, odd, a, b = cluster:roles()
+    cluster.kit:add("n5", nil)
+    change(cluster, leader, "add", "n5")
+    world:run(1)
+    world:partition { { a, b }, { leader, odd, "n5" } }
+    change(cluster, leader, "promote", "n5")
+    world:heal()
+    assert_abstains(cluster, odd, { leader, "n5" }, { a, b })
+  end)
+
+  sim_it("heals if all other voters were replaced", SEEDS, function(world)
+    local cluster = kit.start(world, "kv")
+    local leader, odd, other = cluster:roles()
+    add(cluster, leader, "n4")
+    add(cluster, leader, "n5")
+    change(cluster, leader, "transfer", "n4")
+    for _, name in ipairs { leader, other } do
+      change(cluster, "n4", "remove", name)
+      world:kill(name)
+    end
+    world:kill(odd)
+    LOSSES.deleted(cluster, odd)
+    world:restart(odd)
+    cluster.names = { odd, "n4", "n5" }
+    assert_all_have(cluster, "v")
+  end)
+end)
+
+describe("a member whose log is lost", function()
+  sim_it("does not rely on a voter that has lost both its log and its store", SEEDS, function(world)
+    local cluster = kit.start(world, "kv")
+    local _, odd, blank = cluster:roles()
+    world:kill(odd)
+    LOSSES.deleted(cluster, odd)
+    cluster:reopen(blank, function()
+      LOSSES.deleted(cluster, blank)
+      cluster:rot(blank, cluster.first_row)
+    end)
+    world:restart(odd)
+    world:run(5)
+    assert.matches("run `lunode cluster recover DATA`", cluster:node(odd).health:problem(), 1, true)
+  end)
+
+  sim_it("waits for the leader, which may still count its acknowledgements", SEEDS, function(world)
+    local cluster = kit.start(world, "kv", { members = 5 })
+    local leader, odd, down = cluster:roles()
+    world:kill(odd)
+    LOSSES.deleted(cluster, odd)
+    local cut = world:fault { kind = "one_way", from = { leader }, to = { odd } }
+    world:restart(odd)
+    world:run(5)
+    assert.is_nil(cluster:node(odd).health.floor)
+    world:kill(down)
+    cut:stop()
+    cluster:await(odd, "ok")
+  end)
+
+  sim_it("does not warn of a missing majority while it connects", SEEDS, function(world)
+    local cluster = kit.start(world, "kv")
+    local leader, odd, other = cluster:roles()
+    world:kill(odd)
+    LOSSES.deleted(cluster, odd)
+    world:partition { { odd }, { leader, other } }
+    world:restart(odd)
+    world:run(0.5)
+    world:heal()
+    cluster:await(odd, "ok")
+    assert.is_nil(world:get(odd):output():match "waits for a sound majority")
+  end)
+end)

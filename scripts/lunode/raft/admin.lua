@@ -155,6 +155,7 @@ local function own_status(admin)
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = member.core and member.core.log.last_term,
     page = member.page, rebuild = admin.integrity.rebuild.state, unreached = {},
     state = health.state, problem = problem, full = health.causes.full ~= nil,
+    outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
   }
   for i, peer in ipairs(status.peers or {}) do
@@ -220,7 +221,9 @@ function methods:was_told(from, what, answer)
     if peer then -- an outdated member answers no heartbeats, so this is how its leader learns of its handicap
       peer.handicap = what[4]
     end
-    answer { "admin", number, own_status(self) }
+    local own = own_status(self)
+    own.config = what[4] and self.member.core and self.member.core.config:encode() -- for witnesses.lua
+    answer { "admin", number, own }
   elseif what[3] == "change" and is_change(what[4]) then
     change_here(self, what[4], reply)
   elseif what[3] == "propose" and self.on_propose then

@@ -153,7 +153,7 @@ end
 -- The consequences and the remedy of a cause depend on the other members.
 local function inform_health(self)
   local view = self.core
-  self.health.member = view.config.ids[2] and self.id
+  self.health.member = (view.config.ids[2] or self.health.causes.outdated) and self.id -- it may have forgotten them
   self.health:set_leader(view.role == "follower" and view.leader ~= nil and view.leader_handicap == 0)
 end
 

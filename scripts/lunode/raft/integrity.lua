@@ -411,7 +411,7 @@ function methods:verify(name, fn)
   end
   if not core or not coordinator then
     return finish_later(nil, "CLUSTERDOWN there is no leader")
-  elseif name and not core.config.members[coordinator] then
+  elseif coordinator ~= core.leader and not core.config.members[coordinator] then -- the configuration here may be old
     return finish_later(nil, "ERR there is no such verification")
   end
   ask(self, coordinator, function(report, err, definite)

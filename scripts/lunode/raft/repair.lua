@@ -1,16 +1,18 @@
 -- What a member does about its own health: it gives up the leadership, and has itself rebuilt (rebuild.lua) once a
 -- verification has shown that a majority of the voters has the leader's rows. Part of integrity.lua.
 --
--- An outdated member has forgotten votes and acknowledgements. It ignores all Raft messages until enough other voters
--- have answered that one of them was in every quorum that it was ever part of. Their highest term bounds its forgotten
--- votes, and their most advanced log (the floor) bounds its forgotten entries. It then votes only in later terms and
--- for logs that reach the floor, and is sound again when its own log does.
+-- An outdated member has forgotten votes and acknowledgements. It ignores all Raft messages until enough other members
+-- have answered (witnesses.lua). Their highest term bounds its forgotten votes, and their most advanced log (the floor)
+-- bounds its forgotten entries. It then votes only in later terms and for logs that reach the floor, and is sound again
+-- when its own log does.
 
 local collections = require "lunode.collections"
 local file = require "lunode.file"
 local healths = require "lunode.raft.health"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local sorted = require "lunode.sorted"
+local witnesses = require "lunode.raft.witnesses"
 
 local M = {}
 
@@ -39,7 +41,7 @@ local REPORT, KEPT_REPORTS = "/repair-report.txt", 10
 ---@field private verify_at number  when the leader may be asked for the next verification
 ---@field private is_unconfirmed boolean  the last one has not confirmed the leader's rows
 ---@field private survey_at number
----@field private newcomers string[]  members that the survey asks although the configuration here lacks them as voters
+---@field private logged string?  the obstacle that the log already names
 ---@field private hand_over_at number
 ---@field private stuck_since number?
 ---@field private lost_at number  when a heartbeat last showed that the leader counts on entries that are not here
@@ -55,7 +57,7 @@ function M.new(admin, driver, rebuild)
   return setmetatable({
     admin = admin, driver = driver, rebuild = rebuild, is_running = false, attempts = {}, since = nil, scrubs = nil,
     survey_at = 0, hand_over_at = 0, stuck_since = nil, lost_at = -math.huge, reports = {},
-    verify_at = 0, is_unconfirmed = false, is_doubtful = false, newcomers = {},
+    verify_at = 0, is_unconfirmed = false, is_doubtful = false, logged = nil,
   }, metatable)
 end
 
@@ -99,64 +101,18 @@ function methods:has_lost(index)
   end
 end
 
--- An outdated member learns of no change of the membership, and would wait forever for a voter that was removed.
----@return string[]? ids  the other members according to the leader, if a voter is no longer among them
-local function current_members(driver, answers)
-  for _, own in ipairs(answers) do
-    if own.role == "leader" and own.term >= driver.core.term then
-      local ids = { own.id }
-      for _, peer in ipairs(own.peers) do
-        ids[#ids + 1] = peer.id ~= driver.id and peer.id or nil
-      end
-      for _, id in ipairs(driver.core.config.voters) do
-        if id ~= driver.id and not collections.index_of(ids, id) then
-          return ids
-        end
-      end
-    end
+---@return lunode.raft.config  the current one, as far as the answers show
+local function recall(driver, answers)
+  local core, health = driver.core, driver.health
+  local found = witnesses.weigh({
+    id = driver.id, config = core.config, last = core.log.last, last_term = core.log.last_term,
+  }, answers)
+  health.lacks_voters = found.lacks_voters and not health.floor
+  if found.floor and not health.floor then
+    health.floor = found.floor
+    driver:step { type = "recall", term = found.term }
   end
-end
-
-local function find_newcomers(driver, answers)
-  local ids, newcomers = current_members(driver, answers) or {}, {}
-  for _, own in ipairs(answers) do
-    ids[#ids + 1] = own.leader ~= "" and own.leader or nil
-  end
-  for _, id in ipairs(ids) do
-    if not driver.core.config:is_voter(id) and not collections.index_of(newcomers, id) then
-      newcomers[#newcomers + 1] = id
-    end
-  end
-  return newcomers
-end
-
-local function recall(self, answers)
-  local driver = self.driver
-  local config, count, term, floor = driver.core.config, 0, 0, { term = 0, index = 0 }
-  local leading, is_known, outdated = -1, true, 0
-  local members, present = current_members(driver, answers), 0
-  for _, own in ipairs(answers) do
-    local last_term = own.last_term or own.role == "leader" and own.term -- older releases do not report it
-    local votes = config:is_voter(own.id) and 1 or 0
-    if own.state == "outdated" then
-      outdated = outdated + votes
-    elseif own.role ~= "starting" then
-      count, term, is_known = count + votes, math.max(term, own.term), is_known and last_term
-      present = present + (members and collections.index_of(members, own.id) and 1 or 0)
-      leading = own.role == "leader" and math.max(leading, own.term) or leading
-      if last_term and (last_term > floor.term or last_term == floor.term and own.last > floor.index) then
-        floor = { term = last_term, index = own.last }
-      end
-    end
-  end
-  local others = #config.voters - (config:is_voter(driver.id) and 1 or 0)
-  local needed = math.min(#config.voters - config.quorum + 1, others)
-  driver.health.lacks_voters = others - outdated < needed and leading < 0
-  -- The leader does not say which of its members vote, so all of them must answer.
-  if count >= needed and (is_known or leading == term) or members and present == #members and leading == term then
-    driver.health.floor = floor
-    driver:step { type = "recall", term = term }
-  end
+  return found.config
 end
 
 local function has_reached_floor(driver)
@@ -171,10 +127,11 @@ local function is_sound(own)
   return not (own.diverged or own.rebuild == "running" or own.role == "starting")
 end
 
-local function obstacle(self, answers)
+local function obstacle(self, answers, config)
   local driver, sound, has_source = self.driver, 0, false
   for _, own in ipairs(answers) do -- a diverged member is still a witness for most rows
-    sound = sound + ((is_sound(own) or own.state == "diverged" and own.leader ~= "") and 1 or 0)
+    local has_rows = is_sound(own) or own.state == "diverged" and own.leader ~= ""
+    sound = sound + (has_rows and config:is_voter(own.id) and 1 or 0)
     has_source = has_source or is_sound(own) and own.role == "leader"
   end
   while self.attempts[1] and self.attempts[1] + M.limits.window < loop.now() do
@@ -184,7 +141,7 @@ local function obstacle(self, answers)
     return driver.health.obstacle -- as the driver has set it
   elseif #self.attempts >= M.limits.attempts then
     return ("self-repair has paused after %d attempts, so check the disk"):format(#self.attempts)
-  elseif sound < driver.core.config.quorum or not has_source then
+  elseif sound < config.quorum or not has_source then
     return healths.NO_MAJORITY
   end
 end
@@ -231,17 +188,13 @@ end
 
 local function conclude(self, answers)
   local driver, health = self.driver, self.driver.health
-  if health.causes.outdated and not health.floor then
-    recall(self, answers)
-  end
-  local reason = obstacle(self, answers)
-  local is_stuck = reason == healths.NO_MAJORITY or not health.floor or self.newcomers[1]
-  self.newcomers = health.causes.outdated and is_stuck and find_newcomers(driver, answers) or {}
+  local reason = obstacle(self, answers, health.causes.outdated and recall(driver, answers) or driver.core.config)
   local shown = reason or self.is_unconfirmed and healths.UNCONFIRMED or nil
-  if shown and shown ~= health.obstacle and health.needs_repair then
+  local is_due = self.since and loop.now() >= self.since + GRACE -- a member that has just started is still connecting
+  if shown and is_due and shown ~= self.logged and driver.options.self_repair then
     logger.warn("raft: %s", shown)
   end
-  health.obstacle = shown
+  health.obstacle, self.logged = shown, is_due and shown or nil
   local causes, leader = health.causes, driver.core.leader
   -- A new leader does not count on forgotten entries, and sends them as to any member that lags.
   local cause = causes.blank or causes.halted or causes.outvoted or causes.damaged
@@ -257,7 +210,7 @@ local function conclude(self, answers)
   end
 end
 
--- Asks the other voters for their status.
+-- Asks the other voters for their status. An outdated member may not know the current members, but they connect to it.
 local function survey(self)
   local driver, answers, waits = self.driver, {}, 1
   local function add(own)
@@ -270,8 +223,8 @@ local function survey(self)
   end
   self.survey_at = math.huge
   local ids = { table.unpack(driver.core.config.voters) }
-  for _, id in ipairs(self.newcomers) do
-    ids[#ids + 1] = not driver.core.config:is_voter(id) and id or nil
+  for _, id in ipairs(driver.health.causes.outdated and sorted.keys(driver.transport.incoming) or {}) do
+    ids[#ids + 1] = not (driver.core.config:is_voter(id) or driver:was_removed(id)) and id or nil
   end
   for _, id in ipairs(ids) do
     if id ~= driver.id then

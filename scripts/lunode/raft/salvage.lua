@@ -63,13 +63,20 @@ end
 ---@param found lunode.raft.salvage
 ---@param base lunode.raft.snapshot_meta
 ---@param id string
+---@param rows table<string, string>  the metadata, which name every peer that this member has met
 ---@return boolean
-function M.is_only_voter(found, base, id)
+function M.is_only_voter(found, base, id, rows)
   local text = base.config
   for _, entry in ipairs(found.entries) do
     text = entry.type == core.CONFIG and entry.payload or text
   end
   local config = assert(configs.decode(text))
+  for row in pairs(found.is_complete and {} or rows) do -- in any order
+    local peer = row:match "^disk/(.+)"
+    if peer and not config.removed[peer] then
+      return false -- a lost entry may have made it a voter
+    end
+  end
   return #config.voters == 1 and config:is_voter(id)
 end
 

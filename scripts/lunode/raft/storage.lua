@@ -256,7 +256,7 @@ local function replace_log(self, dir, options, damage)
   local base, id, before = read_meta(self, "checkpoint"), self.identity.id, self.metadata.rows.outdated
   base = base and base.index >= self.snapshot.index and base or self.snapshot
   local left = salvage.read(dir, base)
-  local is_alone = left and (not self:knows_peers() or salvage.is_only_voter(left, base, id))
+  local is_alone = left and (not self:knows_peers() or salvage.is_only_voter(left, base, id, self.metadata.rows))
   if not left or is_alone and not left.is_complete then
     return nil, damage, "ECORRUPT"
   end
