@@ -31,6 +31,7 @@ function M.add(plan, begin)
   end
   local base, activity, by_number = M.base_of(world.options.keep), world.activity, {}
   local future, latest = base and strikes.new(plan, base, begin), plan.nodes[1]
+  marks.allows_gradual = strikes.allows_gradual(plan)
   function world.activity(node, what, at, data, to)
     latest = plan.targets[node] and node or latest
     if future and to and node == latest and at < plan.to then
@@ -57,7 +58,8 @@ end
 
 -- ---------------------------------------------------------------- which futures a search runs
 
-local MOST = 4 -- futures of a seed
+local MOST = 4 -- futures of a seed from rare marks
+local GRADUAL_EVERY = 3 -- seeds
 
 local function keep_for(world, mark, variant)
   local keep = {}
@@ -102,6 +104,9 @@ function M.chooser()
         break
       end
       total.futures, list[variant] = total.futures + 1, keep_for(world, best, variant)
+    end
+    if reached[1] and world.marks.allows_gradual and world.seed % GRADUAL_EVERY == 0 then -- it needs no rare state
+      list[#list + 1] = keep_for(world, reached[1], strikes.GRADUAL)
     end
     return list
   end
