@@ -27,4 +27,15 @@ return {
     from = 'guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")',
     to = 'require("lunode.log").open(dir, given)', violation = "a leader lacks an acknowledged write",
   },
+  {
+    name = "an outdated member that trusts a majority of earlier voters",
+    module = "lunode.raft.witnesses", from = "(has_majority or has_all)",
+    to = "(has_majority or has_all or count(here.config.voters, witnesses) >= here.config.quorum)",
+    violation = "a leader lacks an acknowledged write",
+  },
+  {
+    name = "an outdated member that waits for removed voters",
+    module = "lunode.raft.witnesses", from = "config_of(leader or longest) or here.config", to = "here.config",
+    violation = "a member stays outdated",
+  },
 }

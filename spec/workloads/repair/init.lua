@@ -4,6 +4,8 @@
 --   * a healthy cluster gives writes the right time
 --   * an acknowledged write that a fault has left on some disk is still on one
 --   * a row that was wrong on one member is wrong on no other
+--
+-- At the end, no member may stay outdated while all others are healthy.
 
 local directories = require "lunode.sim.directory"
 local health = require "spec.workloads.health"
@@ -99,6 +101,15 @@ local function check_progress(run)
   end)
 end
 
+local function is_left_out(run)
+  local counts = {}
+  for _, name in ipairs(run.cluster.names) do
+    local state = name ~= run.stalled and run.cluster:state(name) or "down"
+    counts[state] = (counts[state] or 0) + 1
+  end
+  return counts.outdated == 1 and counts.ok == #run.cluster.names - 1
+end
+
 -- ---------------------------------------------------------------- steps
 
 local function stop(run, name)
@@ -184,11 +195,43 @@ local function toggle_others(run, name, chance)
   end
 end
 
+local function change(run, kind, id)
+  local wanted = { kind = kind, id = id, address = kind == "add" and id .. ":7001" or nil }
+  for _ = 1, 20 do
+    local refusal = run.cluster:change(run.cluster:roles(), wanted)
+    run.world:run(0.5)
+    if not refusal then
+      return
+    end
+  end
+  error(("a healthy cluster refuses to %s %s"):format(kind, id))
+end
+
+-- Two voters join, and may replace the others.
+local function change_members(run, name)
+  local old, is_replacing = { table.unpack(run.cluster.names) }, run.rng:chance(0.3)
+  run.cluster.names = { "n4", "n5", table.unpack(old) }
+  run.cluster.kit:add "n4"
+  run.cluster.kit:add "n5"
+  for _, id in ipairs { "n4", "n5" } do
+    change(run, "add", id)
+    change(run, "promote", id)
+  end
+  for _, id in ipairs(is_replacing and old or {}) do
+    if id ~= name then
+      change(run, "remove", id)
+      run.world:kill(id)
+      run.copies[id] = nil
+    end
+  end
+  run.cluster.names = is_replacing and { "n4", "n5", name } or run.cluster.names
+end
+
 -- The member loses its latest writes. Any of the others may be down when they are written, and when it returns.
-function steps.restore(run, name)
+function steps.restore(run, name, lose)
   toggle_others(run, name, 0.4)
   run.world:run(1)
-  local lose = run.loss(run, name)
+  lose = lose or run.loss(run, name)
   write(run, name)
   run.world:run(0.3)
   for _, other in ipairs(run.cluster.names) do
@@ -217,7 +260,8 @@ local FAULTS = { "stop", "stall", "skew", "falsify", "rot", "lose_store", "resto
 return function(world)
   world.replicas = nil -- the simulator would report the wrong row itself
   local rng, watch = world:stream "workload", health.watch(world)
-  local cluster = kit.start(world, rng:pick { "kv", "service" })
+  local kind = rng:pick { "kv", "service" }
+  local cluster = kit.start(world, kind)
   local run = {
     world = world, rng = rng, cluster = cluster, written = { k = true }, copies = {}, count = 0, health = watch,
     loss = world:stream("loss"):pick { roll_back, cut_log },
@@ -227,6 +271,14 @@ return function(world)
   local first, second = rng:pick(FAULTS), rng:pick(FAULTS)
   local mix = { first, first, second, second, "verify", "transfer" }
   check_copies(run)
+  if kind == "kv" and world:stream("membership"):chance(0.4) then -- a member's lost entries include the changes
+    local name = rng:pick(cluster.names)
+    local lose = cut_log(run, name)
+    change_members(run, name)
+    steps.restore(run, name, lose)
+    world:run(SETTLE)
+    check_copies(run)
+  end
   for _ = 1, STEPS do
     local name, step = rng:pick(cluster.names), rng:pick(mix)
     if not is_up(run, name) then
@@ -251,4 +303,7 @@ return function(world)
   check_progress(run)
   world:run(0.2)
   check_copies(run)
+  assert(world:run_until(function()
+    return not is_left_out(run)
+  end, 60), "a member stays outdated although all others are healthy")
 end
