@@ -109,6 +109,33 @@ describe("a script's settings", function()
     assert.same({ key = "open sesame" }, source:for_logged_code():read(settings.declare { key = "" }))
   end)
 
+  -- What the old code gets after two restarts with a new script and new options.
+  local function read_in_rolling_restart(old, old_words, new, new_words)
+    local dir, source = tmp.dir(), nil
+    for _, start in ipairs { { old, old_words }, { new, new_words }, { new, new_words } } do
+      source = source_of(start[2])
+      source:load(dir)
+      source:keep(dir)
+      assert(source:read(assert(settings.declare(start[1]))))
+      require("lunode.loop").run()
+    end
+    return assert(source):for_logged_code():read(settings.declare(old))
+  end
+
+  it("keep their default for older code once they are retyped", function()
+    for _, words in ipairs { {}, { "--vat", "0.19" } } do
+      assert.same({ vat = 0.19 }, read_in_rolling_restart({ vat = 0.19 }, words, { vat = 0 }, { "--vat", "19" }))
+    end
+  end)
+
+  it("do not give older code an empty secret in place of a removed one", function()
+    local old, given = { key = { type = "secret", default = "" } }, { "--key", "open sesame" }
+    assert.matches("the setting key is missing", error_of(read_in_rolling_restart(old, given, {}, {})))
+    assert.same({ key = "open sesame" }, read_in_rolling_restart(old, given, {}, given))
+    assert.same({ key = "" }, read_in_rolling_restart(old, {}, {}, {}))
+    assert.same({ key = "" }, read_in_rolling_restart(old, given, old, {}))
+  end)
+
   it("leave no recorded value behind when they become secret", function()
     local dir = tmp.dir()
     local source = source_of { "--key", "open sesame" }

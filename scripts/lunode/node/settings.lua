@@ -333,8 +333,8 @@ local function read_for_logged_code(self, declared)
   if type(texts) ~= "table" then
     return nil, message
   end
-  local found = {}
-  for _, setting in ipairs(declared) do
+  local found, needed = {}, {}
+  for i, setting in ipairs(declared) do
     local key, own = KEY .. setting.name, self.own[setting.name]
     local has_become_secret = own == "secret" and setting.type ~= own -- so its last value is no longer recorded
     local value = convert(TYPES[setting.type].parse,
@@ -346,8 +346,11 @@ local function read_for_logged_code(self, declared)
     end
     found[key] = value
     found[key .. "_file"] = setting.type == "secret" and texts[key .. "_file"] or nil
+    -- With its default, the old code would sign or authenticate with an empty secret.
+    needed[i] = setting.type == "secret" and own ~= "secret" and self.history:was_given(setting.name)
+      and { name = setting.name, type = "secret" } or setting
   end
-  return resolve(declared, found)
+  return resolve(needed, found)
 end
 
 ---The source for code that comes from the log, and may be older or newer than the script's file.

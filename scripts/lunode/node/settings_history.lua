@@ -2,6 +2,8 @@
 -- a restart accepts the name of a removed setting, and older code from the log keeps its values until it is replaced.
 --
 --   {1, {name → type}, {name " " type → {the last value, unless that was the default}}}     MessagePack; no secrets
+--
+-- For a secret, the last map has name ":given" → {whether it had a value}.
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
@@ -77,6 +79,7 @@ function methods:record(declared, values)
     local value = values[setting.name]
     if setting.type == "secret" then
       self.types[setting.name .. "_file"] = nil
+      self.values[setting.name .. ":given"] = { value ~= "" }
     elseif self.types[setting.name] == "secret" then -- its file may still be given, like a removed setting
       self.types[setting.name .. "_file"] = "string"
     end
@@ -90,12 +93,22 @@ function methods:record(declared, values)
 end
 
 ---@param setting lunode.node.setting
----@return any value  nil: it had its default
+---@return any value  nil: none is recorded
 function methods:last(setting)
   local list = self.values[setting.name .. " " .. setting.type]
-  if type(list) == "table" then
-    return list[1]
+  if type(list) ~= "table" then
+    return nil
+  elseif list[1] == nil and self.types[setting.name] ~= "secret" and setting.type ~= "secret" then
+    return setting.default
   end
+  return list[1]
+end
+
+---@param name string  of a secret
+---@return boolean
+function methods:was_given(name)
+  local list = self.values[name .. ":given"]
+  return type(list) == "table" and list[1] == true
 end
 
 return M
