@@ -174,6 +174,27 @@ describe("a change of the schema", function()
     assert.same({}, check_service.check(app:member("n1").machine.store, tostring, function() end).damages)
   end)
 
+  sim_it("lets migrate_row convert an indexed field between number and integer", { seeds = 1 }, function(world)
+    local app = start(world, "number", '"a"', "")
+    local steps = "migrate_row = { [%d] = function(_, row) row.a = %s end }"
+    app.on("put", { id = "1", a = 1.5 })
+    assert.is_nil(app.deploy("integer", '"a"', "version = 2, " .. steps:format(2, "math.floor(row.a * 100)")))
+    assert.same({ id = "1", a = 150 }, app.on("find", "a", 150))
+    assert.is_nil(app.deploy("number", '"a"', "version = 3, " .. steps:format(3, "row.a / 100")))
+    assert.same({ { id = "1", a = 1.5 } }, app.on("page", "a").records)
+    assert.is_nil(app.deploy("integer", '"a"', "version = 3"))
+  end)
+
+  sim_it("says how to roll back a new type whose index is stuck", { seeds = 1 }, function(world)
+    local app = start(world, "string", '"a"', "")
+    app.on("put", { id = "1", a = "x" })
+    assert.is_nil(app.deploy("integer", '"a"', "version = 2, migrate = { [2] = function() end }"))
+    assert.matches("first reload without the new index", (app.deploy("string", '"a"', "version = 2")))
+    assert.is_nil(app.deploy("string", "", "version = 2"))
+    assert.is_nil(app.deploy("string", '"a"', "version = 2"))
+    assert.equal("1", app.on("find", "a", "x").id)
+  end)
+
   sim_it("warns of a new step for a version that the rows already have", { seeds = 1 }, function(world)
     local app, step = start(world, "string", "", "version = 2"), "version = 2, migrate = { [2] = function() end }"
     assert.matches("migrate[2] is new, but does not run", select(2, app.deploy("string", "", step)), 1, true)

@@ -121,15 +121,17 @@ local function first_record(machine, view, index)
 end
 
 -- The field of an index whose type differs from that in the running code or, if that does not load, in a stored record.
-local function retyped_part(machine, view, index, is_kept)
+-- Integers and floats have the same keys, so they differ only if `migrate_row` may change the values with the type.
+local function retyped_part(machine, view, index, is_kept, converts)
   local code = machine.code or machine.unconfigured
   local record = not code and is_kept and not M.filling(machine)[index.tag] and first_record(machine, view, index)
   local schema = code and code.definition.tables
   local before = schema and rawget(schema.tables, index.table.name)
   for _, part in ipairs(index.parts) do
-    local old = before and before.fields[part] and M.key_type(before.fields[part].type)
+    local old = before and before.fields[part] and before.fields[part].type
       or type(record) == "table" and record[part] ~= nil and type(record[part])
-    if old and old ~= M.key_type(index.table.fields[part].type) then
+    local new = index.table.fields[part].type
+    if old and old ~= new and (before and converts or M.key_type(old) ~= M.key_type(new)) then
       return ("%s.%s"):format(index.table.name, part)
     end
   end
@@ -146,6 +148,7 @@ end
 function M.changes(machine, view, definition)
   local schema, old, added, first = definition.tables or { tags = NONE, indexes = NONE }, {}, {}, nil
   local migrates = steps.next(definition, "migrate", machine.version)
+  local converts = steps.next(definition, "migrate_row", machine.version)
   local has_removed, retyped = false, nil
   for _, tag in ipairs((M.catalog(machine) or NONE).tags or NONE) do
     old[tag] = not (migrates and definition.spread ~= machine.is_spread) -- resharding drops all entries
@@ -153,7 +156,7 @@ function M.changes(machine, view, definition)
   end
   for _, tag in ipairs(machine.version and schema.tags or NONE) do
     local index = schema.indexes[tag]
-    local part = retyped_part(machine, view, index, old[tag])
+    local part = retyped_part(machine, view, index, old[tag], converts)
     if (part or not old[tag]) and (migrates or machine.is_spread or not is_unused(view, index)) then
       added[tag], first, retyped = true, first or index, retyped or part
     end

@@ -181,7 +181,7 @@ function M.refusal(machine, view, definition, outdated)
   local if_stuck = next(indexes.filling(machine)) and ". If it is stuck, first reload without the new index" or ""
   if retyped and not (online or steps.next(definition, "migrate", machine.version)) then
     return ("%s is indexed, and its type has changed: raise `version`, and convert the stored values with "
-      .. "`migrate_row`"):format(retyped)
+      .. "`migrate_row`"):format(retyped) .. if_stuck
   elseif online and steps.next(definition, "migrate", online) then
     return ("a step of `migrate` needs the rows of version %d, which `migrate_row` converts in the background; deploy "
       .. "that version first"):format(online)
