@@ -150,14 +150,6 @@ describe("a future", function()
     assert.is_true(count > 0)
   end)
 
-  it("cuts a node off gradually in every third seed, and ends healed", function()
-    local kinds = { "latency", "pause", "reset", "kill" }
-    local keep = assert(table.remove(futures.chooser()(run(path, { seed = 3 }, true, kinds))))
-    local world = run(path, { seed = 3, keep = keep, trace = 100000 }, false, kinds)
-    assert.matches("to client1 are held.*from n%d to n%d are held.*kill", world:trace { kinds = { "fault", "kill" } })
-    assert.same({ 0, 0 }, { #world.faults, #world.net.active })
-  end)
-
   it("starts from a run that its marks have not changed", function()
     for seed = 1, 3 do
       assert.equal(run(path, { seed = seed }):trace_hash(), run(path, { seed = seed }, true):trace_hash())

@@ -15,7 +15,6 @@ local M = {}
 ---@class lunode.sim.marks
 ---@field reached {number: integer, at: number, left: number, count: integer}[]  `left` is the share of the faults'
 ---  period that follows the first time
----@field allows_gradual? boolean  see lunode.sim.explore.strikes
 ---@field listener? fun(mark: lunode.sim.mark)
 
 ---@param identity string

@@ -31,7 +31,6 @@ function M.add(plan, begin)
   end
   local base, activity, by_number = M.base_of(world.options.keep), world.activity, {}
   local future, latest = base and strikes.new(plan, base, begin), plan.nodes[1]
-  marks.allows_gradual = strikes.allows_gradual(plan)
   function world.activity(node, what, at, data, to)
     latest = plan.targets[node] and node or latest
     if future and to and node == latest and at < plan.to then
@@ -58,8 +57,7 @@ end
 
 -- ---------------------------------------------------------------- which futures a search runs
 
-local MOST = 4 -- futures of a seed from rare marks
-local GRADUAL_EVERY = 3 -- seeds
+local MOST = 4 -- futures of a seed
 
 local function keep_for(world, mark, variant)
   local keep = {}
@@ -104,9 +102,6 @@ function M.chooser()
         break
       end
       total.futures, list[variant] = total.futures + 1, keep_for(world, best, variant)
-    end
-    if reached[1] and world.marks.allows_gradual and world.seed % GRADUAL_EVERY == 0 then -- it needs no rare state
-      list[#list + 1] = keep_for(world, reached[1], strikes.GRADUAL)
     end
     return list
   end

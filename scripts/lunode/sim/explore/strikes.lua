@@ -1,11 +1,11 @@
--- The faults of a future (explore/futures.lua): one right after its mark, and more at one of four paces.
+-- The faults of a future (explore/futures.lua): one right after its mark, and more at one of three paces.
 
 local chase = require "lunode.sim.explore.chase"
 local collections = require "lunode.collections"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 
-local M = { FAULTS = 24, GRADUAL = 5 } -- the second is the variant of the futures with that pace
+local M = { FAULTS = 24 }
 
 local PATIENCE = 0.3 -- seconds without a fault, after which any mark starts the next one
 local QUICK = 0.03 -- seconds
@@ -56,54 +56,12 @@ local function cut_off(world, style, entry, subject, peers)
   return ("messages from and to %s are %s"):format(subject.name, VERBS[style.kind])
 end
 
--- The subject's clients stall, so that the nodes become idle. Then it loses its peers one by one, so that they time out
--- at different moments, and the last one restarts. Meanwhile some clients move on, and the others resume with it.
-local function cut_gradually(plan, entry, subject, peers)
-  local world, rng = plan.world, random.new(plan.world.seed, "links " .. entry.id)
-  local function during(first, last, options) -- in shares of the entry's duration
-    options.id, options.duration = entry.id, last and (last - first) * entry.duration
-    return entry.duration > 0 and world:at(entry.at + first * entry.duration, world.fault, world, options)
-  end
-  local function hold(from, to, first, last)
-    local text = ("messages from %s to %s are held"):format(from.name, to.name)
-    during(first, last, { kind = "hold", from = { from }, to = { to }, text = text })
-  end
-  local first, last, count = rng:between(0.1, 0.2), rng:between(0.3, 0.5), #peers
-  for _, client in ipairs(world.nodes) do
-    if not plan.targets[client] then
-      hold(subject, client, 0, last + rng:between(0, 0.2))
-      if rng:chance(0.4) then
-        during(last, nil, { kind = "reset", nodes = { subject, client } })
-      end
-    end
-  end
-  for left = count, 1, -1 do
-    local peer, at = table.remove(peers, rng:integer(1, left)), last - (last - first) * (left - 1) / (count - 1)
-    hold(subject, peer, at, 0.9)
-    hold(peer, subject, at, 0.9)
-    if left == 1 then
-      during(at, at + 0.005, { kind = "kill", nodes = { peer } })
-    end
-  end
-  return ("%s loses its clients and then each peer, of which the last is killed,"):format(subject.name)
-end
-
----Whether the plan allows the faults of the variant GRADUAL. To its clients, they look like a pause of the node.
----@param plan lunode.sim.plan
----@return boolean?
-function M.allows_gradual(plan)
-  local allowed = plan.allowed
-  return #plan.nodes > 2 and allowed.latency and allowed.pause and allowed.reset and allowed.kill
-end
-
 local function strike(self, style, entry, subject)
   local plan, text = self.plan, ("%s %s"):format(subject.name, VERBS[style.kind])
   local world, peers = plan.world, table.move(plan.nodes, 1, #plan.nodes, 1, {})
   table.remove(peers, collections.index_of(peers, subject))
   world.net.extra_latency = nil -- slow links leave time for few faults
-  if self.pace == "gradual" then
-    text = cut_gradually(plan, entry, subject, peers)
-  elseif ALLOWED_BY[style.kind] then
+  if ALLOWED_BY[style.kind] then
     text = cut_off(world, style, entry, subject, peers)
   else
     entry.faults[1] = world:fault { kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration }
@@ -149,11 +107,6 @@ function paces.relay(self)
     fixed.kind, fixed.duration, fixed.companion = "kill", 0.01, "peers"
   end
   return draw_style(self.plan, self.rng, fixed), 1, 1.3
-end
-
-function paces.gradual(self)
-  local duration = self.rng:spread(0.5, 2)
-  return { kind = "hold", hits = "busiest", companion = "none", duration = duration }, duration + PATIENCE, duration
 end
 
 -- Starts the next fault after the node's event. A fault that `keep` leaves out still takes its turn.
@@ -251,9 +204,6 @@ function M.new(plan, base, begin)
     resumes = 0, overdue = math.huge, chosen = nil, -- when the next one may begin, and the node whose events it counts
     senders = {}, recent = {}, sends = 0, -- the latest sender by receiver, and a ring of all senders
   }
-  if base // 100 % 10 == M.GRADUAL and M.allows_gradual(plan) then
-    self.pace, self.may_be_outage, self.scatters = "gradual", false, false
-  end
   schedule[#schedule + 1] = self.scatters and { id = base, at = plan.from, kind = "reset", text = chase.SCATTER } or nil
   for i = 1, M.FAULTS do
     self.entries[i] = { id = base + i, at = plan.to, kind = usual.kind, faults = {}, text = "a fault that never began" }
