@@ -103,6 +103,15 @@ describe("a script's settings", function()
       settings.declare { rate = 0.5, is_on = true, name = "", key = settings.secret }))
   end)
 
+  it("are read from the sample of format 2, which records that the secret was given", function()
+    local source = source_of {}
+    source:load "spec/formats/script-settings-2"
+    assert(source:read {})
+    assert.same({ rate = 0.25 }, source:for_logged_code():read(settings.declare { rate = 0.5 }))
+    assert.matches("the setting key is missing",
+      error_of(source:for_logged_code():read(settings.declare { key = { type = "secret", default = "" } })))
+  end)
+
   it("reach older code from a file once they have become secret", function()
     local source = source_of { "--key-file", tmp.write(tmp.dir() .. "/key", "open sesame") }
     assert(source:read(assert(settings.declare { key = settings.secret })))

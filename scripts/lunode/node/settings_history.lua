@@ -1,9 +1,9 @@
 -- The settings that a node's scripts have declared, kept in the file `script-settings` of its data directory. With it,
 -- a restart accepts the name of a removed setting, and older code from the log keeps its values until it is replaced.
 --
---   {1, {name → type}, {name " " type → {the last value, unless that was the default}}}     MessagePack; no secrets
+--   {2, {name → type}, {name " " type → {the last value, unless that was the default}}}     MessagePack; no secrets
 --
--- For a secret, the last map has name ":given" → {whether it had a value}.
+-- For a secret, the last map has name ":given" → {whether it had a value}. Format 1 lacks that.
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
@@ -11,7 +11,7 @@ local msgpack = require "lunode.msgpack"
 
 local M = {}
 
-local FORMAT, FILE, MAX_BYTES = 1, "/script-settings", 16 << 20
+local FORMAT, FILE, MAX_BYTES = 2, "/script-settings", 16 << 20
 
 ---@class lunode.node.settings_history
 ---@field types table<string, string>
@@ -32,7 +32,7 @@ end
 function methods:load(dir)
   self.saved = file_io.read_now(dir .. FILE, MAX_BYTES)
   local ok, stored = pcall(msgpack.decode, self.saved)
-  if ok and type(stored) == "table" and stored[1] == FORMAT and type(stored[2]) == "table"
+  if ok and type(stored) == "table" and (stored[1] == 1 or stored[1] == FORMAT) and type(stored[2]) == "table"
     and type(stored[3]) == "table" then
     for at, own in ipairs { self.types, self.values } do
       for key, value in pairs(stored[at + 1]) do -- into another table: the order does not matter
