@@ -16,6 +16,7 @@ enum {
     UNIT = 8,          /* bytes: entries begin at multiples of it */
     SPARE = 32,        /* room: at least this part of the ring has no live row */
     SPARSE = 8,        /* so much of it, and new rows take the place of dead ones alone */
+    SPARE_SLOTS = 16,  /* room: at least this part of the slots is free */
     MOST_MOVED = 64,   /* entries that one new row moves on */
     RANGES = 128,      /* dropped ranges that are remembered each by itself */
     RANGE_KEY = 256,   /* bytes of their ends; longer ones are cut, which drops more */
@@ -179,8 +180,18 @@ static bool has_space(struct ln_row_cache *c, size_t size) {
     return true;
 }
 
-bool ln_row_cache_has_room(const struct ln_row_cache *c) {
+/* Small rows fill the table before the ring. */
+static bool has_free_slots(const struct ln_row_cache *c) {
+    size_t slots = c->bucket_count * SLOTS;
+    return c->rows < slots - slots / SPARE_SLOTS;
+}
+
+bool ln_row_cache_has_free_bytes(const struct ln_row_cache *c) {
     return c->limit > 0 && c->live <= c->size - c->size / SPARE;
+}
+
+bool ln_row_cache_has_room(const struct ln_row_cache *c) {
+    return ln_row_cache_has_free_bytes(c) && has_free_slots(c);
 }
 
 /* Takes the oldest entry out; one that was read since it came here begins anew, and so does any
@@ -194,7 +205,7 @@ static bool pass_oldest(struct ln_row_cache *c, bool may_move) {
     }
     struct slot slot =
         find(c, ln_overlay_hash_seeded(c->fixed_seed, data_of(e), e->klen), data_of(e), e->klen);
-    bool sparse = c->live <= c->size - c->size / SPARSE;
+    bool sparse = c->live <= c->size - c->size / SPARSE && has_free_slots(c);
     if (!may_move || e->seq <= c->dropped || !(e->again || sparse)) {
         remove_entry(c, slot);
         pop(c, size);

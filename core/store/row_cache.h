@@ -44,6 +44,9 @@ bool ln_row_cache_get(struct ln_row_cache *cache, uint64_t hash, const void *key
 void ln_row_cache_fetch_slot(const struct ln_row_cache *cache, uint64_t hash);
 void ln_row_cache_fetch_row(const struct ln_row_cache *cache, uint64_t hash);
 
+/* Whether memory is left for a new row. It may still take the slot of another one. */
+bool ln_row_cache_has_free_bytes(const struct ln_row_cache *cache);
+
 /* Whether a new row takes no other one's place. */
 bool ln_row_cache_has_room(const struct ln_row_cache *cache);
 

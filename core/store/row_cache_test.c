@@ -100,6 +100,19 @@ static void what_is_read_once_does_not_push_out_what_is_hot(void **state) {
     ln_row_cache_free(c);
 }
 
+static void small_rows_leave_no_room_once_they_replace_each_other(void **state) {
+    (void)state;
+    struct ln_row_cache *c = ln_row_cache_new(1 << 20, false);
+    struct ln_row_cache_stats stats;
+    for (uint32_t added = 1; ln_row_cache_has_room(c); added++) {
+        ln_row_cache_add(c, &added, sizeof added, "v", 1);
+        ln_row_cache_stats(c, &stats);
+        assert_true(stats.rows >= added - added / 10);
+    }
+    assert_true(ln_row_cache_has_free_bytes(c));
+    ln_row_cache_free(c);
+}
+
 static void it_wants_what_is_asked_for_again(void **state) {
     (void)state;
     struct ln_row_cache *c = ln_row_cache_new(1 << 20, false), *none = ln_row_cache_new(0, false);
@@ -177,6 +190,7 @@ int main(void) {
         cmocka_unit_test(it_knows_rows_and_keys_without_rows),
         cmocka_unit_test(it_stays_within_its_memory),
         cmocka_unit_test(what_is_read_once_does_not_push_out_what_is_hot),
+        cmocka_unit_test(small_rows_leave_no_room_once_they_replace_each_other),
         cmocka_unit_test(it_wants_what_is_asked_for_again),
         cmocka_unit_test(a_dropped_range_takes_what_was_there_and_no_more),
         cmocka_unit_test(it_never_knows_what_is_wrong),

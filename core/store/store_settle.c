@@ -26,7 +26,7 @@ static void on_settle(struct ln_job *job) {
     s->settle.runs = false;
     for (int i = 0; i < ROWS && (node = ln_overlay_at(&s->settle.at)); i++) {
         struct ln_overlay_row row = ln_overlay_row(rows, node);
-        if (!ln_row_cache_has_room(s->cache))
+        if (!ln_row_cache_has_free_bytes(s->cache))
             return; /* the overlay stays, as long as it may */
         uint64_t hash = ln_store_hash(s, row.key, row.klen);
         if (!row.deleted && !is_old(s, hash, &row)) {
