@@ -2824,13 +2824,22 @@ function hash.of(seed, ...) end
 ---@class lunode.index_key
 local index_key = {}
 
----@param prefix string
----@param tag string
----@param fields string[]|integer  their names, or their number if the record is a list
+---The row of a record's entry. A record that lacks one of the fields has none.
+---@param index { tag: string, parts: string[], is_unique: boolean }
+---@param prefix string  of the rows of `ctx.store`
 ---@param record any
----@param suffix string
----@return string? row  the prefix, the tag, the encoded fields of the record, and the suffix
-function index_key.of(prefix, tag, fields, record, suffix) end
+---@param id string
+---@return string? row
+---@return boolean? may_collide  another record can have the same row: the index is unique, or the row contains 00 FF
+function index_key.entry(index, prefix, record, id) end
+
+---The prefix of the entries that have these values in their first fields.
+---@param index { tag: string, types: string }
+---@param prefix string  of the rows of `ctx.store`
+---@param ... any
+---@return string? prefix  nil if a value does not have the type of its field
+---@return integer count  of the values, or the position of the invalid one
+function index_key.prefix(index, prefix, ...) end
 
 -- ---------------------------------------------------------------- lunode.rdb_bytes
 

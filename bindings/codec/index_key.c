@@ -42,33 +42,63 @@ static bool add_value(lua_State *L, luaL_Buffer *key, int index) {
     return true;
 }
 
-static int key_of(lua_State *L) {
-    enum { PREFIX = 1, TAG, FIELDS, RECORD, SUFFIX, VALUE };
+enum { INDEX = 1, PREFIX }; /* the first arguments of both functions */
+
+static void begin_key(lua_State *L, luaL_Buffer *key) {
+    size_t len;
+    const char *prefix = luaL_checklstring(L, PREFIX, &len);
+    luaL_buffinit(L, key);
+    luaL_addlstring(key, prefix, len);
+    luaL_argexpected(L, lua_getfield(L, INDEX, "tag") == LUA_TSTRING, INDEX, "index");
+    luaL_addvalue(key);
+}
+
+static int key_entry(lua_State *L) {
+    enum { RECORD = PREFIX + 1, ID, PARTS, VALUE };
     luaL_Buffer key;
-    bool has_names = lua_istable(L, FIELDS);
-    lua_Integer count = has_names ? luaL_len(L, FIELDS) : luaL_checkinteger(L, FIELDS);
-    const char *prefix = luaL_checkstring(L, PREFIX), *tag = luaL_checkstring(L, TAG);
-    const char *suffix = luaL_checkstring(L, SUFFIX);
-    lua_settop(L, VALUE);
+    size_t id_len;
+    const char *id = luaL_checklstring(L, ID, &id_len);
+    lua_settop(L, ID);
     if (!lua_istable(L, RECORD))
         return 0;
-    luaL_buffinit(L, &key);
-    luaL_addlstring(&key, prefix, lua_rawlen(L, PREFIX));
-    luaL_addlstring(&key, tag, lua_rawlen(L, TAG));
-    for (lua_Integer i = 1; i <= count; i++) {
-        has_names ? (void)lua_rawgeti(L, FIELDS, i) : lua_pushinteger(L, i);
+    luaL_argexpected(L, lua_getfield(L, INDEX, "parts") == LUA_TTABLE, INDEX, "index");
+    lua_getfield(L, INDEX, "is_unique");
+    bool is_unique = lua_toboolean(L, VALUE);
+    begin_key(L, &key);
+    for (lua_Integer i = 1, count = (lua_Integer)lua_rawlen(L, PARTS); i <= count; i++) {
+        lua_rawgeti(L, PARTS, i);
         lua_rawget(L, RECORD);
         lua_replace(L, VALUE); /* the buffer needs the top of the stack */
         if (!add_value(L, &key, VALUE))
             return 0;
     }
-    luaL_addlstring(&key, suffix, lua_rawlen(L, SUFFIX));
+    luaL_addlstring(&key, id, is_unique ? 0 : id_len);
+    bool may_collide = is_unique || memmem(luaL_buffaddr(&key), luaL_bufflen(&key), "\0\xFF", 2);
     luaL_pushresult(&key);
-    return 1;
+    lua_pushboolean(L, may_collide);
+    return 2;
+}
+
+static int key_prefix(lua_State *L) {
+    luaL_Buffer key;
+    luaL_checkany(L, PREFIX);
+    int count = lua_gettop(L) - PREFIX, at = 0;
+    luaL_argexpected(L, lua_getfield(L, INDEX, "types") == LUA_TSTRING, INDEX, "index");
+    const char *types = lua_tostring(L, -1);
+    bool is_valid = true;
+    begin_key(L, &key);
+    for (; is_valid && at < count; at++) { /* a surplus value meets the final zero of `types` */
+        int value = PREFIX + 1 + at;
+        is_valid = types[at] == *luaL_typename(L, value) && add_value(L, &key, value);
+    }
+    is_valid ? luaL_pushresult(&key) : lua_pushnil(L);
+    lua_pushinteger(L, at);
+    return 2;
 }
 
 int luaopen_lunode_index_key(lua_State *L) {
-    static const luaL_Reg functions[] = {{"of", key_of}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"entry", key_entry}, {"prefix", key_prefix}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

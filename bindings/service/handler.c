@@ -77,22 +77,36 @@ static void push_rows_method(lua_State *L, int name) {
     lua_pushvalue(L, ROW);
 }
 
-static int store_get(lua_State *L) {
+/* Pushes the value of ROW, or nil, and returns its stored size. */
+static size_t push_value(lua_State *L, bool converts) {
     enum { ROWS = ROW + 1, BYTES, ERROR };
-    const struct state *s = push_row(L, "store:get", GET_STEPS);
     push_rows_method(L, UP(get));
     lua_call(L, 2, 2);
     size_t len;
     const char *bytes = lua_tolstring(L, BYTES, &len);
     if (!bytes && lua_isnil(L, ERROR))
-        return 1; /* that nil, so that the call can be an argument */
-    bool is_plain =
-        bytes && !s->is_migrating && len <= SMALL_ROW && (unsigned char)*bytes != EXPIRES;
+        return 0;
+    bool is_plain = bytes && !converts && len <= SMALL_ROW && (unsigned char)*bytes != EXPIRES;
     lua_copy(L, is_plain ? UP(decode) : UP(resolve), ROWS);
-    if (!is_plain)
+    if (converts)
         lua_pushvalue(L, ROW);
-    lua_call(L, is_plain ? 2 : 3, 1);
+    lua_call(L, converts ? 3 : 2, 1);
+    return len;
+}
+
+static int store_get(lua_State *L) {
+    push_value(L, push_row(L, "store:get", GET_STEPS)->is_migrating);
     return 1;
+}
+
+/* rows.read(row, converts) */
+static int handler_read(lua_State *L) {
+    const struct state *s = lua_touserdata(L, UP(state));
+    lua_settop(L, OP - 1);
+    lua_getiuservalue(L, UP(state), 1);
+    lua_pushvalue(L, 1);
+    lua_pushinteger(L, (lua_Integer)push_value(L, s->is_migrating && lua_toboolean(L, 2)));
+    return 2;
 }
 
 static int write_row(lua_State *L, const char *what) {
@@ -195,13 +209,10 @@ static int handler_run(lua_State *L) {
 static int handler_bind(lua_State *L) {
     static const char *const names[] = {NULL, NULL, UPVALUES(AS_TEXT)};
     static const luaL_Reg functions[] = {
-        {"enter", handler_enter},
-        {"begin", handler_begin},
-        {"run", handler_run},
-        {"get", store_get},
-        {"put", store_put},
-        {"delete", store_delete},
-        {NULL, NULL},
+        {"enter", handler_enter}, {"begin", handler_begin},
+        {"run", handler_run},     {"read", handler_read},
+        {"get", store_get},       {"put", store_put},
+        {"delete", store_delete}, {NULL, NULL},
     };
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkstack(L, UP_END + 1, NULL);

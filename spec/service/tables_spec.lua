@@ -93,7 +93,7 @@ end
 
 describe("the keys of an index", function()
   local function encode(value)
-    return index_key.of("", "", 1, { value }, "")
+    return (index_key.prefix({ tag = "", types = type(value):sub(1, 1) }, "", value))
   end
 
   it("have the bytes of format 1", function()
@@ -106,8 +106,16 @@ describe("the keys of an index", function()
     } do
       assert.equal(case[2], (encode(case[1])))
       assert.equal(case[2] and "dt" .. case[2] .. case[2] .. "id",
-        (index_key.of("d", "t", { "a", "a" }, { a = case[1] }, "id")))
+        (index_key.entry({ tag = "t", parts = { "a", "a" }, is_unique = false }, "d", { a = case[1] }, "id")))
     end
+  end)
+
+  it("are refused at the first value that its field cannot have", function()
+    local index = { tag = "t", types = "bn" }
+    assert.same({ "dt\1", 1 }, { index_key.prefix(index, "d", false) })
+    assert.same({ nil, 1 }, { index_key.prefix(index, "d", "true", "1") })
+    assert.same({ nil, 2 }, { index_key.prefix(index, "d", true, nil) })
+    assert.same({ nil, 3 }, { index_key.prefix(index, "d", true, 1, 2, 3) })
   end)
 
   it("sort as their values do, and no key is a prefix of another", function()

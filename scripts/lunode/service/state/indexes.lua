@@ -13,7 +13,7 @@
 -- `rest` is 0x8000 plus the difference between an integer and the nearest float.
 
 local collections = require "lunode.collections"
-local key_of = require("lunode.index_key").of
+local index_key = require "lunode.index_key"
 local msgpack = require "lunode.msgpack"
 local steps = require "lunode.service.state.steps"
 
@@ -29,18 +29,11 @@ local MAX_SAMPLED = 10000 -- rows
 ---@field table lunode.service.table
 ---@field name string
 ---@field parts string[]
+---@field types string  the first letter of each part's `key_type`
 ---@field is_unique boolean
 ---@field tag string  the prefix of its entries
 
----The row of a record's entry. A record that lacks one of the fields has none.
----@param index lunode.service.index
----@param prefix string  of the rows of `ctx.store`
----@param record any
----@param id string
----@return string?
-function M.entry(index, prefix, record, id)
-  return key_of(prefix, index.tag, index.parts, record, index.is_unique and "" or id)
-end
+M.entry = index_key.entry
 
 ---The Lua type of a field's values.
 ---@param declared string

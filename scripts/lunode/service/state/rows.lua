@@ -144,9 +144,9 @@ function M.unmark(mark, is_spread)
   return is_spread and mark:sub(at) or PREFIX .. mark:sub(at), expiry
 end
 
--- For a get that has failed, or of a row that is large, expires or may need migration.
+-- For a get that has failed, or of a row that is large, expires or may need migration; only then it has `row`.
 local function resolve(bytes, err, row)
-  bytes = is_migrating and bytes and migration.read(op.machine, op.rows, row, bytes) or bytes
+  bytes = row and bytes and migration.read(op.machine, op.rows, row, bytes) or bytes
   return value_of(bytes or fail(err))
 end
 
@@ -178,6 +178,10 @@ local native = bind {
   check_write = check_write, resolve = resolve, prepare = prepare,
 }
 M.begin, M.run = native.begin, native.run -- `begin` returns a new ctx, and ends the last one
+
+---Returns the value of a row, by its full key, and its stored size. With `converts`, a migration in progress applies.
+---@type fun(row: string, converts?: boolean): any, integer
+M.read = native.read
 
 ---@param operation lunode.service.operation
 function M.enter(operation)

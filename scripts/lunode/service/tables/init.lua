@@ -3,7 +3,7 @@
 
 local cursors = require "lunode.service.tables.cursors"
 local indexes = require "lunode.service.state.indexes"
-local key_of = require("lunode.index_key").of
+local key_prefix = require("lunode.index_key").prefix
 local keyed = require "lunode.service.state.keyed"
 local maintenance = require "lunode.service.tables.maintenance"
 local migration = require "lunode.service.state.migration"
@@ -15,7 +15,7 @@ local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
-local operation, value_of, MAX_KEY = rows.current, rows.value_of, indexes.MAX_KEY
+local operation, read, MAX_KEY = rows.current, rows.read, indexes.MAX_KEY
 
 local M = {}
 
@@ -75,15 +75,8 @@ local function filling_of(op)
   return op.definition and indexes.changes(op.machine, op.rows, op.definition) or indexes.filling(op.machine)
 end
 
-local function read(op, row)
-  local bytes, err = op.rows:get(row)
-  return bytes or err and rows.fail(err)
-end
-
 local function load(self, op, id, is_indexed)
-  local row = op.prefix .. self.prefix .. id
-  local bytes, machine = read(op, row), op.machine
-  local record = bytes and value_of(machine.is_migrating and migration.read(machine, op.rows, row, bytes) or bytes)
+  local record, size = read(op.prefix .. self.prefix .. id, true)
   if type(record) == "table" then
     record.id = id
   elseif record ~= nil then
@@ -91,29 +84,28 @@ local function load(self, op, id, is_indexed)
   elseif is_indexed then
     error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0)
   end
-  return record, record and #bytes or 0
+  return record, record and size or 0
 end
 
 -- Writes the entries of the indexes from `at` on. Each is checked on the way down, and written on the way back, so a
 -- refusal changes nothing.
 local function write_entries(self, op, id, packed_id, old, new, at)
   local index, prefix = self.indexes[at], op.prefix
-  if not index then
-    return
-  end
-  local before, after = old and entry_of(index, prefix, old, id), new and entry_of(index, prefix, new, id)
+  local before, after, may_collide = old and entry_of(index, prefix, old, id), entry_of(index, prefix, new, id)
   if before == after then -- the entry exists, or the migration will add it
     before, after = nil, nil
   elseif after and #after > MAX_KEY and #entry_of(index, "", new, "") - indexes.TAG_END > MAX_KEY then
     refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
       index.name, MAX_KEY))
-  elseif after and (index.is_unique or after:find("\0\xFF", 1, true)) -- see `position_of`
+  elseif after and may_collide -- also if the index is not unique: see `position_of`
     and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
     refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
   end
-  write_entries(self, op, id, packed_id, old, new, at + 1)
+  if self.indexes[at + 1] then
+    write_entries(self, op, id, packed_id, old, new, at + 1)
+  end
   -- In an incomplete unique index, the entry may belong to a duplicate.
-  if before and (not filling_of(op)[index.tag] or read(op, before) == packed_id) then
+  if before and (not filling_of(op)[index.tag] or read(before) == id) then
     op.rows:put(before, nil)
   end
   if after then
@@ -125,7 +117,9 @@ end
 local function write(self, op, id, row, old, new)
   local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
     or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
-  write_entries(self, op, id, encode(id), old, new, 1)
+  if self.indexes[1] then
+    write_entries(self, op, id, encode(id), old, new, 1)
+  end
   if new and op.machine.is_migrating then
     migration.note_write(op.rows, row)
   end
@@ -139,8 +133,7 @@ end
 -- Returns a record's row and its stored value.
 local function stored(self, op, id)
   local row = op.prefix .. self.prefix .. check_id(self, id)
-  local bytes = read(op, row)
-  return row, bytes and value_of(bytes)
+  return row, (read(row))
 end
 
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
@@ -218,19 +211,20 @@ function methods:get(id)
   return (load(self, operation(self, "get"), check_id(self, id)))
 end
 
+-- A value must have the type of its field: "30" from a URL would sort after all numbers.
+local function refuse_value(self, index, at, value)
+  local field = self.fields[index.parts[at]]
+  if not field then
+    refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
+  end
+  refuse(self, field.name, "EINVAL", ("must be compared with a %s, got %s"):format(indexes.key_type(field.type),
+    value == value and type(value) or "NaN"))
+end
+
 -- The prefix of the entries that have these values in the first `count` fields.
 local function prefix_of(self, op, index, values, count)
-  for at = 1, count do
-    local field, value = self.fields[index.parts[at]], values[at]
-    local wanted = field and indexes.key_type(field.type)
-    if not field then
-      refuse(self, nil, "EINVAL", ("the index %s has no field number %d"):format(index.name, at))
-    elseif type(value) ~= wanted or value ~= value then -- "30" from a URL would sort after all numbers
-      refuse(self, field.name, "EINVAL",
-        ("must be compared with a %s, got %s"):format(wanted, value == value and type(value) or "NaN"))
-    end
-  end
-  return key_of(op.prefix, index.tag, count, values, "") --[[@as string]]
+  local prefix, at = key_prefix(index, op.prefix, table.unpack(values, 1, math.min(count, #index.parts + 1)))
+  return prefix or refuse_value(self, index, at, values[at]) --[[@as string]]
 end
 
 local function index_of(self, op, name)
@@ -283,12 +277,13 @@ end
 ---@return table? record
 function methods:find(name, ...)
   local op = operation(self, "find")
-  local index, count = index_of(self, op, name), select("#", ...)
-  local key = prefix_of(self, op, index, { ... }, count > 0 and count or 1)
+  local index = index_of(self, op, name)
+  local key, count = key_prefix(index, op.prefix, ...)
   local id
-  if index.is_unique and count == #index.parts then
-    id = read(op, key)
-    id = id and decode(id)
+  if not key or count == 0 then
+    refuse_value(self, index, math.max(count, 1), ({ ... })[count])
+  elseif index.is_unique and count == #index.parts then
+    id = read(key)
   else
     id = select(2, scan_entries(op, index, key, key .. "\xFF", key, end_of(index, key, count))())
   end

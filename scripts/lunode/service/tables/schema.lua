@@ -85,16 +85,17 @@ local function compile_indexes(self, path, given, is_unique)
     require_that(not math_type(key) or type(parts) == "string", '%s: name a composite index: by_x = { "a", "b" }', path)
   end
   for _, name in ipairs(sorted_names(path, named, MAX_INDEXES - #self.indexes)) do
-    local parts = named[name]
+    local parts, types = named[name], ""
     require_that(name ~= "id" and not self.indexes[name], "%s.%s: the table has another index of this name", path, name)
     require_that(#parts >= 1 and #parts <= MAX_PARTS, "%s.%s must list 1 to %d fields", path, name, MAX_PARTS)
     for _, part in ipairs(parts) do
       require_that(self.fields[part] and type(part) == "string" and self.fields[part].type ~= "table",
         "%s.%s: %s must be a declared field, and not of the type table", path, name, tostring(part))
+      types = types .. indexes.key_type(self.fields[part].type):sub(1, 1)
     end
     local signature = ("%s %s %s"):format(self.name, is_unique and "unique" or "index", table.concat(parts, ","))
     local tag = indexes.PREFIX .. (">i8"):pack(hash.of(0, signature))
-    self.indexes[name] = { table = self, name = name, parts = parts, is_unique = is_unique, tag = tag }
+    self.indexes[name] = { table = self, name = name, parts = parts, types = types, is_unique = is_unique, tag = tag }
     self.indexes[#self.indexes + 1] = self.indexes[name]
   end
 end
