@@ -86,6 +86,14 @@ static void resolve(lua_State *L, int at, int place) {
 
 /* ---- recording */
 
+/* Raises the message on the stack at the line of the handler, which has called a method of ctx. */
+static int misuse(lua_State *L) {
+    luaL_where(L, 2);
+    lua_insert(L, -2);
+    lua_concat(L, 2);
+    return lua_error(L);
+}
+
 static void put_scalar(lua_State *L, struct recorder *r, int index) {
     size_t len = 0;
     int type = lua_type(L, index);
@@ -98,8 +106,9 @@ static void put_scalar(lua_State *L, struct recorder *r, int index) {
     } else if (type == LUA_TNIL || type == LUA_TBOOLEAN || type == LUA_TNUMBER) {
         ln_msgpack_encode(L, r->types, &r->scratch, index);
     } else {
-        luaL_error(L, "%s: argument %d is a %s; give strings and numbers", lua_tostring(L, 1),
-                   index - 1, lua_typename(L, type));
+        lua_pushfstring(L, "%s: argument %d is a %s; give strings and numbers", lua_tostring(L, 1),
+                        index - 1, lua_typename(L, type));
+        misuse(L);
     }
 }
 
@@ -167,8 +176,10 @@ static int recorder_call(lua_State *L) {
 static int recorder_perform(lua_State *L) {
     struct recorder *r = lua_touserdata(L, RECORDER);
     const char *method = luaL_checkstring(L, 3);
-    if (!r->facade || lua_topointer(L, 1) != r->facade)
-        return luaL_error(L, "ctx is valid only until its command returns");
+    if (!r->facade || lua_topointer(L, 1) != r->facade) {
+        lua_pushliteral(L, "ctx is valid only until its command returns");
+        return misuse(L);
+    }
     method = lua_toboolean(L, 2) ? method : NULL;
     lua_rotate(L, 1, -2);
     lua_pop(L, 2);

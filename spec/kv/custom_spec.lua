@@ -88,6 +88,46 @@ for _, sync in ipairs { "no", "always" } do
       assert.same({}, logged)
     end)
 
+    it("changes nothing without the flag write, whichever command it calls", function()
+      define("C.SNEAK", function(ctx, ...)
+        return ctx:call(...)
+      end, { flags = { "readonly" } })
+      local script = "return redis.call('LPOP', 'l')"
+      call { "SCRIPT", "LOAD", script }
+      for _, size in ipairs { 1, 300 } do
+        for number = 1, size do
+          local i = tostring(number)
+          call({ "RPUSH", "l", i }, { "HSET", "h", i, i }, { "SADD", "s", i }, { "ZADD", "z", i, i }, { "SET", "k", i })
+        end
+        local before = rows(node)
+        for _, words in ipairs {
+          { "LPOP", "l" }, { "RPUSH", "l", "x" }, { "RPUSH", "new", "x" }, { "HSET", "h", "x", "y" }, { "DEL", "k" },
+          { "HDEL", "h", "1" }, { "SPOP", "s" }, { "ZADD", "z", "0", "x" }, { "ZADD", "z", "9", "1" },
+          { "ZPOPMIN", "z" }, { "SWAPDB", "0", "1" }, { "EVAL", script, "0" },
+        } do
+          local reply = call { "C.SNEAK", table.unpack(words) }
+          assert.matches("^ERR internal error", type(reply) == "table" and reply.err or words[1] .. " of " .. size)
+          assert.same(before, rows(node))
+        end
+        assert.equal(0, call { "C.SNEAK", "DEL", "missing" })
+        call({ "RPUSH", "l", "a" }, { "HSET", "h", "a", "a" }, { "SADD", "s", "a" }, { "ZADD", "z", "5", "a" })
+        assert_replays(node)
+      end
+    end)
+
+    it("reports a misuse of ctx at the handler's line", function()
+      local earlier
+      for _, text in ipairs {
+        "ctx:call('GET', {})", "ctx:call 'INFO'", "ctx.db:set('k', {})", "old:call('GET', 'k')", "old.db:get 'k'",
+      } do
+        define("C.MISUSE", function(ctx)
+          earlier = earlier or ctx
+          return (select(2, pcall(assert(load("local ctx, old = ... " .. text, "=mine")), ctx, earlier)))
+        end)
+        assert.matches("^mine:1: [^/]*$", call { "C.MISUSE" })
+      end
+    end)
+
     it("does not change the past of a script that did not find it", function()
       local name = "C.LATER" .. sync
       define("C.OTHER", never)

@@ -134,6 +134,7 @@ command.command("SWAPDB", {
     end
     local a, b = parse_index(first, BAD_FIRST), parse_index(second, BAD_SECOND)
     if check_range(a) ~= check_range(b) then
+      assert(ctx.db.writing, 'a command that calls SWAPDB needs the flag "write"')
       ctx.node.watches:swap(ctx.db, a, b)
       if ctx.node.writes.watching then
         ctx.node.writes.watching:swap(ctx.db, a, b)

@@ -175,7 +175,9 @@ function M.new(node)
     end
     ctx.script_call = (entry.custom or entry.may_replicate) and self.state:calls() or 0
     local touched, value = db.touched
-    if entry.write or entry.custom and db.writing then
+    if entry.write and not db.writing then -- a custom command that reads has run the script
+      value = db:without_writes(handler, ctx, a, b, c)
+    elseif entry.write or entry.custom and db.writing then
       caller, changes, opened = entry, db.changes, db.collections.opened_count
       expired = db.expired + db.expired_fields
       value = executor:run(entry, handler, a, b, c)

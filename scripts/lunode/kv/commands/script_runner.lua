@@ -246,7 +246,7 @@ function methods:run(one, words, keys, read_only, brief)
     error(BEHIND_WRITES, 0)
   end
   local reads = read_only or one.read_only
-  local asks = reads or ctx.as ~= nil or self.executor:needs_every_call()
+  local asks = reads or not writing or ctx.as ~= nil or self.executor:needs_every_call()
   self.database = db.number
   local seed, protocol = seed_of(self, writing), session and ctx:protocol() or 2
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)

@@ -110,7 +110,7 @@ local function run_short(entry, a, b, c)
     ctx:require_7_4(errors.quoting("ERR unknown command '%s'", entry.name))
   end
   if entry.write and not db.writing then
-    return handler(ctx, a, b, c) -- a command that reads may call it, as long as it changes nothing
+    return db:without_writes(handler, ctx, a, b, c)
   elseif left <= 0 or is_checked then
     return ctx.node.executor:run(entry, handler, a, b, c)
   end
@@ -122,10 +122,17 @@ end
 
 local OWNER = {} -- the key under which the facade of ctx keeps ctx, and that of ctx.db keeps that facade
 
-local function call_long(self, ...)
+local function resolve(...)
   local name, args = command.words(...)
-  local entry = context.callable(name, args, command.find_registered)
-  if self ~= facade then
+  return context.callable(name, args, command.find_registered), name, args
+end
+
+-- recorder.call is between the handler and this function, so the handler is at level 3.
+local function call_long(self, ...)
+  local ok, entry, name, args = pcall(resolve, ...)
+  if not ok then
+    error(entry, 3)
+  elseif self ~= facade then
     error("ctx is valid only until its command returns", 3)
   elseif entry.custom then
     ctx.node.executor:check_keys(entry, args)

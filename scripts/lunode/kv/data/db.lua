@@ -28,6 +28,7 @@ local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
 local MAY_CHANGE = keys.HAS_EXPIRY | IS_COLLECTION -- the stored value may not be the current one
 local PREFIX_BYTES = 256 -- that `find_prefix` reads
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
+local NEEDS_FLAG = 'a command that writes needs the flag "write"'
 
 local M = {}
 
@@ -348,7 +349,7 @@ end
 
 local function require_writing(self)
   if not self.writing then
-    error('a command that writes needs the flag "write"', 3)
+    error(NEEDS_FLAG, 3)
   end
   self.changes = self.changes + 1
 end
@@ -995,6 +996,29 @@ function methods:rollback()
   restore(self)
   self.writing = false
   self.on_rollback()
+end
+
+---Calls the handler of a write command for a command that is not logged. If it changes anything, undoes that and
+---raises. For speed, many handlers write before they check `writing`, or never check it.
+---@param handler function
+---@param ... any
+---@return any reply
+function methods:without_writes(handler, ...)
+  local changed, records, on_expired = self.changed, self.records, self.on_expired
+  self:begin()
+  self.writing, self.on_expired = false, nothing -- a deletion would be a command, and move the rollback mark
+  local ok, value = xpcall(handler, errors.with_traceback, ...)
+  local has_written = self.changed
+  if has_written or not ok then
+    self.records = true -- as for any command that no log has, the rollback must leave no trace
+    self.store:rollback()
+    restore(self)
+  end
+  self.changed, self.records, self.on_expired = changed, records, on_expired
+  if has_written or not ok then
+    error(ok and NEEDS_FLAG or value, 0)
+  end
+  return value
 end
 
 ---Calls a function as a command that writes, then undoes it and forgets all that it left in memory.

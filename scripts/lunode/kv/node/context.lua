@@ -91,7 +91,10 @@ end
 
 local function run_and_decode(self, entry, args)
   if entry.write and not self.db.writing then
-    return M.decode(entry.run(self, args)) -- a command that reads may call it, as long as it changes nothing
+    if entry.lasts then -- each call of the script is checked
+      return M.decode(entry.run(self, args))
+    end
+    return M.decode(self.db:without_writes(entry.run, self, args))
   end
   return M.decode(self.node.executor:run(entry, entry.run, args))
 end
