@@ -14,7 +14,7 @@
 
 enum {
     KEPT = 256 << 10,
-    FEW = 8,         /* words */
+    FEW = 16,        /* words */
     WORD_BYTES = 16, /* that a nested word is charged, besides its own */
 };
 
@@ -75,18 +75,24 @@ static int put_words(lua_State *L, struct ln_buffer *bytes, int index) {
     return rc;
 }
 
-/* False: they are too many for that, or there are lists among them. */
-static bool get_few(lua_State *L, int top, struct ln_batch_text words[FEW]) {
-    if (top - 1 > FEW)
-        return false;
+/* Returns the number of words; 0 if they are too many for that, or one is a view of a list. */
+static size_t get_few(lua_State *L, int top, struct ln_batch_text words[FEW]) {
+    struct ln_batch_text *word = words;
     for (int i = 2; i <= top; i++) {
-        struct ln_batch_text *word = &words[i - 2];
-        if (lua_type(L, i) == LUA_TSTRING)
+        int type = lua_type(L, i);
+        size_t count = type == LUA_TTABLE ? lua_rawlen(L, i) : 1;
+        if (count > (size_t)(words + FEW - word))
+            return 0;
+        if (type == LUA_TSTRING)
             word->data = lua_tolstring(L, i, &word->len);
+        else if (type == LUA_TTABLE)
+            for (size_t k = 0; k < count; k++)
+                word[k].data = ln_word_at(L, i, k, &word[k].len);
         else if (!ln_view_test(L, i, &word->data, &word->len))
-            return false;
+            return 0;
+        word += count;
     }
-    return true;
+    return (size_t)(word - words);
 }
 
 static int batch_add(lua_State *L) {
@@ -96,9 +102,9 @@ static int batch_add(lua_State *L) {
     while (top > 2 && lua_isnil(L, top))
         top--;
     luaL_argcheck(L, top > 1, 2, "a command has a name");
-    if (get_few(L, top, words))
-        return end_command(L, box, ln_batch_put(begin_command(box), words, (size_t)top - 1));
-    size_t count = 0;
+    size_t count = get_few(L, top, words);
+    if (count > 0)
+        return end_command(L, box, ln_batch_put(begin_command(box), words, count));
     for (int i = 2; i <= top; i++)
         count += ln_count_words(L, i);
     struct ln_buffer *bytes = begin_command(box);

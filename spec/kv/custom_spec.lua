@@ -128,6 +128,24 @@ for _, sync in ipairs { "no", "always" } do
       end
     end)
 
+    it("finds each of many steps again when its script restarts, and in a replay", function()
+      local count = 0
+      define("C.NEXT", function(ctx, refuses)
+        count = count + 1
+        ctx:call("RPUSH", "l", count)
+        return refuses and error(resp.error "NO", 0) or count
+      end)
+      assert.equal(21 * 22 // 2, call { "EVAL", [[
+        local sum = 0
+        for i = 1, 21 do
+          sum = redis.call('INCRBY', 'sum', redis.call('C.NEXT'))
+        end
+        redis.pcall('C.NEXT', 'refuse')
+        return sum]], "0" })
+      assert.same({ 22, 21 }, { count, call { "LLEN", "l" } })
+      assert_replays(node)
+    end)
+
     it("does not change the past of a script that did not find it", function()
       local name = "C.LATER" .. sync
       define("C.OTHER", never)

@@ -196,6 +196,26 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
+  sim_it("replies in order in a pipeline of calls that publish, fail or have many arguments", { seeds = 2 },
+    function(world)
+      local cluster, leader, follower = start(world)
+      local heard, long = send(world, follower, { { "SUBSCRIBE", "news" } }, true), { "RUN", "RPUSH", "long" }
+      world:run(1)
+      for i = 1, 100 do
+        long[#long + 1] = i
+      end
+      local tell, add = { "TELL", "news" }, { "RUN", "INCR", "n" }
+      local replies = { ask(world, leader, add, tell, tell, { "UNDO", "INCR", "n" }, add, { "ENDLESS", "k" }, add, long,
+        add, { "EVAL", "return redis.call('INCR', 'n')", "0" }, add, tell) }
+      for i, reply in ipairs(replies) do
+        replies[i] = type(reply) == "table" and reply.err:match "%u+" or reply
+      end
+      assert.same({ 1, 0, 0, "UNDONE", 2, "ERR", 3, 100, 4, 5, 6, 0 }, replies)
+      cluster:agree()
+      world:run(1)
+      assert.equal(1 + 3, #heard)
+    end)
+
   sim_it("replies in a pipeline as the built-in commands that it calls, between calls that are undone",
     { seeds = 3, full = 50 }, function(world)
       local cluster, leader = start(world, { overlay = 8 << 20 })

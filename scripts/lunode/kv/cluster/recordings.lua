@@ -39,7 +39,8 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 ---@field private driver table  lunode.raft.driver, with the methods of raft.effects
 ---@field private looked integer  the last index that was searched; recordings are logged in the order of their commands
 ---@field private index integer  the entry that `ahead` belongs to
----@field private ahead table<integer, any[]>  recorded units of its later commands, by ordinal
+---@field ahead table<integer, any[]>  recorded units of its later commands, by ordinal
+---@field last integer  the ordinal of the last one. Up to it, each "\0recorded" is a custom command and has a unit
 ---@field private bytes string  of the entry that is applied
 ---@field private position integer  of the commands that follow the current one in it
 local methods = {}
@@ -50,7 +51,7 @@ local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 ---@return lunode.kv.recordings
 function M.new(node, driver)
   return setmetatable({
-    node = node, driver = driver, looked = 0, index = 0, ahead = {}, bytes = "", position = 1,
+    node = node, driver = driver, looked = 0, index = 0, ahead = {}, last = -1, bytes = "", position = 1,
   }, metatable)
 end
 
@@ -100,51 +101,51 @@ local function try(executor, recording, entry, args)
     and pcall(entry.run, executor.ctx, args)
 end
 
--- Tries one of the commands that follow, as batch.next gives it. Only commands that a handler could call itself can
--- share its rollback mark.
----@param executor lunode.kv.executor
+-- Returns the command that batch.next has read, if it can share the rollback mark of a trial. Only commands that a
+-- handler could call itself can.
+---@param database integer  of the trial
 ---@param position integer?
----@return integer? position  nil if the trial has to end
----@return lunode.kv.recording? recording
-local function try_next(executor, position, logged_name, first, ...)
-  local database, name = log_commands.database_of(logged_name)
-  if not position or database ~= executor.db.number then
+---@return lunode.kv.entry?, string[]? args, integer? position
+local function chainable(database, position, logged_name, ...)
+  if not position then
     return nil
+  elseif logged_name == log_commands.name_in(database, recordings.NAME) then
+    local declarations, _, name, args = recordings.unwrap(...)
+    return custom.find_declared(declarations, name, args), args, position
   end
-  local is_wrapped, declarations, _, args = name == recordings.NAME, "", nil, nil
-  if is_wrapped then
-    declarations, _, name, args = recordings.unwrap(first, ...)
-  end
-  args = args or type(first) == "table" and first or { first, ... }
-  local _ <close> = custom.pin(declarations)
+  local own_database, name = log_commands.database_of(logged_name)
+  local args = type((...)) == "table" and ... or { ... }
   local found, entry = pcall(log_commands.find, name, args[1])
-  if not found or not (entry.custom and is_wrapped or entry.called and entry.touches == "keys" and not entry.blocks
-    and not log_commands.may_record(entry)) then
-    return nil
+  if own_database == database and found and entry.called and entry.touches == "keys" and not entry.blocks
+    and not log_commands.may_record(entry) then
+    return entry, args, position
   end
-  local recording = recordings.new("trial", true)
-  recording.is_chained = true
-  executor.ordinal, executor.ctx.seed, executor.ctx.session = executor.ordinal + 1, nil, nil
-  local continues = executor.db:try_next(not try(executor, recording, entry, args)) and not recording.is_void
-  return continues and position or nil, entry.custom and not recording.is_void and recording or nil
 end
 
 ---@param executor lunode.kv.executor
 ---@param rest string  the entry
----@param position integer
+---@param position integer?
 ---@param units any[][]
 ---@param bytes integer  recorded so far
 local function try_rest(executor, rest, position, units, bytes)
-  local deadline = loop.time() + CHAIN_SECONDS
-  while bytes < CHAIN_BYTES and loop.time() < deadline and rest:find(recordings.NAME, position, true) do
-    local next_position, recording = try_next(executor, batch.next(rest, position))
-    if recording then
-      units[#units + 1], bytes = { executor.ordinal, recording:unit(0, false) }, bytes + recording.bytes
-    end
-    if not next_position then
+  local _ <close> = custom.pin ""
+  local ctx, db, deadline = executor.ctx, executor.db, loop.time() + CHAIN_SECONDS
+  local recording, continues = recordings.new("trial", true), true
+  recording.is_chained, recording.is_void, ctx.session = true, false, nil
+  while continues and bytes < CHAIN_BYTES and loop.time() < deadline do
+    local entry, args
+    entry, args, position = chainable(db.number, batch.next(rest, position))
+    if not (entry and args and (entry.custom or rest:find(recordings.NAME, position, true))) then
       return
     end
-    position = next_position
+    executor.ordinal, ctx.seed = executor.ordinal + 1, false
+    recording:reset()
+    continues = db:try_next(not try(executor, recording, entry, args))
+    if recording.is_void then
+      return
+    elseif entry.custom then
+      units[#units + 1], bytes = { executor.ordinal, recording[0] or { 0, false } }, bytes + recording.bytes
+    end
   end
 end
 
@@ -162,7 +163,8 @@ local function trial(executor, entry, args, rest, position)
     local recording = recordings.new("trial", real.is_declared)
     recording.has_waited = true
     local ok = try(executor, recording, entry, args)
-    units[1] = { ordinal, recording:unit(executor.part, true) }
+    local unit = recording[executor.part] or { executor.part }
+    units[1], unit[2] = { ordinal, unit }, true
     if entry.custom and not ctx.in_transaction and executor.db:try_next(not ok) then
       try_rest(executor, rest, position, units, recording.bytes)
     end
@@ -258,26 +260,27 @@ function methods:await(recording, entry, args)
       return units ~= nil
     end)
   end
-  self.index, self.ahead = applier.index, {}
-  for i, one in ipairs(handler.decode(units --[[@as string]])) do
-    if i == 1 then
-      recording:load(one[2])
-    else
-      self.ahead[one[1]] = one[2]
-    end
+  local list, ahead = handler.decode(units --[[@as string]]), {}
+  for i = 2, #list do
+    ahead[list[i][1]] = list[i][2]
   end
+  self.index, self.ahead, self.last, recording[executor.part] = applier.index, ahead, list[#list][1], list[1][2]
 end
 
----Adds the unit that an earlier trial recorded for the current command, if there is one.
+---The unit that an earlier trial has recorded for a command of the entry that is applied.
+---@param ordinal integer
+---@return any[]|false
+function methods:unit_of(ordinal)
+  return self.index == self.node.writes.applier.index and self.ahead[ordinal] or false
+end
+
+---Prepares the recording of the current command.
 ---@param recording lunode.kv.recording
 ---@param bytes string
 ---@param position integer  of the next command
 function methods:load(recording, bytes, position)
   self.bytes, self.position = bytes, position
-  local unit = self.index == self.node.writes.applier.index and self.ahead[self.node.executor.ordinal]
-  if unit then
-    recording:load(unit)
-  end
+  recording[0] = self:unit_of(self.node.executor.ordinal) or recording[0]
 end
 
 return M

@@ -7,14 +7,18 @@
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
+local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
+local recordings = require "lunode.kv.custom.recording"
 local resp = require "lunode.resp"
 
 local M = {}
 
 local NOBODY = {} -- the request of another member's command
+local RECORDED = resp.names()
+RECORDED:bind(recordings.NAME, true, 3, 63, 1, nil, 0) -- its 3 to 63 arguments come as one view
 
 ---@class (partial) lunode.kv.request
 ---@field payload string?  the batch of a sequence
@@ -37,6 +41,7 @@ local NOBODY = {} -- the request of another member's command
 ---@field private is_mixed boolean
 ---@field private changes integer?
 ---@field private writer function
+---@field private replayer function
 ---@field private options lunode.batch_run_options
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.sequences" }
@@ -60,14 +65,27 @@ local function new_writer(executor)
   end
 end
 
+-- Unwraps a custom command whose recording is known, and passes it to the writer.
+local function new_replayer(executor, log, writer)
+  local recording = recordings.new("replay", true)
+  return function(_, words)
+    local bytes, _, name, args = recordings.unwrap(resp.words(words))
+    recording:reset()
+    executor.recording, recording[0] = recording, log.recordings.ahead[executor.ordinal + 1]
+    return writer(custom.find_declared(bytes, name, args), args)
+  end
+end
+
 ---@param node lunode.kv.node
 ---@param log lunode.kv.replicated
 ---@return lunode.kv.sequences
 function M.new(node, log)
   local executor = node.executor
+  local writer = new_writer(executor)
   return setmetatable({
     node = node, log = log, buffer = batch.new(), session = nil, entry = nil, kinds = {}, reads = nil, writes = nil,
-    registered = -1, is_mixed = false, writer = new_writer(executor), options = { on_error = executor.on_batch_error },
+    registered = -1, is_mixed = false, writer = writer, replayer = new_replayer(executor, log, writer),
+    options = { on_error = executor.on_batch_error },
   }, metatable)
 end
 
@@ -94,7 +112,7 @@ function methods:accepts(session, entry)
   end
   local kind, log = self.kinds[entry], self.log
   if not kind and entry.catches and entry.write and not self.node.groups then
-    kind = entry.lasts or "custom" -- they are collected like the others, and run on the general path
+    kind = entry.lasts or "custom" -- they run on the general path, unless a trial has recorded them
   end
   if self.entry and kind ~= self.kind then
     self:seal()
@@ -181,6 +199,10 @@ function methods:run(request, bytes, position, limit)
   local ordinal, only = executor.ordinal, names and not asker.is_mixed and asker.entry
   if not names then
     options.names, options.handler, options.value, executor.ordinal = self.writes, self.writer, nil, ordinal - 1
+    local known = self.log.recordings
+    if ordinal <= known.last and known:unit_of(ordinal) then
+      options.names, options.handler, limit = RECORDED, self.replayer, math.min(limit, known.last - ordinal + 1)
+    end
   elseif only and only.simple and only.left > 0 -- its handler is called directly, unless a call is to be timed
     and (not groups or groups.ownership.changes == asker.changes and groups.parts.count == 0) then -- still served
     options.names, options.handler, options.value, executor.running = names, only.short, node.ctx, only
@@ -197,7 +219,7 @@ function methods:run(request, bytes, position, limit)
     reply, faulty = executor:fail(assert(executor.running), err)
   end
   if not names then
-    executor.ordinal = ordinal + count
+    executor.ordinal, executor.recording = ordinal + count, false
     self.log.applier:pause_if_store_failed()
   end
   local succeeded = failed and count - 1 or count

@@ -38,6 +38,7 @@ for name in ([[
 end
 
 local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
+local NUMBER = { "", 0 } ---@type any[]  the flattened reply, if it is a number
 local SMALL = 1 << 16 -- bytes that are within the decoder's default limits; passing others takes longer than decoding
 local BUILT_IN_ONLY = {} -- for command.pin: handlers never nest through the scripts that they run
 local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
@@ -47,7 +48,7 @@ local ctx ---@type lunode.kv.ctx
 local facade ---@type table?  its view of `ctx`
 local recording ---@type lunode.kv.recording?  nil if the command is not logged
 local is_checked = false -- each call has to go through the executor
-local in_script = false -- a script has called the command
+local script_call = 0 -- the number of the script's call that runs the command; 0 outside scripts
 local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see kv.custom.collections
 local outer_session ---@type lunode.kv.session?
 local outer_pinned = false ---@type table|false|nil  false until a call needs BUILT_IN_ONLY
@@ -137,7 +138,7 @@ local function call_long(self, ...)
   elseif entry.custom then
     ctx.node.executor:check_keys(entry, args)
     return decode_reply(entry.custom.run(self, args))
-  elseif in_script and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
+  elseif script_call > 0 and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
   elseif entry.lasts and recording and recording.is_chained then -- a script needs a rollback mark of its own
     recording.is_void = true
@@ -214,6 +215,7 @@ end }
 local runner = nil ---@type lunode.runner_object?
 local v1, v2, v3, v4 ---@type any, any, any, any  the function to call and its arguments, then its results
 local threshold, seconds = false, 0.0 -- the value of THRESHOLD, and the time limit that follows from it
+local instructions = 0 -- `runner` has this limit and that one
 
 local function call_pending()
   ---@cast runner -nil
@@ -223,9 +225,12 @@ end
 -- Calls a function under the limits. Returns as `runner:call` does.
 ---@return boolean ok, any value, string? traceback, string? over
 local function call_limited(fn, first, second)
-  local own, left, began = runner or runners.new(call_pending, loop.clock), seconds, time()
-  runner, v1, v2, v3 = own, fn, first, second
-  own:limit(M.INSTRUCTIONS, MEMORY, seconds)
+  if not runner then
+    runner = runners.new(call_pending, loop.clock)
+    runner:limit(instructions, MEMORY, seconds)
+  end
+  local own, left, began = runner, seconds, time()
+  v1, v2, v3 = fn, first, second
   local called, returned = pcall(own.resume, own)
   while called and not returned do
     runner, left = nil, left - (time() - began) -- the runner counts processor time, but a handler can also block
@@ -267,10 +272,10 @@ local GUARD = setmetatable({}, { __close = function()
   end
 end })
 
-M.active = false ---@type "publishing"|"muted"|false  while a handler runs or its calls are replayed
+M.active = false -- while a handler runs or its calls are replayed
 
 ---@return table guard  for a to-be-closed variable
-local function enter(own_ctx, publishes)
+local function enter(own_ctx)
   if M.active then
     error "a handler runs inside another"
   elseif registered ~= command.registered then
@@ -279,17 +284,16 @@ local function enter(own_ctx, publishes)
     registered = command.registered
   end
   ctx, outer_session, is_checked = own_ctx, own_ctx.session, own_ctx.node.executor:needs_every_call()
-  M.active, own_ctx.session = publishes and "publishing" or "muted", nil -- no reply may depend on the client
+  M.active, own_ctx.session = true, nil -- no reply may depend on the client
   return GUARD
 end
 
 ---Repeats the calls of a handler, and returns what `run` has returned.
 ---@param own_ctx lunode.kv.ctx
----@param publishes boolean
 ---@param step string  from `encode`
 ---@return string kind, any value, integer cost
-function M.replay(own_ctx, publishes, step)
-  local _ <close> = enter(own_ctx, publishes)
+function M.replay(own_ctx, step)
+  local _ <close> = enter(own_ctx)
   return recorder.replay(step)
 end
 
@@ -304,28 +308,28 @@ end
 
 ---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".
 ---@param own_ctx lunode.kv.ctx
----@param publishes boolean
 ---@param handler fun(ctx: lunode.kv.ctx, args: string[]): any
 ---@param args string[]
 ---@param own_recording lunode.kv.recording?  nil if the command is not logged
 ---@param max_bytes integer  limit for the calls and the reply together
----@param is_in_script boolean
+---@param call integer  see `script_call`
 ---@return "returned"|"raised"|"failed"|"exceeded" kind
----@return any value  the flattened reply; the message if the handler failed or exceeded a limit
-function M.run(own_ctx, publishes, handler, args, own_recording, max_bytes, is_in_script)
-  local _ <close> = enter(own_ctx, publishes)
-  if threshold ~= ctx.node.settings[THRESHOLD] then
-    threshold = ctx.node.settings[THRESHOLD]
+---@return any value  the flattened reply, valid until the next run; a message if the handler failed or exceeded a limit
+function M.run(own_ctx, handler, args, own_recording, max_bytes, call)
+  local _ <close> = enter(own_ctx)
+  if threshold ~= ctx.node.settings[THRESHOLD] or instructions ~= M.INSTRUCTIONS then
+    threshold, instructions, runner = ctx.node.settings[THRESHOLD], M.INSTRUCTIONS, runner and runner:close()
     seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, THRESHOLD) / 1000), 1e8)
   end
-  recording, in_script = own_recording, is_in_script
+  recording, script_call = own_recording, call
   facade = setmetatable({ [OWNER] = ctx, call = recorder.call, session = outer_session }, ctx_metatable)
   recorder.start(facade, max_bytes, recording ~= nil)
   local ok, value, traceback, over = call_limited(handler, facade, args)
   local room = recorder.stop()
   facade = nil
   if ok and room >= 0 and math_type(value) then
-    return "returned", { "", value }
+    NUMBER[2] = value
+    return "returned", NUMBER
   end
   local raised = not ok and reply.is_raw(value)
   if raised or ok and (SCALAR[type(value)] or reply.is_raw(value)) then

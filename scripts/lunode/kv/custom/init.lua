@@ -24,6 +24,7 @@ local SLACK = 32 << 10 -- bytes of the log, for the declarations and for steps t
 local SCRIPT_STEPS = 30000000 -- charged to a calling script for each second that a handler takes
 local SHORT_FORM = { max = 63, views = "table" } -- a view would end if the handler used a decoder
 
+local ENDED = "ERR the command was ended and undone: "
 local NOT_RECORDED = resp.error("ERR the command was not executed: the leader has no handler for it, two leaders were "
   .. "lost while running it, or its script has exceeded the size limit of a recording")
 local TOO_LATE = resp.error("ERR in a cluster, a script must make its first call of a custom command within its first "
@@ -31,17 +32,8 @@ local TOO_LATE = resp.error("ERR in a cluster, a script must make its first call
 
 local registered = {} ---@type table<string, lunode.kv.entry>  the custom commands of this process, by name
 
--- Why this process cannot run a handler, as handler.run would return it.
----@param entry lunode.kv.entry?
----@param args string[]
----@return string? kind, any value
-local function obstacle(entry, args)
-  if not (entry and entry.custom.run) then
-    return "raised", { "raw", resp.encode(NOT_RECORDED) }
-  elseif #args > entries.MAX_PARAMETERS and not entry.options.variadic then
-    return "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS)
-  end
-end
+-- Of the handler that runs or is replayed: the script's call, and whether it publishes (nil until it first tries).
+local running_call, publishes = 0, nil ---@type integer, boolean?
 
 -- A transaction cannot be undone as a whole, so the log must have room before each of its commands is kept.
 ---@param executor lunode.kv.executor
@@ -58,108 +50,93 @@ end
 
 -- Runs the handler, and adds its step to the recording if there is one.
 ---@param ctx lunode.kv.ctx
----@param entry lunode.kv.entry
+---@param entry lunode.kv.entry?
 ---@param args string[]
 ---@param recording lunode.kv.recording?
 ---@param call integer  the number of the script's call that runs this command; 0 outside scripts
----@param room integer  bytes that the step may take
+---@param is_outermost boolean?
 ---@return string kind, any value, integer cost
-local function run_handler(ctx, entry, args, recording, call, room)
-  local executor, cost, step = ctx.node.executor, 0, nil
-  local kind, value = obstacle(entry, args)
-  if not kind then
-    local began, publishes = call > 0 and loop.time(), not recording or recording:may_publish(executor.part, call)
-    kind, value = handler.run(ctx, publishes, entry.custom.start, args, recording, room, call > 0)
-    cost = began and math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS)) or 0
-    step = recording and handler.encode(kind, value, cost)
-  end
-  if recording then
-    local refusal = step and ctx.in_transaction and recording.mode == "live"
-      and reserve(executor, recording.bytes + #step)
+local function run_handler(ctx, entry, args, recording, call, is_outermost)
+  local room = recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
+  local cost, start, kind, value, step = 0, entry and entry.custom.start, nil, nil, nil
+  if room <= 0 then
+    error(NOT_RECORDED, 0)
+  elseif not (entry and start) then
+    kind, value = "raised", { "raw", resp.encode(NOT_RECORDED) }
+  elseif #args > entries.MAX_PARAMETERS and not entry.options.variadic then
+    kind, value = "exceeded", ("it has more than %d arguments, and is not variadic"):format(entries.MAX_PARAMETERS)
+  else
+    local began = call > 0 and loop.time()
+    kind, value = handler.run(ctx, start, args, recording, room, call)
+    if began then
+      cost = math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS))
+    end
+    if not recording or kind ~= "returned" and is_outermost then -- it will not be logged
+      return kind, value, cost
+    end
+    step = handler.encode(kind, value, cost)
+    local refusal = ctx.in_transaction and recording.mode == "live"
+      and reserve(ctx.node.executor, recording.bytes + #step)
     if refusal then
       kind, value, cost, step = "refused", { "raw", resp.encode(refusal) }, 0, nil
     end
-    recording:add(executor.part, call, step or msgpack.encode { kind, value, cost, {} })
+  end
+  if recording then
+    recording:add(ctx.node.executor.part, call, step or msgpack.encode { kind, value, cost, {} })
   end
   return kind, value, cost
 end
 
----@param ctx lunode.kv.ctx
----@param name string
----@param args string[]
+-- The error of a replay that has no step for a command.
+---@param node lunode.kv.node
 ---@param recording lunode.kv.recording
----@param call integer
----@return string kind, any value, integer cost
-local function replay_or_record(ctx, name, args, recording, call)
-  local part = ctx.node.executor.part
-  local step, room = recording:find(part, call), (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes
-  if step then
-    return handler.replay(ctx, recording:may_publish(part, call), step)
-  elseif recording.mode ~= "replay" and room > 0 then
-    return run_handler(ctx, registered[name], args, recording, call, room)
-  elseif recording.mode ~= "replay" or recording:has(part) then
-    error(NOT_RECORDED, 0)
+---@return any
+local function missing_step(node, recording)
+  local part = node.executor.part
+  if recording:has(part) then
+    return NOT_RECORDED
   end
   -- In slices a script can be killed, and each member would learn that at another point.
-  local may_wait = recording.pending[part] or ctx.node.writes.recordings and not ctx.node.lasting
-  error(may_wait and errors.NEEDS_RECORDING or TOO_LATE, 0)
-end
-
--- Returns or raises what the handler did.
----@param ctx lunode.kv.ctx
----@param call integer
----@param kind string
----@param value any
----@param cost integer
----@return any reply
-local function conclude(ctx, call, kind, value, cost)
-  if call > 0 then
-    ctx.node.scripts.calls.state:spend(cost)
-  end
-  if kind == "returned" then
-    return reply.restore(value)
-  elseif kind == "failed" then
-    error(setmetatable({ message = value }, errors.CUSTOM_FAILURE), 0)
-  elseif kind ~= "raised" and ctx.db.writing then
-    ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
-  end
-  error(kind == "exceeded" and resp.error("ERR the command was ended and undone: " .. value) or reply.restore(value), 0)
+  return (recording[part] or node.writes.recordings and not node.lasting) and errors.NEEDS_RECORDING or TOO_LATE
 end
 
 ---@param name string  in lower case
 ---@param legacy? function  the handler, for entries that earlier versions logged without a recording
+---@param is_outermost? boolean  for a write that is not part of another command, nor of a trial
 ---@return fun(ctx: lunode.kv.ctx, args: string[]): any
-local function runner(name, legacy)
+local function runner(name, legacy, is_outermost)
   return function(ctx, args)
-    local call = ctx.script_call
+    local executor, call, recording, step, kind, value, cost = ctx.node.executor, ctx.script_call
     ctx.script_call = 0
-    if not ctx.db.writing then
-      return conclude(ctx, call, run_handler(ctx, registered[name], args, nil, call, MAX_BYTES))
+    if ctx.db.writing then
+      recording = executor.recording or executor:require_recording()
+      if not recording then
+        return assert(legacy)(ctx, args)
+      end
+      step = recording:find(executor.part, call)
     end
-    local recording = ctx.node.executor:require_recording()
-    if not recording then
-      return assert(legacy)(ctx, args)
-    end
-    return conclude(ctx, call, replay_or_record(ctx, name, args, recording, call))
-  end
-end
-
--- A client's write on a standalone node is a recording of one step, and is not logged if it fails.
----@param start function
----@return fun(ctx: lunode.kv.ctx, args: string[]): any
-local function short_writer(start)
-  return function(ctx, args)
-    local executor = ctx.node.executor
-    local recording = executor:require_recording() --[[@as lunode.kv.recording]]
-    local kind, value = handler.run(ctx, true, start, args, recording, MAX_BYTES, false)
-    if kind == "returned" then
-      recording.step = handler.encode(kind, value, 0)
-    elseif kind == "raised" then
-      executor:undo() -- raising it again would cost more than a success
+    running_call, publishes = call, nil
+    if step then
+      kind, value, cost = handler.replay(ctx, step)
+    elseif recording and recording.mode == "replay" then
+      error(missing_step(ctx.node, recording), 0)
     else
-      return conclude(ctx, 0, kind, value, 0)
+      kind, value, cost = run_handler(ctx, registered[name], args, recording, call, is_outermost)
     end
-    return reply.restore(value)
+    if call > 0 then
+      ctx.node.scripts.calls.state:spend(cost)
+    end
+    if kind == "returned" then
+      return reply.restore(value)
+    elseif kind == "raised" and is_outermost then
+      executor:undo() -- raising it again would end the batch of commands, which costs more than a success
+      return reply.restore(value)
+    elseif kind == "failed" then
+      error(setmetatable({ message = value }, errors.CUSTOM_FAILURE), 0)
+    elseif kind ~= "raised" and recording then
+      ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
+    end
+    error(kind == "exceeded" and resp.error(ENDED .. value) or reply.restore(value), 0)
   end
 end
 
@@ -184,10 +161,10 @@ function M.command(name, options)
     local own = collections.merge({}, options)
     own.views = nil -- a handler gets strings
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
-    entry.custom = { run = entry.run, start = starter(entry), replaced = command.built_in(replaced) }
+    entry.custom = { run = entry.run, start = entry.run and starter(entry), replaced = command.built_in(replaced) }
     local is_short = entry.short and entry.write ~= entry.reads and not (entry.arrive or entry.blocks)
     entry.run, entry.catches = entry.run and runner(entry.name, entry.run), true
-    entry.short = is_short and (entry.write and short_writer(entry.custom.start) or entry.run) or nil
+    entry.short = is_short and runner(entry.name, nil, entry.write) or nil
     entry.form, entry.simple, entry.unparsed = SHORT_FORM, false, nil
     registered[entry.name] = entry
     declarations.add(name, declaration)
@@ -205,7 +182,22 @@ local function declared_entry(name, options, container)
   local entry = entries.new(name, options, container)
   entry.called, entry.custom = name, { is_declared = true }
   entry.run = options.has_handler and runner(name, nil) or nil
+  entry.short = entry.run and runner(name, nil, entry.write)
   return entry
+end
+
+---The custom command that a logged command is itself. Unlike one that calls custom commands, it runs without `pin`.
+---@param bytes string  the declarations
+---@param name string
+---@param args string[]
+---@return lunode.kv.entry?
+function M.find_declared(bytes, name, args)
+  local by_name = declarations.entries(bytes, declared_entry)
+  local entry = by_name[name] or by_name[name:upper()] ---@type lunode.kv.entry?
+  if entry and not entry.direct then
+    entry = command.subcommand(entry, args[1] or "")
+  end
+  return entry and entry.custom and entry
 end
 
 local pin_metatable = { __close = function(guard)
@@ -240,7 +232,10 @@ function M.publish(ctx, send)
   if executor.is_legacy then
     return send()
   elseif handler.active then
-    local count = handler.active == "publishing" and send() or 0
+    if publishes == nil then
+      publishes = not recording or recording:may_publish(part, running_call)
+    end
+    local count = publishes and send() or 0
     return call == 0 and not executor.ordinal and count or 0
   elseif not executor.ordinal then
     local count = send()

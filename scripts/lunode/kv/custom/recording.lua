@@ -7,35 +7,30 @@
 --
 --   logged command = "\0recorded" declarations units name argument...
 --   declarations   = see kv.custom.declarations; "": those of the process
---   units          = MessagePack array of {part, is_first, call, step, call, step, ...}; "": none
+--   units          = MessagePack array of {part, is_first, call, step, call, step, ...}, ordered by call; "": none
 --
 -- is_first: the members of a cluster waited at this unit, see kv.cluster.recordings.
 local handler = require "lunode.kv.custom.handler"
 local msgpack = require "lunode.msgpack"
-local sorted = require "lunode.sorted"
 
 local M = {}
 
 M.NAME = "\0recorded"
 local STEP_BYTES = 16 -- for the number and the length of a step
 
-local NONE = {}
-local ONE_STEP = "\x91\x94\0\xC2\0\xDB" -- MessagePack: {{0, false, 0, step}}, up to the length of the step
-
 ---@class lunode.kv.recording
 ---@field mode "live"|"trial"|"replay"  "live": a standalone node runs the handlers; "trial": a leader runs them, and
 ---  undoes their writes; "replay": no handler runs
 ---@field is_declared boolean  the declarations of custom commands are logged with the command
----@field step string|false  of part 0 and call 0, which is the only one of most recordings
----@field units table<integer, table<integer, string>>  the other steps, by part and call
----@field pending table<integer, table<integer, string>>  units that are used only after `accept`
----@field [integer] boolean  whether the messages of a step were published
+---@field [integer] any[]|false  the units by part, as they are logged. One with is_first is used only after `accept`
+---@field last integer  the highest part
+---@field published table<integer, true>|false|nil  the steps whose messages were published
 ---@field bytes integer  size of the steps that were added
 ---@field has_waited boolean  a unit was obtained
 ---@field is_chained boolean  in a trial: earlier commands share the store's rollback mark
 ---@field is_void boolean  in a trial: the result may differ from that of the command on its own
-local methods = { -- with the initial values: every logged custom command has a recording, and few change these
-  units = NONE, pending = NONE, has_waited = false, is_chained = false, is_void = false,
+local methods = { -- with the initial values: every script in a cluster has a recording, and few change these
+  last = 0, has_waited = false, is_chained = false, is_void = false,
 }
 local metatable = { __index = methods, __name = "lunode.kv.recording" }
 
@@ -43,7 +38,15 @@ local metatable = { __index = methods, __name = "lunode.kv.recording" }
 ---@param is_declared boolean
 ---@return lunode.kv.recording
 function M.new(mode, is_declared)
-  return setmetatable({ mode = mode, is_declared = is_declared, step = false, bytes = 0, [0] = false }, metatable)
+  return setmetatable({ mode = mode, is_declared = is_declared, bytes = 0, [0] = false }, metatable)
+end
+
+---Empties the recording for another command, which is cheaper than making a new one.
+function methods:reset()
+  for part = 1, self.last do
+    self[part] = nil
+  end
+  self[0], self.last, self.bytes, self.published = false, 0, 0, false
 end
 
 ---Splits the arguments of NAME, as batch.next returns them.
@@ -55,44 +58,65 @@ function M.unwrap(first, units, name, ...)
   return first[1], first[2], first[3], table.move(first, 4, #first, 1, {})
 end
 
+-- The position of a call in a unit, or the position at which it belongs.
+---@param unit any[]
+---@param call integer
+---@return integer
+local function seek(unit, call)
+  local low, high = 3, #unit + 1
+  while low < high and unit[low] < call do
+    local middle = (low + high) // 2 - 1 | 1 -- calls are at odd positions
+    if unit[middle] < call then
+      low = middle + 2
+    else
+      high = middle
+    end
+  end
+  return low
+end
+
 ---@param part integer
 ---@param call integer
 ---@return string? step
 function methods:find(part, call)
-  local unit = self.units[part]
-  return unit and unit[call] or part | call == 0 and self.step or nil
+  local unit = self[part]
+  if not unit or unit[2] then
+    return nil
+  end
+  local at = seek(unit, call)
+  return unit[at] == call and unit[at + 1] or nil
 end
 
----Whether a unit was recorded.
+---Whether a unit was recorded, and is in use.
 ---@param part integer
 ---@return boolean
 function methods:has(part)
-  return self.units[part] ~= nil or part == 0 and self.step ~= false
+  return self[part] and not self[part][2] or false
 end
 
----@private
----@param field "units"|"pending"
-function methods:set_unit(field, part, steps)
-  self[field] = rawget(self, field) or {}
-  self[field][part] = steps
-end
-
----Starts to use a pending unit.
+---Starts to use a unit at which the members have waited.
 ---@param part integer
 function methods:accept(part)
-  self:set_unit("units", part, assert(self.pending[part]))
+  self[part][2] = false
 end
 
 ---@param part integer
 ---@param call integer
 ---@param step string
 function methods:add(part, call, step)
+  local unit = self[part]
   self.bytes = self.bytes + #step + STEP_BYTES
-  if part | call == 0 then
-    self.step = step
+  if unit then
+    local at = seek(unit, call)
+    if unit[at] ~= call then
+      table.move(unit, at, #unit, at + 2)
+    end
+    unit[at], unit[at + 1] = call, step
   else
-    self:set_unit("units", part, self.units[part] or {})
-    self.units[part][call] = step
+    self[part] = { part, false, call, step }
+    if part > self.last then
+      self.last = part
+    end
   end
 end
 
@@ -101,47 +125,19 @@ end
 ---@param call integer
 ---@return boolean
 function methods:may_publish(part, call)
-  local key = part << 32 | call
-  if self.mode == "trial" or self[key] then
+  local key, published = part << 32 | call, self.published or {}
+  if self.mode == "trial" or published[key] then
     return false
   end
-  self[key] = true
+  self.published, published[key] = published, true
   return true
 end
 
----@param part integer
----@param is_first boolean
----@return any[] unit
-function methods:unit(part, is_first)
-  local steps = self.units[part]
-  local list = part == 0 and self.step and { 0, is_first, 0, self.step } or { part, is_first } ---@type any[]
-  for _, call in ipairs(steps and sorted.keys(steps) or NONE) do
-    list[#list + 1], list[#list + 2] = call, steps[call]
-  end
-  return list
-end
-
----@param unit any[]  from `unit`
-function methods:load(unit)
-  if unit[1] == 0 and not unit[2] and unit[3] == 0 and not unit[5] then
-    self.step = unit[4]
-    return
-  end
-  local steps = {}
-  for i = 3, #unit, 2 do
-    steps[unit[i]] = unit[i + 1]
-  end
-  self:set_unit(unit[2] and "pending" or "units", unit[1], steps)
-end
-
----@return string units
+---@return string units  those that `add` has made
 function methods:encode()
-  if self.step and self.units == NONE then
-    return string.pack(">c6s4", ONE_STEP, self.step)
-  end
-  local list = { self.step and not self.units[0] and self:unit(0, false) or nil }
-  for _, part in ipairs(sorted.keys(self.units)) do
-    list[#list + 1] = self:unit(part, false)
+  local list = { self[0] or nil }
+  for part = 1, self.last do
+    list[#list + 1] = self[part]
   end
   return list[1] and msgpack.encode(list) or ""
 end
@@ -149,7 +145,7 @@ end
 ---@param units string  from `encode`, and not empty
 function methods:decode(units)
   for _, unit in ipairs(handler.decode(units)) do
-    self:load(unit)
+    self[unit[1]] = unit
   end
 end
 

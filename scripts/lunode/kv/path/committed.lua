@@ -169,7 +169,7 @@ local function run_writes(node, request, bytes, position, unpaused)
       writes.applier:pause_if_late()
       unpaused = 0
     end
-    -- Short forms send no keyspace events. Scripts and custom commands have none here, and tend to come in series.
+    -- Short forms send no keyspace events. Scripts have none here, and tend to come in series.
     if sequences and not node.ctx.notifies and not (follows_step and executor.applying.catches) then
       position, count = sequences:run(request, bytes, position, left < MAX_UNPAUSED and left or MAX_UNPAUSED)
     end

@@ -47,6 +47,7 @@ local M = {}
 ---@field applying lunode.kv.entry?  … and which one it is
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
 ---@field recording lunode.kv.recording|false  of the logged command that runs
+---@field live lunode.kv.recording  the one that a standalone node uses; empty between commands
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
 ---@field counted any  the last error reply of a script, which its runner has counted
 ---@field run_short fun(entry: lunode.kv.entry, a: any, b: any, c: any): any
@@ -63,18 +64,19 @@ M.list = dispatching.list
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
 local function settle(self, entry, value, a, b, c)
-  local bytes, logged, first = 0, entry, a
-  if self.db.records and self.ctx.as then
+  local db, recording, bytes, logged, first = self.db, self.recording, 0, entry, a
+  local records = db.records
+  if records and self.ctx.as then
     logged, first = acl.encode(entry, a)
   end
-  if self.db.records and self.recording then
-    bytes = self.batch:add(log_commands.name_in(self.db.number, recordings.NAME), declarations.of(logged),
-      self.recording:encode(), logged.log_name, first, b, c)
+  if records and recording then
+    bytes = self.batch:add(log_commands.name_in(db.number, recordings.NAME), declarations.of(logged),
+      recording:encode(), logged.log_name, first, b, c)
     self:end_recording()
-  elseif self.db.records then
-    bytes = self.batch:add(log_commands.name_in(self.db.number, logged.log_name), first, b, c)
+  elseif records then
+    bytes = self.batch:add(log_commands.name_in(db.number, logged.log_name), first, b, c)
   end
-  self.recorded, self.db.writing, self.ctx.seed = self.db.records, false, false -- not before: what raises is undone
+  self.recorded, db.writing, self.ctx.seed = records, false, false -- not before: what raises is undone
   if bytes > self.room then
     value = self:make_room(bytes, value)
   end
@@ -163,7 +165,7 @@ function M.new(node, batch, reserve)
     node = node, ctx = node.ctx, db = node.db, batch = batch, reserve = reserve,
     recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
-    is_legacy = false, recording = false, part = 0, transaction_bytes = 0,
+    is_legacy = false, recording = false, live = recordings.new("live", true), part = 0, transaction_bytes = 0,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self:set_records(true)
@@ -199,13 +201,14 @@ end
 ---@return lunode.kv.recording|false  false: the command is in the log already, without one
 function methods:require_recording()
   if not (self.recording or self.ordinal) then
-    self.recording, self.does_more = recordings.new("live", true), true
+    self.recording, self.does_more = self.live, true
   end
   return self.recording
 end
 
 function methods:end_recording()
   self.recording = false
+  self.live:reset()
   self:set_records(self.db.records)
 end
 
@@ -367,7 +370,7 @@ local function obtain_recording(self, entry, args, seed)
   entry.left, self.started, self.ctx.seed = entry.left + 1, nil, seed -- it is counted when it runs again
   self.db:save_counts()
   recording.has_waited = true
-  if not recording.pending[part] then
+  if not recording[part] then
     self.node.writes.recordings:await(recording, entry, args)
   end
   recording:accept(part)
