@@ -89,8 +89,8 @@ for _, sync in ipairs { "no", "always" } do
     end)
 
     it("changes nothing without the flag write, whichever command it calls", function()
-      define("C.SNEAK", function(ctx, ...)
-        return ctx:call(...)
+      define("C.SNEAK", function(ctx, name, ...)
+        return name == "delete_row" and ctx.db:delete_row(...) or ctx:call(name, ...)
       end, { flags = { "readonly" } })
       local script = "return redis.call('LPOP', 'l')"
       call { "SCRIPT", "LOAD", script }
@@ -103,7 +103,7 @@ for _, sync in ipairs { "no", "always" } do
         for _, words in ipairs {
           { "LPOP", "l" }, { "RPUSH", "l", "x" }, { "RPUSH", "new", "x" }, { "HSET", "h", "x", "y" }, { "DEL", "k" },
           { "HDEL", "h", "1" }, { "SPOP", "s" }, { "ZADD", "z", "0", "x" }, { "ZADD", "z", "9", "1" },
-          { "ZPOPMIN", "z" }, { "SWAPDB", "0", "1" }, { "EVAL", script, "0" },
+          { "ZPOPMIN", "z" }, { "SWAPDB", "0", "1" }, { "EVAL", script, "0" }, { "delete_row", "k" },
         } do
           local reply = call { "C.SNEAK", table.unpack(words) }
           assert.matches("^ERR internal error", type(reply) == "table" and reply.err or words[1] .. " of " .. size)

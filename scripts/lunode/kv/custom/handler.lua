@@ -93,6 +93,8 @@ end
 local function run_method(name, ...)
   if inline[name] then
     return inline[name](ctx.db, ...)
+  elseif name == "delete_row" and not ctx.db.writing then -- the other methods check that themselves
+    return ctx.db:without_writes(ctx.db.delete_row, ctx.db, ...)
   elseif name == "collections" then
     opened = opened or {}
     return collections.execute(ctx.db, opened, ...)
