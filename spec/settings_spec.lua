@@ -137,6 +137,28 @@ describe("a script's settings", function()
     end
   end)
 
+  it("keep the last value for older code that requires it, once they have a default", function()
+    for kind, case in pairs { integer = { 6, 6 }, string = { "eu", "us" }, boolean = { false, true } } do
+      local old, new, given = { x = { type = kind } }, { x = case[2] }, { "--x=" .. tostring(case[1]) }
+      assert.same({ x = case[1] }, read_in_rolling_restart(old, given, new, {}))
+      assert.same({ x = case[2] }, read_in_rolling_restart(old, given, new, { "--x=" .. tostring(case[2]) }))
+    end
+  end)
+
+  it("give newer code no default for a required value, and ask for its script if that adds the setting", function()
+    local source = source_of {}
+    assert(source:read(settings.declare { region = "test" }))
+    assert.matches("region is missing.* config file$",
+      error_of(source:for_logged_code():read(settings.declare { region = { type = "string" } })))
+    assert.matches("zone is missing.*install the script",
+      error_of(source:for_logged_code():read(settings.declare { zone = { type = "string" } })))
+  end)
+
+  it("do not round an integer that is out of range", function()
+    local source = source_of { "--n=-9223372036854775809" }
+    assert.matches("give an integer", error_of(source:read(settings.declare { n = 1 })))
+  end)
+
   it("do not give older code an empty secret in place of a removed one", function()
     local old, given = { key = { type = "secret", default = "" } }, { "--key", "open sesame" }
     assert.matches("the setting key is missing", error_of(read_in_rolling_restart(old, given, {}, {})))

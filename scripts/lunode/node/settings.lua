@@ -28,7 +28,8 @@ local KEY = "settings." -- keeps a script's values apart from those of the node'
 M.secret = { type = "secret" }
 
 local function integer(text)
-  return text:find "^%-?%d+$" and math.tointeger(tonumber(text)) or nil
+  local number = text:find "^%-?%d+$" and tonumber(text)
+  return math.type(number) == "integer" and number or nil
 end
 
 local TYPES = {
@@ -150,7 +151,8 @@ local function read_secret(name, found)
   return text, not text and ("the secret %s cannot be read: %s"):format(name, err or path .. " is empty") or nil
 end
 
-local function resolve(declared, found)
+-- `known` has the names that the options and the config file accept, if those are not all of `declared`.
+local function resolve(declared, found, known)
   local values = {}
   for _, setting in ipairs(declared) do
     local name = setting.name
@@ -166,8 +168,8 @@ local function resolve(declared, found)
     end
     if value == nil then
       return nil, ("the setting %s is missing; give --%s%s, the environment variable LUNODE_%s, or %s in the config "
-        .. "file"):format(name, dashed(name), setting.type == "secret" and "-file" or "", name:upper(), name),
-        EXIT_USAGE
+        .. "file"):format(name, dashed(name), setting.type == "secret" and "-file" or "", name:upper(), name)
+        .. (known and not known[name] and ", and install the script that declares it" or ""), EXIT_USAGE
     end
     values[name] = value
   end
@@ -343,6 +345,8 @@ local function read_for_logged_code(self, declared)
       return nil, ("the setting %s must be %s"):format(setting.name, TYPES[setting.type].accepts)
     elseif own ~= setting.type and (value == nil or own) and self.history:last(setting) ~= nil then
       value = self.history:last(setting)
+    elseif value == nil and setting.default == nil then -- the file may have given it a default
+      value = self.history:last_required(setting)
     end
     found[key] = value
     found[key .. "_file"] = setting.type == "secret" and texts[key .. "_file"] or nil
@@ -350,7 +354,7 @@ local function read_for_logged_code(self, declared)
     needed[i] = setting.type == "secret" and own ~= "secret" and self.history:was_given(setting.name)
       and { name = setting.name, type = "secret" } or setting
   end
-  return resolve(needed, found)
+  return resolve(needed, found, self.history.types)
 end
 
 ---The source for code that comes from the log, and may be older or newer than the script's file.

@@ -3,7 +3,8 @@
 --
 --   {2, {name → type}, {name " " type → {the last value, unless that was the default}}}     MessagePack; no secrets
 --
--- For a secret, the last map has name ":given" → {whether it had a value}. Format 1 lacks that.
+-- For a secret, the last map has name ":given" → {whether it had a value}, and for another setting
+-- name " " type " required" → {its last value in a script without a default}. Format 1 lacks both.
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
@@ -12,6 +13,7 @@ local msgpack = require "lunode.msgpack"
 local M = {}
 
 local FORMAT, FILE, MAX_BYTES = 2, "/script-settings", 16 << 20
+local REQUIRED = "%s %s required"
 
 ---@class lunode.node.settings_history
 ---@field types table<string, string>
@@ -88,6 +90,9 @@ function methods:record(declared, values)
     self.values[setting.name .. " " .. setting.type] = {
       (setting.type ~= "secret" and value ~= setting.default or nil) and value,
     }
+    if setting.default == nil and setting.type ~= "secret" then
+      self.values[REQUIRED:format(setting.name, setting.type)] = { value }
+    end
   end
   save(self)
 end
@@ -102,6 +107,13 @@ function methods:last(setting)
     return setting.default
   end
   return list[1]
+end
+
+---@param setting lunode.node.setting
+---@return any value  nil: no script of this node has required it
+function methods:last_required(setting)
+  local list = self.values[REQUIRED:format(setting.name, setting.type)]
+  return (type(list) == "table" and list or {})[1]
 end
 
 ---@param name string  of a secret
