@@ -333,6 +333,7 @@ describe("declared arguments", function()
     app:settle()
     assert.same({ "7", 5, false }, app:call("n1", "pay", "7", "5", "no"))
     assert.same({ "a", 5 }, app:call("n1", "pay", "a", 5.0))
+    assert.matches("out of the range", select(2, app:call("n1", "pay", "a", -9223372036854775809)).message)
     for message, args in pairs {
       ["pay: argument 1 is required"] = {}, ["pay: cents must be at least 1"] = { "a", "0" },
       ["pay: cents must be an integer, got a string"] = { "a", "0x10" },

@@ -27,6 +27,11 @@ local function from_text(kind, text)
   return number and math.abs(number) < math.huge and number or nil
 end
 
+-- JSON decodes such an integer as a float, which may be rounded to the lowest valid one.
+local function has_overflowed(value)
+  return type(value) == "string" and value:find "^%-?%d+$" or math.type(value) == "float" and math.abs(value) >= 2 ^ 63
+end
+
 local function check(operation, field, value)
   if type(value) == "string" and field.type ~= "string" then
     local converted = from_text(field.type, value)
@@ -36,8 +41,7 @@ local function check(operation, field, value)
     value = nil
   end
   local fault = value == nil and not field.is_optional and "is required"
-    or field.type == "integer" and type(value) == "string" and value:find "^%-?%d+$"
-      and "is out of the range of a 64-bit integer"
+    or field.type == "integer" and has_overflowed(value) and "is out of the range of a 64-bit integer"
     or value ~= nil and schemas.fault_of(field, value)
   if fault then
     error { code = "EINVAL", field = field.name, message = ("%s: %s %s"):format(operation, field.name, fault) }
