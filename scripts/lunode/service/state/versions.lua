@@ -30,7 +30,8 @@ function M.plan(machine, view, definition, outdated)
   if is_other and has_rows(view) and not (definition.spread and migrate) then
     return definition.spread and WAS_WHOLE or WAS_SPREAD
   elseif to < from then
-    return ("the rows have version %d, but the code has version %d; to roll back to this code, give it version %d")
+    return ("the rows have version %d, but the code has version %d; to roll back to this code, give it version %d "
+      .. "if it can use the migrated rows, or else a higher one with a migration that reverts them")
       :format(from, to, from)
   end
   local refusal = migration.refusal(machine, view, definition, outdated)
