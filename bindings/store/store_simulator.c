@@ -82,6 +82,10 @@ static bool has_space(struct ln_store_sim *sim) {
     return ask(sim, "has_space") != 0;
 }
 
+static bool is_observed(struct ln_store_sim *sim) {
+    return ask(sim, "is_observed") != 0;
+}
+
 static void request(struct ln_store_sim *sim, enum ln_sim_request what) {
     static const char *const methods[] = {[LN_SIM_JOBS] = "on_jobs",
                                           [LN_SIM_RETRY] = "on_retry",
@@ -164,6 +168,7 @@ struct ln_store_sim *ln_simulator_new(lua_State *L, int host) {
     *s = (struct simulator){.sim = {.disk = {.load = load, .save = save, .read = read_row},
                                     .now = now,
                                     .has_space = has_space,
+                                    .is_observed = is_observed,
                                     .request = request}};
     s->thread = lua_newthread(L);
     lua_sethook(s->thread, NULL, 0, 0);

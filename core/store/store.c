@@ -410,8 +410,10 @@ static int get_stored(struct ln_store *s, const void *key, size_t klen, struct l
     if (!s->engine)
         return ln_store_note_failure(s, detail, "read from", s->full, NULL);
     int rc = get_below(s, key, klen, &cause, &owned, &len);
-    bool free_place = rc == LN_OK && s->ops->durable && ln_row_cache_has_room(s->cache);
-    if (free_place || ((rc == LN_OK || rc == -ENOENT) && ln_row_cache_wants(s->cache, key, klen)))
+    bool cacheable = (rc == LN_OK || rc == -ENOENT) && !(s->sim && s->sim->is_observed(s->sim));
+    bool free_place =
+        cacheable && rc == LN_OK && s->ops->durable && ln_row_cache_has_room(s->cache);
+    if (free_place || (cacheable && ln_row_cache_wants(s->cache, key, klen)))
         ln_row_cache_add(s->cache, key, klen, owned, len);
     if (free_place)
         ln_store_maybe_fill(s);

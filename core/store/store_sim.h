@@ -25,6 +25,7 @@ struct ln_store_sim {
     struct ln_engine_disk disk;
     int64_t (*now)(struct ln_store_sim *sim); /* constant within one loop iteration */
     bool (*has_space)(struct ln_store_sim *sim);
+    bool (*is_observed)(struct ln_store_sim *sim); /* a debugger reads, not the node */
     void (*request)(struct ln_store_sim *sim, enum ln_sim_request request);
 
     /* Private; zeroed at first. */

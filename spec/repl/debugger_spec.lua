@@ -325,6 +325,19 @@ save "saved_spec.lua"
     assert.matches("this client does not exist at this event", err)
   end)
 
+  it("finds the line that changed a stored row, although a restart has emptied the cache", function()
+    tmp.write(dir .. "/node.lua", [[
+      return require("lunode.node").define { name = "a", start = function(self)
+        self:serve { put = function(_, value) for i = 1, 100 do self.store:put("k" .. i, value) end end }
+      end }]])
+    local out, err = run({ "repl", "--sim", "node.lua", "--members", "1" }, [[
+      peer("n1"):put(1) crash "n1" heal() run(1) peer("n1"):put(2)
+      changed(function() local v for i = 1, 100 do v = n1.self.store:get("k" .. i) end return v end)
+    ]])
+    assert.equal("", err)
+    assert.matches("n1 at node.lua:2: .*before: 1\nafter:  2", out)
+  end)
+
   it("shows the self, the locals and the decoded rows of a custom node", function()
     tmp.write(dir .. "/node.lua", [[
       return require("lunode.node").define { name = "mine", start = function(self)

@@ -128,7 +128,9 @@ local function breakpoint(self, place, condition, keeps_first)
     end
     if holds then
       getmetatable(env).__index = setmetatable(source_lines.variables(coroutine.running(), 3, true), { __index = _G })
+      timeline.world.is_observed = true
       local ok, value = pcall(holds)
+      timeline.world.is_observed = false
       place.err = not ok and value or nil
       if not (ok and value) then
         return
@@ -185,9 +187,9 @@ local function compile(self, what)
 end
 
 local function evaluate(timeline, fn)
-  timeline.touched, timeline.locked = true, true
+  timeline.touched, timeline.locked, timeline.world.is_observed = true, true, true
   local ok, value = pcall(fn)
-  timeline.locked = false
+  timeline.locked, timeline.world.is_observed = false, false
   return ok, value
 end
 

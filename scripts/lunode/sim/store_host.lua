@@ -100,7 +100,13 @@ end
 ---@param key string  of a row in the engine
 ---@return string? code
 function methods:read(key)
-  return self.directory and self.disk:read(self.directory.journal, key)
+  return self.directory and not self:is_observed() and self.disk:read(self.directory.journal, key) or nil
+end
+
+---A read of the prompt must neither meet a fault nor start the thread that fills the cache.
+---@return boolean
+function methods:is_observed()
+  return self.node.world.is_observed == true
 end
 
 ---@return boolean
