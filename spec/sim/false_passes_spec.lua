@@ -117,6 +117,97 @@ describe("workload:check", function()
   end)
 end)
 
+describe("a history", function()
+  local history = require "lunode.sim.history"
+
+  it("checks the contents that tables had when their operation ended", function()
+    for _, is_right in ipairs { true, false } do
+      local h, value, result = history.new(), { { 1 } }, { { is_right and 1 or 2 } }
+      h:ok(h:invoke("ann", "write", "x", value))
+      h:ok(h:invoke("ann", "read", "x"), result)
+      value[1][1], result[1][1] = 3, is_right and 4 or 3
+      assert.equal(is_right, h:check "register" == true)
+    end
+    local h, steps, list = history.new(), {}, {}
+    local op = h:invoke("ann", "transaction", nil, steps)
+    steps[1] = { "append", "x", 1 }
+    h:ok(op, {})
+    h:ok(h:invoke("ann", "transaction", nil, { { "read", "x" } }), { list })
+    list[1] = 1
+    assert.equal("EVIOLATED", (select(3, h:check_transactions())))
+  end)
+
+  it("gives a custom model the same table, if that has not changed", function()
+    local h, missing = history.new(), {}
+    h:ok(h:invoke("ann", "read"), missing)
+    assert(h:check { init = 0, step = function(state, op) return op.result == missing, state end })
+  end)
+end)
+
+describe("a member's lifecycle:", function()
+  local function started(extra, guard)
+    local world = sim.new()
+    local cluster = cluster_of(world, extra, guard)
+    world:run(0.5)
+    return cluster, world
+  end
+  local AT_RELOAD = "if self.state.is_old then %s end self.state.is_old = true"
+
+  it("a reload fails if the member exits or does not finish", function()
+    assert.same({ nil, "n1: it has exited with code 3 during the reload" },
+      { started(AT_RELOAD:format "os.exit(3)"):reload() })
+    local cluster, world = started()
+    world:get("n1").loop.paused = true
+    assert.same({ nil, "n1: the reload has not finished within 60 seconds" }, { cluster:reload() })
+  end)
+
+  for _, kind in ipairs { "terminate", "kill" } do
+    it("a reload only warns of the fault " .. kind, function()
+      local cluster, world = started()
+      world:at(world.now, function() world:fault { kind = kind, nodes = { "n1" }, duration = 1 } end)
+      if kind == "terminate" then
+        world:run(0.001)
+      end
+      assert(cluster:reload())
+      assert.matches("on n1", world.warnings.interrupted)
+    end)
+  end
+
+  it("a refused SIGHUP draws a warning", function()
+    local _, world = started(AT_RELOAD:format "error 'broken'")
+    world:fault { kind = "reload", nodes = { "n1" } }
+    world:run(0.1)
+    assert.matches("n1 refused a reload: .*broken", world.warnings.sighup)
+  end)
+
+  it("a Lua error in stop fails the run, and another error draws a warning", function()
+    assert.error_matches(function() started("end, stop = function(self) self.state.a.b = 1"):stop "n1" end,
+      "attempt to index")
+    local cluster, world = started "end, stop = function(self) error 'no quorum'"
+    cluster:stop "n1"
+    assert.matches("no quorum", world.warnings.shutdown)
+  end)
+
+  it("a Lua error in a task that a reload waits for fails the run", function()
+    local cluster, world = started(nil, "task.spawn(function() task.sleep(1) self.state.a.b = 1 end)")
+    world:node("client", function()
+      require("lunode.rpc").peer("n1:7000"):notify("read", { "k" })
+    end)
+    world:run(0.1)
+    assert(cluster:reload())
+    assert.error_matches(function() world:run(3) end, "attempt to index")
+  end)
+
+  it("writes that only time out are reported", function()
+    local cluster, world = started(nil, 'if self.id == "n2" and name == "write" then task.sleep(1e6) end')
+    local workload = cluster:workload "register"
+    world:run(3)
+    workload:check()
+    assert.is_true(world.exercised["the writes through n1 timed out"])
+    assert.is_false(world.exercised["the writes through n2 timed out"])
+  end)
+end)
+
 describe("the simulator is not kinder than a host:", function()
   it("a key that is added during a traversal raises in some seeds", function()
     for _, traverse in ipairs { "pairs(t)", "next, t" } do
@@ -202,6 +293,18 @@ describe("the runner", function()
     } do
       kit.has(text, out)
     end
+  end)
+
+  it("warns of results after the last check, even in one seed and without a world", function()
+    local out = kit.passes([[sim_it("a", { seeds = 3 }, function(world)
+      local h = require("lunode.sim.history").new()
+      local op = h:invoke("ann", "read", "x")
+      assert(world.seed == 3 or h:check "register")
+      h:ok(op)
+      assert(world.seed > 1 or h:check "register")
+    end)]], "1 passed")
+    kit.has("in seed 2, a history has results that were recorded after its last check", out)
+    kit.has("in seed 3, a history was recorded and never checked", out)
   end)
 
   it("warns of a swallowed assertion and of a refused reload, even in one seed", function()

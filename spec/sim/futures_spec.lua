@@ -107,7 +107,8 @@ describe("a search", function()
       return ("local is_struck, done; after_each(function() %s end)"):format(hook)
         .. spec_of('"node.lua"', undecided .. rest)
     end
-    kit.has("were undecided", kit.passes(spec("done = true", "assert(done); done = false"), "1 passed", SEARCH))
+    assert.matches("check accepted an undecided history[^\n]*%-%-seed %d+ %-%-keep %d+.*were undecided",
+      kit.passes(spec("done = true", "assert(done); done = false"), "1 passed", SEARCH))
     local check = 'assert(not is_struck, "data is lost")'
     for _, failing in ipairs { spec(check, ""), spec("", check) } do
       local _, out = kit.run(failing, SEARCH)

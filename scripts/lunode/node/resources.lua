@@ -178,6 +178,12 @@ local function close_all(self)
   end
 end
 
+---Reports an error of a script while its set closes. The simulator wraps this function.
+---@param text string
+function M.log_failure(text)
+  logger.traceback(text)
+end
+
 local function wait_for_tasks(self)
   local list = self:running()
   while list[1] do
@@ -186,7 +192,7 @@ local function wait_for_tasks(self)
       if not ok and one:status() ~= "failed" then
         error(err, 0) -- the grace period is over
       elseif not ok then
-        logger.traceback(tostring(err))
+        M.log_failure(tostring(err))
       end
     end
     list = self:running()
@@ -311,7 +317,7 @@ end
 function methods:run_stop(hook, argument)
   local one = self:spawn(hook, argument)
   if not pcall(one.join, one, M.GRACE) then
-    logger.traceback("stop failed: " .. scheduler.failure_text(one))
+    M.log_failure("stop failed: " .. scheduler.failure_text(one))
   elseif is_running(one) then
     logger.warn("stop did not return within %d seconds, and was cancelled", M.GRACE)
     cancel(one)

@@ -7,7 +7,7 @@ local workloads = require "lunode.sim.workload"
 local M = {}
 
 local MAX_MEMBERS = 100
-local STOP_LIMIT = 60 -- seconds
+local STOP_LIMIT, RELOAD_LIMIT = 60, 60 -- seconds
 local OPTIONS, RELOAD_OPTIONS = fields.set "settings env files programs pure", fields.set "id members"
 
 ---@class lunode.sim.cluster
@@ -29,7 +29,7 @@ local metatable = { __index = methods, __name = "lunode.sim.cluster" }
 ---@field pure? string[]
 
 -- The main chunk of a member. It runs inside the simulated node, which loads the modules itself, like any script.
-local function main(given, values, on_start)
+local function main(given, values, on_start, on_reload)
   local function need(name)
     return require("lunode." .. name)
   end
@@ -49,7 +49,7 @@ local function main(given, values, on_start)
     loop.signal(name, function() member:stop() end)
   end
   loop.signal("HUP", function()
-    member.reloaded = member:reload(given.members) or true
+    on_reload(member, member:reload(given.members))
   end)
 end
 
@@ -77,7 +77,13 @@ local function add_member(self, id, path, members)
     node.member, node.member_boot, node.self = member, node.boot, member.self
     self.is_replicated = member.cluster ~= nil
   end
-  local node = world:node(id, main, { given, options.settings or {}, on_start } --[[@as table]], {
+  local function on_reload(member, err)
+    if err and member.reloaded ~= false and not member.is_stopping then -- false: cluster:reload waits, and reports it
+      world.warnings.sighup = ("%s refused a reload: %s"):format(id, err:match "^[^\n]*")
+    end
+    member.reloaded = err or true
+  end
+  local node = world:node(id, main, { given, options.settings or {}, on_start, on_reload } --[[@as table]], {
     env = options.env or {}, files = options.files, programs = options.programs, pure = options.pure,
   })
   given.listen, given.cluster_listen, self.configs[id] = node.address .. ":7000", node.address .. ":7001", given
@@ -96,14 +102,32 @@ local function list_members(self, ids, path)
   return members
 end
 
+local function is_terminated(world, node)
+  for _, fault in ipairs(world.faults) do
+    if fault.kind == "terminate" and fault.ended[node] == node.boot then
+      return true
+    end
+  end
+end
+
+-- Returns why the reload has failed. A fault is no failure: the member loads the script when it restarts or resumes.
 local function reload_member(world, id)
   local node = world:get(id)
   local member = node.state == "up" and member_of(node)
   if member then
-    member.reloaded = nil
+    member.reloaded = false
     node:signal "HUP"
-    world:run_until(function() return member.reloaded or member_of(node) ~= member end)
-    return type(member.reloaded) == "string" and ("%s: %s"):format(id, member.reloaded) or nil
+    world:run_until(function() return member.reloaded or member_of(node) ~= member end, RELOAD_LIMIT)
+    if workloads.has_given_up(node) then
+      return ("%s: it has exited with code %d during the reload"):format(id, node.exit_code)
+    elseif member.reloaded == true then
+      return nil
+    elseif member.reloaded and not (member.is_stopping and is_terminated(world, node)) then
+      return ("%s: %s"):format(id, member.reloaded)
+    elseif not member.reloaded and node.state == "up" and member_of(node) == member then
+      return ("%s: the reload has not finished within %d seconds"):format(id, RELOAD_LIMIT)
+    end
+    world.warnings.interrupted = ("a fault interrupted cluster:reload on %s"):format(id)
   elseif node.state == "paused" then
     world.warnings.paused = ("cluster:reload skipped %s, which was paused and keeps its old code"):format(id)
   end
@@ -124,7 +148,7 @@ end
 ---@param path? string  another script (default: the same file again)
 ---@param options? lunode.sim.reload_options
 ---@return true? ok
----@return string? err  why a member keeps its old code; the members after it are not reloaded
+---@return string? err  why a member keeps its old code or has exited; the members after it are not reloaded
 function methods:reload(path, options)
   options = options or {}
   fields.check("cluster:reload", options, RELOAD_OPTIONS, 2)

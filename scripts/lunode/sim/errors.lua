@@ -51,6 +51,38 @@ function M.is_assertion(text)
   return last_assertion ~= nil and text:find(last_assertion, 1, true) ~= nil
 end
 
+local MISTAKES = { "attempt to ", "bad argument #", "number has no integer representation", "stack overflow", "'for' " }
+
+---Whether Lua itself has raised an error, which a script then has not done on purpose.
+---@param err any
+---@return boolean
+function M.is_mistake(err)
+  for _, start in ipairs(type(err) == "string" and MISTAKES or {}) do
+    if err:find("^[^\n]-:%d+: " .. start) then
+      return true
+    end
+  end
+  return false
+end
+
+---A listener for `world:on_load`. Production only logs the errors of `stop` and of the tasks that it waits for.
+---@param node lunode.sim.node
+---@param name string
+---@param module any
+function M.watch_shutdown(node, name, module)
+  if name == "lunode.node.resources" then
+    local log = module.log_failure
+    function module.log_failure(text)
+      log(text)
+      node.world.warnings.shutdown = ("%s raised an error during a shutdown or reload: %s"):format(node.name,
+        text:match "^[^\n]*")
+      if M.is_mistake(text) or M.is_assertion(text) then
+        node:fail(text)
+      end
+    end
+  end
+end
+
 local THIS = debug.getinfo(1, "S").source
 
 ---The same error, blamed on the line of the script that called into the simulator. To be called while the stack is

@@ -19,6 +19,7 @@ local diagram = require "lunode.sim.history.diagram"
 local explain = require "lunode.sim.history.explain"
 local models = require "lunode.sim.history.models"
 local serializable = require "lunode.sim.history.serializable"
+local snapshot = require "lunode.sim.history.snapshot"
 local suggest = require "lunode.options.suggest"
 local values = require "lunode.sim.history.values"
 
@@ -46,6 +47,8 @@ local CONFIGURATIONS = 500000 -- that are remembered, for each key
 ---@field private events integer
 ---@field private last number        the time of the last event
 ---@field private busy table<any, lunode.sim.history.operation>  by process
+---@field private originals table<table, table>  by copy
+---@field private checked integer?  the number of events at the last check
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.history" }
 
@@ -75,6 +78,8 @@ function M.new(options)
     events = 0,
     last = -math.huge,
     busy = {},
+    originals = {},
+    checked = nil,
   }, metatable)
 end
 
@@ -98,6 +103,14 @@ local function note(self, op, kind, show)
     local fine, text = pcall(show, op)
     world.processes[tostring(op.process)] = true
     world:record { t = world.now, kind = kind, node = tostring(op.process), text = fine and text or op.name }
+  end
+end
+
+-- Sets or clears the warning that the runner prints if the test ends now.
+local function set_unchecked(self, warning)
+  local unchecked = (self.world or decide).unchecked_histories
+  if unchecked then
+    unchecked[self] = warning
   end
 end
 
@@ -135,8 +148,8 @@ function methods:invoke(process, name, key, ...)
   self.busy[process] = op
   self.operations[#self.operations + 1] = op
   note(self, op, "invoke", diagram.call)
-  if self.world and #self.operations == 1 then
-    (self.world.unchecked_histories or {})[self] = true
+  if not self.checked then
+    set_unchecked(self, "a history was recorded and never checked")
   end
   return op
 end
@@ -148,6 +161,10 @@ local function complete(self, op, status, result)
   op.ret, op.returned_at = tick(self)
   op.status, op.result = status, result
   self.busy[op.process] = nil
+  snapshot.take(op, self.originals) -- not at `invoke`: a transaction with WATCH adds its steps as it runs
+  if self.checked and (status == "ok" or status == "failed" and op.call <= self.checked) then
+    set_unchecked(self, "a history has results that were recorded after its last check")
+  end
   note(self, op, status, diagram.label)
   local counts = status == "ok" and self.world and self.world.counts
   if counts then
@@ -283,16 +300,16 @@ local function count_check(self, model, code)
   counts.histories, counts.empty = counts.histories + 1, counts.empty + (is_empty and 1 or 0)
   counts.undecided = counts.undecided + (code == "EUNDECIDED" and 1 or 0)
   counts.violated = counts.violated + (code == "EVIOLATED" and 1 or 0)
-  if self.world then
-    (self.world.unchecked_histories or {})[self] = nil
-  end
+  self.checked = self.events
+  set_unchecked(self, nil)
 end
 
 local function check(self, model, options)
   local make, split = model_of(model, options)
   local budget = { steps = options.steps or STEPS, configurations = options.configurations or CONFIGURATIONS }
   local verdicts, texts, worst, code, first, first_group = {}, {}, nil, nil, nil, nil
-  for i, group in ipairs(by_key(self.operations)) do
+  local ops = type(model) == "table" and snapshot.with_originals(self.operations, self.originals) or self.operations
+  for i, group in ipairs(by_key(ops)) do
     local result = decide.key(group, make, split, budget)
     verdicts[i] = { key = group.key, verdict = result.verdict, operations = #group, steps = result.steps }
     if result.verdict == "violated" then

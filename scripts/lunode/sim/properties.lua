@@ -199,7 +199,9 @@ function M.finish(world)
     exercised["the world did not run after explore or swarm"] = world.now > world.planned_at
     exercised["no fault of explore or swarm fired"] = world.counts.faults > 0 or world.now == world.planned_at
   end
-  exercised["a history was recorded and never checked"] = not next(world.unchecked_histories)
+  for _, warning in pairs(world.unchecked_histories) do
+    world.warnings[warning] = warning
+  end
 end
 
 ---Holds back the TCP data and UDP datagrams from one node to another, including those in flight. The result's `stop()`,

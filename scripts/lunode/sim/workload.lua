@@ -42,9 +42,15 @@ local function node_at(world, address)
   return world.by_address[address:match "^[^:]*"]
 end
 
--- Whether a member has ended although neither the test nor a fault of its disk has made it.
-local function has_given_up(node)
+---Whether a member has ended although neither the test nor a fault of its disk has made it.
+---@param node lunode.sim.node
+---@return boolean
+function M.has_given_up(node)
   return node.exit_code ~= nil and node.stopped_boot ~= node.boot and not node.disk.failed
+end
+
+local function is_timeout(err)
+  return type(err) == "table" and err.code == "ETIMEDOUT" or tostring(err):find "timed? ?out" ~= nil
 end
 
 -- Returns the state that the clients share. Its functions run outside of the nodes' globals.
@@ -82,7 +88,11 @@ local function new_plan(world, addresses, model, protocol, clients)
     lanes[lane].uses, serial = lanes[lane].uses + 1, serial + 1
     return lanes[lane].key, serial
   end
-  function plan.count_write(lane, err)
+  function plan.count_write(lane, address, err)
+    if not (err and plan.is_stormy()) then
+      local warning = ("the writes through %s timed out"):format(node_at(world, address).name)
+      world.exercised[warning] = world.exercised[warning] or not is_timeout(err)
+    end
     plan.written = plan.written + (err and 0 or 1)
     if err and not (type(err) == "table" and err.definite) then
       lanes[lane].uses = lanes[lane].uses + UNKNOWN_WRITE
@@ -120,7 +130,7 @@ local function new_plan(world, addresses, model, protocol, clients)
     if not (world.net:host(node_at(world, address)).listeners[tonumber(address:match "%d+$")] or {})[1] then
       return plan.has_served[address]
     end
-    return type(err) == "table" and err.code == "ETIMEDOUT" or tostring(err):find "timed? ?out" ~= nil
+    return is_timeout(err)
   end
   return plan
 end
@@ -130,7 +140,7 @@ local function find_broken_member(world, plan)
   for _, visit in ipairs(plan.visits) do
     local node = node_at(world, visit.address)
     world.exercised[("no operation succeeded through %s"):format(node.name)] = plan.has_served[visit.address] or false
-    if has_given_up(node) then
+    if M.has_given_up(node) then
       return ("%s is down after the faults: it has exited with code %d; its last output: %s"):format(node.name,
         node.exit_code, node.last_output or "none")
     elseif visit.client and not visit.is_done then

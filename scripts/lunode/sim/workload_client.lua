@@ -67,7 +67,7 @@ return function(plan, number)
       own:close()
     end
     if is_write then
-      plan.count_write(shared_lane, err)
+      plan.count_write(shared_lane, address, err)
     end
     return err
   end

@@ -17,6 +17,7 @@ local nodes = require "lunode.sim.node"
 local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
 local replicas = require "lunode.sim.replicas"
+local sim_errors = require "lunode.sim.errors"
 local traces = require "lunode.sim.trace"
 local watchdog = require "lunode.watchdog"
 
@@ -54,6 +55,7 @@ local M = {}
 ---@field last_id integer
 ---@field event table?  the agenda's latest entry
 ---@field on_thread? fun(thread: thread)  for a debugger: called with each coroutine that a node creates
+---@field is_observed? boolean  whether the prompt is evaluating an expression
 ---@field is_unchecked? boolean  whether a workload still waits for its `check`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.world" }
@@ -111,7 +113,7 @@ function M.new(options)
     by_address = {},
     streams = {},
     crash_listeners = {},
-    load_listeners = {},
+    load_listeners = { sim_errors.watch_shutdown },
     current = nil,
     watch = nil,
     calls = 0,
@@ -126,7 +128,7 @@ function M.new(options)
     reached = {}, -- the conditions of `sometimes`, by name
     exercised = {},
     warnings = {},
-    unchecked_histories = {}, -- as a set
+    unchecked_histories = {}, -- a warning for each
     planned_at = nil, -- when explore or swarm was last called
     counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },
     traffic = {},

@@ -125,6 +125,7 @@ local function attempt(self, seed, keep, records, attach)
   end
   -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
   decide.undecided_passes = futures.base_of(keep) ~= nil
+  decide.unchecked_histories = result.world.unchecked_histories
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
   self.is_used = true
@@ -132,7 +133,7 @@ local function attempt(self, seed, keep, records, attach)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
   ok = try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world)
-  decide.undecided_passes, harness.on_assertion = false, nil
+  decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   if ok then
     return result
   elseif is_pending(result.err) then
@@ -274,6 +275,10 @@ local function run_once(self, name, seed, future)
     }
   end
   local world, done = result.world, result.world.counts
+  if counts.undecided > 0 and futures.base_of(result.keep) then
+    world.warnings.undecided = ("check accepted an undecided history; raise its limits, and replay it with "
+      .. "--seed %d --keep %s"):format(seed, table.concat(result.keep or {}, ","))
+  end
   local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
   channel.emit {
     kind = future and "future" or "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),

@@ -1,23 +1,14 @@
 -- Makes a Lua error in a scheduled call, an effect or `serve` fail a simulated run, as one in an operation does.
 -- Production only logs them, because it retries the work or keeps it as failed.
 
+local errors = require "lunode.sim.errors"
+
 local M = {}
 
 -- Effects and `serve` do I/O and may raise its failures, so only the errors of Lua itself count there.
-local MISTAKES = { "attempt to ", "bad argument #", "number has no integer representation", "stack overflow", "'for' " }
-
-local function is_mistake(err)
-  for _, start in ipairs(type(err) == "string" and MISTAKES or {}) do
-    if err:find("^[^\n]-:%d+: " .. start) then
-      return true
-    end
-  end
-  return false
-end
-
 local function reporting(node, what, fn)
   local function report(err)
-    if is_mistake(err) then
+    if errors.is_mistake(err) then
       node:fail(node.env.debug.traceback(("%s failed: %s"):format(what, err), 2))
     end
     return err
