@@ -141,6 +141,7 @@ describe("a history", function()
     local h, missing = history.new(), {}
     h:ok(h:invoke("ann", "read"), missing)
     assert(h:check { init = 0, step = function(state, op) return op.result == missing, state end })
+    assert.equal(missing, h.operations[1].result)
   end)
 end)
 

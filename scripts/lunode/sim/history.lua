@@ -48,6 +48,7 @@ local CONFIGURATIONS = 500000 -- that are remembered, for each key
 ---@field private last number        the time of the last event
 ---@field private busy table<any, lunode.sim.history.operation>  by process
 ---@field private originals table<table, table>  by copy
+---@field private snapshots table<table, table>  by operation
 ---@field private checked integer?  the number of events at the last check
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.history" }
@@ -79,6 +80,7 @@ function M.new(options)
     last = -math.huge,
     busy = {},
     originals = {},
+    snapshots = {},
     checked = nil,
   }, metatable)
 end
@@ -161,7 +163,7 @@ local function complete(self, op, status, result)
   op.ret, op.returned_at = tick(self)
   op.status, op.result = status, result
   self.busy[op.process] = nil
-  snapshot.take(op, self.originals) -- not at `invoke`: a transaction with WATCH adds its steps as it runs
+  self.snapshots[op] = snapshot.take(op, self.originals) -- not at `invoke`: a transaction adds steps as it runs
   if self.checked and (status == "ok" or status == "failed" and op.call <= self.checked) then
     set_unchecked(self, "a history has results that were recorded after its last check")
   end
@@ -308,8 +310,7 @@ local function check(self, model, options)
   local make, split = model_of(model, options)
   local budget = { steps = options.steps or STEPS, configurations = options.configurations or CONFIGURATIONS }
   local verdicts, texts, worst, code, first, first_group = {}, {}, nil, nil, nil, nil
-  local ops = type(model) == "table" and snapshot.with_originals(self.operations, self.originals) or self.operations
-  for i, group in ipairs(by_key(ops)) do
+  for i, group in ipairs(by_key(snapshot.restore(self.operations, self.snapshots, self.originals))) do
     local result = decide.key(group, make, split, budget)
     verdicts[i] = { key = group.key, verdict = result.verdict, operations = #group, steps = result.steps }
     if result.verdict == "violated" then
@@ -358,7 +359,7 @@ end
 ---@return string? why  the anomaly, with its transactions
 ---@return "EVIOLATED"? code
 function methods:check_transactions()
-  local fine, anomaly, op = pcall(serializable.check, self.operations)
+  local fine, anomaly, op = pcall(serializable.check, snapshot.restore(self.operations, self.snapshots, self.originals))
   count_check(self, nil, fine and anomaly and "EVIOLATED")
   if not fine then
     error(anomaly, 2)

@@ -44,23 +44,31 @@ end
 
 ---@param op table  an operation
 ---@param originals table<table, table>  gains the original of each copy
+---@return table snapshot
 function M.take(op, originals)
-  local copies = {}
+  local snapshot, copies = {}, {}
   for _, name in ipairs(FIELDS) do
-    op[name] = copy_of(op[name], originals, copies)
+    snapshot[name] = copy_of(op[name], originals, copies)
   end
+  return snapshot
 end
 
----Returns the operations with each original that still equals its copy: a custom model may compare tables with `==`.
+---Returns the operations as they were when they ended. Unchanged tables keep their identity, which a model may compare.
 ---@param operations table[]
+---@param snapshots table<table, table>  by operation
 ---@param originals table<table, table>
 ---@return table[]
-function M.with_originals(operations, originals)
+function M.restore(operations, snapshots, originals)
   local list, found = {}, {}
   for i, op in ipairs(operations) do
-    list[i] = collections.merge({}, op)
+    list[i] = op
     for _, name in ipairs(FIELDS) do
-      list[i][name] = original_of(op[name], originals, found)
+      local copy = snapshots[op] and snapshots[op][name]
+      local value = originals[copy] and rawequal(originals[copy], op[name]) and original_of(copy, originals, found)
+      if value and not rawequal(value, op[name]) then
+        list[i] = collections.merge({}, list[i])
+        list[i][name] = value
+      end
     end
   end
   return list
