@@ -133,6 +133,46 @@ for _, kind in ipairs { "kv", "service" } do
       end)
     end
 
+    sim_it("refuses the removal or demotion of its last healthy voter", ONCE, function(world)
+      local cluster = kit.start(world, kind, { members = 2 })
+      local leader, odd = cluster:roles()
+      kit.causes.blank(cluster, odd)
+      cluster:roles()
+      world:run(0.5)
+      for _, verb in ipairs { "remove", "demote" } do
+        assert.matches("^TRYAGAIN .* only healthy voter", cluster:change(leader, { kind = verb, id = leader }) or "")
+      end
+      assert.is_nil(cluster:change(leader, { kind = "rebuild", id = odd, address = leader }))
+      cluster:await(odd, "ok")
+      world:run(0.5)
+      assert.is_nil(cluster:change(leader, { kind = "remove", id = leader }))
+      assert.equal("v", (cluster:get(odd, "k")))
+    end)
+
+    sim_it("reports the removal of a leader whose successor disconnects without an answer", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, first, second = cluster:roles()
+      local state
+      for _, name in ipairs { first, second } do -- as 0.3.0 does
+        local node = cluster:node(name)
+        function node.admin.departure.change(_, change)
+          state = cluster:state(leader)
+          node.cluster:change(change, function() end)
+        end
+      end
+      assert.is_nil(cluster:change(leader, { kind = "remove", id = leader }))
+      assert.equal("removed", state) -- it refused clients beforehand
+    end)
+
+    sim_it("asks for a retry of a removal that meets a transfer of the leadership", ONCE, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, first, second = cluster:roles()
+      cluster:inside(leader, function(node)
+        node.admin:change({ kind = "transfer", id = first }, function() end)
+      end)
+      assert.matches("^TRYAGAIN", cluster:change(leader, { kind = "remove", id = second }))
+    end)
+
     sim_it("serves through a member again whose removal was refused", ONCE, function(world)
       local cluster = kit.start(world, kind)
       local leader, follower = cluster:roles()

@@ -246,13 +246,17 @@ end
 ---  CLUSTERDOWN pass by themselves, of UNKNOWN nobody knows whether it was done
 function methods:change(wanted, fn)
   local function done(ok, text, definite, passing)
-    -- The connection to a member ends with its removal, which can be the connection that was to bring the answer.
-    if ok or wanted.kind == "remove" and not definite and self.member:was_removed(wanted.id) then
+    local unknown = ("UNKNOWN %s: it may or may not have been done; see RAFT STATUS"):format(text or "no answer")
+    if ok then
       fn()
     elseif definite then
       fn((passing and "TRYAGAIN " or "ERR ") .. (text or "it was refused"))
+    elseif wanted.kind == "remove" and not self.member.closed then
+      self.departure:confirm(wanted.id, function(was_removed)
+        fn(not was_removed and unknown or nil)
+      end)
     else
-      fn(("UNKNOWN %s: it may or may not have been done; see RAFT STATUS"):format(text or "no answer"))
+      fn(unknown)
     end
   end
   if not self.member:leader() then

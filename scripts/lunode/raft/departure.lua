@@ -13,6 +13,7 @@ local M = {}
 local DRAIN, POLL = 2, 0.01 -- seconds for which a member may finish its writes, and between two checks
 local LAPSE = 10 -- seconds after which a member serves again if it has not been removed
 local LEAVING = "this member is being removed from the cluster"
+local LAST_HEALTHY = "%s is the only healthy voter; repair or add another one first (see `lunode cluster status`)"
 
 ---@class lunode.raft.departure
 ---@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes; set by the owner
@@ -35,25 +36,58 @@ function M.new(admin, driver)
   return self
 end
 
----The leader is about to remove this member, or has failed to.
----@param is_leaving boolean
----@param reply fun(result: true)
-function methods:was_asked(is_leaving, reply)
+-- Calls fn(condition()) once that holds, or after DRAIN seconds.
+local function poll(driver, condition, fn)
   local deadline = loop.now() + DRAIN
-  self.lapses_at = is_leaving and loop.now() + LAPSE or 0
-  self.driver.health:set("leaving", is_leaving and LEAVING)
   local function check()
-    if self.driver.closed then
+    if driver.closed then
       return
-    elseif is_leaving and self.is_busy() and loop.now() < deadline then
+    elseif not condition() and loop.now() < deadline then
       return loop.timer(POLL, check)
     end
-    reply(true)
+    fn(condition())
   end
   loop.timer(POLL, check) -- the requests of this iteration are not counted yet
 end
 
--- The new leader refuses changes until it has committed an entry, which a read waits for.
+---The leader is about to remove this member, or has failed to.
+---@param is_leaving boolean
+---@param reply fun(result: true)
+function methods:was_asked(is_leaving, reply)
+  self.lapses_at = is_leaving and loop.now() + LAPSE or 0
+  self.driver.health:set("leaving", is_leaving and LEAVING)
+  poll(self.driver, function() return not (is_leaving and self.is_busy()) end, function() reply(true) end)
+end
+
+---Finds out whether a removal has succeeded whose answer was lost. The connection to a member ends with its removal,
+---and that can be the connection that was to bring the answer.
+---@param id string
+---@param fn fun(was_removed: any)
+function methods:confirm(id, fn)
+  local driver = self.driver
+  poll(driver, function() return driver:was_removed(id) or id == driver.id and driver.health.causes.removed end, fn)
+end
+
+local function is_healthy(driver, id)
+  local peer = driver.core.peers[id]
+  if not peer then
+    return driver.health.handicap == 0 or driver.health.state == "disk full"
+  end
+  return driver:is_reachable(id) and (peer.handicap == 0 or peer.handicap == 1 and peer.full)
+end
+
+-- Damaged voters still acknowledge entries, so they would commit the loss of the only member that can repair them.
+local function is_last_healthy(driver, id)
+  for _, voter in ipairs(driver:config().voters) do
+    if voter ~= id and is_healthy(driver, voter) then
+      return false
+    end
+  end
+  return driver:config():is_voter(id) and is_healthy(driver, id)
+end
+
+-- The new leader refuses changes until it has committed an entry, which a read waits for. One of an earlier release
+-- does not ask this member to finish its writes.
 local function hand_over(self, successor, change, fn, change_here)
   local driver = self.driver
   driver:transfer(successor, function(ok)
@@ -61,7 +95,14 @@ local function hand_over(self, successor, change, fn, change_here)
       return change_here()
     end
     driver:read(function()
-      self.admin:ask(successor, LAPSE, fn, "change", change)
+      self:was_asked(change.kind == "remove", function()
+        self.admin:ask(successor, LAPSE, function(is_done, text, definite, passing)
+          if definite then
+            self:was_asked(false, function() end)
+          end
+          fn(is_done, text, definite, passing)
+        end, "change", change)
+      end)
     end)
   end)
 end
@@ -74,15 +115,21 @@ function methods:change(change, fn)
   local is_valid = driver:is_leader() and driver:config():with(change)
   local successor = is_valid and id == driver.id and driver.core:successor(driver.health.handicap)
   local drains = is_valid and id ~= driver.id and change.kind == "remove" and driver:is_reachable(id)
+  local function finish(_, err)
+    if not err then
+      return fn(true)
+    elseif drains and err.definite and not driver.closed then
+      admin:ask(id, DRAIN, function() end, "leave", false)
+    end
+    fn(false, err.message, err.definite, err.passing)
+  end
   local function change_here()
-    driver:change(change, function(_, err)
-      if not err then
-        return fn(true)
-      elseif drains and err.definite and not driver.closed then
-        admin:ask(id, DRAIN, function() end, "leave", false)
-      end
-      fn(false, err.message, err.definite, err.passing)
-    end)
+    if is_valid and driver:is_leader() and is_last_healthy(driver, id) then
+      return loop.defer(function()
+        finish(nil, { message = LAST_HEALTHY:format(id), definite = true, passing = true })
+      end)
+    end
+    driver:change(change, finish)
   end
   if successor then
     hand_over(self, successor, change, fn, change_here)

@@ -71,9 +71,9 @@ end
 -- Why a change cannot be made now, and whether that passes by itself.
 local function obstacle(self, change)
   if self.role ~= "leader" then
-    return "not the leader"
+    return "not the leader", true
   elseif self.transferee then
-    return "the leadership is being transferred"
+    return "the leadership is being transferred", true
   elseif self.commit < self.noop_index then
     -- Else two leaders in turn could each make a change to the same configuration, with disjoint majorities: the
     -- correction of 2015 to 4.1.
