@@ -130,10 +130,10 @@ function M:broadcast_heartbeat()
 end
 
 -- A peer that has all entries is told at once that they are committed; the others learn it with the next entries. It
--- has just answered an append, so another answer would only wake the leader.
+-- has just answered an append, so another answer would only wake the leader, unless its handicap is unknown.
 local function tell_commit(self, p)
   if p.match == self.log.last and p.commit_sent < self.commit then
-    send_heartbeat(self, p, true)
+    send_heartbeat(self, p, p.handicap and true)
   end
 end
 
