@@ -488,4 +488,26 @@ describe("a member that looks ahead in the log for a recording", function()
     world:run(1)
     assert.equal(first + 1, driver:committed(first)().index)
   end)
+
+  sim_it("reads little more than it uses, however far behind it is", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 3)
+    local driver = cluster:is_up(cluster:leader()).cluster
+    local log = driver.core.log
+    local first, entries, count = log.last + 1, log.entries, 0
+    for _ = 1, 20 do
+      driver:propose(("\0"):rep(32), function() end)
+    end
+    world:run(0.2)
+    function log.entries(...)
+      local list = entries(...)
+      count = count + #list
+      return list
+    end
+    local next_entry = driver:committed(first)
+    for used = 1, 20 do
+      assert.equal(first + used - 1, next_entry().index)
+      assert.is_true(count <= 3 * used)
+    end
+    log.entries = entries
+  end)
 end)

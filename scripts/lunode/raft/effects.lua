@@ -222,8 +222,8 @@ function M:committed(from)
   return function()
     while from <= self.core.commit do -- a batch may have no command at all
       at = at + 1
-      if not list[at] then
-        list, at = self.core.log:entries(from, LOOK_AHEAD, self.core.commit) or {}, 1
+      if not list[at] then -- most callers stop after an entry or two, so the reads start small and double
+        list, at = self.core.log:entries(from, LOOK_AHEAD, math.min(from + 2 * #list, self.core.commit)) or {}, 1
       end
       local entry = list[at]
       if not entry then
