@@ -115,6 +115,28 @@ for _, sync in ipairs { "no", "always" } do
       end
     end)
 
+    it("sends no keyspace event for a write that it may not make", function()
+      define("C.POP", function(ctx)
+        pcall(ctx.call, ctx, "LPOP", "l")
+        ctx:notify("l", "own", "l")
+      end, { flags = { "readonly" } })
+      call({ "RPUSH", "l", "a", "b" }, { "CONFIG", "SET", "notify-keyspace-events", "KA" })
+      local subscriber = node:client()
+      subscriber:send("SUBSCRIBE", "__keyspace@0__:l")
+      subscriber:reply()
+      call { "C.POP" }
+      assert.equal("own", subscriber:reply()[3])
+    end)
+
+    it("passes on the statuses and errors in a list that ctx:call has returned", function()
+      define("C.PASS", function(ctx, ...)
+        return ctx:call(...)
+      end)
+      local script, expected = "return {{ok = 'A'}, {{err = 'B c'}}, {}}", { { ok = "A" }, { { err = "B c" } }, {} }
+      assert.same(expected, call { "C.PASS", "EVAL", script, "0" })
+      assert.same(expected, call { "C.PASS", "C.PASS", "EVAL", script, "0" })
+    end)
+
     it("reports a misuse of ctx at the handler's line", function()
       local earlier
       for _, text in ipairs {

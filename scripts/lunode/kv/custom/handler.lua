@@ -139,7 +139,11 @@ local function call_long(self, ...)
     error("ctx is valid only until its command returns", 3)
   elseif entry.custom then
     ctx.node.executor:check_keys(entry, args)
-    return decode_reply(entry.custom.run(self, args))
+    local value = entry.custom.run(self, args)
+    if type(value) == "table" then -- resp.encode knows neither {ok = …} nor {err = …}
+      value = reply.restore(assert(reply.flatten(value, math.maxinteger)))
+    end
+    return decode_reply(value)
   elseif script_call > 0 and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
   elseif entry.lasts and recording and recording.is_chained then -- a script needs a rollback mark of its own

@@ -37,6 +37,10 @@ local function classify(value)
   local metatable = getmetatable(value)
   local tag = TAGS[metatable]
   if not tag and metatable ~= VERBATIM then
+    local text = rawlen(value) == 0 and (rawget(value, "err") or rawget(value, "ok"))
+    if type(text) == "string" then -- an element of a list from ctx:call
+      return "raw", resp.encode((rawget(value, "err") and resp.error or resp.status)(text))
+    end
     return "list", rawlen(value), value
   end
   local content = rawget(value, 1)

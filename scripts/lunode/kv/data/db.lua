@@ -56,6 +56,7 @@ local M = {}
 ---@field sets lunode.packed
 ---@field zsets lunode.packed
 ---@field hashes lunode.packed
+---@field refuses_writes true?  within `without_writes`
 ---@field writing boolean  a command that writes is running
 ---@field records boolean  that command joins this turn's log entry, unless it is undone. False in a transaction, which
 ---  is one command itself, and while committed entries are applied. Set by the executor
@@ -1007,7 +1008,9 @@ function methods:without_writes(handler, ...)
   local changed, records, on_expired = self.changed, self.records, self.on_expired
   self:begin()
   self.writing, self.on_expired = false, nothing -- a deletion would be a command, and move the rollback mark
+  self.refuses_writes = true
   local ok, value = xpcall(handler, errors.with_traceback, ...)
+  self.refuses_writes = nil
   local has_written = self.changed
   if has_written or not ok then
     self.records = true -- as for any command that no log has, the rollback must leave no trace

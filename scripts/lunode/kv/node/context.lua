@@ -191,7 +191,7 @@ end
 ---@param key string
 function methods:notify(class, event, key)
   local wanted = self.notifies
-  if wanted and wanted[class] then
+  if wanted and wanted[class] and (class == "m" or not self.db.refuses_writes) then
     local events = self.events or {}
     local count = #events
     events[count + 1], events[count + 2], events[count + 3] = event, key, self.db.number
