@@ -207,6 +207,17 @@ describe("a member's lifecycle:", function()
     assert.is_true(world.exercised["the writes through n1 timed out"])
     assert.is_false(world.exercised["the writes through n2 timed out"])
   end)
+
+  it("a key whose writes all hang or are refused is reported", function()
+    for _, failure in ipairs { "task.sleep(1e6)", "return nil, 'refused'" } do
+      local cluster, world = started(nil, 'if ... == "k2" and name == "write" then ' .. failure .. " end")
+      local workload = cluster:workload "register"
+      world:run(3)
+      workload:check()
+      assert.is_true(world.exercised['no write of "k1" succeeded'])
+      assert.is_false(world.exercised['no write of "k2" succeeded'])
+    end
+  end)
 end)
 
 describe("the simulator is not kinder than a host:", function()
@@ -255,6 +266,23 @@ describe("the simulator is not kinder than a host:", function()
     for _, text in ipairs(wanted) do
       assert.is_true(seen[text], text)
     end
+  end)
+
+  it("some pipelines write one key twice, unless the workload has a single client", function()
+    local function run(clients)
+      for seed = 1, 40 do
+        local world = sim.new { seed = seed }
+        cluster_of(world, "local written_at = {}", [[if name == "write" then
+          local key = ...
+          if written_at[key] == require("lunode.loop").now() then task.spawn(error, "written twice") end
+          written_at[key] = require("lunode.loop").now()
+        end]]):workload("register", { clients = clients })
+        world:explore { duration = 1 }
+        world:run(world.traffic.shares_keys and 1 or 0)
+      end
+    end
+    assert.matches("written twice", select(2, pcall(run, 2)))
+    run(1)
   end)
 
   it("a lost host stays down, whatever other faults hit it", function()

@@ -12,6 +12,7 @@ local M = {}
 local OPTIONS, LIMITS = fields.set "check clients protocol", fields.set "steps configurations"
 -- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
 local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
+local SUSPECT = 2 * UNKNOWN_WRITE -- fewer failed writes of a key may be chance
 local CLIENTS_PER_KEY = 6 -- it is also exponential in concurrent writes
 local RECOVERY, SETTLE = 60, 3 -- virtual seconds
 
@@ -58,6 +59,7 @@ local function new_plan(world, addresses, model, protocol, clients)
   local plan = {
     model = MODELS[model], addresses = addresses, protocol = protocol, history = histories.new { world = world },
     traffic = world.traffic, keys = {}, written = 0, errors = {}, has_served = {},
+    is_readable = {}, -- by key: whether its last read succeeded
     unread = nil, -- a set of keys, once the final reads have begun
     failed_at = -math.huge, -- when a call last failed
     pause = nil, -- while the clients disconnect: see when_idle
@@ -65,6 +67,7 @@ local function new_plan(world, addresses, model, protocol, clients)
     visits = {}, -- of those reads to each member: {address, client, is_done, error}
   }
   local lanes, serial = {}, 0 -- each group of clients has its own key for each position in a pipeline
+  local failures = {} -- by key: writes that failed while it was readable, in operations
 
   function plan.now()
     return world.now
@@ -78,7 +81,8 @@ local function new_plan(world, addresses, model, protocol, clients)
       type(protocol) == "function" and code.adopt(protocol, node)
   end
   function plan.lane_of(number, position)
-    return (number - 1) // CLIENTS_PER_KEY .. "/" .. position
+    local calls = plan.traffic.shares_keys and clients > 1 and 2 or 1 -- one client may test a single-writer protocol
+    return (number - 1) * calls // CLIENTS_PER_KEY .. "/" .. (position - 1) // calls
   end
   function plan.next_key(lane)
     if not lanes[lane] or lanes[lane].uses >= PER_KEY then
@@ -88,14 +92,18 @@ local function new_plan(world, addresses, model, protocol, clients)
     lanes[lane].uses, serial = lanes[lane].uses + 1, serial + 1
     return lanes[lane].key, serial
   end
-  function plan.count_write(lane, address, err)
+  function plan.count_write(lane, key, address, err)
     if not (err and plan.is_stormy()) then
       local warning = ("the writes through %s timed out"):format(node_at(world, address).name)
       world.exercised[warning] = world.exercised[warning] or not is_timeout(err)
     end
     plan.written = plan.written + (err and 0 or 1)
-    if err and not (type(err) == "table" and err.definite) then
-      lanes[lane].uses = lanes[lane].uses + UNKNOWN_WRITE
+    local weight = err and not (type(err) == "table" and err.definite) and UNKNOWN_WRITE or 0
+    lanes[lane].uses = lanes[lane].uses + weight
+    failures[key] = (failures[key] or 0) + (err and plan.is_readable[key] and 1 + weight or 0)
+    if not err or failures[key] >= SUSPECT then
+      local warning = ("no write of %q succeeded"):format(key)
+      world.exercised[warning] = world.exercised[warning] or not err
     end
   end
   -- A call that has failed may still have a handler running, so a recent failure cancels `fn`.

@@ -67,7 +67,9 @@ return function(plan, number)
       own:close()
     end
     if is_write then
-      plan.count_write(shared_lane, address, err)
+      plan.count_write(shared_lane, key, address, err)
+    else
+      plan.is_readable[key] = not err
     end
     return err
   end

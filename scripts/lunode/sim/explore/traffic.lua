@@ -10,6 +10,7 @@ local M = {}
 ---@field when_idle? fun(fn: fun())  of that workload: makes the clients disconnect, calls `fn`, and lets them continue
 ---@field depth? integer  calls that a client makes at once
 ---@field reconnects? boolean  each of those calls has a new connection
+---@field shares_keys? boolean  each two of those calls have one key
 ---@field value_size? integer  bytes of a large value
 ---@field send_buffer? integer  bytes of the members' sockets for clients
 
@@ -18,6 +19,7 @@ local HEAVY = 0.25 -- of the seeds: backpressure needs most of these conditions 
 local function pipelines(plan, rng, entry)
   local traffic = plan.world.traffic
   traffic.depth, traffic.reconnects = rng:integer(2, 8), rng:chance(0.25)
+  traffic.shares_keys = plan.world:stream "explore shared keys":chance(0.5)
   entry.text = (traffic.reconnects and "clients open bursts of %d connections" or "clients send pipelines of %d calls")
     :format(traffic.depth)
 end

@@ -214,7 +214,7 @@ end
 -- ---------------------------------------------------------------- set
 
 local function elements_of(op)
-  if type(op.result) ~= "table" then
+  if not values.is_list(op.result) then
     wrong(op, "its result must be a list of elements; it is " .. values.show(op.result))
   end
   return op.result

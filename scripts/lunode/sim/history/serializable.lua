@@ -53,7 +53,7 @@ local function lists_of(operations)
         own[key], mine[#mine + 1] = mine, value
       elseif op.status == "ok" then
         local read = type(op.result) == "table" and op.result[i]
-        if type(read) ~= "table" then
+        if not values.is_list(read) then
           error(("the result of a transaction has no list at position %d, where it reads"):format(i), 0)
         end
         list.reads[#list.reads + 1] = { op = op, list = read, own = { table.unpack(mine) } }

@@ -124,4 +124,19 @@ function M.original(interned)
   return interned
 end
 
+---Whether `ipairs` visits all of a value, apart from the `n` of `table.pack`.
+---@param value any
+---@return boolean
+function M.is_list(value)
+  if type(value) ~= "table" then
+    return false
+  end
+  for key in pairs(value) do
+    if key ~= "n" and key ~= 1 and not (math.type(key) == "integer" and value[key - 1] ~= nil) then
+      return false
+    end
+  end
+  return true
+end
+
 return M
