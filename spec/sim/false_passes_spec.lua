@@ -120,28 +120,18 @@ end)
 describe("a history", function()
   local history = require "lunode.sim.history"
 
-  it("checks the contents that tables had when their operation ended", function()
-    for _, is_right in ipairs { true, false } do
-      local h, value, result = history.new(), { { 1 } }, { { is_right and 1 or 2 } }
-      h:ok(h:invoke("ann", "write", "x", value))
+  it("warns of a table that has changed since its operation ended, and checks it as it is", function()
+    for _, change in ipairs { { 1, 2 }, { 1, nil }, { 2, 1 } } do
+      local world = sim.new()
+      local h, result = history.new { world = world }, { { 1 } }
+      h:ok(h:invoke("ann", "write", "x", { { 1 } }))
       h:ok(h:invoke("ann", "read", "x"), result)
-      value[1][1], result[1][1] = 3, is_right and 4 or 3
-      assert.equal(is_right, h:check "register" == true)
+      assert(h:check "register")
+      assert.is_nil(world.unchecked_histories[h])
+      result[1][change[1]] = change[2]
+      assert.equal("EVIOLATED", (select(3, h:check "register")))
+      assert.matches("changed after its operation had ended", world.unchecked_histories[h])
     end
-    local h, steps, list = history.new(), {}, {}
-    local op = h:invoke("ann", "transaction", nil, steps)
-    steps[1] = { "append", "x", 1 }
-    h:ok(op, {})
-    h:ok(h:invoke("ann", "transaction", nil, { { "read", "x" } }), { list })
-    list[1] = 1
-    assert.equal("EVIOLATED", (select(3, h:check_transactions())))
-  end)
-
-  it("gives a custom model the same table, if that has not changed", function()
-    local h, missing = history.new(), {}
-    h:ok(h:invoke("ann", "read"), missing)
-    assert(h:check { init = 0, step = function(state, op) return op.result == missing, state end })
-    assert.equal(missing, h.operations[1].result)
   end)
 end)
 

@@ -256,7 +256,6 @@ function M.mutate(h, chance, values)
   elseif type(op.result) == "boolean" then
     op.result = not op.result
   elseif type(op.result) == "table" then
-    op.result = { table.unpack(op.result) } -- a check ignores later changes to the recorded table
     if #op.result > 0 and chance:odds(0.5) then
       table.remove(op.result, chance:int(1, #op.result))
     else

@@ -47,8 +47,7 @@ local CONFIGURATIONS = 500000 -- that are remembered, for each key
 ---@field private events integer
 ---@field private last number        the time of the last event
 ---@field private busy table<any, lunode.sim.history.operation>  by process
----@field private originals table<table, table>  by copy
----@field private snapshots table<table, table>  by operation
+---@field private contents table<table, table>  see history/snapshot.lua
 ---@field private checked integer?  the number of events at the last check
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.history" }
@@ -79,8 +78,7 @@ function M.new(options)
     events = 0,
     last = -math.huge,
     busy = {},
-    originals = {},
-    snapshots = {},
+    contents = {},
     checked = nil,
   }, metatable)
 end
@@ -163,7 +161,8 @@ local function complete(self, op, status, result)
   op.ret, op.returned_at = tick(self)
   op.status, op.result = status, result
   self.busy[op.process] = nil
-  self.snapshots[op] = snapshot.take(op, self.originals) -- not at `invoke`: a transaction adds steps as it runs
+  snapshot.take(self.contents, op.args) -- not at `invoke`: a transaction adds steps as it runs
+  snapshot.take(self.contents, result)
   if self.checked and (status == "ok" or status == "failed" and op.call <= self.checked) then
     set_unchecked(self, "a history has results that were recorded after its last check")
   end
@@ -303,14 +302,15 @@ local function count_check(self, model, code)
   counts.undecided = counts.undecided + (code == "EUNDECIDED" and 1 or 0)
   counts.violated = counts.violated + (code == "EVIOLATED" and 1 or 0)
   self.checked = self.events
-  set_unchecked(self, nil)
+  set_unchecked(self, snapshot.has_changed(self.contents) -- a spec may do that on purpose
+    and "a table in a history changed after its operation had ended; record a copy" or nil)
 end
 
 local function check(self, model, options)
   local make, split = model_of(model, options)
   local budget = { steps = options.steps or STEPS, configurations = options.configurations or CONFIGURATIONS }
   local verdicts, texts, worst, code, first, first_group = {}, {}, nil, nil, nil, nil
-  for i, group in ipairs(by_key(snapshot.restore(self.operations, self.snapshots, self.originals))) do
+  for i, group in ipairs(by_key(self.operations)) do
     local result = decide.key(group, make, split, budget)
     verdicts[i] = { key = group.key, verdict = result.verdict, operations = #group, steps = result.steps }
     if result.verdict == "violated" then
@@ -359,7 +359,7 @@ end
 ---@return string? why  the anomaly, with its transactions
 ---@return "EVIOLATED"? code
 function methods:check_transactions()
-  local fine, anomaly, op = pcall(serializable.check, snapshot.restore(self.operations, self.snapshots, self.originals))
+  local fine, anomaly, op = pcall(serializable.check, self.operations)
   count_check(self, nil, fine and anomaly and "EVIOLATED")
   if not fine then
     error(anomaly, 2)

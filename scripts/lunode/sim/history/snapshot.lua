@@ -1,77 +1,39 @@
--- Copies the tables of an operation when it ends, because its caller may reuse them. Objects are not copied.
-
-local collections = require "lunode.collections"
+-- Notices that a table of an operation has changed after the operation ended, which changes the history.
 
 local M = {}
 
-local FIELDS = { "key", "args", "result" }
-
--- An empty table with a metatable may be a constant, such as msgpack.null.
-local function is_data(value)
+---Records the contents of a value and of the tables in it. Objects are left out.
+---@param contents table<table, table>  a shallow copy of each table, as it was first seen
+---@param value any
+function M.take(contents, value)
   local meta = getmetatable(value)
-  return type(value) == "table" and (meta == nil or type(meta) == "table" and not meta.__index and next(value) ~= nil)
-end
-
-local function copy_of(value, originals, copies)
-  if copies[value] or not is_data(value) then
-    return copies[value] or value
-  end
-  local copy = {}
-  copies[value], originals[copy] = copy, value
-  for key, field in next, value do
-    copy[key] = copy_of(field, originals, copies)
-  end
-  return setmetatable(copy, getmetatable(value))
-end
-
-local function original_of(copy, originals, found)
-  local original = originals[copy]
-  if found[copy] or not original then
-    return found[copy] or copy
-  end
-  found[copy] = original -- ends a cycle
-  local contents, is_same = {}, true
-  for key, field in next, copy do
-    contents[key] = original_of(field, originals, found)
-    is_same = is_same and rawequal(contents[key], rawget(original, key))
-  end
-  for key in next, original do
-    is_same = is_same and contents[key] ~= nil
-  end
-  found[copy] = is_same and original or setmetatable(contents, getmetatable(copy))
-  return found[copy]
-end
-
----@param op table  an operation
----@param originals table<table, table>  gains the original of each copy
----@return table snapshot
-function M.take(op, originals)
-  local snapshot, copies = {}, {}
-  for _, name in ipairs(FIELDS) do
-    snapshot[name] = copy_of(op[name], originals, copies)
-  end
-  return snapshot
-end
-
----Returns the operations as they were when they ended. Unchanged tables keep their identity, which a model may compare.
----@param operations table[]
----@param snapshots table<table, table>  by operation
----@param originals table<table, table>
----@return table[]
-function M.restore(operations, snapshots, originals)
-  local list, found = {}, {}
-  for i, op in ipairs(operations) do
-    list[i] = op
-    for _, name in ipairs(FIELDS) do
-      local copy = snapshots[op] and snapshots[op][name]
-      local value = originals[copy] and rawequal(originals[copy], op[name]) and original_of(copy, originals, found)
-      if value and not rawequal(value, op[name]) then
-        list[i] = collections.merge({}, list[i])
-        list[i][name] = value
-      end
+  if type(value) == "table" and not contents[value] and (meta == nil or type(meta) == "table" and not meta.__index) then
+    local copy = {}
+    contents[value] = copy
+    for key, field in next, value do
+      copy[key] = field
+      M.take(contents, field)
     end
   end
-  return list
+end
+
+local function has_other_field(a, b)
+  for key, field in next, a do
+    if field == field and not rawequal(field, rawget(b, key)) then -- NaN differs from itself
+      return true
+    end
+  end
+end
+
+---@param contents table<table, table>
+---@return boolean
+function M.has_changed(contents)
+  for value, copy in next, contents do
+    if has_other_field(value, copy) or has_other_field(copy, value) then
+      return true
+    end
+  end
+  return false
 end
 
 return M

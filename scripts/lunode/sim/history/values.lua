@@ -124,19 +124,11 @@ function M.original(interned)
   return interned
 end
 
----Whether `ipairs` visits all of a value, apart from the `n` of `table.pack`.
+---Whether a value can be read as a list. A map would pass as an empty one.
 ---@param value any
 ---@return boolean
 function M.is_list(value)
-  if type(value) ~= "table" then
-    return false
-  end
-  for key in pairs(value) do
-    if key ~= "n" and key ~= 1 and not (math.type(key) == "integer" and value[key - 1] ~= nil) then
-      return false
-    end
-  end
-  return true
+  return type(value) == "table" and (value[1] ~= nil or value.n == 0 or next(value) == nil)
 end
 
 return M
