@@ -115,6 +115,15 @@ for _, sync in ipairs { "no", "always" } do
       end
     end)
 
+    it("leaves no copy of a small collection behind when its write is refused", function()
+      define("C.POP", function(ctx)
+        return ctx:call("SPOP", "s", 2)
+      end, { flags = { "readonly" } })
+      call({ "SADD", "s", "a" }, { "C.POP" }, { "SADD", "s", "b", "c" })
+      assert.equal(1, call { "SMOVE", "s", "t", "b" })
+      assert_replays(node)
+    end)
+
     it("sends no keyspace event for a write that it may not make", function()
       define("C.POP", function(ctx)
         pcall(ctx.call, ctx, "LPOP", "l")

@@ -117,6 +117,8 @@ local function wrap(self, words)
     return { "EVAL", CALL, "1", key, "FAIL", table.unpack(words) }
   elseif way == 6 and not (self.is_standalone and words[1]:find "^ZPOP") then -- a replay stores RESP2's flat list
     return { "ONCE", "noise" .. rng:integer(1, 1000), table.unpack(words) }
+  elseif way == 7 then
+    return { "UNLOGGED", table.unpack(words) }
   end
   return words
 end

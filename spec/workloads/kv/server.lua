@@ -20,10 +20,10 @@ end
 
 local function add_commands()
   local kv, resp = require "lunode.kv", require "lunode.resp"
-  local function define(name, run)
-    kv.command(name, { arity = -3, variadic = true, flags = { "write" }, keys = { 2, 2, 1 }, run = run })
+  local function define(name, run, flag)
+    kv.command(name, { arity = -3, variadic = true, flags = { flag or "write" }, keys = { 2, 2, 1 }, run = run })
   end
-  -- Both take a command whose first argument is its key.
+  -- Each takes a command whose first argument is its key.
   define("RUN", function(ctx, args)
     ctx:random(1, 6)
     return ctx:call(table.unpack(args))
@@ -32,6 +32,9 @@ local function add_commands()
     pcall(ctx.call, ctx, table.unpack(args))
     error(resp.error "FAILED midway", 0)
   end)
+  define("UNLOGGED", function(ctx, args) -- a write that it kept would be on one member only
+    pcall(ctx.call, ctx, table.unpack(args))
+  end, "readonly")
 end
 
 -- Followers compare digests once a second, and a restart forgets them. This compares each entry's share at once.

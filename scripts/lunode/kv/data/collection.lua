@@ -478,7 +478,7 @@ function methods:rollback()
     if c.ranks then
       c.ranks:rollback(self.command)
     end
-    if c.born < self.command then
+    if c.born < self.command and c.home ~= LENT_HOME then -- a temporary copy from `lend` must not be cached
       c.stored = true
       self.kept[c.key] = c
       -- A logged command leaves a small collection in the order of its rows, in all releases. Others leave no trace.
