@@ -93,6 +93,20 @@ for _, kind in ipairs { "kv", "service" } do
       assert.matches("run `lunode cluster recover DATA`", cluster:node(a).health:problem(), 1, true)
     end)
 
+    sim_it("restores an empty metadata store, as a crash during its repair leaves it", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local _, odd = cluster:roles()
+      cluster:inside(odd, function(node, load)
+        node.cluster:close()
+        assert(load("lunode.raft.store_repair").mend("data", true))
+        assert(load("lunode.store").open "data"):close()
+        return true
+      end)
+      world:kill(odd)
+      world:restart(odd)
+      assert_all_have(cluster, "v")
+    end)
+
     sim_it("ignores the METADATA of another member", SEEDS, function(world)
       local cluster = kit.start(world, kind)
       local _, odd, other = cluster:roles()

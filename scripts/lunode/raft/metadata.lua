@@ -48,6 +48,13 @@ local function read_copy(dir, owner)
   return identity and identity.id == owner.id and identity.cluster == owner.cluster and copy or nil
 end
 
+---Whether the directory has the file METADATA, which only a member writes.
+---@param dir string
+---@return boolean
+function M.has_copy(dir)
+  return file_io.read_now(dir .. "/METADATA", MAX_BYTES) ~= nil
+end
+
 local function read_rows(store)
   local rows = {}
   for _, range in ipairs { { "", "chunk/" }, { "chunk0" } } do

@@ -7,6 +7,7 @@ local logger = require "lunode.logger"
 local logs = require "lunode.log"
 local lineage = require "lunode.service.state.lineage"
 local machines = require "lunode.service.state.machine"
+local metadata = require "lunode.raft.metadata"
 local stores = require "lunode.store"
 
 local M = {}
@@ -51,6 +52,8 @@ local function is_service(rows, dir)
     return false -- opening it as a member's will name the remedy
   elseif rows:get "identity" or first and first < SYSTEM then
     return not rows:get "identity" and rows:get "c" ~= nil
+  elseif metadata.has_copy(dir) then
+    return false -- a member whose metadata store has lost its rows
   end
   local log = logs.open(dir .. "/log")
   local begins = log ~= nil and followed.begins(log)
