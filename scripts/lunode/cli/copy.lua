@@ -76,7 +76,8 @@ local function perform(from, handle, tail, to, on_interrupt)
   if handle:get(keys.FORMAT_ROW) == keys.UNFINISHED then
     return nil, ("%s is a backup that was never finished; make the backup again"):format(from)
   elseif handle:scan("")() == nil and not tail then
-    return nil, ("%s contains no data: no node has run from it"):format(from)
+    return nil, ("%s contains no data in its store; if it is a cluster member that was killed, its writes are only in "
+      .. "its log: back up a running member"):format(from)
   end
   local snapshot, err = handle:snapshot()
   if not snapshot then
