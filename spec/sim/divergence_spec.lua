@@ -217,6 +217,19 @@ describe("a verification", function()
 end)
 
 describe("a rebuild", function()
+  sim_it("of a healthy member answers every write of its clients", { seeds = 2 }, function(world)
+    local cluster, leader, follower = new_cluster(world)
+    local replies = start(world, follower, increments(200))
+    assert(world:run_until(function() return replies[1] end, 30))
+    call(world, leader, "RAFT", "REBUILD", follower)
+    assert.is_true(#replies < 200)
+    assert(world:run_until(function() return replies[200] end, 30))
+    assert.equal("done", cluster:is_up(follower).admin.integrity.rebuild.state)
+    for i, reply in ipairs(replies) do
+      assert.same(i, reply)
+    end
+  end)
+
   local function rebuilt(cluster, name)
     return cluster.world:run_until(function()
       return cluster:is_up(name).admin.integrity.rebuild.state == "done"

@@ -30,6 +30,7 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field store lunode.store_handle
 ---@field durable integer  up to here the store is on disk
 ---@field observer lunode.raft.integrity?
+---@field holds_writes boolean?  a rebuild runs, whose snapshot would hide the outcome of a forwarded write
 ---@field rebuilding boolean  no entry is applied until a snapshot has replaced the store: see rebuild.lua
 ---@field flushing number|false  when the flush began that is to make room
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last

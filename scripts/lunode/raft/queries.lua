@@ -293,4 +293,10 @@ function M:trace_steps(fn)
   end
 end
 
+---Whether writes must wait instead of being forwarded, because this member is being rebuilt.
+---@return boolean
+function M:holds_writes()
+  return self.state ~= nil and self.state.holds_writes == true
+end
+
 return M

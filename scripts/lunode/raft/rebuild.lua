@@ -10,6 +10,7 @@ local loop = require "lunode.loop"
 local M = {}
 
 local ASK_AGAIN = 0.5 -- seconds
+local DRAIN = 0.5 -- seconds for which a healthy member still applies entries, to answer the writes in flight
 local TIMEOUT = 60 -- seconds without progress
 
 ---@class lunode.raft.rebuild
@@ -46,12 +47,18 @@ function methods:start(source)
   end
   logger.warn("raft: rebuilding this member from a snapshot of %s", source)
   self.state, self.source, self.ask_at, self.deadline = "running", source, 0, loop.now() + TIMEOUT
-  driver.state.rebuilding = true
+  driver.state.holds_writes = true
+  if driver.health.needs_repair then
+    driver.state.rebuilding = true
+  else
+    self.ask_at = loop.now() + DRAIN
+  end
 end
 
 local function give_up(self, reason)
   logger.error("raft: the rebuild failed, and the old data stay in use: %s", reason)
   self.state, self.driver.state.rebuilding, self.driver.snapshots.incoming = reason, false, nil
+  self.driver.state.holds_writes = false
   self.driver:go_on()
 end
 
@@ -69,7 +76,7 @@ function methods:tick()
   elseif now > self.deadline then
     give_up(self, ("the snapshot of %s made no progress for %d s"):format(self.source, TIMEOUT))
   elseif now >= self.ask_at then
-    self.ask_at = now + ASK_AGAIN
+    self.ask_at, driver.state.rebuilding = now + ASK_AGAIN, true
     self.request(self.source, math.max(driver.applied, self.least, 1)) -- no snapshot exists of entry 0
   end
 end
@@ -77,7 +84,7 @@ end
 ---A snapshot has replaced the store.
 function methods:was_replaced()
   if self.state == "running" then
-    self.state, self.driver.state.rebuilding = "done", false
+    self.state, self.driver.state.rebuilding, self.driver.state.holds_writes = "done", false, false
   end
 end
 

@@ -280,7 +280,7 @@ function methods:pump()
     try_to_settle(self)
   end
   answer_refused(self)
-  self.flows = not (self.settling or self.pausing)
+  self.flows = not (self.settling or self.pausing or self.driver:holds_writes())
   while self.flows and self.sent < self.last
     and self.in_flight < BYTES_IN_FLIGHT and in_flight(self) < MOST_IN_FLIGHT do
     if not send_next(self) then
