@@ -106,7 +106,8 @@ end
 ---@return fun(ctx: lunode.kv.ctx, args: string[]): any
 local function runner(name, legacy, is_outermost)
   return function(ctx, args)
-    local executor, call, recording, step, kind, value, cost = ctx.node.executor, ctx.script_call
+    local executor, call = ctx.node.executor, ctx.script_call
+    local recording, step, kind, value, cost
     ctx.script_call = 0
     if ctx.db.writing then
       recording = executor.recording or executor:require_recording()
