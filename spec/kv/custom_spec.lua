@@ -88,6 +88,16 @@ for _, sync in ipairs { "no", "always" } do
       assert.same({}, logged)
     end)
 
+    it("passes floats to ctx:call without losing digits", function()
+      define("C.FLOATS", function(ctx)
+        ctx:call("ZADD", "z", 1798449298.123456, "b", 1798449298.123457, "a")
+        ctx:call("RPUSH", "l", 0.1, 3.0, 0.1 + 0.2, -math.huge)
+      end)
+      assert.same({ "b", "a" }, call({ "C.FLOATS" }, { "ZRANGE", "z", "0", "-1" }))
+      assert.same({ "0.1", "3", "0.30000000000000004", "-inf" }, call { "LRANGE", "l", "0", "-1" })
+      assert_replays(node)
+    end)
+
     it("changes nothing without the flag write, whichever command it calls", function()
       define("C.SNEAK", function(ctx, name, ...)
         return name == "delete_row" and ctx.db:delete_row(...) or ctx:call(name, ...)

@@ -370,18 +370,27 @@ function M.subcommand(container, name)
   return entry
 end
 
+---Formats a number so that it parses to the same value; tostring keeps only 14 digits of a float.
+---@param number number
+---@return string
+function M.exact(number)
+  local text = tostring(number)
+  return tonumber(text) == number and text or ("%.17g"):format(number)
+end
+
 ---A command as code gives it: its name, and its arguments as text. Misuse raises at the caller's caller.
+---@param format fun(number: number): string
 ---@param ... string|number
 ---@return string name
 ---@return string[] args
-function M.words(...)
+function M.words(format, ...)
   local words = table.pack(...)
   for i = 1, math.max(words.n, 1) do
     local word = words[i]
     if type(word) ~= "string" and type(word) ~= "number" then
       error(("call: word %d of the command is a %s; give strings and numbers"):format(i, type(word)), 3)
     end
-    words[i] = type(word) == "string" and word or tostring(math.tointeger(word) or word)
+    words[i] = type(word) == "string" and word or format(math.tointeger(word) or word)
   end
   return words[1], table.move(words, 2, words.n, 1, {})
 end

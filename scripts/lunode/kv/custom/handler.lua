@@ -126,7 +126,7 @@ end
 local OWNER = {} -- the key under which the facade of ctx keeps ctx, and that of ctx.db keeps that facade
 
 local function resolve(...)
-  local name, args = command.words(...)
+  local name, args = command.words(command.exact, ...)
   return context.callable(name, args, command.find_registered), name, args
 end
 

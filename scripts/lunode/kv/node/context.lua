@@ -125,7 +125,7 @@ end
 ---  raised
 function methods:call(name, ...)
   local args
-  name, args = command.words(name, ...)
+  name, args = command.words(tostring, name, ...) -- entries of release 0.1.0 must replay with their rounded floats
   local entry = M.callable(name, args, command.find_logged)
   if entry.options.gated then
     self:require_7_4(errors.quoting("ERR unknown command '%s'", name))

@@ -84,7 +84,7 @@ end
 ---@return any reply  as resp.decode gives it; an error as `{err = "ERR …"}`
 function M.call_as(node, user, name, ...)
   local args
-  name, args = command.words(name, ...)
+  name, args = command.words(command.exact, name, ...)
   local entry, refusal = find(name, args)
   local session = sessions.without_connection(node, { protocol = PROTOCOL })
   local request = { session = session, entry = entry, args = args, protocol = PROTOCOL }
