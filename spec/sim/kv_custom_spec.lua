@@ -440,6 +440,37 @@ describe("a custom command in a cluster", function()
     assert.equal(7, ask(world, follower, { "LLEN", "k" }))
   end)
 
+  for _, role in ipairs { "leader", "follower" } do
+    sim_it("does not replace a built-in command that a " .. role .. " without its file has logged", { seeds = 1 },
+      function(world)
+        local cluster, leader, follower = start(world, { prepare = function(state)
+          for _, name in ipairs(state.has_file and { "INCR", "GET", "XGROUP|CREATE" } or {}) do
+            require("lunode.kv").command(name, { arity = -2, flags = { "write" }, replace = true, run = function(ctx)
+              return ctx:call("INCRBY", "n", 100)
+            end })
+          end
+        end })
+        local updated = ("n1n2n3"):gsub(leader, ""):gsub(follower, "")
+        world:kill(updated)
+        ask(world, leader, { "INCR", "n" })
+        cluster.states[updated].has_file = true
+        world:restart(updated)
+        cluster:run(2)
+        if role == "follower" then
+          ask(world, leader, { "RAFT", "TRANSFER", updated })
+          cluster:run(2)
+          assert.equal(updated, cluster:leader())
+        end
+        local replies = { ask(world, leader, { "INCR", "n" }, { "ONCE", "id", "INCR", "n" },
+          { "EVAL", "return redis.call('INCR', 'n')", "0" }, { "MULTI" }, { "INCR", "n" }, { "GET", "n" }, { "EXEC" },
+          { "XGROUP", "CREATE", "x", "g", "0", "MKSTREAM" }) }
+        assert.same({ 2, 3, 4, { 5, "5" } }, { replies[1], replies[2], replies[3], replies[7] })
+        cluster:agree()
+        assert.same({ { "5" }, 1 }, { ask(world, updated, { "MGET", "n" }, { "EXISTS", "x" }) })
+        assert.equal(role == "follower", ask(world, updated, { "INCR", "n" }) == 105) -- the leader's code decides
+      end)
+  end
+
   sim_it("publishes once, and like a script it counts no subscriber", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world)
     local heard = { send(world, leader, { { "SUBSCRIBE", "news" } }, true),

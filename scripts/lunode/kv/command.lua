@@ -299,8 +299,12 @@ function M.built_in(entry)
   return entry
 end
 
+---For `pin`, if a command was logged without declarations. Its member had replaced no built-in command that it uses,
+---so a custom command of this process is found only if no built-in one has its name.
+M.UNDECLARED = {}
+
 local pinned = nil
-local hides = setmetatable({}, { __mode = "k" }) -- is_built_in_hidden, by pinned table
+local hides = setmetatable({ [M.UNDECLARED] = false }, { __mode = "k" }) -- is_built_in_hidden, by pinned table
 
 ---Sets the custom commands that `find_logged` and `subcommand` find in place of those of this process.
 ---@param commands table<string, lunode.kv.entry>?  by name in upper case, and also in lower; nil: those of this process
@@ -331,7 +335,10 @@ function M.find_logged(name)
   if entry and entry.name == name and not entry.custom and (not pinned or hides[pinned] == false) then
     return entry
   elseif pinned then
-    return pinned[name] or pinned[name:upper()] or M.built_in(M.find_registered(name))
+    entry = pinned[name] or pinned[name:upper()] or M.built_in(M.find_registered(name))
+    if entry or pinned ~= M.UNDECLARED then
+      return entry
+    end
   end
   return M.find_registered(name)
 end
@@ -365,7 +372,7 @@ function M.subcommand(container, name)
   local home = container.subcommands
   local entry = home[name] or #name <= LONGEST_NAME and home[name:upper()] or nil
   if pinned then
-    return M.built_in(entry)
+    return M.built_in(entry) or pinned == M.UNDECLARED and entry or nil
   end
   return entry
 end

@@ -210,7 +210,7 @@ local UNPIN = setmetatable({}, pin_metatable)
 ---@param bytes string
 ---@return table guard  for a to-be-closed variable
 function M.pin(bytes)
-  local before = command.pin(bytes ~= "" and declarations.entries(bytes, declared_entry) or nil)
+  local before = command.pin(bytes ~= "" and declarations.entries(bytes, declared_entry) or command.UNDECLARED)
   return before and setmetatable({ before }, pin_metatable) or UNPIN
 end
 

@@ -6,7 +6,7 @@
 -- restarted therefore finds its earlier steps.
 --
 --   logged command = "\0recorded" declarations units name argument...
---   declarations   = see kv.custom.declarations; "": those of the process
+--   declarations   = see kv.custom.declarations; "": see command.UNDECLARED
 --   units          = MessagePack array of {part, is_first, call, step, call, step, ...}, ordered by call; "": none
 --
 -- is_first: the members of a cluster waited at this unit, see kv.cluster.recordings.
