@@ -14,9 +14,10 @@ local function prepare(state)
   require("lunode.kv.custom.handler").INSTRUCTIONS = state.instructions or 100000
   local count = 0
   local function add(name, run, flag)
-    if not state.lacks_file then
-      kv.command(name, { arity = -2, flags = { flag or "write" }, keys = { 1, 1, 1 }, run = run })
-    end
+    kv.command(name, { arity = -2, flags = { flag or "write" }, keys = { 1, 1, 1 }, run = run })
+  end
+  if state.lacks_file then
+    kv.command = function() end -- also omits the kit's command, so that this member logs no declarations
   end
   add("STAMP", function(ctx, key)
     count = count + 1
@@ -470,6 +471,29 @@ describe("a custom command in a cluster", function()
         assert.equal(role == "follower", ask(world, updated, { "INCR", "n" }) == 105) -- the leader's code decides
       end)
   end
+
+  sim_it("has its own recording for each ONCE in a script, once all members read that", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    local script = "for _, k in ipairs(KEYS) do redis.call('ONCE', k, 'RUN', 'INCR', k) end "
+      .. "return redis.call('MGET', unpack(KEYS))"
+    assert.same({ "1", "1", "1" }, ask(world, follower, { "EVAL", script, "3", "a", "a", "b" }))
+    local vocabulary = cluster:is_up(leader).writes.vocabulary
+    vocabulary.known, vocabulary.facts.told[follower]["\0once_steps"] = {}, nil -- as release 0.3.0 reports
+    assert.same({ "2", resp.null }, ask(world, follower, { "EVAL", script, "2", "c", "d" })) -- and computes
+    cluster:agree()
+  end)
+
+  sim_it("is unknown to ONCE in a script that a member without its file has logged", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    world:kill(follower)
+    cluster.states[follower].lacks_file = true
+    world:restart(follower)
+    cluster:run(2)
+    local reply = ask(world, follower, { "EVAL", "return redis.pcall('ONCE', 'id', 'STAMP', 'k')", "0" })
+    assert.matches("unknown command", reply.err)
+    assert.equal(0, ask(world, leader, { "EXISTS", "k" }))
+    cluster:agree()
+  end)
 
   sim_it("publishes once, and like a script it counts no subscriber", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world)

@@ -6,6 +6,7 @@
 -- entry, and there this command fails at once, with the same error.
 local acl_check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
+local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
 local resp = require "lunode.resp"
@@ -158,6 +159,12 @@ function M.new(node)
       return NOT_ALLOWED -- otherwise a blocking command returns at once, as in a transaction
     end
     local inner = entry.inner and ctx:is_7_4() and entry.inner(a, true) -- release 0.1.0 does not check it
+    local has_step, guard = entry.custom or entry.may_replicate, nil ---@type any, table?
+    if entry.inner and ctx:is_7_4() and (not inner or inner.custom) then
+      has_step, guard = custom.prepare_once(ctx)
+      inner = not guard and inner
+    end
+    local _ <close> = guard
     if inner and not may_call(inner) then
       return NOT_ALLOWED
     end
@@ -173,7 +180,7 @@ function M.new(node)
     if self.client and self.client.tracking then
       node.tracking:saw_in_script(self.client, entry, list(a, b, c))
     end
-    ctx.script_call = (entry.custom or entry.may_replicate) and self.state:calls() or 0
+    ctx.script_call = has_step and self.state:calls() or 0
     local touched, value = db.touched
     if entry.write and not db.writing then -- a custom command that reads has run the script
       value = db:without_writes(handler, ctx, a, b, c)

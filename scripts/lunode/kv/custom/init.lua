@@ -115,6 +115,9 @@ local function runner(name, legacy, is_outermost)
         return assert(legacy)(ctx, args)
       end
       step = recording:find(executor.part, call)
+      if not step and ctx.keeps and recording.mode == "replay" then -- see ONCE_STEPS
+        step, call = recording:find(executor.part, 0), 0
+      end
     end
     running_call, publishes = call, nil
     if step then
@@ -220,6 +223,25 @@ log_commands.add("recorded", function() end, { variadic = true, touches = false,
   local own = table.move(args, 4, #args, 1, {})
   log_commands.verify(log_commands.find(args[3], own[1]), own)
 end })
+
+-- Release 0.3.0 has one step, that of call 0, for all custom commands that a script runs through ONCE. This command is
+-- never logged: a member that reports it reads a step for each call.
+local ONCE_STEPS = log_commands.add("once_steps", function() end, { touches = false })
+local NO_DECLARATIONS = "\x90" -- an empty list
+
+---Prepares a script's call of ONCE with a command that is not built in.
+---@param ctx lunode.kv.ctx
+---@return boolean has_own_step
+---@return table? guard  as from `pin`
+function M.prepare_once(ctx)
+  local recording = ctx.db.writing and ctx.node.executor:require_recording()
+  if not recording then
+    return false
+  elseif not recording.is_declared then -- members may have different custom commands
+    return false, M.pin(NO_DECLARATIONS)
+  end
+  return recording.mode ~= "trial" or not ctx.node.writes:log_refusal(ONCE_STEPS, {})
+end
 
 ---Publishes for a script or a handler within a logged command. The number of subscribers differs between members and
 ---replays, so it is recorded where that is possible and 0 elsewhere.
