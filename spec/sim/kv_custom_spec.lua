@@ -495,6 +495,30 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
+  sim_it("cannot be in the rules of a changed user while a member lacks it", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    assert.is_nil(ask(world, leader, { "ACL", "SETUSER", "ann", "on", "+stamp" }).err)
+    local function restart(lacks_file)
+      cluster:agree()
+      world:get(follower):signal "TERM"
+      cluster:run(2)
+      cluster.states[follower].lacks_file = lacks_file
+      world:restart(follower)
+      cluster:run(2)
+    end
+    restart(true)
+    for _, case in ipairs {
+      { leader, "bob", "+STAMP" }, { leader, "bob", "(+stamp)" }, { leader, "ann", ">new" }, { follower, "ann", "off" },
+    } do
+      assert.matches(follower .. " does not know 'stamp'",
+        ask(world, case[1], { "ACL", "SETUSER", case[2], case[3] }).err)
+    end
+    assert.is_nil(ask(world, leader, { "ACL", "SETUSER", "-stamp", "+get", "~a-stamp" }).err)
+    restart(false)
+    assert.is_nil(ask(world, leader, { "ACL", "SETUSER", "ann", ">new" }).err)
+    cluster:agree()
+  end)
+
   sim_it("publishes once, and like a script it counts no subscriber", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world)
     local heard = { send(world, leader, { { "SUBSCRIBE", "news" } }, true),

@@ -16,6 +16,7 @@ local resp = require "lunode.resp"
 local M = {}
 
 local MOST_NAMES = 10000 -- that a member may tell
+local UNKNOWN = "ERR the member %s does not know '%s' yet: it runs another version, or lacks a script"
 
 ---@class lunode.kv.vocabulary
 ---@field facts lunode.raft.facts
@@ -105,11 +106,29 @@ function methods:refusal(entry)
   for _, id in ipairs(self.member:config().ids) do
     local set = commands_of(self, id)
     if set and not set[name] then
-      return resp.error(("ERR the member %s does not know '%s' yet: it runs another version, or lacks a script")
-        :format(id, entry.name))
+      return resp.error(UNKNOWN:format(id, entry.name))
     end
   end
   self.known[entry] = true
+end
+
+---Why ACL rules cannot be written to the log: a member rejects or drops a rule for a command that it does not know.
+---@param rules string
+---@return lunode.resp.raw?
+function methods:refusal_of_rules(rules)
+  local own = entries.to_set(names())
+  for name in (" " .. rules:lower()):gmatch "%s%(?[+-]([^%s)]+)" do
+    for _, part in ipairs { name:match "^[^|]*", name } do
+      local is_known, lacking = false, nil
+      for _, id in ipairs(self.member:config().ids) do
+        local set = id ~= self.member.id and commands_of(self, id) or own
+        is_known, lacking = is_known or set[part], not set[part] and id or lacking
+      end
+      if is_known and lacking then
+        return resp.error(UNKNOWN:format(lacking, part))
+      end
+    end
+  end
 end
 
 return M

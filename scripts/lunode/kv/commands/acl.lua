@@ -49,7 +49,13 @@ local function add_change(name, options)
       return nil, refusal
     end
     local words, err = subcommands.changes[name](host_of(node), args)
-    return words, err and errors.quoting("ERR %s", err)
+    if not words then
+      return nil, err and errors.quoting("ERR %s", err)
+    elseif node.writes.vocabulary and name ~= "DELUSER" then
+      local stored = name == "SETUSER" and node.acl.users.rules[args[2]] or ""
+      refusal = node.writes.vocabulary:refusal_of_rules(stored .. " " .. table.concat(words, " ", 3))
+    end
+    return not refusal and words or nil, refusal
   end
   options.variadic, options.flags = true, ADMIN
   function options.arrive(session, args)
