@@ -299,6 +299,25 @@ describe("a custom command in a cluster", function()
       end)
   end
 
+  sim_it("is served by followers while one entry waits for many recordings", { seeds = 1 }, function(world)
+    local cluster, _, follower = start(world)
+    local commands = {}
+    for i = 1, 200 do
+      commands[i] = { "ONCE", "id" .. i, "RUN", "INCR", "k" }
+    end
+    world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 0.1 }
+    local began, replies = world.now, send(world, follower, commands)
+    assert(world:run_until(function()
+      return world.now > began + 5
+    end, 10))
+    assert.is_nil(replies.closed)
+    local later = send(world, follower, { { "SET", "other", "1" }, { "GET", "other" } })
+    assert(world:run_until(function()
+      return replies.closed and later.closed
+    end, 60))
+    assert.same({ 200, "1" }, { replies[200], later[2] })
+  end)
+
   sim_it("fails alone if its handler is faulty", { seeds = 1 }, function(world)
     local cluster, _, follower = start(world)
     local endless, length = ask(world, follower, { "ENDLESS", "k" }, { "LLEN", "k" })

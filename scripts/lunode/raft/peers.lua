@@ -95,6 +95,15 @@ function M:is_behind()
     or self.core ~= nil and self.core.applied < self.lacks and now > self.lacks_since + LAG
 end
 
+---Reports that the entry being applied has used a later one. One entry can wait for many others, also on the leader, so
+---a member that keeps up with them does not lag, although its applied index stays the same.
+---@param index integer  of the later entry
+function M:note_progress(index)
+  if index >= self.lacks then
+    self.lacks = 0
+  end
+end
+
 -- The leader has told what is committed. What is not here yet is remembered until it is.
 local function note_lag(self, message)
   local applied = self.core.applied

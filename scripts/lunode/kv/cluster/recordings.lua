@@ -260,6 +260,7 @@ function methods:await(recording, entry, args)
       return units ~= nil
     end)
   end
+  self.driver:note_progress(self.looked)
   local list, ahead = handler.decode(units --[[@as string]]), {}
   for i = 2, #list do
     ahead[list[i][1]] = list[i][2]
