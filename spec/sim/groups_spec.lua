@@ -10,6 +10,45 @@ end
 
 local CROSS_SLOT = { err = "CROSSSLOT Keys in request don't hash to the same slot" }
 
+describe("a custom command in one of many groups", function()
+  local function start(world)
+    local groups = kit.groups(world, { g1 = 1, g2 = 1 }, { prepare = function()
+      local kv, resp, runs = require "lunode.kv", require "lunode.resp", 0
+      kv.command("RAISE", { arity = 3, flags = { "write" }, keys = { 1, 1, 1 }, run = function(_, _, text)
+        runs = runs + 1
+        error(resp.error(("%s, run %d"):format(text, runs)), 0)
+      end })
+      for name, flag in pairs { PEEK = "readonly", POKE = "write" } do
+        kv.command(name, { arity = 4, flags = { flag }, keys = { 1, 1, 1 }, run = function(ctx, _, method, key)
+          return (ctx.db[method](ctx.db, key))
+        end })
+      end
+    end })
+    kit.wait(world, groups)
+    return groups, kit.key(1, 2), kit.key(2, 2)
+  end
+
+  sim_it("is not retried for an error of its own that has the code of a refusal", { seeds = 1 }, function(world)
+    local groups, key = start(world)
+    for i, text in ipairs { "TRYAGAIN later", "MOVED to another shelf", "MOVED 3 items", "CLUSTERDOWN for today" } do
+      for j, group in ipairs { groups.g1, groups.g2 } do
+        assert.same({ { err = ("%s, run %d"):format(text, 2 * (i - 1) + j) } },
+          kv_kit.ask_at(world, group.places[1], { "RAISE", key, text }))
+      end
+    end
+  end)
+
+  sim_it("does not take a key of another group for a missing one", { seeds = 1 }, function(world)
+    local groups, own, other = start(world)
+    kv_kit.ask_at(world, groups.g1.places[1], { "SET", own, "v" }, { "SET", other, "w" })
+    local refusal = moved(other, "g2")
+    for _, name in ipairs { "PEEK", "POKE" } do
+      assert.same({ "v", refusal, refusal }, kv_kit.ask_at(world, kit.redirecting(groups.g1.places[1]),
+        { name, own, "get", own }, { name, own, "get", other }, { name, own, "exists", other }))
+    end
+  end)
+end)
+
 describe("a node of one of many groups", function()
   sim_it("serves its keys, and says which group has another one, in transactions and scripts, too", { seeds = 1 },
     function(world)

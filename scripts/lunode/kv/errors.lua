@@ -70,6 +70,7 @@ end
 ---@field address string?   of MOVED
 
 local refusals = setmetatable({}, { __mode = "k" }) -- by error reply
+local by_bytes = setmetatable({}, { __mode = "v" }) -- those replies, by their encoding
 
 ---Makes an error reply that is a refusal.
 ---@param code string
@@ -78,6 +79,7 @@ local refusals = setmetatable({}, { __mode = "k" }) -- by error reply
 function M.refusal(code, message)
   local reply = resp.error(code .. " " .. message)
   refusals[reply] = { code = assert(codes.of[code].is_refusal and code) }
+  by_bytes[resp.encode(reply)] = reply
   return reply
 end
 
@@ -103,6 +105,14 @@ function M.decode_refusal(bytes)
   local code, slot, address = bytes:match "^%-(%u+) ?(%d*) ?([^ \r]*)"
   return codes.of[code].is_refusal
     and { code = code, slot = math.tointeger(slot), address = code == "MOVED" and address or nil } or nil
+end
+
+---Reads a refusal that a custom command has passed on. Its own errors may have the same codes, and are not retried.
+---@param bytes string
+---@return lunode.kv.refusal?
+function M.recorded_refusal(bytes)
+  local is_built_in = by_bytes[bytes] or bytes:find "^%-MOVED %d+ %S+:%d+\r" or bytes:find "^%-MISCONF "
+  return is_built_in and M.decode_refusal(bytes) or nil
 end
 
 M.DOWN = M.refusal("CLUSTERDOWN", "The cluster is down: there is no leader now, and the command was not executed")

@@ -37,6 +37,14 @@ for name in ([[
   RECORDED[name] = true
 end
 
+-- The methods of ctx.db and of its collections whose first argument is a key.
+local KEYED = {}
+for name in ([[
+  add delete delete_row exists expiry find get make_way set set_expiry count create make open read replace
+]]):gmatch "%S+" do
+  KEYED[name] = true
+end
+
 local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
 local NUMBER = { "", 0 } ---@type any[]  the flattened reply, if it is a number
 local SMALL = 1 << 16 -- bytes that are within the decoder's default limits; passing others takes longer than decoding
@@ -173,9 +181,20 @@ function ctx_methods:notify(class, event, key)
   return recorder.perform(self, true, "notify", class, event, key)
 end
 
+-- A key of another group would look like a missing one. This precedes the recording, so a replay checks nothing.
+local function check_key(name, key)
+  local groups = facade and ctx.node.groups
+  if groups and KEYED[name] and type(key) == "string" then
+    groups:check_key(key)
+  end
+end
+
 local db_methods = {}
 for name in pairs(RECORDED) do
   db_methods[name] = function(self, ...)
+    if is_checked then
+      check_key(name, ...)
+    end
     return recorder.perform(self[OWNER], true, name, ...)
   end
 end
@@ -197,6 +216,7 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
     end
     opened = opened or {}
     collection_facades = collection_facades or collections.facades(db, opened, function(...)
+      check_key(...)
       return recorder.perform(owner, true, "collections", ...)
     end)
     return collection_facades[name]

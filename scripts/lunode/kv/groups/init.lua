@@ -134,6 +134,15 @@ function methods:check(entry, a, b, c)
   end
 end
 
+---As `check`, for one key.
+---@param key string
+function methods:check_key(key)
+  local at = slot_of(key)
+  if not self.ownership.served[at] then
+    error(self:moved(at), 0)
+  end
+end
+
 ---Returns the slots that this group serves for now, and a function that finds the one slot of a short message.
 ---@param entry lunode.kv.entry
 ---@return table<integer, boolean> served, fun(a: any, b: any, c: any): integer|false|nil

@@ -398,7 +398,7 @@ function methods:execute(entry, args, protocol)
   end
   local value, faulty = self:fail(entry, result)
   local bytes = resp.encode(value, protocol)
-  return bytes, true, faulty, errors.refusal_of(value) or self.recording and errors.decode_refusal(bytes) or nil
+  return bytes, true, faulty, errors.refusal_of(value) or self.recording and errors.recorded_refusal(bytes) or nil
 end
 
 ---As `execute`, as the current command of a session. After a command of a transaction, that is EXEC again.
