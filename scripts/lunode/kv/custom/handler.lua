@@ -183,9 +183,8 @@ end
 
 -- A key of another group would look like a missing one. This precedes the recording, so a replay checks nothing.
 local function check_key(name, key)
-  local groups = facade and ctx.node.groups
-  if groups and KEYED[name] and type(key) == "string" then
-    groups:check_key(key)
+  if facade and KEYED[name] and type(key) == "string" then
+    ctx.node.executor:check_key(key)
   end
 end
 

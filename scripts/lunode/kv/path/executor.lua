@@ -244,6 +244,12 @@ function methods:check_keys(entry, args)
   return self.node.groups and self.node.groups:check(entry, args)
 end
 
+---The same for one key.
+---@param key string
+function methods:check_key(key)
+  return self.node.groups and self.node.groups:check_key(key)
+end
+
 ---Whether each call of a script has to go through `run`.
 ---@return boolean
 function methods:needs_every_call()
