@@ -14,7 +14,7 @@ local M = {}
 
 local EXACT_HINTS = 4 -- the first format of entries with them: see forget_large in kv.data.collection
 
--- Snapshots and slot migration can start only between entries. If every entry waits, they would never get the chance,
+-- Snapshots can start only between entries. If every entry waits, they would never get the chance,
 -- so after such an entry the applier rests for REST seconds if it has not been idle for REST_EVERY seconds.
 local REST, REST_EVERY = 0.005, 0.1
 
@@ -39,6 +39,7 @@ function M.new(node, driver, apply)
     waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
     hold = nil, -- while other clients must not see the store: see `hold` in kv.path.lasting
     pinned = nil, -- while it pauses: see command.pin
+    between = {}, -- functions that wait for the end of the entry
     goes_on = false, -- in the next turn
     turn = nil, -- loop.now when it last ran: the first command of a turn runs however late that is
   }, metatable)
@@ -101,6 +102,28 @@ local function rests_if_late(self)
   return self.is_resting
 end
 
+-- Calls the functions that have waited for the end of an entry, before the next one begins.
+local function call_between(self)
+  local list = self.between
+  self.between, self.is_resting = {}, true
+  loop.defer(function()
+    self.is_resting = false
+    for _, fn in ipairs(self.driver.closed and {} or list) do
+      fn()
+    end
+    go_on_soon(self)
+  end)
+end
+
+---Calls a function when no entry is half applied, at once if possible.
+---@param fn fun()
+function methods:between_entries(fn)
+  if not self.waiting_since then
+    return fn()
+  end
+  self.between[#self.between + 1] = fn
+end
+
 local function choose_hints(db, are_stale)
   if db.keeps_stale_hints and not are_stale then
     for _, box in pairs(db.packed) do -- in any order
@@ -145,6 +168,9 @@ function methods:apply(entry)
     if not lasting.verdict.ended or lasting.verdict:update() or lasting.verdict.given then
       go_on_soon(self)
     end
+  end
+  if done and self.between[1] then
+    call_between(self)
   end
   self.was_idle = done and entry.index == self.driver:commit_index()
   return done or false

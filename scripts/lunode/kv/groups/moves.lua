@@ -22,6 +22,7 @@ local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large v
 -- asks. Release 0.1.0 neither sends nor reads it.
 local FORMAT_ARGUMENT = 7
 local SENDS_ROWS = { BEGIN = true, NEXT = true, LEAVE = true }
+local TRACKS = { BEGIN = true, HOLD = true } -- the store can start to track changes only between entries
 local OLDER_FORMAT = "group %s cannot read keys of format 4 yet: upgrade all of its members"
 
 for name, run in pairs(transitions.entries) do -- in any order
@@ -184,8 +185,6 @@ command.command("GROUPCOPY", {
     local groups = ctx.node.groups
     if not groups or not ctx.session then
       return NO_GROUP
-    elseif not groups:leads() then
-      return leader_elsewhere(ctx.node)
     end
     local numbers = {}
     for i = 3, 6 do
@@ -193,23 +192,36 @@ command.command("GROUPCOPY", {
     end
     local what, format = args[1]:upper(), math.tointeger(args[FORMAT_ARGUMENT]) or 0
     local answer, finish = nil, nil
-    local function reply(err, value)
-      if SENDS_ROWS[what] and ctx.db.format_4 and format < 4 then -- checked last: LEAVE's own entry may switch
-        err = OLDER_FORMAT:format(args[2])
-      end
-      answer = err and failure(err) or value == true and resp.OK or value
+    local function send(value)
+      answer = value
       if finish then -- the log was waited for
         finish(resp.encode(answer))
       end
     end
-    groups.moves:answer(what, args[2], numbers, function(err, value)
-      if what == "BEGIN" and not err then
-        return groups.scripts:copy(args[2], numbers[2], function()
-          reply(nil, value)
-        end)
+    local function reply(err, value)
+      if SENDS_ROWS[what] and ctx.db.format_4 and format < 4 then -- checked last: LEAVE's own entry may switch
+        err = OLDER_FORMAT:format(args[2])
       end
-      reply(err, value)
-    end)
+      send(err and failure(err) or value == true and resp.OK or value)
+    end
+    local function start()
+      if not groups:leads() then
+        return send(leader_elsewhere(ctx.node))
+      end
+      groups.moves:answer(what, args[2], numbers, function(err, value)
+        if what == "BEGIN" and not err then
+          return groups.scripts:copy(args[2], numbers[2], function()
+            reply(nil, value)
+          end)
+        end
+        reply(err, value)
+      end)
+    end
+    if TRACKS[what] and groups:leads() then
+      ctx.node.writes.applier:between_entries(start)
+    else
+      start()
+    end
     if answer then
       return answer
     end
