@@ -155,6 +155,23 @@ describe("the kept data directories", function()
       "outcomes")
   end)
 
+  it("are made with a log whose outcomes and recordings differ between keys formats 5 and 6", function()
+    local file = tmp.write(tmp.dir() .. "/draw.lua", [[
+      require("lunode.kv").command("DRAW", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+        run = function(ctx, key)
+          ctx:call("RPUSH", key, math.random(1 << 40))
+          return { err = "DRAWN" }
+        end })
+    ]])
+    local address = "127.0.0.1:" .. ports.free()
+    commands.nested = "MULTI\nDRAW drawn\nDRAW drawn\nONCE a DRAW drawn\nONCE a DRAW drawn\nEXEC\n"
+      .. "EVAL redis.pcall('ONCE','b','DRAW','drawn')redis.pcall('ONCE','c','DRAW','drawn') 0\n"
+      .. "ACL SETUSER guest +@all -draw\n"
+    make("nested", { "--load", file }, "nested")
+    make("nested-member",
+      { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "nested")
+  end)
+
   it("are made as a backup", function()
     local node, copy = lunode.kv {}, tmp.dir() .. "/copy"
     run(node, commands.stored)

@@ -125,6 +125,65 @@ for _, sync in ipairs { "no", "always" } do
       end
     end)
 
+    it("changes nothing without the flag write if a script calls it", function()
+      define("C.SNEAK", function(ctx, name, ...)
+        return name == "db" and (ctx.db:set(...) or 1) or ctx:call(name, ...)
+      end, { flags = { "readonly" } })
+      local function sneak(...)
+        return call { "EVAL", "return redis.call('C.SNEAK', unpack(ARGV))", "0", ... }
+      end
+      call({ "SADD", "s", "a" }, { "PFADD", "p", "a" })
+      assert.matches("internal error", sneak("INCR", "k").err)
+      assert.matches("internal error", sneak("SORT", "s", "ALPHA", "STORE", "k").err)
+      assert.matches("internal error", sneak("db", "k", "1").err)
+      assert.same({ 0, { "a" }, 1 }, { sneak("DEL", "k"), sneak("SORT", "s", "ALPHA"), sneak("PFCOUNT", "p") })
+      assert_replays(node)
+    end)
+
+    it("runs once under ONCE if it returns an error and keeps its writes", function()
+      define("C.DENY", function(ctx, key)
+        ctx:call(key and "INCR" or "GET", key or "n")
+        return resp.error("DENIED " .. (ctx:call("GET", "n") or 0))
+      end)
+      local script = "redis.call(ARGV[1], 'n') return redis.error_reply('DENIED ' .. redis.call('GET', 'n'))"
+      local writes, reads = { { "C.DENY", "n" }, { "EVAL", script, "0", "INCR" } },
+        { { "EVAL", script .. " ", "0", "GET" }, { "C.DENY" } }
+      for i = 1, 2 do
+        local once, again = { "ONCE", "w" .. i, table.unpack(writes[i]) }, { "ONCE", "r" .. i, table.unpack(reads[i]) }
+        assert.equal("DENIED 1", call({ "DEL", "n" }, once, once).err)
+        assert.equal("DENIED 2", call(again, { "INCR", "n" }, again).err)
+      end
+      assert_replays(node)
+    end)
+
+    it("can run scripts after reads that have left something to undo", function()
+      define("C.SCRIPTS", function(ctx)
+        ctx:call("GET", "expired")
+        ctx:call("SORT", "s", "ALPHA")
+        return ctx:call("EVAL", "return 1", 0) + ctx:call("EVAL", "return redis.call('INCR', 'n')", 0)
+      end)
+      call({ "SADD", "s", "a" }, { "SET", "expired", "x", "PX", "1" })
+      node:advance(10)
+      assert.equal(2, call { "C.SCRIPTS" })
+      assert_replays(node)
+    end)
+
+    it("keeps no write of a script that has reached a limit, even if it catches the error", function()
+      define("C.CATCH", function(ctx)
+        local ok = pcall(ctx.call, ctx, "EVAL", "redis.call('INCR', 'n') string.rep('x', 2^29)", 0)
+        return ctx:call("INCRBY", "n", ok and 100 or 10)
+      end)
+      assert.equal(10, call { "C.CATCH" })
+      assert_replays(node)
+    end)
+
+    it("stays in the rules of a user when the log is replayed without it", function()
+      define("C.GONE", never)
+      call({ "ACL", "SETUSER", "ann", "+@all", "-c.gone" }, { "ACL", "SETUSER", "ann", "-get" })
+      command.by_name["c.gone"], command.by_name["C.GONE"] = nil, nil
+      assert_replays(node)
+    end)
+
     it("leaves no copy of a small collection behind when its write is refused", function()
       define("C.POP", function(ctx)
         return ctx:call("SPOP", "s", 2)

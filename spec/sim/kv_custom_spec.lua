@@ -16,6 +16,12 @@ local function prepare(state)
   local function add(name, run, flag)
     kv.command(name, { arity = -2, flags = { flag or "write" }, keys = { 1, 1, 1 }, run = run })
   end
+  local driver = require "lunode.raft.driver"
+  local open = driver.open
+  function driver.open(options)
+    options.format = state.format or options.format
+    return open(options)
+  end
   if state.lacks_file then
     kv.command = function() end -- also omits the kit's command, so that this member logs no declarations
   end
@@ -66,9 +72,21 @@ local function prepare(state)
     db.collections:changed(c)
     return member
   end)
+  add("NEXT", function(ctx, key)
+    return ctx:call("RPUSH", key, ctx:call("LLEN", key) + 1)
+  end)
   add("UNPRINTABLE", function()
     error(setmetatable({}, { __tostring = error }))
   end)
+  kv.command("PEEK", {
+    arity = 2, flags = { "readonly" }, group = "string",
+    getkeys = function()
+      return { { at = 1, access = "RO access" } }
+    end,
+    run = function(ctx, key)
+      return ctx:call("GET", key)
+    end,
+  })
   add("EXIT", function(ctx) -- as os.exit would: the process proposes nothing more, and ends
     ctx.node.cluster.propose = function() end
     require("lunode.loop").stop()
@@ -197,6 +215,61 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
+  local NEXT, PUSH = { "NEXT", "k" }, "return redis.call('RPUSH', 'k', redis.call('LLEN', 'k') + 1)"
+  for name, commands_of in pairs {
+    ONCE = function(i)
+      return { "ONCE", "id" .. i, "NEXT", "k" }, { "ONCE", "id" .. i, "NEXT", "k" }, NEXT
+    end,
+    transactions = function()
+      return { "MULTI" }, NEXT, { "REFUSE", "k" }, { "LLEN", "k" }, { "EVAL", PUSH, "0" }, { "EXEC" }
+    end,
+    ["one transaction"] = function(i)
+      local list = { NEXT, NEXT }
+      list[#list + 1] = i == 50 and { "EXEC" } or nil
+      return table.unpack(i == 1 and { { "MULTI" }, NEXT, NEXT } or list)
+    end,
+    scripts = function()
+      return { "EVAL", "redis.pcall('REFUSE', 'k') return redis.call('NEXT', 'k')", "0" }, { "EVAL", PUSH, "0" }
+    end,
+  } do
+    for _, format in ipairs { 5, 6 } do
+      sim_it(("sees the writes before it in %s, and shares a round trip from format 6: %d"):format(name, format),
+        { seeds = 1 }, function(world)
+          local cluster, leader, follower = start(world, { prepare = function(state)
+            state.format = format
+            prepare(state)
+          end })
+          local commands, expected, before = {}, {}, cluster:is_up(leader).cluster.applied
+          for i = 1, 50 do
+            local own = { commands_of(i) }
+            table.move(own, 1, #own, #commands + 1, commands)
+            expected[2 * i - 1], expected[2 * i] = tostring(2 * i - 1), tostring(2 * i)
+          end
+          ask(world, follower, table.unpack(commands))
+          cluster:agree()
+          assert.equal(format == 6, cluster:is_up(leader).cluster.applied - before < 25)
+          assert.same(expected, ask(world, leader, { "LRANGE", "k", "0", "-1" }))
+          assert.same(expected, restore(cluster:is_up(follower), "LRANGE", "k", "0", "-1"))
+        end)
+    end
+  end
+
+  sim_it("gets nothing from a script that the script's user may not read", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    ask(world, leader, { "MSET", "secret", "s", "k1", "v" },
+      { "ACL", "SETUSER", "ann", "on", "nopass", "~[^s]*", "+eval", "+run", "+@string" })
+    local leak = { "EVAL", "return redis.call('RUN', 'SETNX', 'k', 1) .. redis.call('RUN', 'GETSET', 'k', "
+      .. "tostring(redis.pcall('GET', 'secret') == 's')) .. redis.call('RUN', 'GET', 'k')", "0" }
+    for _, host in ipairs { leader, follower } do
+      local _, first, second, allowed, denied = ask(world, host, { "AUTH", "ann", "x" }, leak, leak,
+        { "EVAL", "return redis.call('PEEK', 'k1')", "0" }, { "EVAL", "return redis.call('PEEK', 'secret')", "0" })
+      assert.matches("false$", first)
+      assert.same({ "0falsefalse", "v" }, { second, allowed })
+      assert.matches("can't access", denied.err)
+    end
+    cluster:agree()
+  end)
+
   sim_it("replies in order in a pipeline of calls that publish, fail or have many arguments", { seeds = 2 },
     function(world)
       local cluster, leader, follower = start(world)
@@ -303,7 +376,7 @@ describe("a custom command in a cluster", function()
     local cluster, _, follower = start(world)
     local commands = {}
     for i = 1, 200 do
-      commands[i] = { "ONCE", "id" .. i, "RUN", "INCR", "k" }
+      commands[i] = { "RUN", "EVAL", "return redis.call('INCR', 'k')", "0" }
     end
     world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 0.1 }
     local began, replies = world.now, send(world, follower, commands)
@@ -333,7 +406,7 @@ describe("a custom command in a cluster", function()
   sim_it("is refused once the recording would not fit into an entry, before format 5", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 1, { prepare = prepare, overlay = 64 << 20 })
     local db = cluster:is_up(cluster:leader()).db
-    db.format_5, db.use_format_5 = false, db.use_format_4
+    db.format_5, db.format_6, db.use_format_6 = false, false, db.use_format_4
     local script = "local r = {} for i = 1, 4 do r[i] = redis.pcall('LARGE', 'k') end redis.call('DEL', 'k') return r"
     local replies, refusal = ask(world, "n1", { "EVAL", script, "0" }, { "MEMBER", "k" })
     assert.same({ resp.null, resp.null }, { replies[1], replies[2] })
@@ -441,6 +514,18 @@ describe("a custom command in a cluster", function()
       assert.equal(2, check_stamps({ before[5][2], during[5][2] }, lists[2]))
     end)
 
+  sim_it("delays the start of a slot migration until its entry ends", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 3, g2 = 1 }, { prepare = prepare })
+    local leader, key = moving.groups.g1:leader(), moves_kit.key(5)
+    world:run(1)
+    world:fault { kind = "disk_latency", nodes = moving.groups.g1.names, seconds = 0.05 }
+    send(world, leader, { { "INCR", key .. "n" }, { "NEXT", key } })
+    assert(world:run_until(function()
+      return moving.groups.g1:is_up(leader).writes.applier.waiting_since
+    end, 10))
+    assert.same({ ok = "OK" }, ask(world, leader, { "GROUPCOPY", "BEGIN", "g2", 1, 1, 5, 5, 6 }))
+  end)
+
   sim_it("is given up after it has ended two leaders", { seeds = 1 }, function(world)
     local cluster, leader = start(world)
     send(world, leader, { { "EXIT", "k" } })
@@ -491,15 +576,28 @@ describe("a custom command in a cluster", function()
       end)
   end
 
-  sim_it("has its own recording for each ONCE in a script, once all members read that", { seeds = 1 }, function(world)
+  for format, expected in pairs { [5] = { "2", resp.null }, [6] = { "1", "1" } } do -- 0.3.0 repeats the first call
+    sim_it("has its own recording for each ONCE in a script from format 6: " .. format, { seeds = 1 }, function(world)
+      local cluster, _, follower = start(world, { prepare = function(state)
+        state.format = format
+        prepare(state)
+      end })
+      local script = "for _, k in ipairs(KEYS) do redis.call('ONCE', k, 'RUN', 'INCR', k) end "
+        .. "return redis.call('MGET', unpack(KEYS))"
+      assert.same(expected, ask(world, follower, { "EVAL", script, "2", "a", "b" }))
+      cluster:agree()
+    end)
+  end
+
+  sim_it("stays in a user's rules on a member that applies them without its file", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world)
-    local script = "for _, k in ipairs(KEYS) do redis.call('ONCE', k, 'RUN', 'INCR', k) end "
-      .. "return redis.call('MGET', unpack(KEYS))"
-    assert.same({ "1", "1", "1" }, ask(world, follower, { "EVAL", script, "3", "a", "a", "b" }))
-    local vocabulary = cluster:is_up(leader).writes.vocabulary
-    vocabulary.known, vocabulary.facts.told[follower]["\0once_steps"] = {}, nil -- as release 0.3.0 reports
-    assert.same({ "2", resp.null }, ask(world, follower, { "EVAL", script, "2", "c", "d" })) -- and computes
+    world:kill(follower)
+    ask(world, leader, { "ACL", "SETUSER", "ann", "on", "+@all", "-stamp", "+who" },
+      { "ACL", "SETUSER", "ann", "-get" })
+    cluster.states[follower].lacks_file = true
+    world:restart(follower)
     cluster:agree()
+    assert.matches("%+@all %-stamp %-get$", ask(world, follower, { "ACL", "LIST" })[1])
   end)
 
   sim_it("is unknown to ONCE in a script that a member without its file has logged", { seeds = 1 }, function(world)

@@ -11,6 +11,7 @@ local M = {}
 ---@field has_subcommands fun(name: string): boolean
 ---@field changes fun(selector: lunode.acl.selector, allow: boolean, name: string): boolean  whether a rule would change
 ---  what a selector permits
+---@field stored lunode.acl.vocabulary?  replaces this vocabulary for rules that were accepted earlier
 
 ---@class lunode.acl.selector  what its rules permit together
 ---@field all_keys boolean
@@ -345,7 +346,7 @@ function M.describe(user)
   return table.concat(list, " ")
 end
 
----The user that `describe` has described. Rules that this node does not know, it leaves out: they permit nothing here.
+---Reads the result of `describe`. Drops the rules that the vocabulary does not know.
 ---@param name string
 ---@param text string
 ---@param words lunode.acl.vocabulary
@@ -356,7 +357,7 @@ function M.parse(name, text, words)
     ops[#ops + 1] = op
   end
   for _, op in ipairs(M.merge(ops) or {}) do
-    M.apply(user, op, words)
+    M.apply(user, op, words.stored or words)
   end
   return user
 end

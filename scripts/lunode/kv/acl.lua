@@ -42,7 +42,11 @@ local metatable = { __name = "lunode.kv.acl", __index = methods }
 ---@param node lunode.kv.node
 ---@return lunode.kv.acl
 function M.new(node)
-  local users = stores.new(ROW, check, "~* &* +@all")
+  -- A stored rule outlives its command, which another member or a later start may have.
+  local stored = setmetatable({ is_command = function(name)
+    return node.db and node.db.format_6 or check.is_command(name)
+  end }, { __index = check })
+  local users = stores.new(ROW, setmetatable({ stored = stored }, { __index = check }), "~* &* +@all")
   users:set_password(node.requirepass)
   return setmetatable({ node = node, users = users, log = {},
     denied = { auth = 0, command = 0, key = 0, channel = 0 } }, metatable)
@@ -338,8 +342,8 @@ end
 ---@param text string?  its rules; nil: it is gone
 ---@param user? lunode.acl.user  the same, parsed
 function methods:take(name, text, user)
-  user = user or text and rules.parse(name, text, check)
-  text = user and rules.describe(user)
+  user = user or text and rules.parse(name, text, self.users.vocabulary)
+  text = not self.node.db.format_6 and user and rules.describe(user) or text
   self.node.db:put_own(ROW .. name, text)
   self.users:set(name, text, user)
   update_sessions(self, name)
@@ -348,6 +352,7 @@ end
 ---What changes users, in the log: ("set" | "default" | "delete" | "replace", …).
 M.CHANGE = log_commands.add("acl", function(ctx, args)
   local self = ctx.node.acl
+  ctx.node.executor:require_declarations() -- a replay must read the rules with the same commands
   ctx.node.gate:was_applied(args)
   local deleted, fault = self.users:apply(ctx.db.store, args, function(...)
     self:take(...)

@@ -74,6 +74,14 @@ function M.entry(name)
   return entry and sub and command.subcommand(entry, sub) or entry
 end
 
+---The category that follows from a command's group.
+---@param name string
+---@param options table
+---@return string?
+function M.group_category(name, options)
+  return options.run and not OF_OTHER_CATEGORIES[name] and GROUP_CATEGORY[options.group] or nil
+end
+
 -- Redis derives categories from flags in the same way. Containers belong to none but @slow.
 local function categories(entry)
   local options = entry.options
@@ -82,7 +90,7 @@ local function categories(entry)
   set.admin, set.pubsub, set.blocking = flags.admin or set.admin, flags.pubsub, flags.blocking
   set.dangerous = set.dangerous or flags.admin
   set.fast, set.slow = flags.fast, not flags.fast
-  local group = options.run and not OF_OTHER_CATEGORIES[entry.name] and GROUP_CATEGORY[options.group]
+  local group = M.group_category(entry.name, options)
   if group then
     set[group] = true
   end

@@ -347,7 +347,7 @@ end
 ---@return string[]
 function M.logged_names()
   local set = {}
-  for _, home in ipairs { by_name, renamed } do
+  for _, home in ipairs { by_name, renamed, pinned } do
     for _, entry in pairs(home) do
       set[entry.name] = true
       for _, sub in pairs(entry.subcommands) do

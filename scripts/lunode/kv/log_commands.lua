@@ -60,10 +60,10 @@ function M.frees(entry, args)
   return FREEING[entry.name] or frees or args.frees or false
 end
 
--- Built-in commands that run other commands, in addition to scripts and those with the option `verify`.
-local NESTING = { as = true, exec = true, once = true, part_commit = true }
+-- Built-in commands that run or name other commands, in addition to scripts and those with the option `verify`.
+local NESTING = { acl = true, as = true, exec = true, once = true, part_commit = true }
 
----Whether a logged command may run a custom command or a script, and so may need a recording.
+---Whether a logged command may depend on custom commands, and so may need their declarations and a recording.
 ---@param entry lunode.kv.entry
 ---@return boolean
 function M.may_record(entry)

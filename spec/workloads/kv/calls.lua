@@ -12,6 +12,11 @@ local REFUSALS = setmetatable({ FAILED = true }, { __index = connections.REFUSAL
 
 local SCRIPT = "return redis.call('hincrby', KEYS[1], ARGV[1], 1)"
 local LONG_SCRIPT = "redis.call('hincrby', KEYS[1], ARGV[1], 1) for _ = 1, 50000 do end return 1"
+local NUMBERS, PUSH = "{numbers}", "redis.call('rpush', KEYS[1], redis.call('llen', KEYS[1]) + 1) "
+local NUMBERING = {
+  PUSH, PUSH .. "for _ = 1, 50000 do end", PUSH .. "redis.call('next', 'rpush', KEYS[1])",
+  "redis.call('next', 'rpush', KEYS[1]) redis.pcall('fail', 'rpush', KEYS[1], 'undone') " .. PUSH,
+}
 M.LIBRARY = "#!lua name=ledger\nredis.register_function('count', function(keys, args) "
   .. "return redis.call('hincrby', keys[1], args[1], 1) end)"
 
@@ -94,6 +99,27 @@ function M.increment(run, name)
       end
       require("lunode.task").sleep(0.05)
     end
+  end)
+end
+
+-- Appends the list's new length to it, in pipelines of all forms that share a trial on the leader.
+function M.enumerate(run, name)
+  local next_one, undone = { "NEXT", "RPUSH", NUMBERS }, { "FAIL", "RPUSH", NUMBERS, "undone" }
+  repeat_until_end(run, name, function(ask, token, rng)
+    local list, in_transaction = {}, false
+    for _ = 1, rng:integer(1, 12) do
+      local words = rng:pick {
+        next_one, undone, { "ONCE", token .. rng:integer(1, 3), table.unpack(next_one) },
+        { "EVAL", rng:pick(NUMBERING), "1", NUMBERS }, { "RUN", "LLEN", NUMBERS }, { "DEL", NUMBERS .. "absent" },
+      }
+      if rng:chance(0.25) then
+        list[#list + 1] = not in_transaction and rng:chance(0.2) and { "WATCH", NUMBERS } or nil
+        list[#list + 1], in_transaction = { in_transaction and "EXEC" or "MULTI" }, not in_transaction
+      end
+      list[#list + 1] = words
+    end
+    list[#list + 1] = in_transaction and { "EXEC" } or nil
+    ask(table.unpack(list))
   end)
 end
 
@@ -180,6 +206,9 @@ function M.check(run, ask)
     for _, token in ipairs(list) do
       jobs[token] = (jobs[token] or 0) + 1
     end
+  end
+  for i, number in ipairs(ask { "LRANGE", NUMBERS, "0", "-1" }) do
+    assert(number == tostring(i), ("a handler has read stale data: element %d is %s"):format(i, number))
   end
   local missing = check_counts("job", calls.jobs, jobs, {})
   assert(#missing <= calls.unknown_pops, "acknowledged jobs are lost: " .. table.concat(missing, " "))

@@ -57,6 +57,7 @@ local function start_clients(run)
     start_client(run, "noise" .. i, noise.run)
   end
   start_client(run, "pipelines", pipelines.run)
+  start_client(run, "numbers", calls.enumerate)
   start_client(run, "producer", calls.produce)
   start_client(run, "consumer", calls.consume)
   start_client(run, "subscriber", calls.subscribe)

@@ -13,6 +13,7 @@ local TIMEOUT = 1 -- seconds
 local ANYWHERE = {
   { "BGSAVE" }, { "BGSAVE" }, { "SCRIPT", "FLUSH" }, { "FUNCTION", "LOAD", "REPLACE", calls.LIBRARY },
   { "ACL", "SETUSER", "guest", "on", ">guest", "~{n}*", "+@read" }, { "ACL", "DELUSER", "guest" },
+  { "ACL", "SETUSER", "guest", "+optional" }, { "ACL", "SETUSER", "guest", "+@write", "-optional" },
   { "CONFIG", "SET", "notify-keyspace-events", "KEA" }, { "CLIENT", "KILL", "TYPE", "normal" },
   -- The keys of the checked clients have no expiry, so they stay.
   { "CONFIG", "SET", "maxmemory-policy", "volatile-lru", "maxmemory", "2000" },

@@ -18,7 +18,7 @@ function M.is_disk_error(text)
     or text:find "the log in [^\n]* is damaged") ~= nil
 end
 
-local function add_commands()
+local function add_commands(member)
   local kv, resp = require "lunode.kv", require "lunode.resp"
   local function define(name, run, flag)
     kv.command(name, { arity = -3, variadic = true, flags = { flag or "write" }, keys = { 2, 2, 1 }, run = run })
@@ -32,6 +32,12 @@ local function add_commands()
     pcall(ctx.call, ctx, table.unpack(args))
     error(resp.error "FAILED midway", 0)
   end)
+  define("NEXT", function(ctx, args) -- a wrong element shows that the leader's trial saw other data than the members
+    return ctx:call(args[1], args[2], ctx:call("LLEN", args[2]) + 1)
+  end)
+  if member.deployment.world:stream("files " .. member.id .. member.lives):chance(0.7) then -- files are rolled out
+    define("OPTIONAL", function() end)
+  end
   define("UNLOGGED", function(ctx, args) -- a write that it kept would be on one member only
     pcall(ctx.call, ctx, table.unpack(args))
   end, "readonly")
@@ -144,7 +150,7 @@ function M.main(member)
   local loop = require "lunode.loop"
   member.lives = member.lives + 1
   watch_log(member, print)
-  add_commands()
+  add_commands(member)
   if member.options.cluster then
     compare_digests(member)
   else

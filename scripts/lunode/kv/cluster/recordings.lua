@@ -4,22 +4,21 @@
 -- the unit in a trial, undoes that too, and proposes what the handlers did. Members look ahead in the committed log for
 -- the first such entry, and then run the unit with it. No member keeps a write that is not derived from the log.
 --
---   "\0recording" "INDEX ORDINAL PART" units     units = MessagePack array of {ordinal, unit}; "": an attempt
+--   "\0recording" "INDEX ORDINAL PART" units     units = MessagePack array of {ordinal, unit, is_nested?}; "": attempt
 --   "\0recording" "INDEX ORDINAL PART OFFSET SIZE" bytes     from entry format 5: a chunk of long units
 --
--- A round trip for each command would be slow, so a trial continues with the following commands of the entry.
+-- The units after the first belong to later commands of the entry (kv.cluster.trials). is_nested, from entry format 6:
+-- the command is a transaction, a script or ONCE, and not itself a custom command.
 --
 -- A handler can still end or hang its process (os.exit, a loop in C). So that it cannot do so on each leader in turn,
 -- a leader of a later term logs an attempt before its trial, and the leader after that fails the command.
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
-local custom = require "lunode.kv.custom"
 local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"
-local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local proposals = require "lunode.kv.cluster.proposals"
-local recordings = require "lunode.kv.custom.recording"
+local trials = require "lunode.kv.cluster.trials"
 
 local TAG, TAG_BYTES = proposals.TAG, proposals.TAG_BYTES
 
@@ -27,9 +26,6 @@ local M = {}
 
 M.NAME = "\0recording"
 local ATTEMPT = ""
--- A trial takes no further command after this many recorded bytes,
-local CHAIN_BYTES = buggify.value("kv trial bytes", 2 << 20, 100)
-local CHAIN_SECONDS = 0.02 -- or after this time
 local CHUNK_BYTES = buggify.value("kv recording chunk bytes", 8 << 20, 1000)
 
 log_commands.add("recording", function() end, { variadic = true, touches = false })
@@ -38,9 +34,9 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 ---@field private node lunode.kv.node
 ---@field private driver table  lunode.raft.driver, with the methods of raft.effects
 ---@field private looked integer  the last index that was searched; recordings are logged in the order of their commands
----@field private index integer  the entry that `ahead` belongs to
----@field ahead table<integer, any[]>  recorded units of its later commands, by ordinal
----@field last integer  the ordinal of the last one. Up to it, each "\0recorded" is a custom command and has a unit
+---@field private index integer  the entry that `ahead` and `nested` belong to
+---@field ahead table<integer, any[]>  the recorded unit of each of its later custom commands, by ordinal
+---@field private nested table<integer, any[][]>  the units of its other commands
 ---@field private bytes string  of the entry that is applied
 ---@field private position integer  of the commands that follow the current one in it
 local methods = {}
@@ -51,7 +47,7 @@ local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 ---@return lunode.kv.recordings
 function M.new(node, driver)
   return setmetatable({
-    node = node, driver = driver, looked = 0, index = 0, ahead = {}, last = -1, bytes = "", position = 1,
+    node = node, driver = driver, looked = 0, index = 0, ahead = {}, nested = {}, bytes = "", position = 1,
   }, metatable)
 end
 
@@ -85,92 +81,6 @@ function M.join(chunks, term, id, content)
   end
   list[#list + 1], list.bytes = content, list.bytes + #content
   return own, list.bytes == math.tointeger(size) and table.concat(list) or nil
-end
-
--- ---- trials
-
--- Runs one unit without ending it. Returns whether it has succeeded.
----@param executor lunode.kv.executor
----@param recording lunode.kv.recording
----@param entry lunode.kv.entry
----@param args string[]
----@return boolean
-local function try(executor, recording, entry, args)
-  executor.recording = recording
-  return (not executor.groups or pcall(executor.groups.check, executor.groups, entry, args))
-    and pcall(entry.run, executor.ctx, args)
-end
-
--- Returns the command that batch.next has read, if it can share the rollback mark of a trial. Only commands that a
--- handler could call itself can.
----@param database integer  of the trial
----@param position integer?
----@return lunode.kv.entry?, string[]? args, integer? position
-local function chainable(database, position, logged_name, ...)
-  if not position then
-    return nil
-  elseif logged_name == log_commands.name_in(database, recordings.NAME) then
-    local declarations, _, name, args = recordings.unwrap(...)
-    return custom.find_declared(declarations, name, args), args, position
-  end
-  local own_database, name = log_commands.database_of(logged_name)
-  local args = type((...)) == "table" and ... or { ... }
-  local found, entry = pcall(log_commands.find, name, args[1])
-  if own_database == database and found and entry.called and entry.touches == "keys" and not entry.blocks
-    and not log_commands.may_record(entry) then
-    return entry, args, position
-  end
-end
-
----@param executor lunode.kv.executor
----@param rest string  the entry
----@param position integer?
----@param units any[][]
----@param bytes integer  recorded so far
-local function try_rest(executor, rest, position, units, bytes)
-  local _ <close> = custom.pin ""
-  local ctx, db, deadline = executor.ctx, executor.db, loop.time() + CHAIN_SECONDS
-  local recording, continues = recordings.new("trial", true), true
-  recording.is_chained, recording.is_void, ctx.session = true, false, nil
-  while continues and bytes < CHAIN_BYTES and loop.time() < deadline do
-    local entry, args
-    entry, args, position = chainable(db.number, batch.next(rest, position))
-    if not (entry and args and (entry.custom or rest:find(recordings.NAME, position, true))) then
-      return
-    end
-    executor.ordinal, ctx.seed = executor.ordinal + 1, false
-    recording:reset()
-    continues = db:try_next(not try(executor, recording, entry, args))
-    if recording.is_void then
-      return
-    elseif entry.custom then
-      units[#units + 1], bytes = { executor.ordinal, recording[0] or { 0, false } }, bytes + recording.bytes
-    end
-  end
-end
-
----@param executor lunode.kv.executor
----@param entry lunode.kv.entry
----@param args string[]
----@param rest string
----@param position integer
----@return string units
-local function trial(executor, entry, args, rest, position)
-  local ctx, ordinal = executor.ctx, executor.ordinal
-  local real = executor.recording --[[@as lunode.kv.recording]]
-  local seed, session, units = ctx.seed, ctx.session, {}
-  executor.db:try(function()
-    local recording = recordings.new("trial", real.is_declared)
-    recording.has_waited = true
-    local ok = try(executor, recording, entry, args)
-    local unit = recording[executor.part] or { executor.part }
-    units[1], unit[2] = { ordinal, unit }, true
-    if entry.custom and not ctx.in_transaction and executor.db:try_next(not ok) then
-      try_rest(executor, rest, position, units, recording.bytes)
-    end
-  end)
-  executor.recording, executor.ordinal, ctx.seed, ctx.session, ctx.events = real, ordinal, seed, session, nil
-  return msgpack.encode(units)
 end
 
 -- ---- agreement
@@ -210,7 +120,7 @@ function methods:lead(wait, entry, args)
   local executor, term = self.node.executor, self.driver:term()
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
-    content = trial(executor, entry, args, self.bytes, self.position)
+    content = trials.run(executor, entry, args, self.bytes, self.position)
     wait.units = content
     if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then
       return
@@ -261,18 +171,31 @@ function methods:await(recording, entry, args)
     end)
   end
   self.driver:note_progress(self.looked)
-  local list, ahead = handler.decode(units --[[@as string]]), {}
-  for i = 2, #list do
-    ahead[list[i][1]] = list[i][2]
+  local list, ahead, nested = handler.decode(units --[[@as string]]), {}, {}
+  for _, one in ipairs(list) do
+    local ordinal, unit = one[1], one[2]
+    if ordinal == executor.ordinal then
+      recording[unit[1]] = unit
+    elseif one[3] then
+      nested[ordinal] = nested[ordinal] or {}
+      table.insert(nested[ordinal], unit)
+    else
+      ahead[ordinal] = unit
+    end
   end
-  self.index, self.ahead, self.last, recording[executor.part] = applier.index, ahead, list[#list][1], list[1][2]
+  self.index, self.ahead, self.nested = applier.index, ahead, nested
 end
 
----The unit that an earlier trial has recorded for a command of the entry that is applied.
----@param ordinal integer
----@return any[]|false
-function methods:unit_of(ordinal)
-  return self.index == self.node.writes.applier.index and self.ahead[ordinal] or false
+---How many consecutive commands of the entry that is applied are custom commands with a known recording.
+---@param ordinal integer  of the first one
+---@param limit integer
+---@return integer
+function methods:count_ahead(ordinal, limit)
+  local ahead, count = self.ahead, 0
+  while count < limit and ahead[ordinal + count] and self.index == self.node.writes.applier.index do
+    count = count + 1
+  end
+  return count
 end
 
 ---Prepares the recording of the current command.
@@ -281,7 +204,12 @@ end
 ---@param position integer  of the next command
 function methods:load(recording, bytes, position)
   self.bytes, self.position = bytes, position
-  recording[0] = self:unit_of(self.node.executor.ordinal) or recording[0]
+  if self.index == self.node.writes.applier.index then
+    local ordinal = self.node.executor.ordinal
+    for _, unit in ipairs(self.nested[ordinal] or { self.ahead[ordinal] }) do
+      recording[unit[1]] = unit
+    end
+  end
 end
 
 return M

@@ -410,7 +410,9 @@ function apply(self, entry)
   end
   local proposal = origin == self.origin and self.proposals:take(number) or nil
   self.applying, self.node.executor.is_legacy = proposal, format < RECORDED
-  if format >= 5 and not db.format_5 then
+  if format >= 6 and not db.format_6 then
+    db:use_format_6()
+  elseif format >= 5 and not db.format_5 then
     db:use_format_5()
   elseif format >= RECORDED and not db.format_4 then
     db:use_format_4()

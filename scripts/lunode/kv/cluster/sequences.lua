@@ -199,9 +199,9 @@ function methods:run(request, bytes, position, limit)
   local ordinal, only = executor.ordinal, names and not asker.is_mixed and asker.entry
   if not names then
     options.names, options.handler, options.value, executor.ordinal = self.writes, self.writer, nil, ordinal - 1
-    local known = self.log.recordings
-    if ordinal <= known.last and known:unit_of(ordinal) then
-      options.names, options.handler, limit = RECORDED, self.replayer, math.min(limit, known.last - ordinal + 1)
+    local recorded = self.log.recordings:count_ahead(ordinal, limit)
+    if recorded > 0 then
+      options.names, options.handler, limit = RECORDED, self.replayer, recorded
     end
   elseif only and only.simple and only.left > 0 -- its handler is called directly, unless a call is to be timed
     and (not groups or groups.ownership.changes == asker.changes and groups.parts.count == 0) then -- still served

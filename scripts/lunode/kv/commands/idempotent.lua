@@ -8,8 +8,8 @@
 --   0xFF "once-age/" time:i64be id     → ""
 --
 -- time: of the entry; command: a hash of the words, as an id is for one command only; reply3: that of RESP3, "" where
--- it is the same. After KEPT it is deleted, by a command in the log. An error changes nothing, so it is not remembered:
--- the command may be tried again. In one of many groups an id has 0x00 slot:u16be in front, and moves with that slot.
+-- it is the same. After KEPT it is deleted, by a command in the log. An error is remembered only if the command has
+-- kept a write. In one of many groups an id has 0x00 slot:u16be in front, and moves with that slot.
 local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local dedup = require "lunode.node.dedup"
@@ -65,9 +65,9 @@ local function perform(ctx, entry, own)
   return ctx.node.executor:run(entry, entry.run, own)
 end
 
-local function remember(ctx, id, sum, value)
+local function remember(ctx, id, sum, value, has_written)
   local reply2, reply3 = resp.encode(builder.keep(value), 2), resp.encode(builder.keep(value), 3)
-  if reply2:byte() ~= 45 then -- "-": an error
+  if has_written or reply2:byte() ~= 45 then -- "-": an error
     records:remember(ctx.db.put_own, ctx.db, id, ctx.now, sum, REPLIES:pack(reply2, reply3 ~= reply2 and reply3 or ""))
   end
 end
@@ -94,8 +94,9 @@ local function once(ctx, args)
     local reply2, reply3 = REPLIES:unpack(known)
     return resp.raw(ctx.session and ctx.session.protocol == 3 and reply3 ~= "" and reply3 or reply2)
   end
+  local db, changes = ctx.db, ctx.db.changes
   local value = perform(ctx, entry, own)
-  remember(ctx, id, sum, value)
+  remember(ctx, id, sum, value, db.format_6 and db.changed and db.changes > changes)
   return value
 end
 

@@ -9,6 +9,7 @@ local buggify = require "lunode.buggify"
 local command = require "lunode.kv.command"
 local errors = require "lunode.kv.errors"
 local executors = require "lunode.kv.path.executor"
+local handler = require "lunode.kv.custom.handler"
 local lasting = require "lunode.kv.path.lasting"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -72,11 +73,17 @@ local function tell_touched(self)
   end
 end
 
--- Undoes what the script has done so far, and lets its command begin anew.
+-- Undoes what the script has done so far, so that it can run again.
 local function start_over(self, seed)
+  local recording = self.executor.recording
   self.calls.touched = {}
   self.executor:select(self.database)
-  if self.db.writing then
+  if recording and recording.is_chained then
+    if not self.db:try_next(true) then
+      recording:void()
+    end
+    self.ctx.seed = seed
+  elseif self.db.writing then
     self.executor:undo()
     self.db:begin()
     self.ctx.seed = seed
@@ -85,7 +92,10 @@ end
 
 -- The first steps are used up. Raises where it goes on in slices.
 local function goes_on(self, one, words, seed, session)
-  if lasting.is_possible(self.ctx, session) then
+  local recording = self.executor.recording
+  if recording and recording.is_chained then
+    recording:void()
+  elseif lasting.is_possible(self.ctx, session) then
     self.lasted = { args = list(words), name = one.name, now = self.ctx.now, seed = seed, replies = self.calls.replies }
     error(errors.LASTS, 0)
   end
@@ -128,6 +138,9 @@ local function run_again(self, one, words, keys, protocol, seed, drawn, session,
       goes_on(self, one, words, seed, session)
       whole, steps = true, M.STEPS
     elseif why then
+      if self.db.format_6 then
+        start_over(self, drawn) -- a handler can catch the error
+      end
       error(why == "killed" and reply or ENDED[why], 0)
     end
     if why then
@@ -241,13 +254,16 @@ function methods:run(one, words, keys, read_only, brief)
   local ctx, db, calls = self.ctx, self.db, self.calls
   local writing, session, drawn = db.writing, ctx.session, ctx.seed
   local collections = db.collections -- a read opens a large collection only on members that have not cached it
+  self.database = db.number
   if writing and (db.changed or collections.opened_count > 0
     and (not db.format_5 or collections.grown == collections.command)) then
-    error(BEHIND_WRITES, 0)
+    if not (db.format_6 and handler.has_only_read()) then
+      error(BEHIND_WRITES, 0)
+    end
+    start_over(self, drawn) -- undoes what the reads have left, such as the deletion of expired keys
   end
   local reads = read_only or one.read_only
   local asks = reads or not writing or ctx.as ~= nil or self.executor:needs_every_call()
-  self.database = db.number
   local seed, protocol = seed_of(self, writing), session and ctx:protocol() or 2
   local slices, first_steps = self.node.lasting, math.min(M.FIRST_STEPS, M.STEPS)
   slices = slices and not slices.is_hold and slices

@@ -47,8 +47,10 @@ local function remember(ctx, cache, sha, words)
   end
   local text = type(words) == "table" and words[1] or (words_of(words))
   if db.writing then
+    local changes = db.changes
     cache:forget() -- others may have to go
     script_rows.add(db, sha, text, false)
+    db.changes = changes -- the script has not written this
   elseif not ctx.in_transaction then
     writes:submit_own("script", text)
   end

@@ -14,6 +14,8 @@ local FIELDS = {
 }
 local MAX_CACHED = 256
 
+M.NONE = msgpack.encode {}
+
 local declared = {} ---@type table<string, string>  encoded, by name
 local alone = {} ---@type table<string, string>  the same, each as a list
 local all = nil ---@type string?

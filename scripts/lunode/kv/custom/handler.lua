@@ -45,6 +45,12 @@ for name in ([[
   KEYED[name] = true
 end
 
+-- The methods of ctx.db that are meant to write.
+local WRITING = {}
+for name in ("add delete delete_row flush make_way move put remove set set_expiry"):gmatch "%S+" do
+  WRITING[name] = true
+end
+
 local SCALAR = { ["nil"] = true, boolean = true, number = true, string = true }
 local NUMBER = { "", 0 } ---@type any[]  the flattened reply, if it is a number
 local SMALL = 1 << 16 -- bytes that are within the decoder's default limits; passing others takes longer than decoding
@@ -56,6 +62,8 @@ local ctx ---@type lunode.kv.ctx
 local facade ---@type table?  its view of `ctx`
 local recording ---@type lunode.kv.recording?  nil if the command is not logged
 local is_checked = false -- each call has to go through the executor
+local changes_before = 0 -- db.changes when it began
+local may_have_written = false -- it has called a write command, and not only a read that maintains its key
 local script_call = 0 -- the number of the script's call that runs the command; 0 outside scripts
 local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see kv.custom.collections
 local outer_session ---@type lunode.kv.session?
@@ -120,9 +128,13 @@ local function run_short(entry, a, b, c)
   if not db.format_4 and entry.options.gated then
     ctx:require_7_4(errors.quoting("ERR unknown command '%s'", entry.name))
   end
-  if entry.write and not db.writing then
-    return db:without_writes(handler, ctx, a, b, c)
-  elseif left <= 0 or is_checked then
+  if entry.write then
+    may_have_written = may_have_written or not entry.reads
+    if not db.writing then
+      return db:without_writes(handler, ctx, a, b, c)
+    end
+  end
+  if left <= 0 or is_checked then
     return ctx.node.executor:run(entry, handler, a, b, c)
   end
   entry.left = left - 1
@@ -155,13 +167,13 @@ local function call_long(self, ...)
   elseif script_call > 0 and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
   elseif entry.lasts and recording and recording.is_chained then -- a script needs a rollback mark of its own
-    recording.is_void = true
-    error("the command is run again on its own", 0)
+    recording:void()
   elseif entry.blocks then -- XREAD, which 0.3.0 cannot replay; its only effect is to delete expired keys
     for _, key in ipairs(getkeys.find(entry, args) or {}) do
       recorder.perform(self, true, "expiry", args[key.at])
     end
   end
+  may_have_written = may_have_written or entry.write and not entry.reads
   return recorder.perform(self, not entry.blocks, "call", name, table.unpack(args))
 end
 
@@ -182,8 +194,9 @@ function ctx_methods:notify(class, event, key)
 end
 
 -- A key of another group would look like a missing one. This precedes the recording, so a replay checks nothing.
-local function check_key(name, key)
-  if facade and KEYED[name] and type(key) == "string" then
+local function check_key(name, key, second)
+  key = KEYED[name] and key or (name == "has" or name == "has_expired") and second
+  if facade and type(key) == "string" then
     ctx.node.executor:check_key(key)
   end
 end
@@ -194,6 +207,7 @@ for name in pairs(RECORDED) do
     if is_checked then
       check_key(name, ...)
     end
+    may_have_written = may_have_written or WRITING[name]
     return recorder.perform(self[OWNER], true, name, ...)
   end
 end
@@ -216,6 +230,7 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
     opened = opened or {}
     collection_facades = collection_facades or collections.facades(db, opened, function(...)
       check_key(...)
+      may_have_written = may_have_written or ... ~= "read" and ... ~= "count"
       return recorder.perform(owner, true, "collections", ...)
     end)
     return collection_facades[name]
@@ -310,7 +325,21 @@ local function enter(own_ctx)
   end
   ctx, outer_session, is_checked = own_ctx, own_ctx.session, own_ctx.node.executor:needs_every_call()
   M.active, own_ctx.session = true, nil -- no reply may depend on the client
+  changes_before, may_have_written = own_ctx.db.changes, false
   return GUARD
+end
+
+---Whether a handler runs or is replayed, and would not notice a rollback to its start.
+---@return boolean
+function M.has_only_read()
+  return M.active and ctx.db.changes == changes_before and not (opened and opened[1])
+end
+
+---Whether the handler that has run last has written a key.
+---@param db lunode.kv.db
+---@return boolean
+function M.has_written(db)
+  return may_have_written and db.changes > changes_before
 end
 
 ---Repeats the calls of a handler, and returns what `run` has returned.
@@ -322,13 +351,14 @@ function M.replay(own_ctx, step)
   return recorder.replay(step)
 end
 
----Encodes the result of `run` as a step, with the handler's calls unless it has "exceeded" a limit.
+---Encodes the result of `run` as a step.
 ---@param kind string
 ---@param value any
 ---@param cost integer
+---@param with_calls boolean
 ---@return string
-function M.encode(kind, value, cost)
-  return recorder.encode(kind, value, cost, kind ~= "exceeded")
+function M.encode(kind, value, cost, with_calls)
+  return recorder.encode(kind, value, cost, with_calls)
 end
 
 ---Runs a handler. Never raises. The caller must undo its writes unless it has "returned".

@@ -4,6 +4,7 @@
 --
 -- A standalone node logs the recording with the command. In a cluster the command is committed first, and the leader
 -- then logs the recording (kv.cluster.recordings).
+local acl_check = require "lunode.kv.acl_check"
 local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local declarations = require "lunode.kv.custom.declarations"
@@ -70,11 +71,16 @@ local function run_handler(ctx, entry, args, recording, call, is_outermost)
     kind, value = handler.run(ctx, start, args, recording, room, call)
     if began then
       cost = math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS))
+      if kind == "returned" and not entry.write and handler.has_written(ctx.db) then -- the script may write
+        kind, value = "failed", 'a command that writes needs the flag "write"'
+      end
     end
     if not recording or kind ~= "returned" and is_outermost then -- it will not be logged
       return kind, value, cost
     end
-    step = handler.encode(kind, value, cost)
+    -- An error outside a script undoes the whole unit, so members repeat its calls only for their messages.
+    local has_no_effect = kind ~= "returned" and call == 0 and publishes == nil and recording.mode == "trial"
+    step = handler.encode(kind, value, cost, not has_no_effect and kind ~= "exceeded")
     local refusal = ctx.in_transaction and recording.mode == "live"
       and reserve(ctx.node.executor, recording.bytes + #step)
     if refusal then
@@ -115,7 +121,7 @@ local function runner(name, legacy, is_outermost)
         return assert(legacy)(ctx, args)
       end
       step = recording:find(executor.part, call)
-      if not step and ctx.keeps and recording.mode == "replay" then -- see ONCE_STEPS
+      if not step and ctx.keeps and recording.mode == "replay" then -- see prepare_once
         step, call = recording:find(executor.part, 0), 0
       end
     end
@@ -152,6 +158,10 @@ local function starter(entry)
   return (options.variadic or options.grammar or options.getkeys) and function(ctx, args)
     if options.getkeys then -- the logged declaration lacks that function
       ctx.node.executor:check_keys(entry, args)
+      local refusal = ctx.as and ctx.node.acl:refusal_in_script(ctx.as, entry, args)
+      if refusal then
+        error(refusal, 0)
+      end
     end
     return run(ctx, table.move(args, 2, #args, 2, { args[1] })) -- the original goes into the log afterwards
   end or run
@@ -164,6 +174,8 @@ function M.command(name, options)
   return command.add(name, options, function(container, replaced)
     local own = collections.merge({}, options)
     own.views = nil -- a handler gets strings
+    own.acl = { table.unpack(own.acl or {}) } -- a declaration has no `run`, so its group would give it no category
+    own.acl[#own.acl + 1] = acl_check.group_category(name:lower(), own)
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
     entry.custom = { run = entry.run, start = entry.run and starter(entry), replaced = command.built_in(replaced) }
     local is_short = entry.short and entry.write ~= entry.reads and not (entry.arrive or entry.blocks)
@@ -224,12 +236,8 @@ log_commands.add("recorded", function() end, { variadic = true, touches = false,
   log_commands.verify(log_commands.find(args[3], own[1]), own)
 end })
 
--- Release 0.3.0 has one step, that of call 0, for all custom commands that a script runs through ONCE. This command is
--- never logged: a member that reports it reads a step for each call.
-local ONCE_STEPS = log_commands.add("once_steps", function() end, { touches = false })
-local NO_DECLARATIONS = "\x90" -- an empty list
-
----Prepares a script's call of ONCE with a command that is not built in.
+---Prepares a script's call of ONCE with a command that is not built in. Release 0.3.0 reads one step, that of call 0,
+---for all such calls of a script.
 ---@param ctx lunode.kv.ctx
 ---@return boolean has_own_step
 ---@return table? guard  as from `pin`
@@ -238,9 +246,9 @@ function M.prepare_once(ctx)
   if not recording then
     return false
   elseif not recording.is_declared then -- members may have different custom commands
-    return false, M.pin(NO_DECLARATIONS)
+    return false, M.pin(declarations.NONE)
   end
-  return recording.mode ~= "trial" or not ctx.node.writes:log_refusal(ONCE_STEPS, {})
+  return recording.mode ~= "trial" or ctx.db.format_6
 end
 
 ---Publishes for a script or a handler within a logged command. The number of subscribers differs between members and

@@ -23,6 +23,7 @@ local STEP_BYTES = 16 -- for the number and the length of a step
 ---  undoes their writes; "replay": no handler runs
 ---@field is_declared boolean  the declarations of custom commands are logged with the command
 ---@field [integer] any[]|false  the units by part, as they are logged. One with is_first is used only after `accept`
+---@field first integer  the lowest part above 0
 ---@field last integer  the highest part
 ---@field published table<integer, true>|false|nil  the steps whose messages were published
 ---@field bytes integer  size of the steps that were added
@@ -30,7 +31,7 @@ local STEP_BYTES = 16 -- for the number and the length of a step
 ---@field is_chained boolean  in a trial: earlier commands share the store's rollback mark
 ---@field is_void boolean  in a trial: the result may differ from that of the command on its own
 local methods = { -- with the initial values: every script in a cluster has a recording, and few change these
-  last = 0, has_waited = false, is_chained = false, is_void = false,
+  first = 1, last = 0, has_waited = false, is_chained = false, is_void = false,
 }
 local metatable = { __index = methods, __name = "lunode.kv.recording" }
 
@@ -43,10 +44,16 @@ end
 
 ---Empties the recording for another command, which is cheaper than making a new one.
 function methods:reset()
-  for part = 1, self.last do
+  for part = self.first, self.last do
     self[part] = nil
   end
   self[0], self.last, self.bytes, self.published = false, 0, 0, false
+end
+
+---Raises, and ends a trial before the command that runs.
+function methods:void()
+  self.is_void = true
+  error("the command is run again on its own", 0)
 end
 
 ---Splits the arguments of NAME, as batch.next returns them.
@@ -115,7 +122,7 @@ function methods:add(part, call, step)
   else
     self[part] = { part, false, call, step }
     if part > self.last then
-      self.last = part
+      self.first, self.last = self.last > 0 and self.first or part, part
     end
   end
 end
@@ -136,7 +143,7 @@ end
 ---@return string units  those that `add` has made
 function methods:encode()
   local list = { self[0] or nil }
-  for part = 1, self.last do
+  for part = self.first, self.last do
     list[#list + 1] = self[part]
   end
   return list[1] and msgpack.encode(list) or ""

@@ -164,6 +164,7 @@ local function grow(self, key, value)
   local db, type = self.db, keys.type(value)
   local c = new(self.command, true, key, type, keys.expiry(value), db.home or keys.slot(key), db:next_version(), 0,
     elements.first(db, value))
+  db.changes = db.changes - (db.format_6 and 1 or 0) -- a version alone changes no key
   db.store:fresh(c.prefix)
   fill(self, c, value)
   c.packed, self.grown = value, self.command

@@ -52,6 +52,7 @@ local M = {}
 ---@field packs boolean  small collections may be written as one row
 ---@field format_4 boolean  keys format 4 is in force: commands may write its layouts and have its outcomes
 ---@field format_5 boolean  keys format 5 is in force: commands have its outcomes (docs/data-format.md lists them)
+---@field format_6 boolean  the same for keys format 6
 ---@field lists lunode.packed  small collections, by type: what these have, no collection is opened for
 ---@field sets lunode.packed
 ---@field zsets lunode.packed
@@ -119,7 +120,7 @@ end
 -- time: db.add_element(db.elements, …) is db.elements:add(…).
 local function bind(self, store, format, replicated)
   self.store = store
-  self.format, self.format_4, self.format_5 = format, format >= "4", format >= "5"
+  self.format, self.format_4, self.format_5, self.format_6 = format, format >= "4", format >= "5", format >= "6"
   self.packs = self.format_4 or format == keys.PACKED_FORMAT or not replicated
   self.version, self.stored_version, self.due = 0, 0, {}
   local ok, err, code = databases.open(self)
@@ -156,6 +157,7 @@ function M.open(store, replicated)
     packs = false,
     format_4 = false,
     format_5 = false,
+    format_6 = false,
     members = nil,
     elements = nil,
     chunks = nil,
@@ -395,6 +397,12 @@ end
 function methods:use_format_5()
   self:use_format_4()
   self.format_5 = true
+end
+
+---Switches to keys format 6. The end of the entry stores that.
+function methods:use_format_6()
+  self:use_format_5()
+  self.format_6 = true
 end
 
 ---A command has changed a collection's elements.
@@ -1084,7 +1092,8 @@ function methods:save_counts()
   if self.due[1] then
     expiries.save(self)
   end
-  local format = self.format_5 and "5" or self.format_4 and "4" or self.packs and keys.PACKED_FORMAT or self.format
+  local format = self.format_6 and "6" or self.format_5 and "5" or self.format_4 and "4"
+    or self.packs and keys.PACKED_FORMAT or self.format
   if format ~= self.format then
     self.store:put(keys.FORMAT_ROW, format)
     self.format = format

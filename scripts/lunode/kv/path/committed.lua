@@ -119,7 +119,7 @@ end
 
 -- Runs a command that may reach custom commands. Their handlers do not run here: the recording says what they did.
 local function run_recorded(node, request, database, bytes, position, own, declarations, units, name, args)
-  args = own or args
+  args, declarations = own or args, node.executor:declarations_of(declarations)
   local _ <close> = custom.pin(declarations)
   local entry, recording = log_commands.find(name, args[1]), recordings.new("replay", declarations ~= "")
   log_commands.verify(entry, args)

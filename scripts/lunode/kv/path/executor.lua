@@ -46,6 +46,7 @@ local M = {}
 ---@field ordinal integer?  the command's place in the entry that is applied
 ---@field applying lunode.kv.entry?  … and which one it is
 ---@field is_legacy boolean  the entry has a cluster format without recordings, and runs as earlier versions run it
+---@field transaction string[]?  the arguments of the transaction that runs
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field live lunode.kv.recording  the one that a standalone node uses; empty between commands
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
@@ -166,6 +167,7 @@ function M.new(node, batch, reserve)
     recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
     is_legacy = false, recording = false, live = recordings.new("live", true), part = 0, transaction_bytes = 0,
+    transaction = nil,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self:set_records(true)
@@ -204,6 +206,11 @@ function methods:require_recording()
     self.recording, self.does_more = self.live, true
   end
   return self.recording
+end
+
+---Makes a standalone node log its custom commands with the command that runs.
+function methods:require_declarations()
+  return declarations.any() and self:require_recording()
 end
 
 function methods:end_recording()
@@ -320,8 +327,17 @@ function methods:command_seed()
   return self.seed + (self.ordinal or self.batch:commands())
 end
 
--- Checks a script's calls against the rules of its user, until the result is closed.
-local function act_as(self, user)
+---The declarations with which a logged command runs.
+---@param logged string  "": its member had no custom commands
+---@return string
+function methods:declarations_of(logged)
+  return logged == "" and self.db.format_6 and declarations.NONE or logged
+end
+
+---Checks a script's calls against the rules of its user, until the result is closed.
+---@param user lunode.acl.user
+---@return table guard
+function methods:act_as(user)
   self.ctx.as = { user = user, session = self.ctx.session }
   self:set {}
   return setmetatable({}, { __close = function()
@@ -350,7 +366,7 @@ function methods:perform(entry, args)
     self.node.tracking:saw(session, entry, args)
   end
   local _ <close> = session and session.no_touch and preserve_use(self.db, entry, args)
-  local _ <close> = args.user and act_as(self, args.user)
+  local _ <close> = args.user and self:act_as(args.user)
   local failures = entry.write and self.db.records and self.db.store:failures()
   local value = self:run(entry, entry.run, args)
   if not entry.write then
@@ -469,7 +485,9 @@ end
 ---@param entry lunode.kv.entry?  nil: there is no such command
 ---@param code string?  nil: the reply passes on an error that is counted already
 function methods:count_error(entry, code)
-  if code then
+  if self.recording and self.recording.mode == "trial" then
+    return -- it is counted when the command runs again
+  elseif code then
     self.node.stats:count_error(code)
   end
   if entry then

@@ -48,24 +48,31 @@ local function entry_of(name, args)
     .. "scripts that add it"):format(name), 0)
 end
 
+---The command of a transaction at a position.
+---@param args string[]  of exec
+---@param at integer
+---@return lunode.kv.entry entry, string[] args, integer next
+function M.command_at(args, at)
+  local last = at + math.tointeger(args[at])
+  local own = table.move(args, at + 2, last, 1, {})
+  return entry_of(args[at + 1], own), own, last + 1
+end
+
 ---Calls `fn` for each command of a transaction.
 ---@param args string[]  of exec
 ---@param fn fun(entry: lunode.kv.entry, name: string, args: string[])
 function M.each(args, fn)
   local at = 1
   while at <= #args do
-    local count, name = math.tointeger(args[at]), args[at + 1]
-    local own = table.move(args, at + 2, at + count, 1, {})
-    fn(entry_of(name, own), name, own)
-    at = at + count + 1
+    local entry, own, next_at = M.command_at(args, at)
+    fn(entry, args[at + 1], own)
+    at = next_at
   end
 end
 
 -- Runs the command at a position on the general path. Returns its reply, and whether its handler has a bug.
 local function run_one(node, session, args, at, seed)
-  local count, name = math.tointeger(args[at]), args[at + 1]
-  local logged_args = table.move(args, at + 2, at + count, 1, {})
-  local logged = entry_of(name, logged_args)
+  local name, logged, logged_args = args[at + 1], M.command_at(args, at)
   local entry, own = acl.decode(logged, logged_args)
   if entry.custom and seed then
     node.executor:require_recording() -- a replay must know whether the command wrote
@@ -151,11 +158,13 @@ local function new_runner(node)
     kinds, names = log_commands.short_commands()
     db.on_expired = ignore -- a deletion would be a command of its own in the middle of this one
     executor:set_records(false)
+    local waiting = executor.transaction -- for a recording
+    executor.transaction = args
     ctx.in_transaction, executor.transaction_bytes, db.changed, db.is_reordered = true, args.bytes or 0, false, false
     local ok, reply, has_changed = pcall(run_each, session, args, writing and executor:command_seed() or nil)
     executor:select(database) -- the log has the transaction under the one in which it began
     executor:set_records(records)
-    ctx.in_transaction, executor.part = false, 0
+    ctx.in_transaction, executor.part, executor.transaction = false, 0, waiting
     db.on_expired, db.writing, db.changed = on_expired, writing, has_changed or records and db.is_reordered
     if not ok then
       error(reply, 0)
