@@ -109,6 +109,18 @@ describe("./dev", function()
     assert.is_nil((tmp.read(tree .. "/policy")))
   end)
 
+  it("disables the services that the benchmarks' peers bring", function()
+    local tree = tmp.dir()
+    tmp.write(tree .. "/dev", (tmp.read("dev"):gsub("/usr/sbin/policy%-rc%.d", tree .. "/policy")))
+    program("dpkg-query", 'for p; do case $p in erlang-base | tarantool) ;; *) echo "$p=installed" ;; esac; done')
+    program("sudo", 'exec "$@"')
+    program("systemctl", 'echo "$@" >>calls')
+    program("apt-get", "exit 0")
+    program("cmake", "exit 1")
+    process.run { "sh", tree .. "/dev", "bench", env = { PATH = bin .. ":/usr/bin:/bin", LUNODE_NO_INSTALL = false } }
+    assert.equal("disable epmd.service\ndisable tarantool.service\n", (tmp.read(tree .. "/calls")))
+  end)
+
   it("wants Debian's Node.js and npm for tests where the system has brought none", function()
     program("dpkg-query", 'for p; do case $p in nodejs | npm) ;; *) echo "$p=installed" ;; esac; done')
     local _, _, err = dev("test", "--all")
