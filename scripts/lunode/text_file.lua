@@ -127,16 +127,25 @@ end
 ---@param script string?  the main script
 function M.install(script)
   script = script and require("lunode.file_io").resolve(script)
+  local loading = {} -- the names under which the script is being loaded as a module
   package.searchers[2] = function(name)
     local path, tried = search(name, package.path, script)
     if not path then
       return tried
+    elseif loading[name] then
+      return ("'%s' is the script, which requires itself"):format(path)
     end
     local chunk, err = M.load(path)
     if not chunk then
       error(("error loading module '%s' from file '%s':\n\t%s"):format(name, path, err), 0)
+    elseif path ~= script then
+      return chunk, path
     end
-    return chunk, path
+    return function(...)
+      loading[name] = true
+      local _ <close> = setmetatable({}, { __close = function() loading[name] = nil end })
+      return chunk(...)
+    end, path
   end
 end
 

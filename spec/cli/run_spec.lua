@@ -43,6 +43,20 @@ describe("lunode run", function()
     end
   end)
 
+  it("reports a missing module of the script's name, instead of loading the script endlessly", function()
+    local path = tmp.write(dir .. "/launcher.lua", 'require("launcher").main()')
+    local code, _, err = process.run { lunode.bin, "run", path }
+    assert.equal(1, code)
+    assert.matches("module 'launcher' not found:.*launcher.lua' is the script, which requires itself", err)
+  end)
+
+  it("lets a script that is also a module require itself", function()
+    local path = tmp.write(dir .. "/both.lua", [[
+      if ... == "both" then return 7 end
+      for _ = 1, 2 do print((require "both")) package.loaded.both = nil end]])
+    assert.same({ 0, "7\n7\n", "" }, { process.run { lunode.bin, "run", path } })
+  end)
+
   it("warns of a definition that was not passed to service.define", function()
     assert.matches("returns a plain table", (select(3, run [[return { name = "s", write = {} }]])))
     assert.same({ 0, "", "" }, { run [[return { name = "a module", write = print }]] })
