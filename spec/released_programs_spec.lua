@@ -8,16 +8,23 @@ local tmp = require "lunode.test.tmp"
 local FILES = [[
   examples examples_cluster examples_flags examples_gossip examples_jobs examples_more examples_orders
   examples_primary_backup examples_replicated_counter examples_services examples_webchat
-  guide testing_guide rpc/guide service/guide http/client http/server json msgpack redis rpc task
+  guide readme testing_guide cli/cluster_guide rpc/guide service/guide
+  http/client http/server json msgpack redis rpc task
 ]]
+local ADDED_IN_0_3 = "examples_contacts examples_dynamo examples_relay node/custom repl/tutorial"
+
+local CLUSTER_PAGE = "docs/guide/cluster.md has blocks that do what it says, one after the other"
+local RECOVER = "`lunode cluster recover` counts one uncommitted entry, where the page expects several entries"
 
 -- `exceptions` has the tests that may fail, with the reasons.
 local RELEASES = {
   { commit = "42858d0a", files = FILES, exceptions = {
     ["docs/guide/operations.md does what it says, in line 8"] = "`lunode dump` prints a newer format number",
+    [CLUSTER_PAGE] = RECOVER,
   } },
-  { commit = "8d8b2fbf", files = FILES .. "examples_contacts examples_dynamo examples_relay node/custom", exceptions = {
+  { commit = "8d8b2fbf", files = FILES .. ADDED_IN_0_3, exceptions = {
     ["docs/testing.md does what it says, in line 244"] = "the report of a simulated test also counts its faults",
+    [CLUSTER_PAGE] = RECOVER,
   } },
 }
 
