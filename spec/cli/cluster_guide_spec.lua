@@ -38,21 +38,16 @@ ROOT=$PWD
 apt-get() { :; }
 chown() { :; }
 systemctl() {
-  local verb=$1 unit id
+  local unit id
   for unit; do
     id=${unit#lunode@}
     [ "$id" != "$unit" ] || continue
-    if [ "$verb" = reload ]; then
-      kill -HUP "$(cat "$ROOT/run/$id.pid")"
-      continue
-    fi
     mkdir "$ROOT/run/$id"
     for file in "$ROOT/etc/credstore/lunode.$id."*; do
       cp "$file" "$ROOT/run/$id/${file##*/lunode."$id".}"
     done
     env $(sed -n "s/%i/$id/g; s/^Environment=//p" "$ROOT/unit") CREDENTIALS_DIRECTORY="$ROOT/run/$id" \
       sh -c 'exec lunode $COMMAND' >"$ROOT/run/$id.log" 2>&1 &
-    echo $! >"$ROOT/run/$id.pid"
   done
 }
 ]]

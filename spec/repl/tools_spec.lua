@@ -64,6 +64,11 @@ describe("tasks and connections", function()
     has(("waiting for stream:read_line() with 127.0.0.1:%s"):format(port), out)
     assert.matches("127.0.0.1:" .. port .. " +127.0.0.1:%d+ +open +no +0 +0 +0", out)
   end)
+
+  it("return tables for code", function()
+    local out = repl "task.spawn(function() task.sleep(9) end) task.yield() print(tasks()[1].waits_for) os.exit(0)"
+    assert.equal("task.sleep(9)\n", out)
+  end)
 end)
 
 describe("profile", function()
