@@ -67,7 +67,7 @@ end
 
 -- Unwraps a custom command whose recording is known, and passes it to the writer.
 local function new_replayer(executor, log, writer)
-  local recording = recordings.new("replay", true)
+  local recording = recordings.reusable("replay", true)
   return function(_, words)
     local bytes, _, name, args = recordings.unwrap(resp.words(words))
     recording:reset()

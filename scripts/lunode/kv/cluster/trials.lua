@@ -161,7 +161,7 @@ end
 function M.run(executor, entry, args, bytes, position)
   local ctx, ordinal, part, real = executor.ctx, executor.ordinal, executor.part, executor.recording
   local seed, session, in_transaction = ctx.seed, ctx.session, ctx.in_transaction
-  local recording = recordings.new("trial", real and real.is_declared)
+  local recording = recordings.reusable("trial", real and real.is_declared)
   local trial = { executor = executor, recording = recording, units = {}, bytes = 0, deadline = 0 }
   executor.recording, recording.has_waited = recording, true
   executor.db:try(function()

@@ -246,6 +246,8 @@ local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
   if name == "db" then
     self.db = setmetatable({ [OWNER] = self }, db_metatable)
     return self.db
+  elseif name == "session" and self == facade then
+    return outer_session
   end
   return ctx_methods[name] or self[OWNER][name]
 end }
@@ -377,7 +379,7 @@ function M.run(own_ctx, handler, args, own_recording, max_bytes, call)
     seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, THRESHOLD) / 1000), 1e8)
   end
   recording, script_call = own_recording, call
-  facade = setmetatable({ [OWNER] = ctx, call = recorder.call, session = outer_session }, ctx_metatable)
+  facade = setmetatable({ [OWNER] = ctx, call = recorder.call }, ctx_metatable)
   recorder.start(facade, max_bytes, recording ~= nil)
   local ok, value, traceback, over = call_limited(handler, facade, args)
   local room = recorder.stop()

@@ -10,12 +10,14 @@
 --   units          = MessagePack array of {part, is_first, call, step, call, step, ...}, ordered by call; "": none
 --
 -- is_first: the members of a cluster waited at this unit, see kv.cluster.recordings.
+local collections = require "lunode.collections"
 local handler = require "lunode.kv.custom.handler"
 local msgpack = require "lunode.msgpack"
 
 local M = {}
 
 M.NAME = "\0recorded"
+local ONE_STEP = "\x91\x94\x00\xC2\x00\xDB" -- {{0, false, 0, step}} up to the step's length
 local STEP_BYTES = 16 -- for the number and the length of a step
 
 ---@class lunode.kv.recording
@@ -40,6 +42,14 @@ local metatable = { __index = methods, __name = "lunode.kv.recording" }
 ---@return lunode.kv.recording
 function M.new(mode, is_declared)
   return setmetatable({ mode = mode, is_declared = is_declared, bytes = 0, [0] = false }, metatable)
+end
+
+---As `new`, for many commands in turn: it has all fields and methods without a lookup in the metatable.
+---@param mode "live"|"trial"|"replay"
+---@param is_declared boolean
+---@return lunode.kv.recording
+function M.reusable(mode, is_declared)
+  return collections.merge(M.new(mode, is_declared), methods)
 end
 
 ---Empties the recording for another command, which is cheaper than making a new one.
@@ -142,7 +152,11 @@ end
 
 ---@return string units  those that `add` has made
 function methods:encode()
-  local list = { self[0] or nil }
+  local unit = self[0]
+  if self.last == 0 and unit and unit[3] == 0 and not unit[5] then -- a custom command by itself
+    return string.pack(">c6s4", ONE_STEP, unit[4])
+  end
+  local list = { unit or nil }
   for part = self.first, self.last do
     list[#list + 1] = self[part]
   end

@@ -166,7 +166,7 @@ function M.new(node, batch, reserve)
     node = node, ctx = node.ctx, db = node.db, batch = batch, reserve = reserve,
     recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
-    is_legacy = false, recording = false, live = recordings.new("live", true), part = 0, transaction_bytes = 0,
+    is_legacy = false, recording = false, live = recordings.reusable("live", true), part = 0, transaction_bytes = 0,
     transaction = nil,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
