@@ -514,16 +514,20 @@ describe("a custom command in a cluster", function()
       assert.equal(2, check_stamps({ before[5][2], during[5][2] }, lists[2]))
     end)
 
-  sim_it("delays the start of a slot migration until its entry ends", { seeds = 1 }, function(world)
+  sim_it("does not hold up a slot migration, although nearly every entry waits", { seeds = 2 }, function(world)
     local moving = moves_kit.start(world, { g1 = 3, g2 = 1 }, { prepare = prepare })
-    local leader, key = moving.groups.g1:leader(), moves_kit.key(5)
-    world:run(1)
-    world:fault { kind = "disk_latency", nodes = moving.groups.g1.names, seconds = 0.05 }
-    send(world, leader, { { "INCR", key .. "n" }, { "NEXT", key } })
-    assert(world:run_until(function()
-      return moving.groups.g1:is_up(leader).writes.applier.waiting_since
-    end, 10))
-    assert.same({ ok = "OK" }, ask(world, leader, { "GROUPCOPY", "BEGIN", "g2", 1, 1, 5, 5, 6 }))
+    local leader, key, is_loaded = moving.groups.g1:leader(), moves_kit.key(9), true
+    local function load()
+      send(world, leader, { { "INCR", key .. "n" }, { "NEXT", key } })
+      return is_loaded and world:at(world.now + 0.02, load)
+    end
+    world:fault { kind = "disk_latency", nodes = moving.groups.g1.names, seconds = 0.02 }
+    load()
+    world:run(0.5)
+    moving:move(5, 5, "g1", "g2")
+    assert.is_true(moving:run(4))
+    is_loaded = false
+    assert.not_matches("advance first", world:trace())
   end)
 
   sim_it("is given up after it has ended two leaders", { seeds = 1 }, function(world)

@@ -54,6 +54,7 @@ M.REPLACED = "another cluster has replaced this one as group %s, so it serves no
 --- What a kind of node has itself:
 ---@field store fun(self): lunode.store_handle  the replicated state
 ---@field leads fun(self): boolean
+---@field between_entries? fun(self, fn: fun())  for a kind whose entries can pause: calls `fn` outside of one
 ---@field driver fun(self): lunode.raft.driver
 ---@field own_leader fun(self): string?         the id of the member that leads this group
 ---@field own_address fun(self): string         "HOST:PORT", as the map is to have it

@@ -154,10 +154,14 @@ function methods:leave(to, number, n, most, fn, tries)
     local leaving = transitions.leaving(self.groups:store(), to)
     session.has_left = leaving.number == number and leaving.first <= leaving.last
     if session.has_left then
-      return loop.defer(function() -- rows are read between entries
+      local function send_rows()
         local piece, failure = self:next(to, number, n, most)
         fn(failure, piece)
-      end)
+      end
+      if self.groups.between_entries then -- the next entry can pause
+        return self.groups:between_entries(send_rows)
+      end
+      return loop.defer(send_rows)
     elseif tries == 0 or not self.groups:has_locks() then
       return fn "the slots cannot be handed over now"
     end

@@ -39,6 +39,7 @@ function M.new(node, driver, apply)
     waiting_since = nil, has_waited = false, is_resting = false, was_idle = true, rested = 0,
     hold = nil, -- while other clients must not see the store: see `hold` in kv.path.lasting
     pinned = nil, -- while it pauses: see command.pin
+    is_within_entry = false,
     between = {}, -- functions that wait for the end of the entry
     goes_on = false, -- in the next turn
     turn = nil, -- loop.now when it last ran: the first command of a turn runs however late that is
@@ -118,7 +119,7 @@ end
 ---Calls a function when no entry is half applied, at once if possible.
 ---@param fn fun()
 function methods:between_entries(fn)
-  if not self.waiting_since then
+  if not self.is_within_entry then
     return fn()
   end
   self.between[#self.between + 1] = fn
@@ -141,7 +142,7 @@ function methods:apply(entry)
   if not (lasting or self.waiting_since) and (rests(self) or self.turn == loop.now() and rests_if_late(self)) then
     return false
   end
-  self.turn = loop.now()
+  self.turn, self.is_within_entry = loop.now(), true
   command.pin(self.pinned)
   if self.waiting_since then
     ok, done = coroutine.resume(self.thread)
@@ -169,6 +170,7 @@ function methods:apply(entry)
       go_on_soon(self)
     end
   end
+  self.is_within_entry = not done
   if done and self.between[1] then
     call_between(self)
   end
@@ -272,7 +274,7 @@ function methods:abandon()
   if self.hold and coroutine.status(self.thread) == "suspended" then
     coroutine.close(self.thread) -- it may be inside a handler
   end
-  self.hold = nil
+  self.hold, self.is_within_entry = nil, false
   self.thread, node.executor.ordinal, node.db.writing, node.ctx.as = nil, nil, false, nil
   self.waiting_since, self.pinned, node.executor.recording, node.executor.part = nil, nil, false, 0
   if node.lasting then

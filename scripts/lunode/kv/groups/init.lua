@@ -154,6 +154,11 @@ end
 
 methods.each_command = key_slots.each
 
+---@param fn fun()
+function methods:between_entries(fn)
+  self.node.writes.applier:between_entries(fn)
+end
+
 function methods.slot_of(_, entry, args)
   return key_slots.of(entry, args)
 end

@@ -22,7 +22,6 @@ local PATIENCE = 10 -- seconds for an answer of another group: 4 MB of a large v
 -- asks. Release 0.1.0 neither sends nor reads it.
 local FORMAT_ARGUMENT = 7
 local SENDS_ROWS = { BEGIN = true, NEXT = true, LEAVE = true }
-local TRACKS = { BEGIN = true, HOLD = true } -- the store can start to track changes only between entries
 local OLDER_FORMAT = "group %s cannot read keys of format 4 yet: upgrade all of its members"
 
 for name, run in pairs(transitions.entries) do -- in any order
@@ -217,8 +216,8 @@ command.command("GROUPCOPY", {
         reply(err, value)
       end)
     end
-    if TRACKS[what] and groups:leads() then
-      ctx.node.writes.applier:between_entries(start)
+    if what ~= "LEADER" and groups:leads() then -- the store reports its changes only between entries
+      groups:between_entries(start)
     else
       start()
     end
